@@ -40,6 +40,15 @@ def fatal_errors(action: str, path: Path) -> Iterator[None]:
         ) from error
 
 
+@contextmanager
+def closing_descriptor(descriptor: int) -> Iterator[int]:
+    """Yield a file descriptor, and close it."""
+    try:
+        yield descriptor
+    finally:
+        os.close(descriptor)
+
+
 def sync_directory(path: Path) -> None:
     """Make creations, renames and removals in a directory durable."""
     with fatal_errors("sync", path):
@@ -47,11 +56,8 @@ def sync_directory(path: Path) -> None:
 
 
 def _sync(directory: Path) -> None:
-    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
-    try:
+    with closing_descriptor(os.open(directory, os.O_RDONLY | os.O_DIRECTORY)) as descriptor:
         os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
 
 
 def make_directory(path: Path) -> None:
@@ -72,13 +78,11 @@ def write_atomically(path: Path, parts: Iterable[bytes]) -> None:
 def replace_file(path: Path, parts: Iterable[bytes]) -> None:
     """Do the same as `write_atomically`, but raise an `OSError` if it fails."""
     temporary = path.with_name(path.name + TEMPORARY_SUFFIX)
-    descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
-    try:
+    flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC
+    with closing_descriptor(os.open(temporary, flags, 0o600)) as descriptor:
         for part in parts:
             write_all(descriptor, part)
         os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
     temporary.rename(path)
     # an interrupted write of an earlier release may have left a key there, in plain text
     path.with_name(path.name + ".new").unlink(missing_ok=True)

@@ -21,6 +21,8 @@
 """
 
 import errno
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Final, Self
 
 RUN_AGAIN: Final = "run the command again"
@@ -41,6 +43,15 @@ class ClusterError(Exception):
         super().__init__(f"{text}: {hint}" if hint else text)
         self.text = text
         self.hint = hint
+
+    @classmethod
+    @contextmanager
+    def wraps(cls, text: str, *kinds: type[Exception]) -> Iterator[None]:
+        """Raise errors of some kinds as this one, with their message after `text`."""
+        try:
+            yield
+        except kinds as error:
+            raise cls(f"{text}: {error}") from None
 
     def at(self, place: str) -> Self:
         """Set the place, and return the error."""

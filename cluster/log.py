@@ -8,7 +8,8 @@ import datetime
 import sys
 import threading
 import traceback
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from typing import Final, TextIO
 
 LEVELS: Final[Mapping[str, int]] = {"debug": 10, "info": 20, "warning": 30, "error": 40}
@@ -47,6 +48,14 @@ class Log:
     def warning(self, event: str, **fields: object) -> None:
         """Log a problem that resolves itself."""
         self._emit("warning", event, fields)
+
+    @contextmanager
+    def warning_on(self, *kinds: type[Exception], event: str, **fields: object) -> Iterator[None]:
+        """Suppress errors of some kinds, and log them as a warning with the field `error`."""
+        try:
+            yield
+        except kinds as error:
+            self.warning(event, **fields, error=str(error))
 
     def error(self, event: str, **fields: object) -> None:
         """Log a problem that needs a person; `exc_info` adds an exception with its traceback."""

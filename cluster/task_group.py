@@ -11,10 +11,12 @@ A group raises a failure only when all its tasks have ended, which may be never.
 import asyncio
 import contextlib
 import sys
-from collections.abc import Awaitable, Coroutine
+from collections.abc import AsyncIterator, Awaitable, Coroutine
 from contextvars import ContextVar
 from types import TracebackType
 from typing import Any, Protocol, TypeVar
+
+from cluster.errors import Unavailable
 
 T = TypeVar("T")
 E = TypeVar("E", bound=BaseException)
@@ -107,3 +109,13 @@ async def wait_at_most(seconds: float | None, waiting: Awaitable[object]) -> Non
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(seconds):
             await waiting
+
+
+@contextlib.asynccontextmanager
+async def unavailable_after(seconds: float, text: str) -> AsyncIterator[asyncio.Timeout]:
+    """Limit the time of a block as `asyncio.timeout` does, but raise `Unavailable`."""
+    try:
+        async with asyncio.timeout(seconds) as limit:
+            yield limit
+    except TimeoutError:
+        raise Unavailable(text) from None

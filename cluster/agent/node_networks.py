@@ -293,10 +293,8 @@ class NodeNetworks:
         """Start from the view of the process, which may have run longer than this one."""
         if not self.is_available():
             return
-        try:
+        with log.warning_on(ClusterError, event="the network process does not respond"):
             self._applied = await self._process.view()
-        except ClusterError as error:
-            log.warning("the network process does not respond", error=str(error))
         self._progress.set()
 
     async def _apply(self, view: NodeView) -> bool:

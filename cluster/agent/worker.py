@@ -167,19 +167,15 @@ class Worker:
             log.warning("killing containers that have not stopped", seconds=timeout_s)
         if leaving:
             await self._sweep_all()
-        try:
+        with log.warning_on(ClusterError, event="cannot remove the networks"):
             await self._networks.leave()
-        except ClusterError as error:
-            log.warning("cannot remove the networks", error=str(error))
 
     async def _sweep_all(self) -> None:
         """Remove containers that the engine was still creating when their tasks were dropped."""
         for pause_s in (0, RETRY_PAUSE_S):
             await asyncio.sleep(pause_s)
-            try:
+            with log.warning_on(ClusterError, event="cannot remove all containers"):
                 await self._executor.sweep(lambda _: False)
-            except ClusterError as error:
-                log.warning("cannot remove all containers", error=str(error))
 
     def _start(self, task: Task, status: TaskStatus | None) -> None:
         assert self._group is not None

@@ -211,10 +211,8 @@ class RequestContext(msgspec.Struct, frozen=True, kw_only=True):
 
     async def record_on_leader(self, action: str, stack: str, change: AuditedChange) -> None:
         """Have the leader record what this node does; that stays valid if the leader cannot."""
-        try:
+        with log.warning_on(ClusterError, event="cannot write the audit log", action=action):
             await self.node.containers().record(self.author, action, stack, change)
-        except ClusterError as error:
-            log.warning("cannot write the audit log", action=action, error=str(error))
 
     # -- work beside and beyond the request --------------------------------------------------
 

@@ -22,8 +22,7 @@ from cluster.api.payloads.decoding import members_in
 from cluster.api.request import ApiRequest
 from cluster.engine.api_version import ApiVersion
 from cluster.errors import InvalidArgument, Unavailable
-
-Json = dict[str, Any]
+from cluster.model.spec_struct import Json
 
 _PARAMETERS: Final = (
     ("POST", re.compile(r"/containers/[^/]+/(?:stop|restart)"), "signal", ApiVersion(1, 42)),

@@ -32,10 +32,8 @@ class Filters:
         Raises:
             InvalidArgument: not JSON of one of the two forms, or an unknown key.
         """
-        try:
+        with InvalidArgument.wraps("filters: not valid JSON", msgspec.DecodeError, RecursionError):
             tree = msgspec.json.decode(text or "null")
-        except (msgspec.DecodeError, RecursionError) as error:
-            raise InvalidArgument(f"filters: not valid JSON: {error}") from None
         if tree is None:
             return cls({})
         if not isinstance(tree, dict):

@@ -185,7 +185,7 @@ class ForwardedRequests:
             (ORIGIN, quote(request.origin)),
             *(((NEWEST_VERSION, request.newest),) if request.newest else ()),
         ]
-        try:
+        with Unavailable.wraps("the leader's API does not respond", aiohttp.ClientError, OSError):
             send = partial(session.request, headers=headers, data=request.body or None)
             async with session, send(request.method, url) as answer:
                 fields = answer.headers.items()
@@ -196,5 +196,3 @@ class ForwardedRequests:
                 async for chunk in answer.content.iter_any():
                     for start in range(0, len(chunk), _CHUNK_BYTES):
                         yield ForwardPart(body=chunk[start : start + _CHUNK_BYTES])
-        except (aiohttp.ClientError, OSError) as error:
-            raise Unavailable(f"the leader's API does not respond: {error}") from error

@@ -1,6 +1,5 @@
 """A request to the API as handlers read it: path, parameters, version and body."""
 
-import asyncio
 import io
 from collections.abc import AsyncIterator, Mapping
 from typing import Final
@@ -11,7 +10,7 @@ from aiohttp import web
 from cluster.api.token_memory import JSON_COPIES, RequestMemory, slow_after_s
 from cluster.api.versions import LEAST_OFFERED, NEWEST
 from cluster.engine.api_version import ApiVersion, split_path
-from cluster.errors import Unavailable
+from cluster.task_group import unavailable_after
 from stack.engine_api.well_known import LEASE_HEADER
 
 MAX_BODY_BYTES: Final = 16 << 20
@@ -80,11 +79,9 @@ class ApiRequest:
             size = self.http.content_length
             size = MAX_BODY_BYTES if size is None else min(size, MAX_BODY_BYTES)
             await self.memory.take(size * (JSON_COPIES if is_json else 1))
-            try:
-                async with asyncio.timeout(slow_after_s(size)):
-                    self._body = await self._whole_body()
-            except TimeoutError:
-                raise Unavailable("the request's body arrives too slowly: try again") from None
+            late = "the request's body arrives too slowly: try again"
+            async with unavailable_after(slow_after_s(size), late):
+                self._body = await self._whole_body()
             if is_json:
                 await self.memory.take_for_values(self._body)
         return self._body

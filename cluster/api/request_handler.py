@@ -394,10 +394,8 @@ def _version_of_first_node(http: web.BaseRequest) -> ApiVersion | None:
     The managers' engines may differ, and the client only knows the version of the first one.
     """
     text = http.headers.get(NEWEST_VERSION, "")
-    try:
+    with InvalidArgument.wraps(NEWEST_VERSION, InvalidArgument):
         return common_version(parse_version(text)) if text else None
-    except InvalidArgument as error:
-        raise InvalidArgument(f"{NEWEST_VERSION}: {error}") from None
 
 
 async def _common_headers(engine: EngineClient, offered: str) -> dict[str, str]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import errno
 from collections.abc import Callable
+from contextlib import closing
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from cluster.log import log
@@ -59,7 +60,5 @@ async def serve_when_free(
         except OSError:
             continue
         log.info("serving on a TCP address", address=address)
-        try:
+        with closing(server):
             await asyncio.Event().wait()
-        finally:
-            server.close()

@@ -17,9 +17,10 @@ from dataclasses import dataclass
 from typing import Final
 from weakref import WeakSet
 
-from cluster.errors import InvalidArgument, Unavailable
+from cluster.errors import InvalidArgument
 from cluster.model.ids import TokenId
 from cluster.model.token import DeployToken
+from cluster.task_group import unavailable_after
 
 OF_ONE_TOKEN: Final = 40 << 20
 OF_ALL_TOKENS: Final = 48 << 20
@@ -133,14 +134,12 @@ class RequestMemory:
         """
         size = min(size, MOST_OF_A_REQUEST - self.taken_bytes)
         if not self._memory.take(self._token.id, size):
-            try:
-                async with asyncio.timeout(WAIT_S if self._memory.may_wait else 0):
-                    await self._memory.wait(self._token.id, size)
-            except TimeoutError:
-                raise Unavailable(
-                    f"requests with deploy tokens, among them {self._token.name}, take too much"
-                    " memory at the moment: try again when others have ended"
-                ) from None
+            late = (
+                f"requests with deploy tokens, among them {self._token.name}, take too much"
+                " memory at the moment: try again when others have ended"
+            )
+            async with unavailable_after(WAIT_S if self._memory.may_wait else 0, late):
+                await self._memory.wait(self._token.id, size)
         self.taken_bytes += size
 
     def take_now(self, size: int) -> bool:

@@ -56,12 +56,8 @@ def _remove_abandoned(tx: Transaction) -> None:
     for stack in list(tx.state.stacks):
         lease = stack.lease
         is_over = lease is not None and after(lease.until, LONGEST_LEASE_S * SECOND_NS) <= tx.now
-        if is_over and _has_only_lease(tx, stack):
+        if is_over and not (stack.revision or stack.rollout or has_services(tx.state, stack.name)):
             tx.delete(stack)
-
-
-def _has_only_lease(tx: Transaction, stack: Stack) -> bool:
-    return not (stack.revision or stack.rollout is not None or has_services(tx.state, stack.name))
 
 
 def release_lease(tx: Transaction, name: str, token: str) -> None:

@@ -25,6 +25,7 @@ from cluster.raft.quorum import LOSS_OF_QUORUM
 from cluster.rpc.messages import Empty
 from cluster.store.audit_log import record
 from cluster.store.transaction import Transaction
+from cluster.task_group import unavailable_after
 
 if TYPE_CHECKING:
     from cluster.replication.replicated_store import ReplicatedStore
@@ -110,23 +111,21 @@ async def request_demotion(
     """
     loop = asyncio.get_running_loop()
     known_s = loop.time()
-    try:
-        async with asyncio.timeout(2 * DEMOTION_TIMEOUT_S):
-            while True:
-                addr = leader_addr()
-                if addr:
-                    try:
-                        return await ask(addr)
-                    except Unavailable as error:
-                        if not leader_timeout_s:
-                            raise
-                        log.info("request to leave failed, retrying", error=str(error))
-                        known_s = loop.time()
-                elif loop.time() - known_s >= leader_timeout_s:
-                    raise NotLeader(NO_LEADER)
-                await asyncio.sleep(RETRY_S)
-    except TimeoutError as error:
-        raise Unavailable("the other managers do not let this one go in time") from error
+    late = "the other managers do not let this one go in time"
+    async with unavailable_after(2 * DEMOTION_TIMEOUT_S, late):
+        while True:
+            addr = leader_addr()
+            if addr:
+                try:
+                    return await ask(addr)
+                except Unavailable as error:
+                    if not leader_timeout_s:
+                        raise
+                    log.info("request to leave failed, retrying", error=str(error))
+                    known_s = loop.time()
+            elif loop.time() - known_s >= leader_timeout_s:
+                raise NotLeader(NO_LEADER)
+            await asyncio.sleep(RETRY_S)
 
 
 def _request_worker(tx: Transaction, node_id: NodeId) -> None:

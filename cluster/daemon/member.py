@@ -21,11 +21,7 @@ from cluster.ca.credentials import Issued, NodeCredentials, belong_together
 from cluster.ca.credentials_file import CredentialsFile
 from cluster.ca.file_key import FileKey
 from cluster.ca.renewal import longest_delay_s, pause_before, renewal_time, retry_delay_s
-from cluster.daemon.leave import (
-    DEMOTION_TIMEOUT_S,
-    LEADER_TIMEOUT_S,
-    request_demotion,
-)
+from cluster.daemon.leave import DEMOTION_TIMEOUT_S, LEADER_TIMEOUT_S, request_demotion
 from cluster.daemon.state_archive import StateArchiver
 from cluster.daemon.state_dir import Membership
 from cluster.daemon.sudo_rule import switch_sudo_rule
@@ -171,10 +167,8 @@ class Member:
         mine = self.membership
         if mine.managers == (mine.manager_addr,):
             return  # it has made the cluster itself
-        try:
+        with log.warning_on(ClusterError, event="the managers did not release this node"):
             await self._ask_managers(methods.LEAVE, Empty(), timeout_s=DEMOTION_TIMEOUT_S)
-        except ClusterError as error:
-            log.warning("the managers did not release this node", error=str(error))
 
     def _leader_addr(self) -> str:
         """The leader's host:port, "" if unknown; a new manager learns it from its session."""

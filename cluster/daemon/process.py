@@ -76,7 +76,7 @@ from cluster.model.network_view import NodeView
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
-from cluster.task_group import TaskGroup
+from cluster.task_group import TaskGroup, unavailable_after
 from stack.version import package_version
 
 if TYPE_CHECKING:
@@ -408,11 +408,8 @@ class NodeProcess:
                 await self._start(member.membership)  # as before
                 raise
             alone = await self._start(membership)
-            try:
-                async with asyncio.timeout(JOIN_TIMEOUT_S):
-                    await until_ready(alone)
-            except TimeoutError:
-                raise Unavailable(_JOIN_TIMEOUT_TEXT) from None
+            async with unavailable_after(JOIN_TIMEOUT_S, _JOIN_TIMEOUT_TEXT):
+                await until_ready(alone)
         finally:
             self._is_joining = False
         log.warning("this node is the only manager now", node=membership.node_id)

@@ -112,10 +112,8 @@ class StateArchive:
             Unavailable: the disk cannot take it.
         """
         place = self.place_for(now)
-        try:
+        with Unavailable.wraps(f"{place}: the state cannot be kept there", OSError):
             place.mkdir(mode=0o700, parents=True, exist_ok=True)
-        except OSError as error:
-            raise Unavailable(f"{place}: the state cannot be kept there: {error}") from error
         return place
 
     def take(self, place: Path) -> None:

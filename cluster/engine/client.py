@@ -155,11 +155,9 @@ class EngineClient:
                     f"the local Docker Engine at {self.socket} does not report its version "
                     f"(HTTP status {response.status})"
                 )
-            try:
+            with Unavailable.wraps(f"the local Docker Engine at {self.socket}", InvalidArgument):
                 oldest = parse_version(str(content.get("MinAPIVersion", _OLDEST_WHERE_UNKNOWN)))
                 newest = parse_version(str(content.get("ApiVersion", "")))
-            except InvalidArgument as error:
-                raise Unavailable(f"the local Docker Engine at {self.socket}: {error}") from None
             undo.pop_all()
         running = RunningEngine(connection, oldest, newest, str(content.get("Version", "")))
         known = self._running

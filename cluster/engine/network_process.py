@@ -192,7 +192,5 @@ class NetworkProcessClient:
 
 
 def _decoded(body: bytes, kind: type[T], what: str) -> T:
-    try:
+    with NetworkProcessFailure.wraps(f"invalid {what} of the network process", msgspec.DecodeError):
         return msgspec.json.decode(body, type=kind)
-    except msgspec.DecodeError as error:
-        raise NetworkProcessFailure(f"invalid {what} of the network process: {error}") from error

@@ -6,6 +6,7 @@ server sends the body unchunked and ends it by closing.
 """
 
 import asyncio
+from contextlib import closing
 from pathlib import Path
 
 
@@ -20,11 +21,9 @@ async def single_request(
     head = f"{method} {path} HTTP/1.0\r\nHost: local\r\nContent-Length: {len(body)}\r\n\r\n"
     async with asyncio.timeout(timeout_s):
         reader, writer = await asyncio.open_unix_connection(socket)
-        try:
+        with closing(writer):
             writer.write(head.encode() + body)
             response = await reader.read()
-        finally:
-            writer.close()
     status = response[len("HTTP/1.0 ") :][:3]
     if not status.isdigit():
         raise ConnectionError("it closed the connection")

@@ -219,7 +219,7 @@ async def remove_cluster(
     A node that leaves usually does that with its agent, which a locked manager does not have.
     """
     networks = EngineNetworks(engine, cluster_id)
-    try:
+    with log.warning_on(ClusterError, event="cannot remove all of the cluster from the engine"):
         for task_id in files.task_ids:
             files.discard(task_id)
         await networks.disconnect_plain_containers()
@@ -229,8 +229,6 @@ async def remove_cluster(
         if network_process.is_available():
             await network_process.put_view(NodeView(own_index=0, own_address=""))
             await networks.remove_unused(lambda _: False)
-    except ClusterError as error:
-        log.warning("cannot remove all of the cluster from the engine", error=str(error))
 
 
 async def follow_settings(engine: Engine, on_change: Callable[[], None]) -> NoReturn:

@@ -36,10 +36,8 @@ def archive_of(task: Task, source: TaskSource, target: str) -> Sequence[Entry]:
     """
     for one in task.spec.container_spec.secrets if task.spec.container_spec else ():
         if one.file is not None and one.file.name == target:
-            try:
+            with InvalidArgument.wraps(f"secret {one.secret_name}", ValueError):
                 return unpack(source.secret(SecretId(one.secret_id), one.secret_name).data)
-            except ValueError as error:
-                raise InvalidArgument(f"secret {one.secret_name}: {error}") from None
     raise InvalidArgument(f"the service has no secret with the target {target}")
 
 

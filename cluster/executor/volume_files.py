@@ -18,6 +18,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from cluster.durable_files import closing_descriptor
 from cluster.executor import fill_rules as rules
 from cluster.executor.fill_rules import MISSING, OTHER, RECORD_FILE, Delivered, Stamp
 from stack.engine_api.project_files import MOST_BYTES, Entry
@@ -47,9 +48,9 @@ class Unapplied(NamedTuple):
 @contextlib.contextmanager
 def locked_volume(root: Path) -> Iterator[VolumeFiles]:
     """Yield the files of a volume to one task at a time; no container can take that lock."""
-    with _closing(os.open(root.parent, os.O_RDONLY)) as lock:
+    with closing_descriptor(os.open(root.parent, os.O_RDONLY)) as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        with _closing(os.open(root, os.O_RDONLY | os.O_DIRECTORY)) as top:
+        with closing_descriptor(os.open(root, os.O_RDONLY | os.O_DIRECTORY)) as top:
             files = VolumeFiles(top)
             yield files
             files.save()
@@ -188,7 +189,7 @@ class VolumeFiles:
         """Yield the descriptor of a file or directory, "" for the top, without access to it."""
         with (
             self._parent(path or ".") as (directory, name),
-            _closing(os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=directory)) as one,
+            closing_descriptor(os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=directory)) as one,
         ):
             if stat.S_IFMT(os.fstat(one).st_mode) not in (stat.S_IFREG, stat.S_IFDIR):
                 raise OSError(errno.ELOOP, "it is a link or a special file", path)
@@ -286,7 +287,7 @@ class VolumeFiles:
 
 def _content(directory: int, name: str, most_bytes: int) -> bytes | None:
     """Return the content of a regular file that is not too large; nothing else is opened."""
-    with _closing(os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=directory)) as one:
+    with closing_descriptor(os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=directory)) as one:
         status = os.fstat(one)
         if not stat.S_ISREG(status.st_mode) or status.st_size > most_bytes:
             return None
@@ -320,7 +321,7 @@ def _make_directory(directory: int, name: str, mode: int) -> None:
     with contextlib.suppress(FileExistsError):
         os.mkdir(name, mode, dir_fd=directory)
         like = os.fstat(directory)
-        with _closing(os.open(name, _ENTER, dir_fd=directory)) as made:
+        with closing_descriptor(os.open(name, _ENTER, dir_fd=directory)) as made:
             os.fchown(made, like.st_uid, like.st_gid)
             os.fchmod(made, _shared(mode, like))
 
@@ -328,11 +329,3 @@ def _make_directory(directory: int, name: str, mode: int) -> None:
 def _shared(mode: int, like: os.stat_result) -> int:
     """Return a mode with which the group may write if it may write to `like`."""
     return mode | (like.st_mode & stat.S_IWGRP if mode & stat.S_IRGRP else 0)
-
-
-@contextlib.contextmanager
-def _closing(descriptor: int) -> Iterator[int]:
-    try:
-        yield descriptor
-    finally:
-        os.close(descriptor)

@@ -32,6 +32,7 @@ from cluster.model.volume import HomeDoubt, VolumeHome
 from cluster.model.volume_mounts import volumes_of
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.wording import name_some
 
 _NAMED: Final = 10
 
@@ -182,8 +183,7 @@ def _has_run_with(state: ClusterState, name: str) -> bool:
 
 
 def _listed(nodes: Sequence[Node]) -> str:
-    names = ", ".join(node.shown_name for node in nodes[:_NAMED])
-    return f"{names} and {len(nodes) - _NAMED} more" if len(nodes) > _NAMED else names
+    return name_some((node.shown_name for node in nodes), _NAMED)
 
 
 def _order(node: Node) -> tuple[str, str]:

@@ -195,7 +195,5 @@ def _check_members(place: str, given: Mapping[str, Any], known: tuple[str, ...])
 
 
 def _converted(members: Mapping[str, Any], kind: type[T]) -> T:
-    try:
+    with InvalidArgument.wraps("template", msgspec.ValidationError):
         return msgspec.convert(members, kind)
-    except msgspec.ValidationError as error:
-        raise InvalidArgument(f"template: {error}") from None

@@ -37,13 +37,11 @@ def decode_step(encoded: msgspec.Raw, kinds: Mapping[str, type[NodeStep]]) -> No
         Unimplemented: a newer leader wants something that this version cannot do.
         InvalidArgument: the step lacks a member that its action needs.
     """
-    try:
+    with InvalidArgument.wraps("the step is invalid", msgspec.DecodeError):
         action = msgspec.msgpack.decode(encoded, type=_Head).action
         if action not in kinds:
             raise Unimplemented(f"this stackd cannot {action} volumes", "upgrade it")
         return msgspec.msgpack.decode(encoded, type=kinds[action])
-    except msgspec.DecodeError as error:
-        raise InvalidArgument(f"the step is invalid: {error}") from error
 
 
 def check_release(node: Node) -> None:

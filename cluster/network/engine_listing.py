@@ -194,10 +194,8 @@ async def _get(engine_socket: Path, path: str, kind: type[Found]) -> Found:
     if status != _OK:
         message = f"{place}: {response_message(status, body)}"
         raise (NotFound if status == _NOT_FOUND else Unavailable)(message)
-    try:
+    with Unavailable.wraps(place, msgspec.DecodeError):
         return msgspec.json.decode(body, type=kind)
-    except msgspec.DecodeError as error:
-        raise Unavailable(f"{place}: {error}") from error
 
 
 class _Endpoint(msgspec.Struct):

@@ -33,10 +33,8 @@ def decode_extensions(labels: Mapping[str, str]) -> Extensions:
         return Extensions()
     if len(text) > MAX_LENGTH:
         raise InvalidArgument(f"{PLACE}: {len(text)} characters, at most {MAX_LENGTH} are allowed")
-    try:
+    with InvalidArgument.wraps(f"{PLACE}: not valid JSON", msgspec.DecodeError, RecursionError):
         tree = msgspec.json.decode(text)
-    except (msgspec.DecodeError, RecursionError) as error:
-        raise InvalidArgument(f"{PLACE}: not valid JSON: {error}") from None
     if not isinstance(tree, dict):
         raise InvalidArgument(f"{PLACE}: must be a JSON object")
     for problem in member_problems(tree, Extensions, PLACE):

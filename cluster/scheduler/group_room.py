@@ -23,7 +23,7 @@ def nodes_with_room(
 ) -> frozenset[NodeId]:
     """Return those nodes that would accept the tasks of a group that they do not have yet."""
     try:
-        members = [(_requirements(state, one), _task_count(one)) for one in group.services]
+        members = [_member(state, one) for one in group.services]
     except InvalidArgument:  # the tasks of that service say so
         return frozenset()
     return frozenset(load.id for load in loads if _has_room(load, members))
@@ -41,11 +41,7 @@ def _has_room(load: NodeLoad, members: Iterable[tuple[Requirements, int]]) -> bo
     return cpu_nano <= max(0, load.cpu_nano) and memory_bytes <= max(0, load.memory_bytes)
 
 
-def _task_count(service: Service) -> int:
-    return 1 if has_storage_of_slots(service) else max(1, service.spec.replicas)
-
-
-def _requirements(state: ClusterState, service: Service) -> Requirements:
+def _member(state: ClusterState, service: Service) -> tuple[Requirements, int]:
     task = Task(
         id=TaskId(""),
         meta=Meta(),
@@ -55,4 +51,5 @@ def _requirements(state: ClusterState, service: Service) -> Requirements:
         spec=service.spec.task_template,
         endpoint_spec=service.spec.endpoint_spec,
     )
-    return requirements_of(task, state)
+    count = 1 if has_storage_of_slots(service) else max(1, service.spec.replicas)
+    return requirements_of(task, state), count

@@ -42,7 +42,7 @@ def build_images(
     """
     if not builds:
         return []
-    has_buildx = _has_buildx(builds[0], engine)
+    has_buildx = _docker(["buildx", "version"], builds[0], engine, subprocess.DEVNULL) == 0
     for build in builds:
         notify(f"building {build.image}")
         if build.pull and build.bases:
@@ -182,10 +182,6 @@ def _pairs(values: Mapping[str, str] | Mapping[str, str | None]) -> Iterable[str
 def _fields(*parts: str) -> str:
     """Join the parts of an option that Docker's client reads as a line of CSV."""
     return ",".join('"' + p.replace('"', '""') + '"' if "," in p or '"' in p else p for p in parts)
-
-
-def _has_buildx(build: Build, engine: Endpoint) -> bool:
-    return _docker(["buildx", "version"], build, engine, subprocess.DEVNULL) == 0
 
 
 def _docker(arguments: list[str], build: Build, engine: Endpoint, output: int) -> int:

@@ -6,7 +6,6 @@ gets an address there (`NetworkAttachments.attach`), which the engine's request 
 
 import contextlib
 from collections.abc import Iterable
-from typing import Any
 from urllib.parse import quote
 
 import msgspec
@@ -28,14 +27,13 @@ from cluster.model.attachment import PlainAttachment
 from cluster.model.dns_search import with_search_domain
 from cluster.model.ipv6_endpoint import ipv6_options, resolver_address
 from cluster.model.network_view import ADDRESS_OPTION, ATTACHMENT_OPTION, OWN_OPTIONS
+from cluster.model.spec_struct import Json
 from stack.engine_api.well_known import PREDEFINED_NETWORKS
 
 ROUTES = Routes()
 
 CREATE_TIMEOUT_S = 300.0
 """Long: an engine may copy the files of a large image into volumes."""
-
-Json = dict[str, Any]
 
 
 class _Address(msgspec.Struct, rename="pascal"):

@@ -53,10 +53,8 @@ def read_manifest(content: bytes) -> Manifest:
     Raises:
         InvalidArgument: it is neither.
     """
-    try:
+    with InvalidArgument.wraps("invalid image manifest", msgspec.DecodeError, RecursionError):
         read = msgspec.json.decode(content, type=_Content)
-    except (msgspec.DecodeError, RecursionError) as error:
-        raise InvalidArgument(f"invalid image manifest: {error}") from error
     if read.manifests is not None:
         kind, found = "index.v1+json", read.manifests
     elif read.config is not None:

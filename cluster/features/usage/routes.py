@@ -45,7 +45,7 @@ async def show_usage(api: RequestContext, request: ApiRequest) -> web.StreamResp
     nodes = [one for one in used.nodes if node_id in {None, one.node_id}]
     return json_response(
         {
-            "Nodes": [_node_name(one) if api.is_limited else _node(one) for one in nodes],
+            "Nodes": [_node(one, is_limited=api.is_limited) for one in nodes],
             "Tasks": [
                 _task(task, stack_of_task(state, task), usage)
                 for one in nodes
@@ -64,10 +64,8 @@ async def show_history(api: RequestContext, request: ApiRequest) -> web.StreamRe
     """Show what a node, service or task has used in the last day; without one, each node."""
     wanted, names = _series(api, request.query)
     since = read_timestamp("since", request.query.get("since"))
-    if since is None:
-        since_s = api.clock.now() / SECOND_NS - DEFAULT_HISTORY_S
-    else:
-        since_s = since / SECOND_NS
+    default_s = api.clock.now() / SECOND_NS - DEFAULT_HISTORY_S
+    since_s = default_s if since is None else since / SECOND_NS
     text = request.query.get("points") or str(DEFAULT_POINTS)
     points = read_number("points", text, f"1 to {MAX_POINTS}", low=1, high=MAX_POINTS)
     found = await api.node.leading_part(UsageQueries).usage_history(wanted, since_s, points)
@@ -104,12 +102,9 @@ def _series(
     return {node.id: node.id for node in nodes}, {node.id: node.shown_name for node in nodes}
 
 
-def _node_name(one: UsedOnNode) -> dict[str, Any]:
-    return {"NodeID": one.node_id, "Hostname": one.hostname, "At": round(one.sample.at, 3)}
-
-
-def _node(one: UsedOnNode) -> dict[str, Any]:
-    return _node_name(one) | _rounded(one.sample.node)
+def _node(one: UsedOnNode, *, is_limited: bool) -> dict[str, Any]:
+    named = {"NodeID": one.node_id, "Hostname": one.hostname, "At": round(one.sample.at, 3)}
+    return named if is_limited else named | _rounded(one.sample.node)
 
 
 def _rounded(usage: NodeUsage | TaskUsage) -> dict[str, Any]:

@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from cluster.durable_files import closing_descriptor
 from cluster.features.volumes.node.confinement import closed_directory, path_of
 from cluster.features.volumes.node.files import next_data, walk
 
@@ -81,8 +82,7 @@ def damaged_files(root: Path, checksums: Path) -> list[str]:
 def _content(path: bytes) -> bytes:
     """Return the checksum of a file's chunks that are not all zeros: holes may be terabytes."""
     total, offset = hashlib.sha256(), 0
-    file = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NOATIME)
-    try:
+    with closing_descriptor(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NOATIME)) as file:
         while data := os.pread(file, _CHUNK_BYTES, offset):
             if not _ZEROS.startswith(data):
                 total.update(b"%d " % offset)
@@ -93,6 +93,4 @@ def _content(path: bytes) -> bytes:
                 if found >= os.fstat(file).st_size:
                     break
                 offset = found - found % _CHUNK_BYTES
-    finally:
-        os.close(file)
     return total.digest()

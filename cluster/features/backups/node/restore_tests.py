@@ -11,7 +11,7 @@ import os
 import posixpath
 from collections.abc import AsyncIterator, Container, Mapping
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -39,6 +39,7 @@ from cluster.model.service import NetworkAttachmentConfig, TaskExtensions
 from cluster.model.task import Task
 from cluster.model.units import Timestamp
 from cluster.model.volume import DUMP_FILE, PENDING_DUMP, VolumeBackup
+from cluster.model.volume_mounts import mounts_of
 from stack.engine_api.extensions import ContainerExtensions, Hook
 from stack.engine_api.wording import name_some
 
@@ -149,13 +150,12 @@ class RestoreTests:
 
     async def _clone(self, task: Task, sources: Mapping[str, Path], dumps: Container[str]) -> None:
         """Fill the anonymous volumes that stand where the service has these volumes."""
-        assert task.spec.container_spec is not None
         fill = TemplateContext(task, await self._node.describe()).fill
         made = (await self._engine.inspect(task.container_name))["Mounts"]
         roots = {
             one["Destination"].strip("/"): Path(one["Source"]) for one in made if one.get("Name")
         }
-        for mount in task.spec.container_spec.mounts:
+        for mount in mounts_of(task.spec):
             name, target = fill(mount.source, "source"), fill(mount.target, "target")
             if mount.type != "volume" or not (name in sources or name in dumps):
                 continue
@@ -191,20 +191,19 @@ class RestoreTests:
         raise FailedPrecondition(f"it exited with {seen.exit_code}: {said}")
 
 
-class _OrderSource:
+class _OrderSource(NamedTuple):
     """The `TaskSource` of a restore test: only what has come with its order."""
 
-    def __init__(self, order: RestoreTestOrder) -> None:
-        self._order = order
+    order: RestoreTestOrder
 
     def secret(self, secret_id: SecretId, name: str) -> SecretSpec:  # noqa: ARG002
-        return self._order.secrets[secret_id]
+        return self.order.secrets[secret_id]
 
     def config(self, config_id: ConfigId, name: str) -> ConfigSpec:  # noqa: ARG002
-        return self._order.configs[config_id]
+        return self.order.configs[config_id]
 
     def registry_auth(self, service_id: ServiceId) -> RegistryAuth | None:  # noqa: ARG002
-        return self._order.auth
+        return self.order.auth
 
 
 def _isolated(task: Task) -> Task:

@@ -37,11 +37,8 @@ class Health(NamedTuple):
         if self.sets and not fresh:
             return "has only backups that are too old"
         if len(fresh) < self.group.backups and not is_under_way:
-            return (
-                f"has {len(fresh)} of {self.group.backups} backups"
-                if fresh
-                else "has no backup yet"
-            )
+            some = f"has {len(fresh)} of {self.group.backups} backups"
+            return some if fresh else "has no backup yet"
         return "was not backed up last time" if self.home.backup_error else ""
 
 

@@ -11,13 +11,13 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from cluster.dispatcher.node_requests import NodeRequests, time_limit
-from cluster.errors import FailedPrecondition, Unavailable
+from cluster.errors import FailedPrecondition
 from cluster.features.volumes.steps import PipedStep, Push
 from cluster.log import log
 from cluster.model.node import Node
 from cluster.model.volume import BACKUPS_FEATURE, LINK_PORT, LINKED, LISTEN
 from cluster.rpc.running_request import RunningRequest
-from cluster.task_group import run_beside
+from cluster.task_group import run_beside, unavailable_after
 
 TRANSFER_TIMEOUT_S: Final = 24 * 3600.0
 """A limit for one pass over a volume; a node that goes away is noticed at once."""
@@ -129,12 +129,10 @@ async def pass_on(data: AsyncIterator[bytes], send: Write, idle_timeout_s: float
         Unavailable: one end did not continue for `idle_timeout_s`.
     """
     size, loop = 0, asyncio.get_running_loop()
-    try:
-        async with asyncio.timeout(idle_timeout_s) as limit:
-            async for chunk in data:
-                await send(chunk)
-                size += len(chunk)
-                limit.reschedule(loop.time() + idle_timeout_s)
-    except TimeoutError as error:
-        raise Unavailable("the other end of the transfer does not continue") from error
+    late = "the other end of the transfer does not continue"
+    async with unavailable_after(idle_timeout_s, late) as limit:
+        async for chunk in data:
+            await send(chunk)
+            size += len(chunk)
+            limit.reschedule(loop.time() + idle_timeout_s)
     return size

@@ -17,6 +17,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from cluster.durable_files import closing_descriptor
 from cluster.errors import FailedPrecondition
 
 DIRECTORY: Final = "/volume"
@@ -110,9 +111,8 @@ def path_of(descriptor: int) -> str:
     return f"/proc/self/fd/{descriptor}"
 
 
-@contextlib.contextmanager
-def _in_own_namespace(make: Callable[[], int]) -> Iterator[int]:
-    """Yield the descriptor that `make` opens in a new mount namespace, and close it."""
+def _in_own_namespace(make: Callable[[], int]) -> contextlib.AbstractContextManager[int]:
+    """Return the descriptor that `make` opens in a new mount namespace; its context closes it."""
 
     def work() -> int:
         if _libc.unshare(_CLONE_NEWNS):
@@ -122,11 +122,7 @@ def _in_own_namespace(make: Callable[[], int]) -> Iterator[int]:
         return make()
 
     with ThreadPoolExecutor(1) as thread:  # which leaves the namespace by its end
-        descriptor = thread.submit(work).result()
-    try:
-        yield descriptor
-    finally:
-        os.close(descriptor)
+        return closing_descriptor(thread.submit(work).result())
 
 
 def _open_closed(directory: Path) -> int:

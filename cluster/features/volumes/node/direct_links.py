@@ -19,6 +19,7 @@ from cluster.agent.node_lines import CarryOut
 from cluster.ca.chain import digest_of
 from cluster.ca.credentials import NodeCredentials
 from cluster.errors import FailedPrecondition, InvalidArgument, Unavailable
+from cluster.features.volumes.node.programs import Send
 from cluster.features.volumes.steps import PipedStep
 from cluster.model.node_step import NodeStep
 from cluster.model.volume import LINK_PORT, LINKED, LISTEN
@@ -36,7 +37,6 @@ _GRANT_BYTES: Final = 512 * 1024
 _FRAME_BYTES: Final = 1024 * 1024
 _LARGEST_FRAME_BYTES: Final = 16 * _FRAME_BYTES
 
-Send = Callable[[bytes], Awaitable[None]]
 _Link = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 

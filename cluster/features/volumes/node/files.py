@@ -18,6 +18,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import BinaryIO, Final, ParamSpec, TypeVar
 
+from cluster.durable_files import closing_descriptor
 from cluster.errors import Unavailable
 from cluster.features.volumes.node.confinement import check_result, closed_directory, path_of
 from cluster.model.room import room_bytes
@@ -91,11 +92,8 @@ def write_out(directory: Path) -> None:
     Raises:
         OSError: something could not be written.
     """
-    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
-    try:
+    with closing_descriptor(os.open(directory, os.O_RDONLY | os.O_DIRECTORY)) as descriptor:
         check_result(_libc.syncfs(descriptor), directory)
-    finally:
-        os.close(descriptor)
 
 
 def room_at(directory: Path) -> int:
@@ -106,13 +104,11 @@ def room_at(directory: Path) -> int:
 
 def mark_of(directory: Path) -> str:
     """Return what tells a directory from an earlier one of its name, or one on another disk."""
-    descriptor, version = os.open(directory, os.O_RDONLY | os.O_DIRECTORY), bytearray(8)
-    try:
+    version = bytearray(8)
+    with closing_descriptor(os.open(directory, os.O_RDONLY | os.O_DIRECTORY)) as descriptor:
         with contextlib.suppress(OSError):  # numbers of inodes are used again, with a new version
             fcntl.ioctl(descriptor, _FS_IOC_GETVERSION, version)
         return f"{os.fstat(descriptor).st_ino:x}-{version.hex()}"
-    finally:
-        os.close(descriptor)
 
 
 def digest(root: Path) -> str:

@@ -41,10 +41,8 @@ async def stay(send: Send) -> None:
 
 async def clean_up(remove: Callable[[], object]) -> None:
     """Remove files in a thread; the next start removes what remains."""
-    try:
+    with log.warning_on(ClusterError, event="cannot clean up after a transfer"):
         await in_thread(remove)
-    except ClusterError as error:
-        log.warning("cannot clean up after a transfer", error=str(error))
 
 
 async def watch_room(directory: Path, volume: str) -> None:

@@ -16,12 +16,14 @@ import re
 import stat
 import tempfile
 from collections.abc import Iterator
+from contextlib import AbstractContextManager
 from pathlib import Path
 from threading import Event, Lock
 from typing import Final
 
 import msgspec
 
+from cluster.durable_files import closing_descriptor
 from cluster.errors import RUN_AGAIN, FailedPrecondition, Unavailable
 from cluster.features.volumes.node.confinement import check_mounts, closed_directory, path_of
 from cluster.features.volumes.node.files import (
@@ -462,10 +464,6 @@ def _extended_attributes(path: bytes) -> dict[str, bytes]:
     return {name: os.getxattr(path, name, follow_symlinks=False) for name in names}
 
 
-@contextlib.contextmanager
-def _opened(path: bytes, flags: int, directory: int | None = None) -> Iterator[int]:
+def _opened(path: bytes, flags: int, directory: int | None = None) -> AbstractContextManager[int]:
     file = os.open(path, flags | os.O_NOFOLLOW | os.O_NONBLOCK, 0o600, dir_fd=directory)
-    try:
-        yield file
-    finally:
-        os.close(file)
+    return closing_descriptor(file)

@@ -16,14 +16,9 @@ from typing import Any, Final
 
 import msgspec
 
+from cluster.durable_files import closing_descriptor
 from cluster.engine.engine import Engine
-from cluster.errors import (
-    RUN_AGAIN,
-    ClusterError,
-    FailedPrecondition,
-    NotFound,
-    Unavailable,
-)
+from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, NotFound, Unavailable
 from cluster.features.volumes import steps
 from cluster.features.volumes.node.confinement import closed_directory
 from cluster.features.volumes.node.container_pauses import ContainerPauses
@@ -422,10 +417,8 @@ class VolumeSteps:
 
 async def _patch(staged: Path, batches: Received) -> None:
     def apply(directory: int, batch: bytes) -> None:
-        try:
+        with closing_descriptor(directory):  # its own, as the thread may outlive the step
             apply_patches(directory, batch)
-        finally:
-            os.close(directory)  # its own, as the thread may outlive the step
 
     with closed_directory(staged) as directory:
         async for batch in batches:
