@@ -9,18 +9,7 @@ from typing import Any
 import msgspec
 from aiohttp import web
 
-from cluster.errors import (
-    AlreadyExists,
-    ClusterError,
-    FailedPrecondition,
-    InvalidArgument,
-    NotFound,
-    OutOfSequence,
-    PermissionDenied,
-    Unauthenticated,
-    Unavailable,
-    Unimplemented,
-)
+from cluster import errors
 from stack.engine_api.redaction import without_values
 
 JSON = "application/json"
@@ -28,26 +17,26 @@ PART_BYTES = 1 << 16
 """TLS and the connection keep copies of what is written at once."""
 
 
-class Conflict(ClusterError):
+class Conflict(errors.ClusterError):
     """The request conflicts with the state of the swarm; Docker Swarm answers it with 409."""
 
 
-_STATUS: tuple[tuple[type[ClusterError], int], ...] = (
-    (InvalidArgument, 400),
-    (FailedPrecondition, 400),
-    (Unauthenticated, 401),
-    (PermissionDenied, 403),
-    (NotFound, 404),
-    (AlreadyExists, 409),
+_STATUS: tuple[tuple[type[errors.ClusterError], int], ...] = (
+    (errors.InvalidArgument, 400),
+    (errors.FailedPrecondition, 400),
+    (errors.Unauthenticated, 401),
+    (errors.PermissionDenied, 403),
+    (errors.NotFound, 404),
+    (errors.AlreadyExists, 409),
     (Conflict, 409),
     # Docker Swarm answers 500 here, and its clients retry when they read the text.
-    (OutOfSequence, 500),
-    (Unimplemented, 501),
-    (Unavailable, 503),
+    (errors.OutOfSequence, 500),
+    (errors.Unimplemented, 501),
+    (errors.Unavailable, 503),
 )
 
 
-def error_response(error: ClusterError) -> web.Response:
+def error_response(error: errors.ClusterError) -> web.Response:
     """Return the response that reports an error; a Docker client sees its kind by the status."""
     status = next((status for kind, status in _STATUS if isinstance(error, kind)), 500)
     return message_response(status, str(error))

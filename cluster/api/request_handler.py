@@ -29,6 +29,7 @@ from pathlib import Path
 
 from aiohttp import web
 
+from cluster.api import dashboard_session
 from cluster.api.authentication import (
     NEWEST_VERSION,
     AuthenticationFailures,
@@ -39,14 +40,6 @@ from cluster.api.authentication import (
 )
 from cluster.api.context import RequestContext
 from cluster.api.dashboard_files import SESSION, DashboardFiles, is_dashboard_file
-from cluster.api.dashboard_session import (
-    check_origin,
-    check_sender,
-    is_dashboard,
-    sign_in,
-    signed_out,
-    token_of_cookie,
-)
 from cluster.api.engine_compatibility import adapt_request, create_in_networks
 from cluster.api.error_response import (
     error_response,
@@ -206,9 +199,9 @@ class RequestHandler:
                 check_page(
                     lambda name: http.headers.get(name, ""), http.transport, has_effect=has_effect
                 )
-                return caller._replace(is_dashboard=is_dashboard(http))
-            if token_of_cookie(http):
-                check_sender(http, text, has_effect=has_effect)
+                return caller._replace(is_dashboard=dashboard_session.is_dashboard(http))
+            if dashboard_session.token_of_cookie(http):
+                dashboard_session.check_sender(http, text, has_effect=has_effect)
             await self._context.node.ensure_current()
             token = self._authenticate(text)
         except Unauthenticated as error:
@@ -219,14 +212,17 @@ class RequestHandler:
         if unauthenticated:
             unauthenticated.release()  # from here on it may be idle
         return Caller(
-            f"token {token.name}", token, origin_of(http), is_dashboard=is_dashboard(http)
+            f"token {token.name}",
+            token,
+            origin_of(http),
+            is_dashboard=dashboard_session.is_dashboard(http),
         )
 
     async def _change_session(self, request: ApiRequest) -> web.StreamResponse:
         """Sign a user of the dashboard in or out, who needs no credentials for that."""
-        check_origin(request.http, has_effect=True)
+        dashboard_session.check_origin(request.http, has_effect=True)
         if request.method == "DELETE":
-            return signed_out()
+            return dashboard_session.signed_out()
         text = await dashboard.token_to_sign_in(request)
         try:
             await self._context.node.ensure_current()
@@ -237,7 +233,7 @@ class RequestHandler:
         caller = Caller(f"token {token.name}", token, origin_of(request.http), is_dashboard=True)
         log.info("signed in to the dashboard", token=token.name, origin=caller.origin.place)
         response = dashboard.session_response(caller, text)
-        sign_in(response, text)
+        dashboard_session.sign_in(response, text)
         return response
 
     async def _answer(self, request: ApiRequest, caller: Caller) -> web.StreamResponse:

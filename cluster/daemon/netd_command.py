@@ -6,44 +6,33 @@ from pathlib import Path
 
 import click
 
-from cluster.daemon.command_line import (
-    DIRECTORY,
-    LOG_LEVEL,
-    SOCKET,
-    errors_printed,
-    option_of,
-    version_option,
-)
+from cluster.daemon import command_line, process_settings
 from cluster.daemon.config import DEFAULT_ENGINE, DEFAULT_NETWORK_SOCKET
-from cluster.daemon.process_settings import (
-    prepare_process,
-    run_process,
-)
 
 DEFAULT_STATE_DIR = Path("/var/lib/stackyard/netd")
 DEFAULT_PLUGIN_SOCKET = Path("/run/docker/plugins/stackyard.sock")
 TRIM_INTERVAL_S = 20.0
 
-_option = partial(option_of, "stack-netd")
+_option = partial(command_line.option_of, "stack-netd")
 
 
 @click.command("stack-netd", context_settings={"help_option_names": ["-h", "--help"]})
 @_option(
     "--state-dir",
-    type=DIRECTORY,
+    type=command_line.DIRECTORY,
     default=DEFAULT_STATE_DIR,
     help="Directory in which the wanted networks are kept for the next start.",
 )
 @_option(
     "--socket",
     "control_socket",
-    type=SOCKET,
+    type=command_line.SOCKET,
     default=DEFAULT_NETWORK_SOCKET,
     help="Unix socket on which the node's stackd says what should be.",
 )
 @_option(
     "--plugin-socket",
-    type=SOCKET,
+    type=command_line.SOCKET,
     default=DEFAULT_PLUGIN_SOCKET,
     help="Unix socket on which the local Docker Engine finds the network driver.",
 )
@@ -52,8 +41,8 @@ _option = partial(option_of, "stack-netd")
     default=DEFAULT_ENGINE,
     help="The local Docker Engine, as unix://PATH; asked which containers still exist.",
 )
-@_option("--log-level", type=LOG_LEVEL, default="info")
-@version_option("stack-netd")
+@_option("--log-level", type=command_line.LOG_LEVEL, default="info")
+@command_line.version_option("stack-netd")
 def netd(
     *, state_dir: Path, control_socket: Path, plugin_socket: Path, engine: str, log_level: str
 ) -> None:
@@ -67,14 +56,14 @@ def netd(
     """
     if not engine.startswith("unix:///"):
         raise click.BadParameter(f"{engine!r} is not unix:///PATH", param_hint="--engine")
-    prepare_process(log_level)
+    process_settings.prepare_process(log_level)
     from cluster.network.netd_process import NetworkProcess  # --help does not need it
 
-    with errors_printed("stack-netd"):
+    with command_line.errors_printed("stack-netd"):
         process = NetworkProcess(
             state_dir=state_dir.absolute(),
             control_socket=control_socket.absolute(),
             plugin_socket=plugin_socket.absolute(),
             engine_socket=Path(engine.removeprefix("unix://")),
         )
-        asyncio.run(run_process(process.run, TRIM_INTERVAL_S))
+        asyncio.run(process_settings.run_process(process.run, TRIM_INTERVAL_S))

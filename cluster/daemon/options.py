@@ -9,15 +9,8 @@ from typing import Any, Final
 import click
 from click.core import ParameterSource
 
+from cluster.daemon import config
 from cluster.daemon.command_line import DIRECTORY, LOG_LEVEL, SOCKET, Decorator, option_of
-from cluster.daemon.config import (
-    DEFAULT_ENGINE,
-    DEFAULT_NETWORK_SOCKET,
-    DEFAULT_RUN_DIR,
-    DEFAULT_SOCKET,
-    DEFAULT_STATE_DIR,
-    DaemonConfig,
-)
 from cluster.daemon.tcp_hosts import tcp_endpoints
 from cluster.errors import InvalidArgument
 from cluster.executor.node_description import parse_generic_resources
@@ -33,13 +26,13 @@ _OPTIONS: Final[tuple[Decorator, ...]] = (
     _option(
         "--state-dir",
         type=DIRECTORY,
-        default=DEFAULT_STATE_DIR,
+        default=config.DEFAULT_STATE_DIR,
         help="Directory for certificates, the replicated log and what the agent remembers.",
     ),
     _option(
         "--socket",
         type=SOCKET,
-        default=DEFAULT_SOCKET,
+        default=config.DEFAULT_SOCKET,
         help="Unix socket on which to serve the Docker Engine API.",
     ),
     _option(
@@ -80,14 +73,16 @@ _OPTIONS: Final[tuple[Decorator, ...]] = (
     _option(
         "--run-dir",
         type=DIRECTORY,
-        default=DEFAULT_RUN_DIR,
+        default=config.DEFAULT_RUN_DIR,
         help="Directory below which secrets and configs of tasks are mounted, in memory only.",
     ),
-    _option("--engine", default=DEFAULT_ENGINE, help="The local Docker Engine, as unix://PATH."),
+    _option(
+        "--engine", default=config.DEFAULT_ENGINE, help="The local Docker Engine, as unix://PATH."
+    ),
     _option(
         "--network-socket",
         type=SOCKET,
-        default=DEFAULT_NETWORK_SOCKET,
+        default=config.DEFAULT_NETWORK_SOCKET,
         help="Unix socket of the network process, which joins tasks to the cluster's networks.",
     ),
     click.option(
@@ -136,7 +131,7 @@ def daemon_options(command: Any) -> Any:
     return command
 
 
-def daemon_config(options: Mapping[str, Any]) -> DaemonConfig:
+def daemon_config(options: Mapping[str, Any]) -> config.DaemonConfig:
     """Check the values of the options, as click has parsed them.
 
     Raises:
@@ -168,7 +163,7 @@ def daemon_config(options: Mapping[str, Any]) -> DaemonConfig:
         )
     except InvalidArgument as wrong:
         raise click.UsageError(str(wrong)) from wrong
-    return DaemonConfig(
+    return config.DaemonConfig(
         state_dir=options["state_dir"].absolute(),
         socket=options["socket"].absolute(),
         tcp=tcp,
@@ -205,7 +200,7 @@ def parse_settings(arguments: Sequence[str]) -> Settings:
     return given
 
 
-def config_of(settings: Settings) -> DaemonConfig:
+def config_of(settings: Settings) -> config.DaemonConfig:
     """Return the configuration of a daemon with these options.
 
     Raises:

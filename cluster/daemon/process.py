@@ -16,23 +16,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
 
-from cluster.api.local_node import (
-    LOCKED_LEAVES,
-    NOT_PART_OF_SWARM,
-    Extensions,
-    InitRequest,
-    JoinRequest,
-    LeaderRequired,
-    LocalNodeInfo,
-    LogSource,
-    NetworkAttachments,
-    ReadBackup,
-    RemoteContainers,
-    RestoreRequest,
-    RetainedState,
-    already_in_swarm,
-    not_manager,
-)
+from cluster.api import local_node
 from cluster.api.server import ApiServer
 from cluster.ca.credentials import NodeCredentials
 from cluster.ca.node_lock import NodeLock
@@ -99,9 +83,9 @@ def new_id() -> str:
     return id_from_int(secrets.randbelow(36**ID_LENGTH))
 
 
-def extensions_of(features: Sequence[Feature]) -> Extensions:
+def extensions_of(features: Sequence[Feature]) -> local_node.Extensions:
     """Return what features add to the API."""
-    return Extensions(
+    return local_node.Extensions(
         routes=[route for feature in features for route in feature.routes],
         admission=tuple(feature.admission for feature in features),
         metrics=[feature.metrics for feature in features],
@@ -202,13 +186,15 @@ class NodeProcess:
         """Return the host's monotonic time."""
         return self._clock.monotonic_s()
 
-    def info(self) -> LocalNodeInfo:
+    def info(self) -> local_node.LocalNodeInfo:
         member = self._member
         if self._locked is not None:
-            return LocalNodeInfo(node_id=self._locked.node_id, local_state="locked")
+            return local_node.LocalNodeInfo(node_id=self._locked.node_id, local_state="locked")
         if member is None:
-            return LocalNodeInfo(local_state="pending" if self._is_joining else "inactive")
-        return LocalNodeInfo(
+            return local_node.LocalNodeInfo(
+                local_state="pending" if self._is_joining else "inactive"
+            )
+        return local_node.LocalNodeInfo(
             node_id=member.membership.node_id,
             addr=member.membership.advertise_addr,
             is_translated=member.membership.is_translated,
@@ -226,13 +212,13 @@ class NodeProcess:
 
     def manager(self) -> ManagerRole:
         if self._manager is None:
-            raise not_manager(self.info())
+            raise local_node.not_manager(self.info())
         return self._manager
 
     def store(self) -> ClusterStore:
         manager = self.manager()
         if not manager.store.is_leader:
-            raise LeaderRequired
+            raise local_node.LeaderRequired
         return manager.store
 
     def replica(self) -> ClusterStore:
@@ -250,7 +236,7 @@ class NodeProcess:
             await manager.ensure_current()
             manager.is_informed = True
 
-    def logs(self) -> LogSource:
+    def logs(self) -> local_node.LogSource:
         return self._leader().logs
 
     def part(self, kind: type[T]) -> T:
@@ -273,12 +259,12 @@ class NodeProcess:
             if not manager.store.leader:
                 found = await diagnose_managers(manager.store, manager.connect)
                 return (*manager.rivals.findings(), *found)
-        raise LeaderRequired
+        raise local_node.LeaderRequired
 
-    def containers(self) -> RemoteContainers:
+    def containers(self) -> local_node.RemoteContainers:
         return self.manager().containers
 
-    def attachments(self) -> NetworkAttachments:
+    def attachments(self) -> local_node.NetworkAttachments:
         return self._worker().plain_containers
 
     def network_view(self) -> NodeView | None:
@@ -286,7 +272,7 @@ class NodeProcess:
 
     def _worker(self) -> WorkerRole:
         if self._member is None:
-            raise not_manager(self.info())
+            raise local_node.not_manager(self.info())
         return self._member.worker
 
     def _leader(self) -> ManagerRole:
@@ -295,14 +281,14 @@ class NodeProcess:
 
     # -- changes of the membership ------------------------------------------------------------
 
-    async def init(self, request: InitRequest) -> NodeId:
+    async def init(self, request: local_node.InitRequest) -> NodeId:
         async with self._changing:
             if self._locked is not None:
-                raise not_manager(self.info())
+                raise local_node.not_manager(self.info())
             if self._member is not None:
                 if request.force_new_cluster:
                     return await self._force_new_cluster(self._member, request)
-                raise already_in_swarm()
+                raise local_node.already_in_swarm()
             addresses = resolve_addresses(request)
             await _check_engine(self._config.engine_socket)
             if encrypts_all(request.spec.labels):
@@ -310,10 +296,10 @@ class NodeProcess:
             first = init_cluster(request, addresses, self._clock, new_id)
             return await self._become_member(*first)
 
-    async def join(self, request: JoinRequest) -> None:
+    async def join(self, request: local_node.JoinRequest) -> None:
         async with self._changing:
             if self._member is not None or self._locked is not None:
-                raise already_in_swarm()
+                raise local_node.already_in_swarm()
             remotes = tuple(with_port(addr) for addr in request.remote_addrs if addr)
             addresses = await asyncio.to_thread(resolve_addresses, request, remotes)
             await _check_engine(self._config.engine_socket)
@@ -322,16 +308,16 @@ class NodeProcess:
             )
             await self._become_member(*joined)
 
-    async def leave(self, *, force: bool) -> RetainedState | None:
+    async def leave(self, *, force: bool) -> local_node.RetainedState | None:
         async with self._changing:
             member = self._member
             if self._locked is not None:
                 if not force:
-                    raise Unavailable(LOCKED_LEAVES)
+                    raise Unavailable(local_node.LOCKED_LEAVES)
                 await self._remove_from_engine(self._locked)
                 return await self._leave_behind(await self._prepared_place())
             if member is None:
-                raise Unavailable(NOT_PART_OF_SWARM)
+                raise Unavailable(local_node.NOT_PART_OF_SWARM)
             if member.manager is not None and not force:
                 raise Unavailable(member.manager.leave_warning())
             manager, is_last = member.manager, member.membership.role == "manager"
@@ -356,12 +342,14 @@ class NodeProcess:
         # deriving the key takes a while
         return await asyncio.to_thread(encrypt_backup, state, passphrase, self.now())
 
-    async def restore(self, request: RestoreRequest, content: bytes | ReadBackup) -> NodeId:
+    async def restore(
+        self, request: local_node.RestoreRequest, content: bytes | local_node.ReadBackup
+    ) -> NodeId:
         from cluster.replication.backup_file import decrypt_backup
 
         async with self._changing:
             if self._member is not None or self._locked is not None:
-                raise already_in_swarm()
+                raise local_node.already_in_swarm()
             addresses = resolve_addresses(request)
             await _check_engine(self._config.engine_socket)
             if isinstance(content, bytes):
@@ -386,10 +374,10 @@ class NodeProcess:
                 async with asyncio.timeout(JOIN_TIMEOUT_S):
                     await member.wait_ready()
 
-    async def _force_new_cluster(self, member: Member, request: InitRequest) -> NodeId:
+    async def _force_new_cluster(self, member: Member, request: local_node.InitRequest) -> NodeId:
         """Make this manager the only one, with the state that it has."""
         if member.manager is None:
-            raise not_manager(self.info())
+            raise local_node.not_manager(self.info())
         if not request.depose_managers:
             await member.manager.check_majority_lost()
         membership = member.membership
@@ -536,7 +524,7 @@ class NodeProcess:
     async def _prepared_place(self) -> Path:
         return await asyncio.to_thread(self._former.prepare, self._clock.now())
 
-    async def _leave_behind(self, place: Path | None) -> RetainedState | None:
+    async def _leave_behind(self, place: Path | None) -> local_node.RetainedState | None:
         """End the membership; archive the manager's state in `place`, if one is given."""
         await self._end_roles()
         if not self._state_dir.raft.is_dir():
@@ -547,7 +535,7 @@ class NodeProcess:
         if place is None:
             return None
         log.warning("archived the state of the last manager", directory=str(place))
-        return RetainedState(directory=str(place), until=self._former.ends_at(place))
+        return local_node.RetainedState(directory=str(place), until=self._former.ends_at(place))
 
     async def _remove_from_engine(self, locked: Membership) -> None:
         """Remove the tasks of a locked manager, which has no agent."""

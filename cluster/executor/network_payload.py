@@ -10,18 +10,11 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from cluster.executor.create_payload import CLUSTER_LABEL, driver_options
+from cluster.model import network_view
 from cluster.model.dns_search import EngineResolver, with_search_domain
 from cluster.model.endpoint import NetworkAttachment
 from cluster.model.ids import ClusterId
 from cluster.model.ipv6_endpoint import ipv6_options, resolver_address
-from cluster.model.network_view import (
-    ADDRESS6_OPTION,
-    ADDRESS_OPTION,
-    DRIVER_NAME,
-    GATEWAY_OPTION,
-    NETWORK_OPTION,
-    NetworkView,
-)
 from cluster.model.spec_struct import Json, kept
 from cluster.model.task import Task
 from stack.engine_api.well_known import PREDEFINED_NETWORKS
@@ -31,7 +24,7 @@ class JoinedNetwork(NamedTuple):
     """A network of a task, its name on the node's engine, and the service's driver options."""
 
     attachment: NetworkAttachment
-    network: NetworkView
+    network: network_view.NetworkView
     is_ingress: bool
     engine_name: str
     options: Mapping[str, str] = {}
@@ -39,26 +32,26 @@ class JoinedNetwork(NamedTuple):
     api_version: tuple[int, int] = (0, 0)  # of the engine
 
 
-def network_request(network: NetworkView, cluster_id: ClusterId) -> Json:
+def network_request(network: network_view.NetworkView, cluster_id: ClusterId) -> Json:
     """Return the body of ``POST /networks/create`` for a network of the cluster."""
     return {
         "Name": network.name,
-        "Driver": DRIVER_NAME,
+        "Driver": network_view.DRIVER_NAME,
         "Internal": network.is_internal,
         "IPAM": {"Driver": "null"},
-        "Options": {NETWORK_OPTION: network.id},
+        "Options": {network_view.NETWORK_OPTION: network.id},
         "Labels": {CLUSTER_LABEL: cluster_id},
     }
 
 
 def endpoint_settings(joined: JoinedNetwork) -> Json:
     """Return the ``EndpointSettings`` of a task in one of its networks."""
-    options = {**joined.options, ADDRESS_OPTION: joined.attachment.address}
+    options = {**joined.options, network_view.ADDRESS_OPTION: joined.attachment.address}
     if joined.is_ingress:
-        options[GATEWAY_OPTION] = "1"
+        options[network_view.GATEWAY_OPTION] = "1"
         own, subnet = joined.attachment.address.partition("/")[0], joined.network.ipv6
         if subnet and any(task.address == own and task.address6 for task in joined.network.tasks):
-            options[ADDRESS6_OPTION] = subnet.with_length(subnet.address_of(own))
+            options[network_view.ADDRESS6_OPTION] = subnet.with_length(subnet.address_of(own))
     else:
         ipv6, ipv4 = joined.network.ipv6, joined.attachment.address
         options |= ipv6_options(ipv6, ipv4, joined.address6, joined.api_version)

@@ -11,13 +11,7 @@ from typing import Final
 
 import msgspec
 
-from cluster.model.diagnosis import (
-    FIREWALL_CLOSED,
-    FIREWALL_FLUSHED,
-    FIREWALL_MISSING,
-    FIREWALL_OPEN,
-    FIREWALL_STRICT,
-)
+from cluster.model import diagnosis
 from cluster.network.host_firewall import FORWARDING, ForwardChain, forward_chain
 from cluster.network.nftables import Nftables, RulesError
 
@@ -75,13 +69,13 @@ def findings(host: HostRules) -> Iterator[str]:
     chain = host.chain or ForwardChain()
     is_closed = chain.drops or bool(host.firewalld) or bool(_DROPPING.search(host.chains))
     if host.forwards and not host.is_router and not is_closed:
-        yield FIREWALL_OPEN if chain.has_engine_rules else FIREWALL_MISSING
+        yield diagnosis.FIREWALL_OPEN if chain.has_engine_rules else diagnosis.FIREWALL_MISSING
     if host.backend.startswith("nftables") and chain.drops and not chain.has_own_chain:
-        yield FIREWALL_CLOSED
+        yield diagnosis.FIREWALL_CLOSED
     elif chain.is_flushed:
-        yield FIREWALL_FLUSHED
+        yield diagnosis.FIREWALL_FLUSHED
     if _STRICT in host.firewalld:
-        yield FIREWALL_STRICT
+        yield diagnosis.FIREWALL_STRICT
 
 
 def _listed(rules: Nftables, command: str) -> str:

@@ -8,14 +8,8 @@ all of them to `stack cluster doctor`.
 from collections.abc import Mapping
 from contextlib import closing
 
-from cluster.network import namespaces
+from cluster.network import device_names, namespaces
 from cluster.network.conntrack import Conntrack
-from cluster.network.device_names import (
-    NAMESPACE_PREFIX,
-    is_router_link,
-    namespace_name,
-    router_link,
-)
 from cluster.network.ingress import is_to_uplink
 from cluster.network.overlay import Overlay
 from cluster.network.probe import PROBE_NETWORKS
@@ -28,17 +22,17 @@ def find_orphans(
     """Return orphaned links, each with its network, and orphaned namespaces."""
     links_of: dict[str, set[str]] = {i: set() for i in overlays}
     for endpoint_id, endpoint in endpoints.items():
-        links_of.setdefault(endpoint.network_id, set()).add(router_link(endpoint_id))
+        links_of.setdefault(endpoint.network_id, set()).add(device_names.router_link(endpoint_id))
     links = [
         (overlay, name)
         for network_id, overlay in overlays.items()
         for name in overlay.netlink.links()
-        if is_router_link(name) and name not in links_of[network_id]
+        if device_names.is_router_link(name) and name not in links_of[network_id]
     ]
-    wanted = {namespace_name(network_id) for network_id in links_of}
+    wanted = {device_names.namespace_name(network_id) for network_id in links_of}
     if is_probing:
-        wanted.update(map(namespace_name, PROBE_NETWORKS))
-    return links, sorted(namespaces.names(NAMESPACE_PREFIX) - wanted)
+        wanted.update(map(device_names.namespace_name, PROBE_NETWORKS))
+    return links, sorted(namespaces.names(device_names.NAMESPACE_PREFIX) - wanted)
 
 
 def describe_orphans(

@@ -14,17 +14,7 @@ from cluster.errors import FailedPrecondition, Unavailable
 from cluster.model.encryption import USER_SPACE
 from cluster.model.ipv6 import Ipv6Subnet
 from cluster.model.network import MIN_IPV6_MTU
-from cluster.network import namespaces, source_guard, wireguard
-from cluster.network.device_names import (
-    ROUTER_MAC,
-    TUNNEL,
-    VXLAN_OVERHEAD_V4_BYTES,
-    VXLAN_OVERHEAD_V6_BYTES,
-    container_link,
-    namespace_name,
-    router_link,
-    task_mac,
-)
+from cluster.network import device_names, namespaces, source_guard, wireguard
 from cluster.network.netlink import KernelChanges, Netlink
 from cluster.network.overlay_plan import OverlayPlan, Tunnel, difference, reachable
 
@@ -51,7 +41,11 @@ def tunnel_end(host: Netlink, address: str, wanted_mtu: int = 0) -> tuple[str, i
     source, size = address, host.mtu_at(address) if address else None
     if address and size is None and (own := host.source_address_to(address)):
         source, size = own, host.mtu_at(own)
-    overhead = VXLAN_OVERHEAD_V6_BYTES if ":" in source else VXLAN_OVERHEAD_V4_BYTES
+    overhead = (
+        device_names.VXLAN_OVERHEAD_V6_BYTES
+        if ":" in source
+        else device_names.VXLAN_OVERHEAD_V4_BYTES
+    )
     largest = max(DEFAULT_MTU_BYTES, wanted_mtu + overhead)
     return source, min(size or DEFAULT_MTU_BYTES, largest, 65535) - overhead
 
@@ -72,7 +66,7 @@ class Overlay:
 
         The tunnel sends and receives in the namespace of `underlay`, by default the host's.
         """
-        self.name = namespace_name(network_id)
+        self.name = device_names.namespace_name(network_id)
         self._host = host
         self.underlay = underlay
         if not namespaces.exists(self.name):
@@ -123,16 +117,16 @@ class Overlay:
         found = self.netlink.tunnel()
         if found is None or replace(found, mtu=wanted.mtu) != wanted:
             self._applied = None
-            self.netlink.delete_link(TUNNEL)
+            self.netlink.delete_link(device_names.TUNNEL)
             (self.underlay or self._host).add_tunnel(wanted, self.netlink)
         elif found != wanted:
-            self.netlink.set_up(TUNNEL, mtu=wanted.mtu)
-        key = ("net", "ipv4", "conf", TUNNEL, "rp_filter")
+            self.netlink.set_up(device_names.TUNNEL, mtu=wanted.mtu)
+        key = ("net", "ipv4", "conf", device_names.TUNNEL, "rp_filter")
         namespaces.write_sysctls(self.name, {key: int(strict)})
         if self.underlay is not None and wireguard.implementation() == USER_SPACE:
             with contextlib.suppress(OSError):  # then it is only slower
                 namespaces.write_device_setting(
-                    self.name, TUNNEL, "gro_flush_timeout", MERGE_WAIT_NS
+                    self.name, device_names.TUNNEL, "gro_flush_timeout", MERGE_WAIT_NS
                 )
         self._tunnel = wanted
         self.mtu = wanted.mtu
@@ -150,7 +144,7 @@ class Overlay:
                 )
             if not source_guard.exists(self.name):
                 source_guard.load(self.name, strict=strict)
-            values |= with_ipv6("lo") | with_ipv6(TUNNEL)
+            values |= with_ipv6("lo") | with_ipv6(device_names.TUNNEL)
             values |= {("net", "ipv6", "conf", "all", "forwarding"): 1}
         namespaces.write_sysctls(self.name, values)
 
@@ -167,10 +161,10 @@ class Overlay:
         """
         if not self.mtu or (address6 and self._ipv6 is None):
             raise Unavailable(f"network {self.name} could not be created on this node yet")
-        name, peer = container_link(endpoint_id), router_link(endpoint_id)
+        name, peer = device_names.container_link(endpoint_id), device_names.router_link(endpoint_id)
         self._host.delete_link(name)
         self.netlink.delete_link(peer)
-        self._host.add_veth_pair(name, peer, self.name, self.mtu, peer_mac=ROUTER_MAC)
+        self._host.add_veth_pair(name, peer, self.name, self.mtu, peer_mac=device_names.ROUTER_MAC)
         namespaces.write_sysctls(
             self.name,
             {
@@ -180,18 +174,18 @@ class Overlay:
             },
         )
         self.netlink.set_up(peer)
-        self.netlink.add_container_route(address, peer, mac or task_mac(address))
+        self.netlink.add_container_route(address, peer, mac or device_names.task_mac(address))
         if address6 and self._ipv6 is not None:
             namespaces.write_sysctls(self.name, with_ipv6(peer))
             # IPv6 has no proxy for a whole subnet, so the container sends all to the gateway.
             self.netlink.add_address(peer, self._ipv6.gateway, 128)
-            self.netlink.add_container_route(address6, peer, mac or task_mac(address))
+            self.netlink.add_container_route(address6, peer, mac or device_names.task_mac(address))
         return name
 
     def detach(self, endpoint_id: str) -> None:
         """Remove both ends of a container's link, if they exist."""
-        self.netlink.delete_link(router_link(endpoint_id))
-        self._host.delete_link(container_link(endpoint_id))
+        self.netlink.delete_link(device_names.router_link(endpoint_id))
+        self._host.delete_link(device_names.container_link(endpoint_id))
 
     def close(self) -> None:
         """Close all sockets and leave the namespace in place."""
@@ -200,6 +194,8 @@ class Overlay:
 
     def remove(self) -> None:
         """Remove the namespace with everything in it."""
-        self.netlink.delete_link(TUNNEL)  # first, so that a new device can have the VNI
+        self.netlink.delete_link(
+            device_names.TUNNEL
+        )  # first, so that a new device can have the VNI
         self.close()
         namespaces.remove(self.name)

@@ -23,17 +23,9 @@ from cluster.model.service import Service, UpdateStatus
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp, after
+from cluster.orchestrator import update_failures
 from cluster.orchestrator.slot_reconciler import SlotReconciler
 from cluster.orchestrator.slots import TASK_WRITES, Slot, plan_of
-from cluster.orchestrator.update_failures import (
-    ended_for_good,
-    is_in_progress,
-    is_paused,
-    is_rollback,
-    last_monitor_ns,
-    monitor_ns,
-    policy_in_force,
-)
 from cluster.store.change import Plan
 
 TRIAL_NS = 2 * SECOND_NS
@@ -56,7 +48,7 @@ class RollingUpdate:
         self.wake_times: list[Timestamp] = []
         self._service = service
         self._status = service.update_status
-        self._config = policy_in_force(service)
+        self._config = update_failures.policy_in_force(service)
         self._reconciler = reconciler
         self._now = now
 
@@ -87,7 +79,7 @@ class RollingUpdate:
         if is_over and not any(map(self._reconciler.needs_update, slots)):
             outdated_slots = 0  # a node has returned that was down during the update
         status = self._started(outdated_slots)
-        if status is not None and is_in_progress(status):
+        if status is not None and update_failures.is_in_progress(status):
             status = self._continue(status, slots, kept, may_finish=may_finish)
         service = replace(self._service, update_status=status)
         changed = () if service == stored else (service,)
@@ -97,11 +89,11 @@ class RollingUpdate:
     def _started(self, outdated_slots: int) -> UpdateStatus | None:
         """Return the status with the number of outdated slots; start an update if needed."""
         status = self._status
-        if not outdated_slots or is_paused(status):
+        if not outdated_slots or update_failures.is_paused(status):
             return status
-        if status is None or not is_in_progress(status):
+        if status is None or not update_failures.is_in_progress(status):
             # after a rollback this is a slot that was left out, as on a paused node
-            rolls_back = is_rollback(status)
+            rolls_back = update_failures.is_rollback(status)
             return UpdateStatus(
                 state="rollback_started" if rolls_back else "updating",
                 started_at=self._now,
@@ -141,7 +133,7 @@ class RollingUpdate:
         since = [task.running_since for task in map(self._settled_task, slots) if task is not None]
         if not since or self._config.failure_action == "continue":
             return False
-        until = after(min(since), min(TRIAL_NS, monitor_ns(self._config)))
+        until = after(min(since), min(TRIAL_NS, update_failures.monitor_ns(self._config)))
         self.wake_times.append(until)
         return until > self._now
 
@@ -160,7 +152,7 @@ class RollingUpdate:
             if task is None:
                 return status
             ends.append(task.running_since)
-        done_at = after(max(ends), last_monitor_ns(self._config))
+        done_at = after(max(ends), update_failures.last_monitor_ns(self._config))
         if done_at > self._now:
             self.wake_times.append(done_at)
             return status
@@ -202,10 +194,11 @@ class RollingUpdate:
         status = task.status
         if task.spec_version != self._service.spec_version:
             return False
-        return ended_for_good(task) or (
+        return update_failures.ended_for_good(task) or (
             bool(task.running_since)
             and status.state.is_terminal
-            and status.timestamp > after(task.running_since, monitor_ns(self._config))
+            and status.timestamp
+            > after(task.running_since, update_failures.monitor_ns(self._config))
         )
 
 

@@ -35,15 +35,9 @@ from cluster.model.service import DEFAULT_STOP_GRACE_PERIOD_NS, Service
 from cluster.model.task import Task, TaskStatus
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp, after
+from cluster.orchestrator import restart_policy
 from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from cluster.orchestrator.pre_start import is_first_task, steps_of_next_task
-from cluster.orchestrator.restart_policy import (
-    RESTART_NOW,
-    RestartDecision,
-    ended_by_itself,
-    restart_after_end,
-    restart_after_loss,
-)
 from cluster.orchestrator.slots import Slot, SlotKey
 from cluster.orchestrator.update_failures import is_paused, policy_in_force
 from cluster.store.state import ClusterState
@@ -129,7 +123,7 @@ class SlotReconciler:
 
     def replace_outdated(self, slot: Slot) -> None:
         """Create the replacement of an outdated task that runs."""
-        self._create(slot, RESTART_NOW)
+        self._create(slot, restart_policy.RESTART_NOW)
 
     def current_task(self, slot: Slot) -> Task | None:
         """Return the task that may stay: not outdated, not lost, and not to be moved."""
@@ -238,19 +232,21 @@ class SlotReconciler:
         return (
             task.start_after > self.now
             and task.status.state is not TaskState.SHUTDOWN
-            and ended_by_itself(task)
+            and restart_policy.ended_by_itself(task)
             and not self.is_outdated(task)
         )
 
-    def _restart_decision(self, latest: Task | None, slot: Slot) -> RestartDecision | None:
+    def _restart_decision(
+        self, latest: Task | None, slot: Slot
+    ) -> restart_policy.RestartDecision | None:
         """Decide on a task after the latest one; None for no replacement."""
         if latest is None or self.is_outdated(latest):
-            return RESTART_NOW
-        if ended_by_itself(latest):
-            return restart_after_end(latest, slot.stored, self.now)
-        decision = restart_after_loss(latest, self.now)
+            return restart_policy.RESTART_NOW
+        if restart_policy.ended_by_itself(latest):
+            return restart_policy.restart_after_end(latest, slot.stored, self.now)
+        decision = restart_policy.restart_after_loss(latest, self.now)
         if decision is None and self._was_cancelled(latest):
-            return RESTART_NOW
+            return restart_policy.RESTART_NOW
         return decision
 
     def _was_cancelled(self, task: Task) -> bool:
@@ -263,7 +259,7 @@ class SlotReconciler:
         was_passed_over = is_first_task(task) and task.status.container is None
         return task.status.state is TaskState.SHUTDOWN and (is_of_before or was_passed_over)
 
-    def _create(self, slot: Slot, decision: RestartDecision) -> None:
+    def _create(self, slot: Slot, decision: restart_policy.RestartDecision) -> None:
         waits = decision.start_after > self.now
         may_run = (
             not waits and not self.only_prepares and (self._is_start_first or self.have_ended(slot))

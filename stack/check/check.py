@@ -8,22 +8,12 @@ from collections.abc import Callable, Iterable, Iterator
 
 from msgspec.structs import replace
 
+from stack.check import rules
 from stack.check.kept_storage import kept_storage
 from stack.check.project import Place, Project
 from stack.check.project_paths import first_deployed, of_note
 from stack.check.refusals import refusals, unfollowed_schedules
 from stack.check.rule import Finding, Severity
-from stack.check.rules import (
-    AGAINST_SPECIFICATION,
-    NOT_APPLIED,
-    NOT_LOADED,
-    REFUSED,
-    find,
-    in_order,
-    of_loader,
-    of_notice,
-    placed,
-)
 from stack.check.specification import violations
 from stack.compose.interpolation import interpolate_tree
 from stack.compose.keys import ROOT
@@ -55,15 +45,15 @@ def check(
     project: Project | None = None
     if tree is not None:
         project = Project(tree, nodes=nodes, read_file=source.read_file)
-        findings += find(project)
+        findings += rules.find(project)
     refusal: Finding | None = None
     try:
         loaded = load(source, stack, profiles)
     except ComposeError as error:
-        refusal = of_loader(NOT_LOADED, str(error), files)
+        refusal = rules.of_loader(rules.NOT_LOADED, str(error), files)
         findings.append(refusal)
     else:
-        findings += map(of_notice, loaded.notices)
+        findings += map(rules.of_notice, loaded.notices)
         loaded, notes = first_deployed(loaded)
         decided = {note.key for note in notes}
         findings = [one for one in findings if one.rule not in _OF_PATHS or one.path not in decided]
@@ -71,8 +61,8 @@ def check(
         findings += _of_translation(loaded, project, tuple(findings))
     findings += _of_specification(source, refusal)
     if tree is not None:
-        findings = [placed(finding, tree) for finding in findings]
-    return in_order(findings, files)
+        findings = [rules.placed(finding, tree) for finding in findings]
+    return rules.in_order(findings, files)
 
 
 def merged_tree(source: Source, stack: str) -> Mapping | None:
@@ -101,7 +91,7 @@ def _of_specification(source: Source, refusal: Finding | None) -> Iterator[Findi
     severity = Severity.WARNING if refusal is None else Severity.ERROR
     for place, message in violations(source):
         if refusal is None or not _is_same(refusal, place, message):
-            yield replace(AGAINST_SPECIFICATION.finding(place, message), severity=severity)
+            yield replace(rules.AGAINST_SPECIFICATION.finding(place, message), severity=severity)
 
 
 def _is_same(refusal: Finding, place: Place, message: str) -> bool:
@@ -129,14 +119,15 @@ def _of_translation(
     try:
         wanted = stack_spec(loaded.compose, loaded.root)
     except ComposeError as error:
-        yield of_loader(NOT_LOADED, str(error), ())
+        yield rules.of_loader(rules.NOT_LOADED, str(error), ())
         return
     yield from (
-        of_loader(NOT_APPLIED, note, ()) for note in (*wanted.notes, *unfollowed_schedules(wanted))
+        rules.of_loader(rules.NOT_APPLIED, note, ())
+        for note in (*wanted.notes, *unfollowed_schedules(wanted))
     )
     yield from kept_storage(project, wanted) if project is not None else ()
     said = {(one.rule, one.path) for one in known}
     for refusal in refusals(wanted):
         path = refusal.place.path.removesuffix(".published")
         if not said & {("port-taken", path), ("network-driver", path)}:
-            yield REFUSED.finding(refusal.place, refusal.text)
+            yield rules.REFUSED.finding(refusal.place, refusal.text)

@@ -5,14 +5,7 @@ import click
 from stack.cli.filters import NETWORK_KEYS, Wanted, filter_option
 from stack.console.command_context import pairs, pass_client, print_warnings
 from stack.console.option_groups import repeated_option, text_option
-from stack.console.output.tables import (
-    Listing,
-    label_list,
-    list_options,
-    object_format_option,
-    short_id,
-    show_objects,
-)
+from stack.console.output import tables
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
@@ -30,9 +23,9 @@ def network() -> None:
 
 @network.command("ls")
 @filter_option(*NETWORK_KEYS)
-@list_options
+@tables.list_options
 @pass_client
-def ls(client: EngineClient, *, wanted: Wanted, listing: Listing) -> None:
+def ls(client: EngineClient, *, wanted: Wanted, listing: tables.Listing) -> None:
     """List the networks of the cluster.
 
     With --filter scope=local, lists those of the connected node.
@@ -40,13 +33,13 @@ def ls(client: EngineClient, *, wanted: Wanted, listing: Listing) -> None:
     found = client.networks({"scope": ["swarm"], **wanted})
     rows = [
         {
-            "ID": short_id(one["Id"]),
+            "ID": tables.short_id(one["Id"]),
             "Name": one["Name"],
             "Driver": one.get("Driver", ""),
             "Scope": one.get("Scope", ""),
             "Internal": str(bool(one.get("Internal"))).lower(),
             "IPv6": str(bool(one.get("EnableIPv6"))).lower(),
-            "Labels": label_list(one.get("Labels")),
+            "Labels": tables.label_list(one.get("Labels")),
         }
         for one in sorted(found, key=lambda one: one["Name"])
     ]
@@ -106,7 +99,7 @@ def create(  # noqa: PLR0913 - one for each option
 @click.argument("names", nargs=-1, required=True, metavar="NETWORK...")
 @click.option("--check", is_flag=True, help="Add a diagnosis; takes about five seconds.")
 @click.option("--counters", is_flag=True, help="Add the network statistics of all nodes.")
-@object_format_option
+@tables.object_format_option
 @pass_client
 def inspect(
     client: EngineClient, names: tuple[str, ...], *, check: bool, counters: bool, form: str
@@ -139,7 +132,9 @@ def inspect(
             f"network {shown['Name']}: no counters from node {one['Node']}: {one['Reason']}"
             for one in shown["Counters"]["Missing"]
         )
-    show_objects(found, form, may_lack=("Counters", "Findings", "Services", "Peers", "Encryption"))
+    tables.show_objects(
+        found, form, may_lack=("Counters", "Findings", "Services", "Peers", "Encryption")
+    )
 
 
 @network.command("rm")

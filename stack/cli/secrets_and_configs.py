@@ -10,14 +10,7 @@ from stack.console.command_context import pairs, pass_client
 from stack.console.confirmation import confirm, yes_option
 from stack.console.files import read_bytes
 from stack.console.option_groups import repeated_option, text_option
-from stack.console.output.tables import (
-    Listing,
-    age,
-    label_list,
-    list_options,
-    object_format_option,
-    show_objects,
-)
+from stack.console.output import tables
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import FileKind, Json, Named
@@ -33,9 +26,9 @@ def _group(kind: FileKind, name: str, summary: str) -> click.Group:
 
     @group.command("ls", help=f"List {kind}s.")
     @filter_option(*FILE_KEYS)
-    @list_options
+    @tables.list_options
     @pass_client
-    def ls(client: EngineClient, *, wanted: Wanted, listing: Listing) -> None:
+    def ls(client: EngineClient, *, wanted: Wanted, listing: tables.Listing) -> None:
         rows = _rows(client.files(kind, wanted), client.now_s())
         has_files = any("ProjectFiles" in row for row in rows)
         more = {"ProjectFiles": "PROJECT FILES"} if has_files else {}
@@ -67,10 +60,10 @@ def _group(kind: FileKind, name: str, summary: str) -> click.Group:
 
     @group.command("inspect", help=f"Show {kind}s as JSON, as returned by the API.")
     @click.argument("names", nargs=-1, required=True, metavar="NAME...")
-    @object_format_option
+    @tables.object_format_option
     @pass_client
     def inspect(client: EngineClient, names: tuple[str, ...], *, form: str) -> None:
-        show_objects([client.file(kind, one) for one in names], form)
+        tables.show_objects([client.file(kind, one) for one in names], form)
 
     @group.command("rm", help=f"Remove {kind}s that no service uses.")
     @click.argument("names", nargs=-1, required=True, metavar="NAME...")
@@ -98,10 +91,10 @@ def _rows(found: list[Named], now_s: float) -> list[dict[str, str]]:
         {
             "ID": item["ID"],
             "Name": str(item["Spec"]["Name"]),
-            "CreatedAt": age(item.get("CreatedAt", ""), now_s),
-            "UpdatedAt": age(item.get("UpdatedAt", ""), now_s),
+            "CreatedAt": tables.age(item.get("CreatedAt", ""), now_s),
+            "UpdatedAt": tables.age(item.get("UpdatedAt", ""), now_s),
             "Driver": str((item["Spec"].get("Driver") or {}).get("Name", "")),
-            "Labels": label_list(item["Spec"].get("Labels")),
+            "Labels": tables.label_list(item["Spec"].get("Labels")),
         }
         | ({"ProjectFiles": name_some(map(shown_path, paths), 3)} if paths else {})
         for item in found

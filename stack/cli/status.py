@@ -7,13 +7,8 @@ from stack.cli.stack_argument import stack_argument
 from stack.console.command_context import pass_client, print_warnings
 from stack.console.output.tables import Listing, format_options
 from stack.console.terminal import say
+from stack.deploy import deployment_status
 from stack.deploy.converge import read_progress
-from stack.deploy.deployment_status import (
-    describe_holder,
-    describe_rollout,
-    read_status,
-    stack_state,
-)
 from stack.deploy.way_back import way_back
 from stack.engine.client import EngineClient
 from stack.errors import StackError
@@ -36,15 +31,15 @@ def status(client: EngineClient, stack: str, *, listing: Listing) -> None:
     Below the table is the current deployment, and who runs it. In JSON and templates these are the
     members revision, rollout and lease of each service.
     """
-    state = stack_state(client, stack)
-    note = describe_rollout(state)
+    state = deployment_status.stack_state(client, stack)
+    note = deployment_status.describe_rollout(state)
     services = read_progress(client, stack, ())
     found = [msgspec.structs.asdict(one.after_rollback().event) for one in services]
     if not found:
         raise StackError(f"nothing found in stack: {stack}{note and f': {note}'}")
     rows = [{**row, "counts": _counts(row)} for row in found]
     if listing.form != "table":
-        deployment = msgspec.to_builtins(read_status(client, stack))
+        deployment = msgspec.to_builtins(deployment_status.read_status(client, stack))
         rows = [{**row, **deployment} for row in rows]
     if listing.form == "json":
         for row in rows:
@@ -59,7 +54,7 @@ def status(client: EngineClient, stack: str, *, listing: Listing) -> None:
     if listing.form == "table":
         is_left = any(row["phase"] == "stopped" for row in found) and not state.get("Lease")
         advice = way_back(client, stack) if is_left else []
-        for line in filter(None, (note, describe_holder(state), *advice)):
+        for line in filter(None, (note, deployment_status.describe_holder(state), *advice)):
             say(f"\n{line}")
 
 
@@ -77,7 +72,7 @@ def unlock(client: EngineClient, stack: str) -> None:
     that holds it with exit code 1; the services stay as they are. The managers continue to watch a
     deployment with --atomic.
     """
-    holder = describe_holder(stack_state(client, stack))
+    holder = deployment_status.describe_holder(deployment_status.stack_state(client, stack))
     if not holder:
         say(f"Stack {stack} is not locked")
         return

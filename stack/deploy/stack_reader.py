@@ -6,13 +6,7 @@ from collections.abc import Collection, Iterable, Iterator
 import msgspec
 
 from stack.check.refusals import refusal_of
-from stack.deploy.file_versions import (
-    digest_of,
-    has_known_content,
-    superseded,
-    used_files,
-    with_versions,
-)
+from stack.deploy import file_versions
 from stack.deploy.fixed_settings import other_modes, other_networks, other_volumes, volume_mounts
 from stack.deploy.former_stack import other_mounts, refuse_other_storage, refuse_second_stack
 from stack.deploy.plan import ObservedStack, Step
@@ -182,9 +176,9 @@ def adopt(client: EngineClient, wanted: StackSpec, observed: ObservedStack) -> O
     known = dict(observed.secrets)
     for request in wanted.secrets:
         item = known.get(request["Name"])
-        if item is None or has_known_content(item) or "Data" not in request:
+        if item is None or file_versions.has_known_content(item) or "Data" not in request:
             continue
-        labels = {**request["Labels"], CONTENT_LABEL: digest_of(request)}
+        labels = {**request["Labels"], CONTENT_LABEL: file_versions.digest_of(request)}
         body = {**request, "Labels": labels}
         try:
             client.update_file("secret", item["ID"], item["Version"]["Index"], body)
@@ -204,9 +198,9 @@ def superseded_files(
 
     `observed` is the stack before it was deployed; its services are read again.
     """
-    wanted = with_versions(wanted, observed.secrets, observed.configs)
-    secrets = superseded(wanted.secrets, observed.secrets)
-    configs = superseded(wanted.configs, observed.configs)
+    wanted = file_versions.with_versions(wanted, observed.secrets, observed.configs)
+    secrets = file_versions.superseded(wanted.secrets, observed.secrets)
+    configs = file_versions.superseded(wanted.configs, observed.configs)
     steps = [
         *(Step("remove", "secret", item["Spec"]["Name"], current=item) for item in secrets),
         *(Step("remove", "config", item["Spec"]["Name"], current=item) for item in configs),
@@ -214,7 +208,7 @@ def superseded_files(
     if not steps:
         return []
     services = client.services({"label": stack_label(wanted.name)})
-    used = {file_id for service in services for file_id in used_files(service)}
+    used = {file_id for service in services for file_id in file_versions.used_files(service)}
     return [step for step in steps if step.object_id not in used]
 
 

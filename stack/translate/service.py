@@ -10,13 +10,7 @@ from msgspec.structs import replace
 
 from stack.compose.types import Compose, Deploy, Placement, PreStart, Service
 from stack.engine.payloads import Json
-from stack.engine_api.extensions import (
-    ContainerExtensions,
-    Extensions,
-    PreStartStep,
-    PullPolicy,
-    label_text,
-)
+from stack.engine_api import extensions
 from stack.engine_api.host_paths import same_paths_labels
 from stack.engine_api.well_known import EXTENSION_LABEL, IMAGE_LABEL
 from stack.translate.container import container_spec
@@ -101,7 +95,7 @@ def _platform(text: str) -> Json:
 def _extension_label(compose: Compose, service: Service) -> dict[str, str]:
     """Return the label, or nothing for a service without such settings."""
     policy = service.pull_policy if service.pull_policy in _PULL_POLICIES else ""
-    document = Extensions(
+    document = extensions.Extensions(
         container=_container_extensions(service),
         depends_on={scoped(compose.name, name): how for name, how in service.depends_on.items()},
         http=service.http,
@@ -110,18 +104,18 @@ def _extension_label(compose: Compose, service: Service) -> dict[str, str]:
         post_start=service.post_start,
         pre_start=tuple(_step(compose, service, step) for step in service.pre_start),
         pre_stop=service.pre_stop,
-        pull_policy=cast("PullPolicy", policy),
+        pull_policy=cast("extensions.PullPolicy", policy),
         schedule=service.schedule,
         shared_volumes=has_shared_volumes(compose, service),
     )
-    text = label_text(document)
+    text = extensions.label_text(document)
     return {EXTENSION_LABEL: text} if text else {}
 
 
 _OF_THE_SERVICE: Final = ("Configs", "Env", "Healthcheck", "Secrets")
 
 
-def _step(compose: Compose, service: Service, step: PreStart) -> PreStartStep:
+def _step(compose: Compose, service: Service, step: PreStart) -> extensions.PreStartStep:
     """Return a step as the difference to the container of its service."""
     container = step.container
     own, other = container_spec(compose, container), container_spec(compose, service)
@@ -135,7 +129,7 @@ def _step(compose: Compose, service: Service, step: PreStart) -> PreStartStep:
     }
     if limits := plain(container.deploy.limits or {}):
         template["Resources"] = {"Limits": plain(service.deploy.limits or {}) | limits}
-    return PreStartStep(
+    return extensions.PreStartStep(
         per_replica=step.per_replica,
         environment={
             name: value
@@ -147,7 +141,7 @@ def _step(compose: Compose, service: Service, step: PreStart) -> PreStartStep:
     )
 
 
-def _container_extensions(service: Service) -> ContainerExtensions:
+def _container_extensions(service: Service) -> extensions.ContainerExtensions:
     """Return the container's settings without those that the Engine API can express."""
     container = service.container
     _, other_options = privileges(service.name, container.security_opt)

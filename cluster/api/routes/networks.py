@@ -7,12 +7,7 @@ import msgspec
 from aiohttp import web
 
 from cluster.api.context import RequestContext
-from cluster.api.convert.network_members import (
-    containers_json,
-    is_in,
-    peers_json,
-    verbose_network_json,
-)
+from cluster.api.convert import network_members
 from cluster.api.convert.networks import network_json, predefined_network_json, status_json
 from cluster.api.error_response import (
     empty_response,
@@ -92,11 +87,11 @@ async def inspect_network(api: RequestContext, request: ApiRequest) -> web.Strea
         shown = network_json(network, request.version)
         shown |= status_json(network, state, request.version)
         node_id = api.node.info().node_id
-        shown["Containers"] = containers_json(network, state, node_id) or None
-        if is_in(network, node_id, state):
-            shown["Peers"] = peers_json(network, state)
+        shown["Containers"] = network_members.containers_json(network, state, node_id) or None
+        if network_members.is_in(network, node_id, state):
+            shown["Peers"] = network_members.peers_json(network, state)
         if strict_flag(request.query, "verbose"):
-            shown |= verbose_network_json(network, state)
+            shown |= network_members.verbose_network_json(network, state)
         return json_response(shown)
     if scope == "swarm":
         if text in PREDEFINED_NETWORKS:

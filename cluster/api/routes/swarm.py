@@ -10,15 +10,7 @@ from cluster.api.convert.cluster import swarm_json
 from cluster.api.convert.objects import rfc3339
 from cluster.api.error_response import Conflict, empty_response, json_response
 from cluster.api.local_node import NOT_PART_OF_SWARM, already_in_swarm
-from cluster.api.payloads.swarm import (
-    decode_backup,
-    decode_cluster_spec,
-    decode_imported_root,
-    decode_init,
-    decode_join,
-    decode_restore,
-    decode_unlock,
-)
+from cluster.api.payloads import swarm
 from cluster.api.query import lenient_flag, object_version, strict_flag
 from cluster.api.request import ApiRequest
 from cluster.api.routing import NOT_AUDITED, Routes
@@ -51,7 +43,7 @@ async def inspect(api: RequestContext, request: ApiRequest) -> web.StreamRespons
 @ROUTES.add("POST", "/swarm/init", audit="cluster init")
 async def init(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Initialize a cluster with this node as its first manager."""
-    wanted = replace(decode_init(await request.body(), request.version), author=api.author)
+    wanted = replace(swarm.decode_init(await request.body(), request.version), author=api.author)
     if api.node.info().local_state != "inactive" and not wanted.force_new_cluster:
         raise already_in_swarm()
     check_cluster_spec(wanted.spec)
@@ -63,7 +55,7 @@ async def join(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Join a cluster."""
     if api.node.info().local_state != "inactive":
         raise already_in_swarm()
-    wanted = decode_join(await request.body())
+    wanted = swarm.decode_join(await request.body())
     await api.run_to_completion(api.node.join(wanted))
     return empty_response()
 
@@ -88,7 +80,7 @@ async def update(api: RequestContext, request: ApiRequest) -> web.StreamResponse
     """Update the cluster's settings; rotate its join tokens, unlock key and root CA."""
     store = api.store
     body = await request.body()
-    spec = decode_cluster_spec(body)
+    spec = swarm.decode_cluster_spec(body)
     version = object_version(request.query, "swarm")
     rotates_unlock_key = strict_flag(request.query, "rotateManagerUnlockKey")
     root = the_cluster(store.view()).root_ca.cert_pem
@@ -96,7 +88,7 @@ async def update(api: RequestContext, request: ApiRequest) -> web.StreamResponse
     rotates_manager = strict_flag(request.query, "rotateManagerToken")
     worker_token = new_join_token(root) if rotates_worker else None
     manager_token = new_join_token(root) if rotates_manager else None
-    root_ca = decode_imported_root(body)
+    root_ca = swarm.decode_imported_root(body)
     now = api.clock.now()
     imported = (
         imported_root_ca(root_ca.signing_ca_cert, root_ca.signing_ca_key, now) if root_ca else None
@@ -140,7 +132,7 @@ async def unlock(api: RequestContext, request: ApiRequest) -> web.StreamResponse
         raise Unavailable(NOT_PART_OF_SWARM)
     if state != "locked":
         raise Conflict("swarm is not locked")
-    key = decode_unlock(await request.body())
+    key = swarm.decode_unlock(await request.body())
     await api.run_to_completion(api.node.unlock(key))
     return empty_response()
 
@@ -148,7 +140,7 @@ async def unlock(api: RequestContext, request: ApiRequest) -> web.StreamResponse
 @ROUTES.add("POST", "/stackyard/backup", audit="cluster backup")
 async def backup(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Send an encrypted backup of the cluster."""
-    passphrase = decode_backup(await request.body())
+    passphrase = swarm.decode_backup(await request.body())
     await api.node.ensure_current()
     the_cluster(api.state)
     await api.record_read(api.action)
@@ -161,7 +153,7 @@ async def restore(api: RequestContext, request: ApiRequest) -> web.StreamRespons
     """Restore the cluster from the backup in the body, with this node as its only manager."""
     if api.node.info().local_state != "inactive":
         raise already_in_swarm()
-    wanted = decode_restore(request.http.headers.get(RESTORE_HEADER, ""))
+    wanted = swarm.decode_restore(request.http.headers.get(RESTORE_HEADER, ""))
     wanted = replace(wanted, author=api.author)
     content = bytearray()
     async for chunk in request.body_chunks():

@@ -18,14 +18,7 @@ import msgspec
 from cluster.clock import Clock
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import ClusterError, NotLeader, Unavailable
-from cluster.features.proxy.rules import (
-    kept_tasks,
-    reported_directories,
-    route_files,
-    store_directories,
-    surplus_directories,
-    unpacking,
-)
+from cluster.features.proxy import rules
 from cluster.log import log
 from cluster.model.container_request import ContainerRequest
 from cluster.model.ids import NewId, TaskId
@@ -70,7 +63,7 @@ class ProxyKeeper:
         served: dict[TaskId, asyncio.Task[None]] = {}
         async with self._store.subscribe() as feed, TaskGroup() as group:
             while True:
-                tasks = kept_tasks(self._store.view())
+                tasks = rules.kept_tasks(self._store.view())
                 for task_id in served.keys() - tasks.keys():
                     served.pop(task_id).cancel()
                 for task_id in tasks.keys() - served.keys():
@@ -100,20 +93,20 @@ class ProxyKeeper:
         visits: dict[str, float] = {}
         while True:
             if report:
-                before, agreed = agreed, reported_directories(report)
+                before, agreed = agreed, rules.reported_directories(report)
                 if before != agreed:
                     await self._store.update(
-                        partial(store_directories, before, agreed, self._new_id)
+                        partial(rules.store_directories, before, agreed, self._new_id)
                     )
-                if surplus := surplus_directories(self._store.view(), agreed):
+                if surplus := rules.surplus_directories(self._store.view(), agreed):
                     await shell.run(f"(cd storage; rm -rf {' '.join(surplus)})")
             state = self._store.view()
             for name, secret in stored_directories(state).items():
                 if agreed.get(name) != secret.spec.data and (files := files_in(secret.spec.data)):
-                    await shell.run(unpacking(files, "storage"))
+                    await shell.run(rules.unpacking(files, "storage"))
                     agreed[name] = secret.spec.data
-            if routes != (wanted := route_files(state)):
-                filling = unpacking(dict.fromkeys(wanted, b""), '"$new"') if wanted else ""
+            if routes != (wanted := rules.route_files(state)):
+                filling = rules.unpacking(dict.fromkeys(wanted, b""), '"$new"') if wanted else ""
                 await shell.run(f"new=routes.{self._new_id()}; mkdir $new\n{filling}{_SWITCH}")
                 routes = wanted
             # Only the task that has asked can answer the CA's challenge.

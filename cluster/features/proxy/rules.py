@@ -19,13 +19,7 @@ from cluster.model.ids import NewId, SecretId, TaskId
 from cluster.model.meta import Meta
 from cluster.model.secrets_configs import Secret, SecretSpec
 from cluster.model.task import Task
-from cluster.store.proxy import (
-    SECRET_PREFIX,
-    claimed_routes,
-    files_in,
-    proxy_tasks,
-    stored_directories,
-)
+from cluster.store import proxy
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 
@@ -45,14 +39,16 @@ _TOO_MUCH: Final = "the reverse proxy's storage has more than certificates"
 
 def kept_tasks(state: ClusterState) -> dict[TaskId, Task]:
     """Return the tasks that get keys; not those that should end, whatever their nodes report."""
-    return {one.id: one for one in proxy_tasks(state) if one.is_wanted and one.status.container}
+    return {
+        one.id: one for one in proxy.proxy_tasks(state) if one.is_wanted and one.status.container
+    }
 
 
 def route_files(state: ClusterState) -> frozenset[str]:
     """Return the paths of the files below ``routes``."""
     ingress = {network.id for network in state.networks if network.spec.ingress}
     files: set[str] = set()
-    for service, route, holder in claimed_routes(state):
+    for service, route, holder in proxy.claimed_routes(state):
         vips = [one.address for one in service.endpoint.virtual_ips if one.network_id in ingress]
         if holder is service and vips:
             target = route.redirect or f"{vips[0]}:{route.port}"
@@ -85,7 +81,7 @@ def reported_directories(text: bytes) -> dict[str, bytes]:
     directories: dict[str, dict[str, bytes]] = {}
     for name in filter(_KEPT.fullmatch, lines):
         digest = hashlib.sha256(name.rpartition("/")[0].encode()).hexdigest()
-        directories.setdefault(SECRET_PREFIX + digest[:20], {})[name] = b"".join(lines[name])
+        directories.setdefault(proxy.SECRET_PREFIX + digest[:20], {})[name] = b"".join(lines[name])
     found = {name: msgspec.msgpack.encode(one, order="sorted") for name, one in directories.items()}
     is_large = len(found) > _MAX_DIRECTORIES or text.count(b"\n") > _MAX_LINES
     if is_large or any(len(data) > _MAX_DIRECTORY_BYTES for data in found.values()):
@@ -97,8 +93,8 @@ def surplus_directories(state: ClusterState, reported: Mapping[str, bytes]) -> l
     """Return the paths of the certificates whose domains no service has, if there are many."""
     if len(reported) <= _CROWDED:
         return []
-    names = {route.name for _, route, _ in claimed_routes(state)}
-    paths = (path.split("/") for data in reported.values() for path in files_in(data))
+    names = {route.name for _, route, _ in proxy.claimed_routes(state)}
+    paths = (path.split("/") for data in reported.values() for path in proxy.files_in(data))
     return sorted({"/".join(p[:3]) for p in paths if p[0] == "certificates" and p[2] not in names})
 
 
@@ -110,7 +106,7 @@ def store_directories(
     Raises:
         InvalidArgument: all stored ones together would be too much.
     """
-    stored = stored_directories(tx.state)
+    stored = proxy.stored_directories(tx.state)
     for name in sorted(before.keys() | after.keys()):
         data, secret = after.get(name), stored.get(name)
         if secret is not None:
@@ -121,6 +117,6 @@ def store_directories(
         if data is not None:
             spec = SecretSpec(name=name, data=data)
             tx.create(Secret(id=SecretId(new_id()), meta=Meta(), spec=spec))
-    sizes = [len(one.spec.data) for one in stored_directories(tx.state).values()]
+    sizes = [len(one.spec.data) for one in proxy.stored_directories(tx.state).values()]
     if len(sizes) > _MAX_DIRECTORIES or sum(sizes) > _MAX_STORED_BYTES:
         raise InvalidArgument(_TOO_MUCH)

@@ -10,15 +10,7 @@ from typing import Final
 
 import msgspec
 
-from cluster.network.names.dns_message import (
-    HEADER_BYTES,
-    NOERROR,
-    NXDOMAIN,
-    OPT,
-    RESPONSE,
-    SOA,
-    TRUNCATED,
-)
+from cluster.network.names import dns_message
 
 MAX_BYTES: Final = 1 << 20
 MAX_RESPONSE_BYTES: Final = 4096
@@ -101,9 +93,9 @@ def record_ttls(response: bytes) -> tuple[tuple[tuple[int, int], ...], int] | No
     try:
         _, flags, questions, answers, authorities, additional = struct.unpack_from("!6H", response)
         code = flags & 15
-        if flags & TRUNCATED or code not in {NOERROR, NXDOMAIN}:
+        if flags & dns_message.TRUNCATED or code not in {dns_message.NOERROR, dns_message.NXDOMAIN}:
             return None
-        position = HEADER_BYTES
+        position = dns_message.HEADER_BYTES
         for _ in range(questions):
             position = _behind_name(response, position) + 4
         ttls: list[tuple[int, int]] = []
@@ -111,7 +103,7 @@ def record_ttls(response: bytes) -> tuple[tuple[tuple[int, int], ...], int] | No
         for number in range(answers + authorities + additional):
             position = _behind_name(response, position)
             kind, _, ttl_s, size = struct.unpack_from("!HHIH", response, position)
-            if kind != OPT:
+            if kind != dns_message.OPT:
                 ttl_s = ttl_s if ttl_s < 1 << 31 else 0
                 ttls.append((position + 2, ttl_s))
             position += 10 + size
@@ -119,14 +111,14 @@ def record_ttls(response: bytes) -> tuple[tuple[tuple[int, int], ...], int] | No
                 return None
             if number < answers:
                 kinds.add(kind)
-            elif number < answers + authorities and kind == SOA:
+            elif number < answers + authorities and kind == dns_message.SOA:
                 (minimum_s,) = struct.unpack_from("!I", response, position - 4)
                 negative_ttl_s = min(ttl_s, minimum_s, MAX_NEGATIVE_TTL_S)
     except (IndexError, struct.error):
         return None
     lifetime_s = min((ttl_s for _, ttl_s in ttls), default=0)
-    (asked,) = struct.unpack_from("!H", response, _behind_name(response, HEADER_BYTES))
-    if code == NXDOMAIN or asked not in kinds:
+    (asked,) = struct.unpack_from("!H", response, _behind_name(response, dns_message.HEADER_BYTES))
+    if code == dns_message.NXDOMAIN or asked not in kinds:
         if negative_ttl_s is None:
             return None
         lifetime_s = min(lifetime_s, negative_ttl_s)
@@ -144,11 +136,14 @@ def _behind_name(data: bytes, position: int) -> int:
 def _is_response_to(query: bytes, response: bytes) -> bool:
     """Whether a response has the question of the query, the only one."""
     try:
-        end = _behind_name(query, HEADER_BYTES) + 4
+        end = _behind_name(query, dns_message.HEADER_BYTES) + 4
     except IndexError:
         return False
-    is_response = bool(response[2] & RESPONSE >> 8) and response[4:6] == b"\0\1"
-    return is_response and response[HEADER_BYTES:end] == query[HEADER_BYTES:end]
+    is_response = bool(response[2] & dns_message.RESPONSE >> 8) and response[4:6] == b"\0\1"
+    return (
+        is_response
+        and response[dns_message.HEADER_BYTES : end] == query[dns_message.HEADER_BYTES : end]
+    )
 
 
 def _aged(entry: _Entry, age_s: int) -> bytes:

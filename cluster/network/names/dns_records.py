@@ -15,19 +15,12 @@ from typing import Final
 
 import msgspec
 
-from cluster.model.network_view import (
-    SEARCH_DOMAIN,
-    NetworkView,
-    NodeView,
-    ServiceEndpoint,
-    TaskEndpoint,
-    by_family,
-)
+from cluster.model import network_view
 from cluster.network.names.dns_message import can_be_encoded
 
 REVERSE_SUFFIX: Final = b".in-addr.arpa"
 REVERSE6_SUFFIX: Final = b".ip6.arpa"
-SEARCH_SUFFIX: Final = b"." + SEARCH_DOMAIN.encode()
+SEARCH_SUFFIX: Final = b"." + network_view.SEARCH_DOMAIN.encode()
 
 
 class Zone(msgspec.Struct, frozen=True, kw_only=True):
@@ -37,7 +30,7 @@ class Zone(msgspec.Struct, frozen=True, kw_only=True):
     names of all services of these stacks.
     """
 
-    view: NetworkView
+    view: network_view.NetworkView
     names: Mapping[bytes, tuple[bytes, ...]]
     stacks: Mapping[str, str]
     by_stack: Mapping[str, Mapping[bytes, tuple[bytes, ...]]]
@@ -86,10 +79,10 @@ class Lookup(msgspec.Struct, frozen=True, gc=False):
     has_own_resolvers: bool = False
 
 
-def build_directory(view: NodeView, before: Directory | None = None) -> Directory:
+def build_directory(view: network_view.NodeView, before: Directory | None = None) -> Directory:
     """Return the directory of a view; zones of unchanged networks are reused."""
     zones: dict[str, Zone] = {}
-    local: dict[str, list[tuple[str, TaskEndpoint]]] = {}
+    local: dict[str, list[tuple[str, network_view.TaskEndpoint]]] = {}
     is_same_node = before is not None and before.own_index == view.own_index
     for network in view.networks:
         known = before.zones.get(network.id) if before and is_same_node else None
@@ -113,7 +106,7 @@ def build_directory(view: NodeView, before: Directory | None = None) -> Director
     return Directory(zones=zones, clients=clients, own_index=view.own_index, serial=view.revision)
 
 
-def stack_of(service: ServiceEndpoint) -> str:
+def stack_of(service: network_view.ServiceEndpoint) -> str:
     """Return the stack of a service, "" if it has none.
 
     Older leaders do not send it. But a stack's service is called ``<stack>_<name>``, and has its
@@ -157,7 +150,9 @@ def look_up(directory: Directory, network_id: str, client: str, name: bytes) -> 
     return Lookup(may_forward=True, has_own_resolvers=asking.has_resolvers)
 
 
-def _addresses_of(task: TaskEndpoint, network: NetworkView) -> tuple[str, ...]:
+def _addresses_of(
+    task: network_view.TaskEndpoint, network: network_view.NetworkView
+) -> tuple[str, ...]:
     if network.ipv6 is None:
         return (task.address,)
     return task.address, task.address6 or network.ipv6.address_of(task.address)
@@ -197,13 +192,13 @@ def _client(
     )
 
 
-def _zone(network: NetworkView, own_index: int) -> Zone:
+def _zone(network: network_view.NetworkView, own_index: int) -> Zone:
     serving: dict[str, list[bytes]] = {}
     names: dict[bytes, tuple[bytes, ...]] = {}
     reverse: dict[bytes, bytes] = {}
     suffix = b"." + network.name.lower().encode()
     hostnames: dict[bytes, tuple[bytes, ...]] = {}
-    families = by_family(network)
+    families = network_view.by_family(network)
     for task in chain.from_iterable(one.tasks for one in families):
         address = _packed(task.address)
         reverse[address] = task.name.encode() + suffix

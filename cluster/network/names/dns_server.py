@@ -21,24 +21,8 @@ from cluster.model.network_counters import NameCounts
 from cluster.model.network_view import NodeView
 from cluster.network import namespaces
 from cluster.network.device_names import namespace_name
+from cluster.network.names import dns_message
 from cluster.network.names.dns_forwarder import MAX_DATAGRAM_BYTES, Forwarder
-from cluster.network.names.dns_message import (
-    ANY,
-    FORMERR,
-    NOERROR,
-    NOTIMP,
-    NXDOMAIN,
-    PTR,
-    SERVFAIL,
-    TCP_LIMIT_BYTES,
-    Query,
-    address_response,
-    asked_for,
-    error_response,
-    negative_response,
-    parse_query,
-    pointer_response,
-)
 from cluster.network.names.dns_records import Directory, build_directory, look_up
 from cluster.network.shares import Shares
 from cluster.open_files import is_reserved
@@ -156,7 +140,7 @@ class DnsServer:
         self, network_id: str, client: str, data: bytes, send: Callable[[bytes], None]
     ) -> None:
         """Send the response to a query over UDP, now or when an external resolver has responded."""
-        query = parse_query(data)
+        query = dns_message.parse_query(data)
         if query is None:
             return
         if response := self.respond(network_id, client, query, query.limit):
@@ -198,44 +182,48 @@ class DnsServer:
                 await writer.drain()
                 size = int.from_bytes(await reader.readexactly(2), "big")
                 data = await reader.readexactly(size)
-            if (query := parse_query(data)) is None:
+            if (query := dns_message.parse_query(data)) is None:
                 return
-            response = self.respond(network, client, query, TCP_LIMIT_BYTES)
+            response = self.respond(network, client, query, dns_message.TCP_LIMIT_BYTES)
             response = response or await self._forward(network, client, data, query, over_tcp=True)
             writer.write(len(response).to_bytes(2, "big") + response)
             await asyncio.sleep(0)  # nothing above yields while queries are buffered
 
-    def respond(self, network_id: str, client: str, query: Query, limit: int) -> bytes | None:
+    def respond(
+        self, network_id: str, client: str, query: dns_message.Query, limit: int
+    ) -> bytes | None:
         """Return the response to a query, None if the query must be forwarded."""
         directory = self._directory
         counter = self._counters[network_id]
         counter["questions"] += 1
         if not query.is_plain:
-            return error_response(query, NOTIMP if query.flags & 0x7800 else FORMERR)
+            return dns_message.error_response(
+                query, dns_message.NOTIMP if query.flags & 0x7800 else dns_message.FORMERR
+            )
         found = look_up(directory, network_id, client, query.name)
         if found.exists:
-            if found.pointer and query.kind in {PTR, ANY}:
-                return pointer_response(query, found.pointer)
-            if addresses := asked_for(query, found.addresses):
-                return address_response(query, self._rotated(addresses), limit)
-            return negative_response(query, NOERROR, directory.serial)
+            if found.pointer and query.kind in {dns_message.PTR, dns_message.ANY}:
+                return dns_message.pointer_response(query, found.pointer)
+            if addresses := dns_message.asked_for(query, found.addresses):
+                return dns_message.address_response(query, self._rotated(addresses), limit)
+            return dns_message.negative_response(query, dns_message.NOERROR, directory.serial)
         if found.has_own_resolvers:  # after SERVFAIL the engine tries the next resolver
-            return error_response(query, SERVFAIL)
+            return dns_message.error_response(query, dns_message.SERVFAIL)
         if found.may_forward:
             counter["forwarded"] += 1
             return None
         counter["unknown"] += 1
-        return negative_response(query, NXDOMAIN, directory.serial)
+        return dns_message.negative_response(query, dns_message.NXDOMAIN, directory.serial)
 
     async def _forward(
-        self, network_id: str, client: str, data: bytes, query: Query, *, over_tcp: bool
+        self, network_id: str, client: str, data: bytes, query: dns_message.Query, *, over_tcp: bool
     ) -> bytes:
         counter = self._counters[network_id]
         stack = self._stack_of(network_id, client)
         response = await self._forwarder.forward(stack, client, data, over_tcp=over_tcp)
         if response is None:
             counter["failed"] += 1
-        return response or error_response(query, SERVFAIL)
+        return response or dns_message.error_response(query, dns_message.SERVFAIL)
 
     def _stack_of(self, network_id: str, client: str) -> str:
         """Return whose share a client uses; those outside of stacks use that of their network."""

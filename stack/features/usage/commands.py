@@ -19,15 +19,7 @@ from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.wording import counted
 from stack.errors import EngineUnreachable, Unavailable
-from stack.features.usage.output import (
-    GROUPS,
-    SORTS,
-    columns_of,
-    memory_text,
-    screen,
-    usage_rows,
-    with_texts,
-)
+from stack.features.usage import output
 
 _INTERVAL_S = 2.0
 _KEYS = "c CPU  m memory  n network  a name  b by node, stack, service, task  q quit"
@@ -44,11 +36,13 @@ _HOME, _CLEAR_LINE, _CLEAR_BELOW = "\x1b[H", "\x1b[K", "\x1b[J"
 @click.argument("stack", required=False, default="", metavar="[STACK]")
 @click.option(
     "--by",
-    type=click.Choice(GROUPS),
+    type=click.Choice(output.GROUPS),
     default=None,
     help="What to add up. Default: service, and task for one stack.",
 )
-@click.option("--sort", type=click.Choice(SORTS), default="cpu", show_default=True, help="Order.")
+@click.option(
+    "--sort", type=click.Choice(output.SORTS), default="cpu", show_default=True, help="Order."
+)
 @click.option("--once", is_flag=True, help="Print once, as without a terminal.")
 @format_options
 @pass_client
@@ -64,8 +58,8 @@ def top(
     usage = client.usage(view.stack)
     if once or listing.form != "table" or not is_capable(sys.stdout):
         rows = view.rows(usage)
-        shown = rows if listing.form == "json" else [with_texts(row) for row in rows]
-        listing.show(shown, columns_of(view.by, rows))
+        shown = rows if listing.form == "json" else [output.with_texts(row) for row in rows]
+        listing.show(shown, output.columns_of(view.by, rows))
         print_warnings(_missing(usage))
     else:
         _follow(client, usage, view)
@@ -81,12 +75,12 @@ class _View:
 
     def rows(self, usage: Json) -> list[Json]:
         """Return the rows in order."""
-        return usage_rows(usage, self.by, self.sort, is_whole=not self.stack)
+        return output.usage_rows(usage, self.by, self.sort, is_whole=not self.stack)
 
     def press(self, key: str) -> None:
         """Change the view by a key."""
         if key == "b":
-            self.by = GROUPS[(GROUPS.index(self.by) + 1) % len(GROUPS)]
+            self.by = output.GROUPS[(output.GROUPS.index(self.by) + 1) % len(output.GROUPS)]
         self.sort = _SORT_KEYS.get(key, self.sort)
 
 
@@ -123,7 +117,7 @@ def _draw(usage: Json, view: _View, problem: str, *, has_keys: bool) -> None:
     lines += [paint(one_line(note)[:width], YELLOW) for note in notes]
     room = height - len(lines)
     for number, (line, is_note) in enumerate(
-        screen(rows, columns_of(view.by, rows), view.sort, width, room)
+        output.screen(rows, output.columns_of(view.by, rows), view.sort, width, room)
     ):
         lines.append(paint(line, BOLD if number == 0 else DIM) if is_note or not number else line)
     text = "\n".join(f"{line}{_CLEAR_LINE}" for line in lines)
@@ -137,14 +131,15 @@ def _summary(usage: Json, view: _View) -> str:
     clock = time.strftime("%H:%M:%S")
     if view.stack or not all("Cores" in node for node in nodes):
         cpu = sum(task["CpuCores"] for task in tasks)
-        memory = memory_text(sum(task["MemoryBytes"] for task in tasks))
+        memory = output.memory_text(sum(task["MemoryBytes"] for task in tasks))
         name = f"{view.stack}: " if view.stack else ""
         return (
             f"{clock}  {name}{counted(len(tasks), 'task')}  CPU {cpu * 100:.1f} %  memory {memory}"
         )
     cpu, cores = (sum(node[key] for node in nodes) for key in ("CpuCores", "Cores"))
     used, total = (
-        memory_text(sum(node[key] for node in nodes)) for key in ("MemoryBytes", "MemoryTotalBytes")
+        output.memory_text(sum(node[key] for node in nodes))
+        for key in ("MemoryBytes", "MemoryTotalBytes")
     )
     return (
         f"{clock}  {counted(len(nodes), 'node')}, {counted(len(tasks), 'task')}  "

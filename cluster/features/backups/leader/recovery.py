@@ -21,15 +21,8 @@ from cluster.clock import Clock
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import ClusterError, FailedPrecondition, Unavailable
 from cluster.features.backups import steps
-from cluster.features.backups.rules import failover
+from cluster.features.backups.rules import failover, lost_volumes
 from cluster.features.backups.rules.groups import BackupSet, desired_backups, restoring_service
-from cluster.features.backups.rules.lost_volumes import (
-    age_of,
-    check_lost,
-    choose_backups,
-    lost_with,
-    users_of,
-)
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S
 from cluster.features.volumes.leader.transfers import Report, VolumeTransfers
 from cluster.features.volumes.rules import why_not_on
@@ -96,8 +89,8 @@ class VolumeRecovery:
     ) -> tuple[BackupSet, list[str]]:
         """Return the backups that `recover` would take, and what a user must know; raises as it."""
         state, now = self._store.view(), self._clock.now()
-        chosen = choose_backups(state, name, node, now, backup_id)
-        check_lost(state, name, chosen.names, chosen.node)
+        chosen = lost_volumes.choose_backups(state, name, node, now, backup_id)
+        lost_volumes.check_lost(state, name, chosen.names, chosen.node)
         return chosen, _consequences(state, chosen, now)
 
     async def recover(
@@ -116,13 +109,13 @@ class VolumeRecovery:
         """
 
         def check(tx: Transaction, chosen: BackupSet) -> None:
-            check_lost(tx.state, name, chosen.names, chosen.node)
+            lost_volumes.check_lost(tx.state, name, chosen.names, chosen.node)
             now_s = self._clock.monotonic_s()
             if is_automatic and not failover.is_due(tx.state, name, self._down_s, now_s):
                 raise Unavailable(f"the node of volume {name} was back or drained meanwhile")
 
         def begin(tx: Transaction) -> BackupSet:
-            chosen = choose_backups(tx.state, name, node, tx.now, backup_id)
+            chosen = lost_volumes.choose_backups(tx.state, name, node, tx.now, backup_id)
             check(tx, chosen)
             use_format(tx, 2, "recoveries")
             if is_automatic:
@@ -171,7 +164,7 @@ class VolumeRecovery:
             state, now_s = self._store.view(), self._clock.monotonic_s()
             self._down_s = failover.seen_down(state, self._down_s, now_s)
             for name in failover.due_volumes(state, self._down_s, now_s):
-                if self._may_try(lost_with(state, name)):
+                if self._may_try(lost_volumes.lost_with(state, name)):
                     with contextlib.suppress(FailedPrecondition):  # it is being recovered
                         start(name)
             await asyncio.sleep(LOOK_S)
@@ -211,7 +204,7 @@ class VolumeRecovery:
 def _consequences(state: ClusterState, chosen: BackupSet, now: Timestamp) -> list[str]:
     """Return what a user must know before backups are restored, a sentence each."""
     name, there = chosen.names[0], chosen.node.shown_name
-    age, home = age_of(chosen.taken_at, now).text, homes_of(state).get(name)
+    age, home = lost_volumes.age_of(chosen.taken_at, now).text, homes_of(state).get(name)
     at = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(chosen.taken_at // SECOND_NS))
     said = [f"The backup on {there} is of {at}, {age} old. What was written since is not in it."]
     if home is not None and (old := state.node(home.node_id)) and old.status.state == "down":
@@ -259,14 +252,14 @@ def leave_behind(tx: Transaction, names: Sequence[str], target: Node) -> None:
             LeftVolume(name=name, node_id=home.node_id, node_name=home.node_name, aside=aside)
         )
         node = tx.state.node(home.node_id)
-        for task in list(users_of(tx.state, node, [name])) if node is not None else ():
+        for task in list(lost_volumes.users_of(tx.state, node, [name])) if node is not None else ():
             if task.is_wanted:
                 tx.update(with_desired_state(task, TaskState.SHUTDOWN, tx.now))
     tx.update(replace(tx.state.cluster, left_volumes=tuple(left[-KEPT_LEFT:])))
 
 
 def _note_failure(tx: Transaction, name: str, text: str) -> None:
-    for one in filter(homes_of(tx.state).__contains__, lost_with(tx.state, name)):
+    for one in filter(homes_of(tx.state).__contains__, lost_volumes.lost_with(tx.state, name)):
         set_home(tx, one, replace(homes_of(tx.state)[one], failover_error=text[:_SHOWN]))
 
 

@@ -9,13 +9,7 @@ from shlex import quote
 from typing import Final, NamedTuple
 
 from cluster.errors import FailedPrecondition, NotFound
-from cluster.features.backups.rules.groups import (
-    BackupSet,
-    Group,
-    backup_sets,
-    group_of,
-    sets_with_id,
-)
+from cluster.features.backups.rules import groups
 from cluster.features.backups.rules.health import max_age_ns
 from cluster.locality.homes import check_free, homes_of
 from cluster.locality.paths import is_on_network
@@ -47,7 +41,7 @@ def limits_of(task: Task) -> dict[str, int]:
 
 def lost_with(state: ClusterState, name: str) -> tuple[str, ...]:
     """Return the volumes that are recovered together: those of a group that were on one node."""
-    group, homes = group_of(state, name), homes_of(state)
+    group, homes = groups.group_of(state, name), homes_of(state)
     nodes = {
         n: homes[n].node_id if n in homes else None for n in (group.names if group else [name])
     }
@@ -84,7 +78,7 @@ def check_lost(state: ClusterState, name: str, names: Sequence[str], target: Nod
 
 def choose_backups(
     state: ClusterState, name: str, node: Node | None, now: Timestamp, backup_id: str = ""
-) -> BackupSet:
+) -> groups.BackupSet:
     """Return the newest backups of a volume and those that are lost with it, or those on `node`.
 
     With `backup_id` they are those of that backup's moment.
@@ -94,9 +88,9 @@ def choose_backups(
         FailedPrecondition: they cannot be restored; the text names others.
     """
     names = lost_with(state, name)
-    current, every = backup_sets(state, names), backup_sets(state, names, former=True)
+    current, every = groups.backup_sets(state, names), groups.backup_sets(state, names, former=True)
     if backup_id:
-        found = sets_with_id(state, names, name, backup_id, node)
+        found = groups.sets_with_id(state, names, name, backup_id, node)
     elif node is not None:
         found = [one for one in (*current, *every) if one.node.id == node.id][:1]
     else:
@@ -129,7 +123,7 @@ def stops_after_s(state: ClusterState, name: str) -> int:
         FailedPrecondition: its policy asks for that, but it is not safe, the node was switched off
             on purpose, or the service could not start on the backup.
     """
-    group, home = group_of(state, name), homes_of(state).get(name)
+    group, home = groups.group_of(state, name), homes_of(state).get(name)
     members = group.members if group is not None else {}
     node = state.node(home.node_id) if home is not None else None
     if node is None or name not in members or not members[name].policy.failover_after_s:
@@ -141,7 +135,7 @@ def stops_after_s(state: ClusterState, name: str) -> int:
     ]
     writers = [w for volume in node.volumes or () if volume.name in names for w in volume.writers]
     assert group is not None
-    ages_ns = [node.status.since - one.taken_at for one in backup_sets(state, names)]
+    ages_ns = [node.status.since - one.taken_at for one in groups.backup_sets(state, names)]
     is_stale = homes_of(state)[name].backup_error and min(ages_ns, default=0) > max_age_ns(group)
     reasons = (
         *[f"{node.shown_name} is drained"] * (node.spec.availability == "drain"),
@@ -169,7 +163,7 @@ def users_of(state: ClusterState, node: Node, names: Sequence[str]) -> Iterator[
 def offer_for(state: ClusterState, name: str, now: Timestamp) -> Offer | None:
     """Return how old the newest backup of a lost volume is, and how it is restored."""
     has_backups = any(node.backups for node in state.nodes)
-    if not (sets := backup_sets(state, lost_with(state, name)) if has_backups else []):
+    if not (sets := groups.backup_sets(state, lost_with(state, name)) if has_backups else []):
         setting = state.cluster and state.cluster.offsite
         if not (saved := setting and setting.saved.get(name)) or not saved.at:
             return None
@@ -204,7 +198,7 @@ def age_of(moment: Timestamp, now: Timestamp) -> Offer:
     return Offer(text, Timestamp(moment + (number + 1) * unit_s * SECOND_NS))
 
 
-def _left_behind(state: ClusterState, name: str, group: Group, node: Node) -> Iterator[str]:
+def _left_behind(state: ClusterState, name: str, group: groups.Group, node: Node) -> Iterator[str]:
     """Yield why the services of a volume would not have all their storage after its failover."""
     places = VolumePlaces(state, Timestamp(0))
     for one in sorted(storage_map(state).group_of(Storage("volume", name)).storage):
@@ -222,7 +216,7 @@ def _stopped(tasks: Sequence[Task]) -> list[Task]:
     return [one for one in last.values() if one.status.state is TaskState.SHUTDOWN]
 
 
-def _obstacle(state: ClusterState, backups: BackupSet) -> str:
+def _obstacle(state: ClusterState, backups: groups.BackupSet) -> str:
     """Return why backups cannot be restored, as words that follow their node's name, if any."""
     node, homes = backups.node, homes_of(state)
     if any(backup.is_damaged for backup in backups.backups):

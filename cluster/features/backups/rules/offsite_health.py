@@ -5,14 +5,8 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from cluster.features.backups.rules import offsite
 from cluster.features.backups.rules.health import GRACE_NS
-from cluster.features.backups.rules.offsite import (
-    BACKUP_EVERY_NS,
-    NOT_SET,
-    PAUSED,
-    groups_with,
-    offsite_of,
-)
 from cluster.locality.homes import homes_of
 from cluster.model.offsite import CLUSTER, Saved
 from cluster.model.units import Timestamp
@@ -33,9 +27,9 @@ class OffsiteStatus(NamedTuple):
 
 def offsite_statuses(state: ClusterState, now: Timestamp) -> Iterator[OffsiteStatus]:
     """Yield the cluster's backup if there is a destination, and the volumes that ask for one."""
-    setting, homes = offsite_of(state), homes_of(state)
-    asked = {CLUSTER: (BACKUP_EVERY_NS, setting.line)} if setting else {}
-    for group in groups_with(state, ()):
+    setting, homes = offsite.offsite_of(state), homes_of(state)
+    asked = {CLUSTER: (offsite.BACKUP_EVERY_NS, setting.line)} if setting else {}
+    for group in offsite.groups_with(state, ()):
         asked |= {n: (group.every_ns, w.service.meta.updated_at) for n, w in group.members.items()}
     for name, (every_ns, asked_at) in asked.items():
         saved = setting.saved.get(name, Saved()) if setting else Saved()
@@ -44,11 +38,11 @@ def offsite_statuses(state: ClusterState, now: Timestamp) -> Iterator[OffsiteSta
             saved = replace(saved, error="")  # of fetching it, and a user has chosen other data
         max_age_ns, trouble, reason = 2 * every_ns + GRACE_NS, "", saved.error
         if setting is None:
-            trouble, reason = "is not backed up off-site", NOT_SET
+            trouble, reason = "is not backed up off-site", offsite.NOT_SET
         elif is_awaited:
             trouble = "is not restored from its off-site backup yet"
         elif setting.is_paused:
-            trouble, reason = "is not backed up off-site", PAUSED
+            trouble, reason = "is not backed up off-site", offsite.PAUSED
         elif saved.error:
             trouble = "was not backed up off-site last time"
         elif (name == CLUSTER or name in homes) and (

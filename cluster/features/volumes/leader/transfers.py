@@ -19,24 +19,9 @@ from typing import Final
 from cluster.clock import Clock
 from cluster.dispatcher.node_requests import NodeRequests, time_limit
 from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, NotLeader, Unavailable
-from cluster.features.volumes import steps
+from cluster.features.volumes import rules, steps
 from cluster.features.volumes.first_fills import begin_first_fill
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S, Write, pass_on, pipe, relay
-from cluster.features.volumes.rules import (
-    Move,
-    Part,
-    check_mirror,
-    check_pause,
-    common_source,
-    companions,
-    lack_of_room,
-    left_behind,
-    no_way,
-    plan_moves,
-    unmoved_paths,
-    users_on,
-    why_held,
-)
 from cluster.locality.homes import (
     begin_transfer,
     check_free,
@@ -109,7 +94,7 @@ class VolumeTransfers:
             await self._store.update(lambda tx: _begin_move(tx, name, move, transfer_id))
             others = ", ".join(one for one in move.names if one != name)
             report(f"copying to {there}{others and f', together with {others}'}")
-            for path in unmoved_paths(self._store.view(), move):
+            for path in rules.unmoved_paths(self._store.view(), move):
                 report(f"path {path} is not moved: its service gets what {there} has there")
             async with AsyncExitStack() as begun:
                 for part in move.parts:
@@ -146,7 +131,7 @@ class VolumeTransfers:
         Raises:
             ClusterError: the archives are incomplete.
         """
-        node = common_source(self._store.view(), names, self._clock.now())
+        node = rules.common_source(self._store.view(), names, self._clock.now())
         is_stopped = options.when == "stopped"
         is_mirrored = options.is_mirrored and options.when != "running"
         transfer_id = self._new_id()
@@ -158,7 +143,7 @@ class VolumeTransfers:
                 self._check_hold(names, node)
             if is_mirrored:
                 otherwise = f"the containers are {options.when} until all is read"
-                check_mirror(node, await self.measure(node, names), otherwise)
+                rules.check_mirror(node, await self.measure(node, names), otherwise)
                 for name in names:
                     mirror = steps.KeepMirror(volume=name, transfer_id=transfer_id)
                     await stack.enter_async_context(self._requests.begun(node, mirror))
@@ -267,7 +252,7 @@ class VolumeTransfers:
                 create = steps.Create(volume=name, transfer_id=transfer_id, labels=labels)
                 await begun.enter_async_context(self._requests.begun(node, create))
                 await fill(create)
-            if any(users_on(self._store.view(), name, node.id) for name in names):
+            if any(rules.users_on(self._store.view(), name, node.id) for name in names):
                 report("stopping the service")
             async with self._held(names, node, "is being loaded") as hold_id:
                 report("replacing the data")
@@ -283,14 +268,14 @@ class VolumeTransfers:
 
     # -- parts of a move ---------------------------------------------------------------------
 
-    async def _choose(self, name: str, target: Node | None, *, is_mirrored: bool) -> Move:
+    async def _choose(self, name: str, target: Node | None, *, is_mirrored: bool) -> rules.Move:
         """Return the best move for which the nodes have room."""
         deadline_s = self._clock.monotonic_s() + REGISTERING_S
         while self._clock.monotonic_s() < deadline_s and any(  # noqa: ASYNC110
             node.status.state == "unknown" for node in self._store.view().nodes
         ):
             await asyncio.sleep(_POLL_S)
-        moves, refusals = plan_moves(self._store.view(), name, target, self._clock.now())
+        moves, refusals = rules.plan_moves(self._store.view(), name, target, self._clock.now())
         measure = partial(self.measure, is_move=True)
         known: dict[tuple[str, ...], Measures] = {}
         for move in moves:
@@ -301,10 +286,10 @@ class VolumeTransfers:
                 if names not in known:
                     known[names] = await measure(node, names)
                 if is_mirrored:
-                    check_mirror(node, known[names], "services stop until all is read")
+                    rules.check_mirror(node, known[names], "services stop until all is read")
                 needed_bytes += sum(known[names].sizes.values())
             try:
-                refusal = lack_of_room(needed_bytes, await measure(move.target, move.names))
+                refusal = rules.lack_of_room(needed_bytes, await measure(move.target, move.names))
             except ClusterError as error:
                 if target is not None:
                     raise
@@ -312,10 +297,10 @@ class VolumeTransfers:
             if not refusal:
                 return move
             refusals.append(f"{move.target.shown_name}: {refusal}")
-        raise no_way(name, target, refusals)
+        raise rules.no_way(name, target, refusals)
 
     async def _finish(
-        self, move: Move, transfer_id: str, report: Report, *, is_mirrored: bool
+        self, move: rules.Move, transfer_id: str, report: Report, *, is_mirrored: bool
     ) -> None:
         """Stop the services, copy the rest, and make the target the home of the volumes."""
 
@@ -344,7 +329,7 @@ class VolumeTransfers:
         await self._store.update(lambda tx: _end_move(tx, move, transfer_id))
 
     async def _pass(
-        self, move: Move, transfer_id: str, *, is_mirrored: bool, is_final: bool
+        self, move: rules.Move, transfer_id: str, *, is_mirrored: bool, is_final: bool
     ) -> int:
         """Copy what has changed since the last pass; return the number of bytes."""
         size = 0
@@ -364,7 +349,7 @@ class VolumeTransfers:
         return size
 
     async def _rsync(
-        self, part: Part, target: Node, transfer_id: str, *, is_mirrored: bool, is_final: bool
+        self, part: rules.Part, target: Node, transfer_id: str, *, is_mirrored: bool, is_final: bool
     ) -> int:
         """Run both ends of rsync; return the number of bytes that the source sends."""
         push = steps.Push(
@@ -375,7 +360,7 @@ class VolumeTransfers:
         )
         return (await pipe(self._requests, (part.source, push), (target, stage))).size_bytes
 
-    async def _is_equal(self, part: Part, target: Node, transfer_id: str) -> bool:
+    async def _is_equal(self, part: rules.Part, target: Node, transfer_id: str) -> bool:
         of_staged = steps.Digest(volume=part.name, transfer_id=transfer_id)
         async with (
             time_limit(target, TRANSFER_TIMEOUT_S),
@@ -402,7 +387,7 @@ class VolumeTransfers:
     def _check_hold(self, names: Sequence[str], node: Node) -> None:
         for name in names:
             check_free(self._store.view(), name)
-            check_pause(self._store.view(), name, node.id)
+            rules.check_pause(self._store.view(), name, node.id)
 
     @asynccontextmanager
     async def _held(self, names: Sequence[str], node: Node, reason: str) -> AsyncIterator[str]:
@@ -424,7 +409,7 @@ class VolumeTransfers:
 
     async def _until_unused(self, name: str, node: Node) -> None:
         deadline_s = self._clock.monotonic_s() + STOP_TIMEOUT_S
-        while users := users_on(self._store.view(), name, node.id):
+        while users := rules.users_on(self._store.view(), name, node.id):
             grace_s = max(user.grace_s for user in users)
             if self._clock.monotonic_s() > deadline_s + grace_s:
                 raise Unavailable(f"{users[0].name} does not stop")
@@ -446,14 +431,14 @@ class VolumeTransfers:
                 return
 
 
-def _begin_move(tx: Transaction, name: str, move: Move, transfer_id: str) -> None:
+def _begin_move(tx: Transaction, name: str, move: rules.Move, transfer_id: str) -> None:
     """Check a move again, and hold its volumes.
 
     In one transaction, as a service that starts in between could stop the move at its end.
     """
-    moves, refusals = plan_moves(tx.state, name, move.target, tx.now)
+    moves, refusals = rules.plan_moves(tx.state, name, move.target, tx.now)
     if not moves:
-        raise no_way(name, move.target, refusals)
+        raise rules.no_way(name, move.target, refusals)
     planned, present = ([(p.name, p.source.id) for p in one.parts] for one in (move, moves[0]))
     if planned != present:
         raise Unavailable(_CHANGED, RUN_AGAIN)
@@ -462,18 +447,18 @@ def _begin_move(tx: Transaction, name: str, move: Move, transfer_id: str) -> Non
         begin_transfer(tx, part.name, part.source, move.target, hold)
 
 
-def _check_whole(tx: Transaction, move: Move) -> None:
+def _check_whole(tx: Transaction, move: rules.Move) -> None:
     """Check that no service has come to need storage that would stay behind."""
-    places, names = VolumePlaces(tx.state, tx.now), companions(tx.state, move.names[0])
+    places, names = VolumePlaces(tx.state, tx.now), rules.companions(tx.state, move.names[0])
     homes = {places.home_of(name) for name in names if name not in move.names}
-    if homes - {None, move.target.id} or why_held(tx.state, names, move.target):
+    if homes - {None, move.target.id} or rules.why_held(tx.state, names, move.target):
         raise Unavailable(_CHANGED, RUN_AGAIN)
 
 
-def _end_move(tx: Transaction, move: Move, transfer_id: str) -> None:
+def _end_move(tx: Transaction, move: rules.Move, transfer_id: str) -> None:
     """Make the target the home of the volumes, and replace the group's tasks on other nodes."""
     _settle(tx, move.names, transfer_id, move.target)
-    for task in list(left_behind(tx.state, move)):
+    for task in list(rules.left_behind(tx.state, move)):
         tx.update(with_desired_state(task, TaskState.SHUTDOWN, tx.now))
 
 

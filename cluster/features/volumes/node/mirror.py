@@ -25,14 +25,8 @@ import msgspec
 
 from cluster.durable_files import closing_descriptor
 from cluster.errors import RUN_AGAIN, FailedPrecondition, Unavailable
+from cluster.features.volumes.node import files
 from cluster.features.volumes.node.confinement import check_mounts, closed_directory, path_of
-from cluster.features.volumes.node.files import (
-    is_left_out,
-    mark_of,
-    next_data,
-    remove_tree,
-    room_at,
-)
 from cluster.model.units import SECOND_NS
 
 _FICLONE: Final = 0x40049409  # <linux/fs.h>
@@ -80,7 +74,7 @@ class Mirror:
     def __init__(self, root: Path, directory: Path, *, notes_changes: bool) -> None:
         """Mirror the volume in `root` in `directory` beside it; nothing is done yet."""
         self.files = directory / "files"
-        self.mark = mark_of(root)
+        self.mark = files.mark_of(root)
         self._root = root
         self._directory = directory
         self._notes_changes = notes_changes
@@ -122,7 +116,7 @@ class Mirror:
     def tidy(self) -> None:
         """Free the room of the directories that updates have taken out."""
         with self._busy:
-            remove_tree(self._directory / "removed")
+            files.remove_tree(self._directory / "removed")
 
     def patches(self) -> Iterator[bytes]:
         """Yield what the last update did to files that the mirror had, for `apply_patches`."""
@@ -160,7 +154,7 @@ class Mirror:
         """End an update that runs, and remove the mirror."""
         self._is_removed.set()
         with self._busy:
-            remove_tree(self._directory)
+            files.remove_tree(self._directory)
 
 
 def apply_patches(directory: int, batch: bytes) -> None:
@@ -289,7 +283,7 @@ class _Update:
                 os.mkdir(self._mirror + name, 0o700)  # noqa: PTH102
             waiting.append(name)
             return
-        if is_left_out(status):
+        if files.is_left_out(status):
             self._remove(name)
             return
         if status.st_nlink > 1 and status.st_ino in self._linked:
@@ -342,7 +336,9 @@ class _Update:
     ) -> None:
         new, old = self._buffers
         offset = 0
-        while (offset := next_data((original,) if is_new else (original, copy), offset)) < size:
+        while (
+            offset := files.next_data((original,) if is_new else (original, copy), offset)
+        ) < size:
             _check_wanted(self._is_removed)
             data = memoryview(new)[: min(_CHUNK_BYTES, size - offset)]
             data = data[: os.preadv(original, [data], offset)]
@@ -360,7 +356,7 @@ class _Update:
             offset += len(data)
 
     def _check_room(self) -> None:
-        if not room_at(self._directory):
+        if not files.room_at(self._directory):
             raise FailedPrecondition(
                 "the disk has no room for a mirror of the volume", "free some, or use --no-mirror"
             )
