@@ -105,8 +105,7 @@ class NodeLines:
                     link = await stack.enter_async_context(self.connect(addr))
                 exchange = await stack.enter_async_context(link.duplex(methods.NODE_REQUEST))
                 await exchange.send(ResponsePart(id=order.id))
-                first = await exchange.receive()
-                if first is not None:
+                if (first := await exchange.receive()) is not None:
                     await self._exchange(first, exchange)
         except* ClusterError as errors:  # the manager, or its client, has gone
             log.debug("request ended", manager=addr, error=str(errors.exceptions[0]))

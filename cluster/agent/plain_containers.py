@@ -219,8 +219,7 @@ def endpoints_of(inspected: dict[str, Any], ids: Mapping[str, str]) -> Iterator[
     resolvers = (inspected.get("HostConfig") or {}).get("Dns") or ()
     for name, settings in networks.items():
         options = settings.get("DriverOpts") or {}
-        attachment_id = options.get(ATTACHMENT_OPTION)
-        if attachment_id:
+        if attachment_id := options.get(ATTACHMENT_OPTION):
             aliases = {*(settings.get("Aliases") or ()), container_id[:SHORT_ID]}
             yield PlainEndpoint(
                 id=TaskId(attachment_id),

@@ -110,8 +110,7 @@ class ClusterEvents:
                     key = (type(item), item.id)
                     before = known.get(key) or state.table_of(item).get(item.id)
                     known[key] = item
-                    event = event_of(change, before, self._clock.now())
-                    if event is not None:
+                    if (event := event_of(change, before, self._clock.now())) is not None:
                         self._publish(event)
                 state = committed.state
 

@@ -152,8 +152,7 @@ class RouteTable:
     def find(self, method: str, path: str) -> Match | None:
         """Return the route for a path without version, None if there is none."""
         for route, pattern in self._found.get((method, _first_word(path)), ()):
-            match = pattern.fullmatch(path)
-            if match is not None:
+            if (match := pattern.fullmatch(path)) is not None:
                 return Match(route, match.groupdict())
         return None
 
@@ -164,8 +163,7 @@ class RouteTable:
 
     def has_effect(self, method: str, path: str, query: Mapping[str, str]) -> bool:
         """Whether a request is guarded as a change; an unknown one is."""
-        match = self.find(method, path)
-        if match is not None:
+        if (match := self.find(method, path)) is not None:
             return match.route.effect(query) is not None
         return method not in _READING or not any(p.fullmatch(path) for p in _SHOWN_BY_ENGINE)
 

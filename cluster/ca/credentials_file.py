@@ -8,12 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from cluster.ca.chain import is_self_signed
-from cluster.ca.credentials import (
-    NodeCredentials,
-    belong_together,
-    decrypted_key,
-    encrypted_key,
-)
+from cluster.ca.credentials import NodeCredentials, belong_together, decrypted_key, encrypted_key
 from cluster.ca.node_lock import NodeLock
 from cluster.durable_files import make_directory, write_atomically
 from cluster.errors import FatalStorageError
@@ -85,8 +80,7 @@ class CredentialsFile:
 
     def _decrypted(self, key_pem: str) -> str:
         for wrapping in self._lock.keys if self._lock else ():
-            clear = decrypted_key(key_pem, wrapping)
-            if clear is not None:
+            if (clear := decrypted_key(key_pem, wrapping)) is not None:
                 return clear
         raise self._damaged("its private key cannot be decrypted with the node key")
 

@@ -44,8 +44,7 @@ def begin(cluster: Cluster, root: RootCa) -> Cluster:
     and no longer trust the old one alone.
     """
     cross_signed = Authority(cluster.root_ca).cross_sign(root.cert_pem)
-    before = cluster.root_rotation
-    if before is not None:
+    if (before := cluster.root_rotation) is not None:
         links = Authority(before.root).cross_sign(root.cert_pem) + before.cross_signed_pem
         cross_signed += "".join(certificates_in(links)[:_MAX_CROSS_SIGNED])
     rotation = RootRotation(root=root, cross_signed_pem=cross_signed)

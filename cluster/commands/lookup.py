@@ -79,8 +79,7 @@ def find_each(
 
 
 def _find(table: Table[O], text: str, named: Iterable[O], kind: str) -> O:
-    exact = table.get(text)
-    if exact is not None:
+    if (exact := table.get(text)) is not None:
         return exact
     matches = list(named) or ([item for item in table if item.id.startswith(text)] if text else [])
     if not matches:

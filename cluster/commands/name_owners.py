@@ -72,8 +72,7 @@ class OtherStacks:
 
         The result does not reveal whether a service of another stack exists.
         """
-        service = self._state.service_by_name(name)
-        if service is not None:
+        if (service := self._state.service_by_name(name)) is not None:
             return self._token.covers(stack_of(service.spec.labels))
         return self._token.covers_name(name) and not self.owner_of_name(name)
 

@@ -58,10 +58,8 @@ def find_container(state: ClusterState, text: str) -> FoundContainer | None:
 
 def find_by_id(state: ClusterState, container_id: str) -> FoundContainer | None:
     """Return the task with a container, given the container's whole ID; None if there is none."""
-    for task in state.tasks:
-        if container_of(task) == container_id:
-            return FoundContainer(task, container_id, is_by_id=True)
-    return None
+    tasks = (task for task in state.tasks if container_of(task) == container_id)
+    return next((FoundContainer(task, container_id, is_by_id=True) for task in tasks), None)
 
 
 def container_of(task: Task) -> str:

@@ -76,8 +76,6 @@ class ChangeCounts:
                     self._record_stack(old, item)
                 case StackRevision():
                     self.deployments += old is None
-                case _:
-                    pass
 
     def _record_task(self, old: StoredObject | None, task: Task) -> None:
         if not isinstance(old, Task) or old.status.state is task.status.state:

@@ -214,8 +214,7 @@ class Controller:
                 self._queue.put_back(entry)  # the next turn begins with it
                 return
             turn.taken.append(entry)
-            plan = self._reconcile(tx, entry)
-            if plan is not None:
+            if (plan := self._reconcile(tx, entry)) is not None:
                 tx.carry_out(plan)
                 turn.done.append(entry)
                 for change in _changes_of(plan):

@@ -13,12 +13,7 @@ from typing import Any, Final
 import msgspec
 
 from cluster.api.forwarding import ForwardedRequests
-from cluster.api.local_node import (
-    LAST_MANAGER_LEAVES,
-    MANAGER_LEAVES,
-    TOO_FEW_LEFT,
-    LeaderRequired,
-)
+from cluster.api.local_node import LAST_MANAGER_LEAVES, MANAGER_LEAVES, TOO_FEW_LEFT, LeaderRequired
 from cluster.ca.credentials import NodeCredentials
 from cluster.ca.identity import NodeIdentity
 from cluster.ca.issuer import CertificateIssuer, next_raft_id
@@ -393,8 +388,7 @@ class ManagerRole:
         if status is None:
             return
         group = msgspec.structs.replace(group_of(self.raft), reachable=await self.raft.responding())
-        refusal = quorum_refusal(group, status.raft_id)
-        if refusal is not None:
+        if (refusal := quorum_refusal(group, status.raft_id)) is not None:
             raise FailedPrecondition(refusal)
 
     @property

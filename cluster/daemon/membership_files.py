@@ -109,8 +109,7 @@ def settled(state_dir: StateDir, lock: NodeLock) -> Membership:
     """
     membership = state_dir.load()
     assert membership is not None, "only a member has a state to settle"
-    fresh = membership.next_raft_id
-    if fresh:
+    if fresh := membership.next_raft_id:
         from cluster.replication.bootstrap import is_alone
 
         membership = msgspec.structs.replace(membership, next_raft_id=0)

@@ -321,6 +321,5 @@ def _without(nodes: tuple[NodeId, ...], node_id: NodeId) -> tuple[NodeId, ...]:
 
 
 def _write(tx: Transaction, homes: Mapping[str, VolumeHome]) -> None:
-    cluster = tx.state.cluster
-    if cluster is not None:
+    if (cluster := tx.state.cluster) is not None:
         tx.update(replace(cluster, volume_homes=dict(sorted(homes.items()))))

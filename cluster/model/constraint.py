@@ -37,9 +37,7 @@ class Constraint(ObjectStruct, frozen=True, kw_only=True, gc=False):
         if self.key.lower() == "node.ip":
             return self._matches_address(node.address)
         found = _attribute(node, self.key)
-        if found is None:
-            return False
-        return (found.lower() == self.value.lower()) is self.is_equal
+        return found is not None and (found.lower() == self.value.lower()) is self.is_equal
 
     def _matches_address(self, addr: str) -> bool:
         import ipaddress  # `stack` starts faster without it

@@ -124,8 +124,7 @@ class GenericPool:
             if self._is_free_index(kind, name):
                 self._indexes |= {(kind, name)}
                 self.numbers[kind] -= 1
-        left = self.names.get(kind)
-        if left:
+        if left := self.names.get(kind):
             gone = set(gone)
             self.names[kind] = tuple(name for name in left if name not in gone)
 

@@ -48,8 +48,6 @@ class ServiceKeys:
                 # the node may now need a task of any global service
                 slots.update((one.id, item.id) for one in state.services.each("global", ""))
                 keys = {self.key_of(state, *slot, None) for slot in slots}
-            case _:
-                pass
         return sorted(key for key in keys if self.find(state, key.partition(" ")[0]))
 
     def key_of(self, state: ClusterState, key: str, place: SlotKey, task: Task | None) -> str:

@@ -108,8 +108,7 @@ def _of_mount_templates(place: str, mount: Mount) -> Iterator[Problem]:
     """Check the templates of a mount, and its target, which may begin with one."""
     yield from _of_template(f"{place}.Source", mount.source)
     yield from _of_template(f"{place}.Target", mount.target)
-    volume = mount.volume_options
-    if volume is not None:
+    if (volume := mount.volume_options) is not None:
         options = volume.driver_config.options if volume.driver_config is not None else None
         labels = without_policy(volume.labels)
         for kind, texts in (("Labels", labels), ("DriverConfig.Options", options)):

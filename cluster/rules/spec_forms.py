@@ -99,5 +99,3 @@ def _names(part: msgspec.Struct) -> Iterator[tuple[str, str, Form]]:
         case Extensions():
             for member, names in (("depends_on", part.depends_on), ("networks", part.networks)):
                 yield from ((member, name, NAME) for name in names)
-        case _:
-            pass

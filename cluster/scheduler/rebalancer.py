@@ -81,14 +81,12 @@ class Rebalancer:
             if not storage_map(state).needs_of(s)
         ]
         settled = [s for s in services if is_settled(state, s)]
-        moving = task_to_move(state, settled, self._cache)
-        if moving is not None:
+        if (moving := task_to_move(state, settled, self._cache)) is not None:
             message = f"moving a task of {moving.service_name}"
             progress = replace(progress, moved=progress.moved + 1, message=message)
             return _progress_plan(cluster, progress, [replace(moving, is_moving=True)])
         unsettled = [s for s in services if s not in settled]
-        waiting = task_to_move(state, unsettled, self._cache)
-        if waiting is not None:
+        if (waiting := task_to_move(state, unsettled, self._cache)) is not None:
             message = f"waiting until all tasks of {waiting.service_name} run"
             return _progress_plan(cluster, replace(progress, message=message), [])
         return _progress_plan(cluster, replace(progress, state="done", message=""), [])

@@ -204,8 +204,6 @@ class Transaction:
                 return
             case Deleted(), Created():
                 change = Updated(change.item)
-            case _:
-                pass
         self._changes[key] = change
 
 

@@ -95,8 +95,7 @@ def _enable(service: dict[str, Plain]) -> None:
 
 def _list_pairs(service: dict[str, Plain]) -> None:
     """Turn mappings into lists where docker-compose always prints lists."""
-    keys = service.get("build", {}).get("ssh")
-    if keys:
+    if keys := service.get("build", {}).get("ssh"):
         service["build"]["ssh"] = [f"{k}={v}" if v else k for k, v in keys.items()]
     options = service.get("provider", {}).get("options", {})
     for name, value in options.items():

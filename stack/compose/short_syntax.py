@@ -50,8 +50,7 @@ def _expand(node: Node, key: Key, path: str) -> Node:
         return node
     if key.form in _SCALARS and isinstance(node, Scalar) and node.value is not None:
         node = replace(placed(_SCALARS[key.form](node), node.mark), tag=node.tag)
-    expand_form = _FORMS.get(key.form)
-    if expand_form is not None:
+    if (expand_form := _FORMS.get(key.form)) is not None:
         node = expand_form(node, path)
     if key.children is None and key.each is None and key.items is None:
         return node

@@ -196,8 +196,7 @@ def _default_names(start: str, warn: Callable[[Notice], None]) -> tuple[str, ...
     directory = start
     while True:
         inside = "" if directory == os.getcwd() else directory  # for short names in messages
-        main = _first_file(inside, DEFAULT_NAMES, warn)
-        if main:
+        if main := _first_file(inside, DEFAULT_NAMES, warn):
             override = _first_file(inside, _OVERRIDES, warn)
             return (main, override) if override else (main,)
         above = os.path.dirname(directory)

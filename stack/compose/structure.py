@@ -223,8 +223,7 @@ def _invalid(value: str, expected: str, words: Iterable[str]) -> str:
 
 
 def _check_items(node: Sequence, key: Key, path: str) -> None:
-    row = _item_row(key)
-    if row is not None:
+    if (row := _item_row(key)) is not None:
         for index, item in enumerate(node.items):
             check_structure(item, row, f"{path}[{index}]")
     if key.unique in ("nothing", "text") and _must_differ(key):

@@ -35,8 +35,7 @@ _REMEDIES = {
 
 def syntax_error(error: YAMLError, file: str, text: str) -> ComposeError:
     """Return the error to show for one of the parser."""
-    forbidden = _FORBIDDEN.search(text)
-    if forbidden:
+    if forbidden := _FORBIDDEN.search(text):
         line = text.count("\n", 0, forbidden.start()) + 1
         problem = f"control character U+{ord(forbidden[0]):04X}"
         remedy = "remove it, or write it as an escape in double quotes"

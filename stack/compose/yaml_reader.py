@@ -136,8 +136,7 @@ class _TreeBuilder:
         if isinstance(source, nodes.ScalarNode) and len(self._open) < MAX_DEPTH:
             self._size += 1
             return self._scalar(source)
-        known = self._built.get(id(source))
-        if known:
+        if known := self._built.get(id(source)):
             self._size += known[1]
             return known[0]
         mark = self._mark(source)

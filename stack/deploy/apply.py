@@ -114,8 +114,6 @@ def apply_at_once(
                 kept.append(step.object_id)
             case "update", "secret" | "config":
                 _update_file(client, step)
-            case _:
-                pass
     answer = client.deploy_stack(stack, {**about, **deployment_request(steps, logins)})
     return Applied(
         service_ids=(*kept, *answer["Services"]),
@@ -145,8 +143,6 @@ def deployment_request(steps: Iterable[Step], logins: Mapping[str, str]) -> Json
                 request["Services"].append({"ID": step.object_id, "Version": version, **service})
             case "create", kind:
                 request.setdefault(f"{kind.capitalize()}s", []).append(step.request)
-            case _:
-                pass
     return request
 
 

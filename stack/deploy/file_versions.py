@@ -130,8 +130,7 @@ def _path_digests(data: str, stack: str, paths: tuple[str, ...]) -> str:
 
 def _has_content(item: Named, request: Json, digest: str) -> bool:
     spec = item["Spec"]
-    known = (spec.get("Labels") or {}).get(CONTENT_LABEL)
-    if known is not None:
+    if (known := (spec.get("Labels") or {}).get(CONTENT_LABEL)) is not None:
         return bool(known == digest)
     return bool(spec.get("Data") == request["Data"])  # a config of another client shows it
 
@@ -161,6 +160,5 @@ def rename_credential_spec(spec: Json, names: Mapping[str, str]) -> None:
     """Replace the name or ID of the config with a container's credential spec, if it has one."""
     container = (spec.get("TaskTemplate") or {}).get("ContainerSpec") or {}
     credentials = (container.get("Privileges") or {}).get("CredentialSpec") or {}
-    config = credentials.get("Config")
-    if config:
+    if config := credentials.get("Config"):
         credentials["Config"] = names.get(config, config)

@@ -96,8 +96,7 @@ def check_plan(plan: PlanFile, wanted: StackSpec, observed: ObservedStack) -> No
             "made, a mounted file has changed, or registries or builds give other digests for the "
             "images: create a new plan"
         )
-    moved = list(_differences(plan.base, base_of(observed)))
-    if moved:
+    if moved := list(_differences(plan.base, base_of(observed))):
         raise StackHasMoved(
             f"stack {plan.stack} has moved since the plan was made: {'; '.join(moved)}: "
             "create the plan again"

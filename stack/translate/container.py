@@ -59,8 +59,7 @@ def container_spec(compose: Compose, service: Service) -> Json:
 
 def _privileges(compose: Compose, service: Service) -> Json:
     made, _ = privileges(service.name, service.container.security_opt)
-    credentials = service.credential_spec
-    if credentials is not None:
+    if (credentials := service.credential_spec) is not None:
         made["CredentialSpec"] = {
             "Config": credential_config(compose, service),
             "File": credentials.file,

@@ -72,8 +72,6 @@ def _mount(stack: str, mount: Mount, volumes: Mapping[str, Volume]) -> Json:
             payload["ClusterOptions"] = {}
             if mount.source in volumes:  # otherwise a group of volumes
                 payload["Source"] = full_name(stack, volumes[mount.source])
-        case _:
-            pass
     return payload
 
 

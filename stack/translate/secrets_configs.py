@@ -37,8 +37,7 @@ def config_references(compose: Compose, service: Service) -> list[Json]:
     The one that holds a credential spec is there for the engine, not as a file.
     """
     references = _references(compose, "Config", compose.configs, service.configs)
-    name = credential_config(compose, service)
-    if name:
+    if name := credential_config(compose, service):
         references.append({"ConfigName": name, "Runtime": {}})
     return sorted(references, key=lambda one: str(one["ConfigName"]))
 

@@ -220,8 +220,7 @@ def _notes(spec: Json, container: Json) -> Iterator[str]:
     document = beyond_the_api(spec)
     if not set(document.get("container", ())) - {"project_files", "volume_fills"}:
         document.pop("container", None)
-    others = sorted(set(document) - {"http", "ports", "shared_volumes", *_SAME_IN_FILES})
-    if others:
+    if others := sorted(set(document) - {"http", "ports", "shared_volumes", *_SAME_IN_FILES}):
         yield f"settings of Stackyard's own label are not in the file: {', '.join(others)}"
 
 

@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from typing import Any, TypeVar, cast, get_args
 
 import msgspec
+from msgspec.structs import replace
 
 from cluster.api.local_node import InitRequest, JoinRequest, RestoreRequest
 from cluster.api.payloads.decoding import decode_body
@@ -111,16 +112,16 @@ def decode_init(body: bytes, version: ApiVersion) -> InitRequest:
     """
     given = decode_body(body, _InitBody)
     if version < _POOLS_SINCE:
-        given = msgspec.structs.replace(given, default_addr_pool=(), subnet_size=0)
+        given = replace(given, default_addr_pool=(), subnet_size=0)
     if version < _PATH_PORT_SINCE:
-        given = msgspec.structs.replace(given, data_path_port=0)
+        given = replace(given, data_path_port=0)
     if not 0 <= given.data_path_port <= _MAX_PORT:
         raise InvalidArgument(f"DataPathPort: {given.data_path_port} is not a port number")
     spec = with_defaults(given.spec)
     if given.auto_lock_managers:
-        encryption = msgspec.structs.replace(spec.encryption_config, auto_lock_managers=True)
-        spec = msgspec.structs.replace(spec, encryption_config=encryption)
-    return _request(msgspec.structs.replace(given, spec=spec), InitRequest)
+        encryption = replace(spec.encryption_config, auto_lock_managers=True)
+        spec = replace(spec, encryption_config=encryption)
+    return _request(replace(given, spec=spec), InitRequest)
 
 
 def decode_join(body: bytes) -> JoinRequest:
@@ -141,16 +142,14 @@ def decode_restore(header: str) -> RestoreRequest:
         raise InvalidArgument(f"{RESTORE_HEADER}: invalid base64") from error
     given = decode_body(text, _RestoreHeader)
     _check_passphrase(given.passphrase)
-    return _request(msgspec.structs.replace(given, source=None), RestoreRequest)
+    return _request(replace(given, source=None), RestoreRequest)
 
 
 def decode_restore_from(body: bytes) -> RestoreRequest:
     """Return how to restore a cluster from the destination of its off-site backups."""
     given = decode_body(body, _RestoreHeader)
     source = given.source or Destination()
-    return _request(
-        msgspec.structs.replace(given, source=source, passphrase=source.password), RestoreRequest
-    )
+    return _request(replace(given, source=source, passphrase=source.password), RestoreRequest)
 
 
 def decode_backup(body: bytes) -> str:
@@ -187,7 +186,7 @@ def _availability(text: str) -> Availability:
 def _request(given: _MemberBody, kind: type[T]) -> T:
     """Return a body as the request whose members have the same names."""
     availability = _availability(given.availability or "active")
-    given = msgspec.structs.replace(given, availability=availability)
+    given = replace(given, availability=availability)
     return msgspec.convert(given, kind, from_attributes=True)
 
 
@@ -228,7 +227,6 @@ def decode_imported_root(body: bytes) -> ImportedRoot | None:
 
 def with_defaults(spec: ClusterSpec) -> ClusterSpec:
     """Return the settings with default values for missing ones."""
-    replace = msgspec.structs.replace
     history = spec.orchestration.task_history_retention_limit
     slow_followers = spec.raft.log_entries_for_slow_followers  # 0 is no default here
     raft = {name: value for name, value in msgspec.structs.asdict(spec.raft).items() if value}

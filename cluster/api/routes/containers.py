@@ -95,8 +95,7 @@ async def connect_network(api: RequestContext, request: ApiRequest) -> web.Strea
     if body is None or api.node.info().local_state != "active" or network in PREDEFINED_NETWORKS:
         return await pass_through(api.engine, request)
     settings = body.get("EndpointConfig") or {}
-    unknown = await _missing_container(api, str(body.get("Container") or ""))
-    if unknown is not None:
+    if (unknown := await _missing_container(api, str(body.get("Container") or ""))) is not None:
         return _engine_response(unknown)
     place = await _place(api, network, settings)
     if place is None:
@@ -143,8 +142,7 @@ def _requested_networks(body: Json) -> dict[str, Json]:
     """Return the networks that a new container names, with the settings of its endpoint in each."""
     named = (body.get("NetworkingConfig") or {}).get("EndpointsConfig") or {}
     wanted: dict[str, Json] = {name: settings or {} for name, settings in named.items()}
-    mode = str((body.get("HostConfig") or {}).get("NetworkMode") or "")
-    if mode:
+    if mode := str((body.get("HostConfig") or {}).get("NetworkMode") or ""):
         wanted.setdefault(mode, {})
     return {
         name: settings

@@ -43,8 +43,7 @@ async def digest(api: RequestContext, request: ApiRequest) -> web.StreamResponse
             registry is an address of the node itself or of its link.
     """
     image, token = request.parameters["image"], api.caller.token
-    pushed = _pushed(api, image, request.query.get("stack", ""))
-    if pushed is not None:
+    if (pushed := _pushed(api, image, request.query.get("stack", ""))) is not None:
         descriptor = {"digest": pushed.digest, "size": pushed.size_bytes}
         platforms = [{"architecture": one.architecture, "os": one.os} for one in pushed.platforms]
         return json_response({"Descriptor": descriptor, "Platforms": platforms, "IsPushed": True})
@@ -86,8 +85,7 @@ async def newest_image(
         PermissionDenied: as for `digest`.
     """
     token = api.caller.token
-    pushed = _pushed(api, image, stack)
-    if pushed is not None:
+    if (pushed := _pushed(api, image, stack)) is not None:
         return NewestImage(pushed.digest, tuple(p for p in pushed.platforms if p.architecture))
     if token is not None:
         _check_registry(token, api.state, image)

@@ -43,8 +43,7 @@ async def list_tasks(api: RequestContext, request: ApiRequest) -> web.StreamResp
     Attachments of plain containers are listed if the filter ``runtime`` requests them.
     """
     state = api.state
-    delay_s = api.throttle.delay_s(request.http.raw_path, state, api.clock.monotonic_s())
-    if delay_s:
+    if delay_s := api.throttle.delay_s(request.http.raw_path, state, api.clock.monotonic_s()):
         await asyncio.sleep(delay_s)
         state = api.state
     filters = Filters.parse(request.query.get("filters"), _FILTERS)

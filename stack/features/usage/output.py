@@ -155,8 +155,7 @@ def _groups(tasks: Iterable[Json], key: str) -> list[Json]:
     """Add the tasks up by a member; tasks without a stack are not in a list of stacks."""
     groups: dict[str, Json] = {}
     for task in tasks:
-        name = task[key]
-        if name:
+        if name := task[key]:
             group = groups.setdefault(name, {"Name": name, "Tasks": 0, **dict.fromkeys(_SUMS, 0)})
             group["Tasks"] += 1
             for member in _SUMS:

@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
-import msgspec
+from msgspec.structs import replace
 
 from cluster.errors import NotFound
 from cluster.locality.homes import homes_of
@@ -258,7 +258,7 @@ def with_backups(state: ClusterState, node: Node, reported: Sequence[VolumeBacku
     data of a volume that way, nor has its own taken for it. Names must be those of volumes,
     as users are shown commands with them.
     """
-    homes, replace = homes_of(state), msgspec.structs.replace
+    homes = homes_of(state)
     had = {(backup.volume, backup.generation) for backup in node.backups}
 
     def is_sent(backup: VolumeBackup) -> bool:

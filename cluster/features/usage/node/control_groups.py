@@ -66,8 +66,7 @@ def group_directories(
     for line in groups.splitlines():
         _, controllers, path = line.split(":", 2)
         for controller in controllers.split(","):
-            mount = mounts.get(controller)
-            if mount is not None:
+            if (mount := mounts.get(controller)) is not None:
                 own = _container_group(path, container_id)
                 below = own.removeprefix(mount.top) if mount.top != "/" else own
                 found[controller] = f"{mount.directory}/{below.lstrip('/')}"

@@ -148,8 +148,7 @@ class VolumeTransfers:
                     mirror = steps.KeepMirror(volume=name, transfer_id=transfer_id)
                     await stack.enter_async_context(self._requests.begun(node, mirror))
                 await write(b"")
-                pause_s = await self._freeze(node, freeze(pause_s=options.pause_s))
-                if pause_s:
+                if pause_s := await self._freeze(node, freeze(pause_s=options.pause_s)):
                     report(f"paused for {pause_s:.2f} s")
                 if is_stopped:
                     async with held:
