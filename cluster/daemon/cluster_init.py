@@ -32,6 +32,7 @@ from cluster.model.node import Availability, ManagerStatus, Node, NodeSpec, Node
 from cluster.orchestrator.restored_state import begin_restored
 from cluster.rpc.join_client import fetch_root_ca, request_certificate
 from cluster.store.audit_log import record
+from cluster.store.formats import NEWEST_FORMAT
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 
@@ -63,6 +64,8 @@ def init_cluster(
         address_pools=pools.pools,
         subnet_size=pools.subnet_size,
         data_port=pools.data_port,
+        stored_format=NEWEST_FORMAT,
+        format_reason=f"data in format {NEWEST_FORMAT}",
     )
     tx = Transaction(ClusterState(), now)
     tx.create(cluster)

@@ -1,6 +1,6 @@
 """Decides in which format the cluster writes its log, snapshots and backups.
 
-A cluster begins with format 1, which every release reads. It moves to a newer one when it first
+A new cluster begins in the newest format. An upgraded one moves to a newer format when it first
 stores something that the older one lacks, and only if all managers read the newer one. It never
 moves back. `added_members` lists what each format has added, and `codec` writes the number.
 """

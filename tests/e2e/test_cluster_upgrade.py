@@ -64,6 +64,14 @@ services:
     deploy: {{mode: replicated-job}}
     x-stack: {{schedule: "0 3 * * *"}}
 """
+# A cluster can only go back to a release that reads the format in which it began.
+FOUND_WITH_OLD_RELEASE = """
+mkdir /opt/first; tar -xzf {old} -C /opt/first --strip-components=1
+/opt/first/bin/stackd install
+stack cluster init --advertise-addr {address}
+/opt/stackyard-*/bin/stackd install
+rm -r /opt/first
+"""
 DROP_IN = "/etc/systemd/system/stackd.service.d/broken.conf"
 OUT_OF_ORDER = """[Service]
 SyslogIdentifier=stackd
@@ -89,7 +97,8 @@ class Site:
         first = hosts.lab.host(1).address
         key = hosts.run(1, "cat /etc/ssh/ssh_host_ed25519_key.pub")
         (hosts.home / ".ssh/known_hosts").write_text(f"{first} {key}")
-        hosts.run(1, f"stack cluster init --advertise-addr {first}")
+        hosts.run(1, FOUND_WITH_OLD_RELEASE.format(old=self.old, address=first))
+        wait_for("the first manager", lambda: self.having(self.new), pause_s=POLL_PAUSE_S)
         for host in HOSTS[1:]:
             role = "manager" if host in MANAGERS else "worker"
             token = hosts.run(1, f"stack cluster token -q {role}").strip()

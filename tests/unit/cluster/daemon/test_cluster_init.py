@@ -8,6 +8,8 @@ from cluster.daemon.addresses import NodeAddresses
 from cluster.daemon.cluster_init import init_cluster
 from cluster.model.audit import Author
 from cluster.model.ids import NodeId
+from cluster.store.codec import encode_entry
+from cluster.store.formats import NEWEST_FORMAT
 
 
 def test_a_new_cluster_has_one_manager_with_a_valid_certificate() -> None:
@@ -28,6 +30,7 @@ def test_a_new_cluster_has_one_manager_with_a_valid_certificate() -> None:
     assert (entry.action, entry.author.name) == ("cluster init", "user root")
     assert entry.author.node_id == node.id
     assert cluster is not None
+    assert encode_entry((), state)[0] == NEWEST_FORMAT
     assert belong_together(credentials)
     assert credentials.identity.node_id == node.id == membership.node_id
     assert credentials.identity.cluster_id == cluster.id == membership.cluster_id
