@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition, NotFound, Unauthenticated
 from cluster.executor.volume_files import ATTRIBUTE
-from cluster.features.backups.node.restic import Restic
+from cluster.features.backups.node.restic import Restic, check_restic
 from cluster.features.volumes.node.files import digest
 from cluster.model.offsite import Destination, OffsiteSnapshot
 from cluster.model.units import SECOND_NS, Timestamp
@@ -205,3 +205,24 @@ async def test_a_link_in_a_shared_directory_leads_nowhere(small_disk: Path, tmp_
     with pytest.raises(FailedPrecondition, match="symbolic links"):
         await Restic(there, tmp_path / "state").create()
     assert not list(outside.iterdir())
+
+
+async def test_an_old_restic_is_named_and_goes_on_with_a_repository_of_its_own(
+    data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    old, new = (
+        Restic(Destination(url=f"{tmp_path}/{name}", password=PASSWORD), tmp_path / "state")
+        for name in ("old", "new")
+    )
+    create_repository(tmp_path / "old", PASSWORD)
+    (tmp_path / "new").mkdir()
+    await new.create()
+    assert check_restic()
+    monkeypatch.setenv("PATH", f"{tool('old-restic')}/usr/bin:{os.environ['PATH']}")
+    with pytest.raises(FailedPrecondition, match=r"restic 0\.11\.0 on .*install 0\.14 or newer"):
+        await new.open()
+    await old._run("backup", "--tag=line=1,cluster=c", "/etc/passwd")  # as earlier releases did
+    for second in (0, 1):
+        await old.save(data, snapshot(second, line=2))
+    await old.forget(Timestamp(2), {}, prunes=False)
+    assert [one.line for one in await old.snapshots()] == [1, 2]

@@ -13,6 +13,7 @@ from cluster.daemon.config import DEFAULT_PORT, DaemonConfig
 from cluster.engine.api_version import ApiVersion
 from cluster.engine.client import EngineClient
 from cluster.errors import ClusterError
+from cluster.executor.restic_version import old_restic_warning
 from cluster.model.encryption import GET_WIREGUARD, NO_WIREGUARD
 from cluster.network import wireguard
 from cluster.network.kernel_check import kernel_problems
@@ -47,6 +48,8 @@ async def host_problems(config: DaemonConfig, programs: Path, *, is_member: bool
     found += program_problems(programs)
     if shutil.which("rsync", path=os.defpath) is None:
         found.append(Problem("volumes cannot be moved without rsync: install it", is_error=False))
+    if warning := old_restic_warning():
+        found.append(Problem(warning, is_error=False))
     if not wireguard.implementation():
         text = f"this host cannot join encrypted networks, as it {NO_WIREGUARD}; {GET_WIREGUARD}"
         found.append(Problem(text, is_error=False))

@@ -29,7 +29,7 @@ def has_systemd() -> bool:
 
 def is_started(service: str) -> bool:
     """Return whether systemd runs a service, or is starting it, which may be a repeated try."""
-    state = _systemctl("is-active", service).stdout.strip()
+    state = _run("systemctl", "is-active", service).stdout.strip()
     return state not in ("", "inactive", "failed", "unknown")
 
 
@@ -60,7 +60,7 @@ def stop() -> None:
     for service in reversed(SERVICES):
         if is_started(service):
             _checked("stop", service)
-        if _systemctl("cat", service).returncode == 0:
+        if _run("systemctl", "cat", service).returncode == 0:
             _checked("disable", "--quiet", service)
         else:  # systemd no longer disables it
             for directory in UNITS.glob("*.wants"):
@@ -70,7 +70,7 @@ def stop() -> None:
 def reload() -> None:
     """Let systemd notice that units are gone."""
     _checked("daemon-reload")
-    _systemctl("reset-failed", *SERVICES)
+    _run("systemctl", "reset-failed", *SERVICES)
 
 
 async def wait_for_daemon(socket: Path) -> None:
@@ -95,7 +95,7 @@ async def wait_for_daemon(socket: Path) -> None:
 
 def _restarts(service: str) -> int:
     """Return how often systemd has restarted a service since it was started."""
-    shown = _systemctl("show", "--property=NRestarts", "--value", service).stdout.strip()
+    shown = _run("systemctl", "show", "--property=NRestarts", "--value", service).stdout.strip()
     return int(shown) if shown.isdigit() else 0
 
 
@@ -107,30 +107,26 @@ async def _answers(client: EngineClient) -> bool:
 
 
 def _last_lines(service: str) -> list[str]:
-    command = ["journalctl", "-t", service, "-n", str(_LOG_LINES), "-o", "cat", "--no-pager"]
     try:
-        done = subprocess.run(
-            command, capture_output=True, text=True, check=False, timeout=_COMMAND_TIMEOUT_S
-        )
-    except (OSError, subprocess.SubprocessError):
+        done = _run("journalctl", "-t", service, "-n", str(_LOG_LINES), "-o", "cat", "--no-pager")
+    except (OSError, FailedPrecondition):
         return []
     return done.stdout.splitlines()
 
 
 def _checked(*arguments: str) -> None:
-    done = _systemctl(*arguments)
+    done = _run("systemctl", *arguments)
     if done.returncode:
         reason = done.stderr.strip() or f"exit code {done.returncode}"
         raise FailedPrecondition(f"'systemctl {' '.join(arguments)}' failed: {reason}")
 
 
-def _systemctl(*arguments: str) -> subprocess.CompletedProcess[str]:
+def _run(*command: str) -> subprocess.CompletedProcess[str]:
     try:
         return subprocess.run(
-            ["systemctl", *arguments],
-            capture_output=True, text=True, check=False, timeout=_COMMAND_TIMEOUT_S,
-        )  # fmt: skip
+            command, capture_output=True, text=True, check=False, timeout=_COMMAND_TIMEOUT_S
+        )
     except subprocess.TimeoutExpired:
         raise FailedPrecondition(
-            f"'systemctl {' '.join(arguments)}' has not ended after {_COMMAND_TIMEOUT_S:.0f} s"
+            f"'{' '.join(command)}' has not ended after {_COMMAND_TIMEOUT_S:.0f} s"
         ) from None

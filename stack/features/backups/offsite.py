@@ -62,6 +62,8 @@ def destination_of(url: str, password: str, files: Json) -> Json:
     given = {name: read_text(str(file)) for name, file in files.items() if file is not None}
     if url.startswith("s3:"):
         given |= {name: os.environ[name] for name in _OF_S3 if os.environ.get(name)}
+        if os.environ.get("AWS_SESSION_TOKEN"):
+            print_warnings(["AWS_SESSION_TOKEN is ignored: backups need a key that never expires"])
     if url.startswith("sftp:") and not {"SSH_KEY", "SSH_KNOWN_HOSTS"} <= set(given):
         raise UsageError("sftp needs --ssh-key and --known-hosts")
     return {"Url": url.rstrip("/"), "Password": password, "Credentials": given}

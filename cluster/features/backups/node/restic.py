@@ -18,6 +18,7 @@ from typing import IO, Final
 import msgspec
 
 from cluster.errors import FailedPrecondition, NotFound, Unauthenticated
+from cluster.executor.restic_version import old_restic_warning
 from cluster.features.backups.node.dumps import check_dump
 from cluster.features.volumes.node.child_process import ChildProcess
 from cluster.features.volumes.node.confinement import (
@@ -84,6 +85,13 @@ def find_restic() -> Path:
     return Path(program)
 
 
+def check_restic() -> bool:
+    """Return True, or raise `FailedPrecondition` if the program is missing or old."""
+    if warning := old_restic_warning():
+        raise FailedPrecondition(warning)
+    return bool(find_restic())
+
+
 class Restic:
     """One repository. All methods raise `FailedPrecondition` with restic's reason."""
 
@@ -142,11 +150,11 @@ class Restic:
         check_mounts(directory)
         if not self._relay:
             await self.unlock()
-        time, tags = f"{_time_of(new):%F %T}", ",".join(_tags_of(new))
+        time, tags = f"{_time_of(new):%F %T}", [f"--tag={tag}" for tag in _tags_of(new)]
         try:
             await self._run(
                 "backup", "--quiet", "--cleanup-cache", "--host=stackyard", f"--time={time}",
-                f"--tag={tags}", *(f"--exclude={DIRECTORY}/{one}" for one in but), DIRECTORY,
+                *tags, *(f"--exclude={DIRECTORY}/{one}" for one in but), DIRECTORY,
                 *(f"/{name}" for name in files), directory=directory, files=files,
             )  # fmt: skip
         except _Incomplete:  # restic has saved the rest, which must not count as a snapshot
@@ -239,6 +247,8 @@ class Restic:
             raise self.error(error.strerror or str(error)) from None
         if status == _UNREADABLE:
             raise _Incomplete(str(self.error(said)))
+        if status and "unsupported repository version" in said:
+            await in_thread(check_restic)
         if status:
             raise self._failure(said or f"restic ended with status {status}")
         return output
@@ -336,7 +346,8 @@ def _tags_of(new: OffsiteSnapshot) -> list[str]:
 
 
 def _parsed(snapshot: _Snapshot) -> OffsiteSnapshot:
-    tags = dict(tag.partition("=")[::2] for tag in snapshot.tags or ())
+    # With restic 0.11, earlier releases have stored all tags as one.
+    tags = dict(tag.partition("=")[::2] for tag in ",".join(snapshot.tags or ()).split(","))
     return OffsiteSnapshot(
         id=snapshot.id,
         at=Timestamp(int(snapshot.time.timestamp()) * SECOND_NS),

@@ -18,7 +18,7 @@ from cluster.features.backups.node.directories import CHECKSUMS, FILES, BackupDi
 from cluster.features.backups.node.dumps import check_dump, stage_dump, why_failed
 from cluster.features.backups.node.recovery import set_aside, take_backup
 from cluster.features.backups.node.relay import relayed
-from cluster.features.backups.node.restic import Restic, find_restic
+from cluster.features.backups.node.restic import Restic, check_restic
 from cluster.features.volumes.node.files import disk_usage, in_thread, mark_of, remove_tree, room_at
 from cluster.features.volumes.node.handlers import (
     Received,
@@ -64,7 +64,7 @@ class BackupSteps:
             plain(steps.Dump, self._dump),
             plain(steps.Describe, self._describe),
             streaming(steps.SaveOffsite, self._save_offsite),
-            plain(steps.CheckRestic, lambda _: in_thread(lambda: bool(find_restic()))),
+            plain(steps.CheckRestic, lambda _: in_thread(check_restic)),
             streaming(steps.ExpectBackups, self._expect),
             streaming(steps.ReceiveBackup, self._receive),
             plain(steps.SumBackup, self._sums),
