@@ -166,3 +166,17 @@ def test_the_deb_leaves_the_services_of_an_archive_alone(unpacked: Path, host: S
     assert "runs another installation" in said
     host.run("dpkg", "--purge", "stackyard")
     assert host.run("sh", "-c", state).stdout == before
+
+
+def test_the_libraries_of_a_package_do_not_depend_on_the_machine_that_builds_it() -> None:
+    select = runpy.run_path(str(ROOT / "scripts/package"))["requirements_for"]
+    lock = "".join(
+        f"{entry} \\\n    --hash=sha256:1 \\\n    --hash=sha256:2\n"
+        for entry in (
+            "a==1",
+            "b==1 ; python_version == '3.13' and platform_machine == 'aarch64'",
+            "c==1 ; python_full_version < '3.13'",
+        )
+    )
+    hashes = ["--hash=sha256:1", "--hash=sha256:2"]
+    assert select("aarch64", lock).split() == ["a==1", *hashes, "b==1", *hashes]
