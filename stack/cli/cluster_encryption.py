@@ -1,7 +1,5 @@
 """``stack cluster encryption``: shows what is encrypted between nodes, and replaces their keys."""
 
-import contextlib
-
 import click
 
 from stack.console.command_context import pass_client
@@ -14,8 +12,9 @@ from stack.engine_api.well_known import (
     ENCRYPTION_PORT_LABEL,
     RETIRED_KEY_LABEL,
 )
-from stack.errors import OutOfSequence, StackError
+from stack.errors import StackError
 from stack.features.doctor.output import encryption_summary
+from stack.hosts.nodes import change_spec
 
 ROTATION_TIMEOUT_S = 60.0
 
@@ -68,7 +67,7 @@ def _rotate(client: EngineClient, poller: Poller, node: Node) -> str:
     """Have a node replace its key, and return the outcome."""
     if not (key := _key_of(node)):
         return "has reported no key"
-    _retire(client, poller, node["ID"], key)
+    change_spec(client, node["ID"], {RETIRED_KEY_LABEL: key})
     if node["Status"]["State"] != "ready":
         return f"is {node['Status']['State']}, and replaces its key when it comes back"
     poller.wait_until(
@@ -76,27 +75,8 @@ def _rotate(client: EngineClient, poller: Poller, node: Node) -> str:
         lambda: StackError(f"node {node_name(node)} has not replaced its key: see its log"),
         ROTATION_TIMEOUT_S,
     )
-    _retire(client, poller, node["ID"], "")
+    change_spec(client, node["ID"], {RETIRED_KEY_LABEL: ""})
     return "replaced its key"
-
-
-def _retire(client: EngineClient, poller: Poller, node_id: str, key: str) -> None:
-    """Set the label that retires a key; "" removes it."""
-
-    def is_set() -> bool:
-        node = client.node(node_id)
-        labels = {**(node["Spec"].get("Labels") or {}), RETIRED_KEY_LABEL: key}
-        if not key:
-            del labels[RETIRED_KEY_LABEL]
-        with contextlib.suppress(OutOfSequence):
-            client.update_node(
-                node_id, node["Version"]["Index"], {**node["Spec"], "Labels": labels}
-            )
-            return True
-        return False
-
-    error = StackError(f"node {node_id} keeps changing: try again")
-    poller.wait_until(is_set, lambda: error, ROTATION_TIMEOUT_S)
 
 
 def _key_of(node: Node) -> str:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import shutil
 import sys
 from typing import TYPE_CHECKING
 
@@ -27,9 +28,9 @@ from stack.console.terminal import one_line, say
 from stack.engine.client import EngineClient
 from stack.engine.endpoint import DOCKER_SOCKET
 from stack.engine.own_cluster import cluster_file, own_cluster, remember_cluster
-from stack.engine_api.well_known import ENCRYPT_LABEL
 from stack.errors import EngineUnreachable, StackError, UsageError
 from stack.hosts.destination import Destination, parse_destination
+from stack.hosts.founding import is_encrypted
 
 if TYPE_CHECKING:
     from stack.hosts.fleet import Fleet
@@ -41,7 +42,7 @@ _WORKER_VARIABLE = "STACK_WORKER_SUDO_PASSWORD"
 package_option = repeated_option(
     "--package FILE",
     "Archive of Stackyard for the hosts; repeat it for other architectures. Default: the"
-    " package that this command runs from, or the archives in dist/ of its clone.",
+    " package that this command runs from, or one that it builds in its clone.",
     "packages",
 )
 
@@ -50,19 +51,21 @@ package_option = repeated_option(
     "add",
     epilog="""\b
 Examples:
-  stack node add root@h1 root@h2 root@h3 --managers 3    a new cluster
-  stack node add admin@h4=10.0.0.4                       a worker, with its private address
+  stack node add root@h1 root@h2 root@h3    a new cluster with three managers
+  stack node add admin@h4=10.0.0.4          a worker, with its private address
 """,
 )
 @click.argument("hosts", nargs=-1, required=True, metavar="[USER@]HOST[:PORT][=ADDRESS]...")
 @click.option(
     "--managers",
     type=click.IntRange(0, 99),
-    default=0,
     metavar="N",
-    help="The first N of these hosts become managers, the others workers.",
+    help="The first N of these hosts become managers, the others workers. Default: 3 for a new"
+    " cluster of three hosts or more, 1 for a smaller one, and 0 for an existing one.",
 )
-@click.option("--encrypt", is_flag=True, help="For a new cluster: as for 'stack cluster init'.")
+@click.option(
+    "--encrypt/--no-encrypt", default=None, help="Encrypt a new cluster's networks. Default: yes."
+)
 @package_option
 @seconds_option("--timeout", "timeout_s", default=600.0, text="How long to wait for apt or a node.")
 @yes_option
@@ -71,8 +74,8 @@ def add(
     ctx: click.Context,
     hosts: tuple[str, ...],
     *,
-    managers: int,
-    encrypt: bool,
+    managers: int | None,
+    encrypt: bool | None,
     packages: tuple[str, ...],
     timeout_s: float,
     yes: bool,
@@ -90,16 +93,20 @@ def add(
     from stack.hosts.package import Packages
 
     addresses = dict(map(_with_address, hosts))
-    if managers > len(addresses):
+    if managers and managers > len(addresses):
         raise UsageError(f"--managers {managers}: more than the hosts that are named")
     client = _cluster(ctx)
-    if client and encrypt and not _is_encrypted(client):
-        raise UsageError("--encrypt is for a new cluster: see 'stack cluster encryption'")
+    if client and encrypt is not None and encrypt != is_encrypted(client.cluster()):
+        option = "--encrypt" if encrypt else "--no-encrypt"
+        raise UsageError(f"{option} is for a new cluster: see 'stack cluster encryption'")
     with Packages(packages) as brought, open_fleet() as fleet:
-        request = Request(addresses, managers, encrypt, timeout_s)
+        request = Request(addresses, managers, encrypt is not False, timeout_s)
         addition = Addition(fleet, brought, request, lambda text: print_warnings([text]))
-        addition.run(client, _remember, lambda question: confirm(question, yes=yes))
+        summary = addition.run(client, _remember, lambda question: confirm(question, yes=yes))
+        say(f"\n{summary}")
         _raise_failures(fleet, addition.hosts)
+    program = "stack" if shutil.which("stack") else sys.argv[0]
+    say(f"Next: {program} deploy -c docker-compose.yml NAME")
 
 
 @click.command("uninstall")
@@ -174,11 +181,6 @@ def _cluster(ctx: click.Context) -> EngineClient | None:
             " cluster neither -H nor DOCKER_HOST nor a context"
         )
     return None
-
-
-def _is_encrypted(client: EngineClient) -> bool:
-    labels: dict[str, str] = client.cluster()["Spec"].get("Labels") or {}
-    return labels.get(ENCRYPT_LABEL, "false") != "false"
 
 
 def _remember(manager: Destination | None) -> None:

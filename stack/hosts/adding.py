@@ -6,7 +6,7 @@ or joins. Each step looks at what is there, so the same command finishes what an
 
 import contextlib
 import ipaddress
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
 from stack.deploy.poller import Poller
@@ -16,8 +16,9 @@ from stack.engine_api.well_known import ENCRYPT_LABEL
 from stack.errors import StackError
 from stack.hosts.destination import SSH_LABEL, Destination, address_of
 from stack.hosts.fleet import Fleet
+from stack.hosts.founding import choose_managers, describe, host_names
 from stack.hosts.host import Host, HostError
-from stack.hosts.nodes import change_spec
+from stack.hosts.nodes import change_pending_managers, change_spec
 from stack.hosts.package import Packages
 from stack.hosts.ports import CONTROL, VOLUMES, Peer, PortCheck, Ports
 from stack.hosts.steps import apt_step, checked_address, membership, node_of, step
@@ -27,7 +28,7 @@ class Request(NamedTuple):
     """What the user has asked for."""
 
     addresses: Mapping[Destination, str]  # "" lets the host choose
-    managers: int  # so many of the first
+    managers: int | None  # so many of the first
     encrypt: bool
     timeout_s: float
 
@@ -40,6 +41,7 @@ class Addition:
     ) -> None:
         self._fleet, self._packages, self._request, self._warn = fleet, packages, request, warn
         self.hosts: list[Host] = []
+        self._managers: Sequence[Destination] = ()  # the named hosts that get this role
         self._peers: dict[Host, Peer] = {}
         self._others: list[Peer] = []  # nodes that are ready, and were not named
         self._addresses: list[str] = []  # of all nodes
@@ -50,22 +52,19 @@ class Addition:
         client: EngineClient | None,
         on_founded: Callable[[Destination], None],
         confirm: Callable[[str], None],
-    ) -> None:
+    ) -> str:
         """Add the hosts to the cluster of `client`; without one, to that of the first host.
 
         Hosts that fail are in the fleet's `failures`. `confirm` raises if the user declines.
+        Returns a description of the cluster.
 
         Raises:
             StackError: the cluster refuses, or there is none as the first host has failed.
         """
-        if client:
-            self._fleet.locate(client, client.nodes())
-        count = max(self._request.managers, client is None)
-        self._fleet.managers.update([*self._request.addresses][:count])
-        self.hosts = self._fleet.connect(self._request.addresses)
+        self._connect(client)
         first = self.hosts[0]
         said = self._fleet.each(self.hosts, membership)
-        managers = self.hosts[:count]
+        managers = [*filter(self._is_manager, self.hosts)]
         managers += [host for host, swarm in said.items() if swarm.get("ControlAvailable")]
         if names := [host.name for host in self._fleet.working(managers) if host.has_password]:
             self._warn(
@@ -85,10 +84,28 @@ class Addition:
                     self._fleet.each([first], self._found)
                     self._require(first)
                     client = closing.enter_context(self._client_of(first))
+                    change_pending_managers(client, host_names(self._managers[1:]).union)
                     on_founded(first.destination)
             finally:
                 self._withdraw_failed()
             self._join_all(client)
+            joined = host_names(host.destination for host in self._fleet.working(self.hosts))
+            change_pending_managers(client, lambda pending: pending - joined)
+            return describe(client.cluster(), client.nodes())
+
+    def _connect(self, client: EngineClient | None) -> None:
+        """Choose the managers and log in; a host's role decides which password it gets."""
+        fleet, named, cluster = self._fleet, [*self._request.addresses], None
+        if client:
+            fleet.locate(client, client.nodes())
+            cluster = client.cluster()
+        else:  # the first host may have a cluster that was made from another machine
+            fleet.managers.add(named[0])
+            for swarm in fleet.each(fleet.connect(named[:1]), membership).values():
+                cluster = swarm.get("Cluster", {}) if swarm else None
+        self._managers = choose_managers(named, self._request.managers, cluster)
+        fleet.managers.update(self._managers)
+        self.hosts = fleet.connect(named)
 
     def _look(self, client: EngineClient | None, said: Mapping[Host, Json]) -> None:
         """Check the hosts and find their addresses; changes nothing."""
@@ -111,7 +128,6 @@ class Addition:
         if client is None:
             self._fleet.each(self.hosts[:1], look)
             self._require(self.hosts[0])
-            self._peers[self.hosts[0]].is_manager = True
             anchor = self._peers[self.hosts[0]].address
         self._fleet.each([host for host in self.hosts if host not in self._peers], look)
         ready = [node for node in nodes if node["Status"]["State"] == "ready"]
@@ -193,7 +209,11 @@ class Addition:
     def _found(self, host: Host) -> None:
         peer = self._peers[host]
         options = [*_address_options(peer), *["--encrypt"] * self._request.encrypt]
-        host.run('stack cluster init "$@"', *options)
+        try:
+            host.run('stack cluster init "$@"', *options)
+        except HostError as error:
+            remedy = "; or pass --no-encrypt" if "encrypt" in str(error) else ""
+            raise HostError(f"{error}{remedy}") from None
         peer.node_id = str(membership(host).get("NodeID"))
 
     def _withdraw_failed(self) -> None:
@@ -260,7 +280,7 @@ class Addition:
             host.say(f"{file} lets this user manage the cluster, as root, without a password")
 
     def _is_manager(self, host: Host) -> bool:
-        return host in self.hosts[: self._request.managers]
+        return host.destination in self._managers
 
     def _newcomers(self) -> list[Host]:
         return [host for host in self._fleet.working(self.hosts) if not self._peers[host].node_id]

@@ -29,7 +29,7 @@ _MARK: Final = "=stackyard="
 """Ends the password, which sudo may not have wanted, and what a login prints by itself."""
 
 _READER: Final = (
-    f'while read -r l; do [ "$l" = {_MARK} ] && break; done; read -r l; echo {_MARK}; '
+    f'while read -r l; do [ "$l" = {_MARK} ] && break; done; read -r l && echo {_MARK}; '
     'eval "$(echo "$l" | base64 -d)"'
 )
 _PRELUDE: Final = """set -eu; umask 022; cd /
@@ -100,7 +100,7 @@ class Host:
             *("-oServerAliveInterval=5", "-oServerAliveCountMax=4"),
         )
         # It ends with its input, and so with this process.
-        command = ["ssh", *_ALWAYS, *options, *self._target(), f"echo {_MARK}; exec cat"]
+        command = ["ssh", *_ALWAYS, *options, *self._target(), f"echo '{_MARK}'; exec cat"]
         self._connection = process = _start(command, errors=subprocess.STDOUT)
         assert process.stdout is not None
         said = b""
@@ -139,7 +139,7 @@ class Host:
         """
         self._sudo, self._password = f"{_SUDO} -S -p ''", password
         code, _, said = self._shell(f"{self._sudo} true", f"{password}\n".encode())
-        if code and "Sorry, try again" in said:
+        if code and re.search(r"(Sorry|Authentication failed), try again", said):
             raise HostError(
                 "sudo: wrong password"
                 if password
@@ -163,11 +163,16 @@ class Host:
             HostError: it failed; the message has the end of its error output.
         """
         whole = f"{_PRELUDE}set -- {shlex.join(values)}\n{script}"
-        head = f"{self._password}\n{_MARK}\n{base64.b64encode(whole.encode()).decode()}\n"
+        padding = " " * 8192 * self.has_password  # sudo-rs before 0.2.7 discards so much input
+        head = (
+            f"{self._password}\n{padding}\n{_MARK}\n{base64.b64encode(whole.encode()).decode()}\n"
+        )
         command = f"{self._sudo} sh -c '{_READER}'"
         code, output, said = self._shell(command, head.encode(), data, timeout_s)
         if code:
             raise HostError(_reason(said, code))
+        if f"{_MARK}\n" not in output:
+            raise HostError("sudo or the login shell has not run the command: log in as root")
         return output.partition(f"{_MARK}\n")[2]
 
     def close(self) -> None:

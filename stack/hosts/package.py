@@ -6,6 +6,7 @@
 import hashlib
 import json
 import re
+import subprocess
 import sys
 import tarfile
 import tempfile
@@ -19,6 +20,7 @@ from stack.hosts.host import Host, HostError
 from stack.version import package_version
 
 _CLONE: Final = Path(__file__).resolve().parents[2]
+_BUILDER: Final = _CLONE / "scripts/package"
 _PLATFORM: Final = "uname -sm; getconf GNU_LIBC_VERSION 2>/dev/null || true"
 _IS_WHOLE: Final = """
 cd "$1" 2>/dev/null && [ "$(sha256sum <CONTENTS)" = "$2  -" ] && sha256sum -c --status CONTENTS &&
@@ -32,6 +34,8 @@ said=$(tar -xzf - -C "$new" --strip-components=1 --no-same-owner 2>&1) ||
 (cd "$new" && sha256sum -c --status CONTENTS) || fail "the package is damaged"
 chmod 755 "$new"
 "$new/bin/stack" --version || fail "the package does not run from /opt"
+library=$(echo "$new"/python/lib/python3.*)
+[ -d "$library/__pycache__" ] || "$new/python/libexec/stack" -IB -m compileall -q "$library" >&2
 sync -f "$new"; rm -rf "$1"; mv "$new" "$1"
 """
 
@@ -57,7 +61,7 @@ class Packages:
     """The packages that a command can bring to hosts, all of one `version`."""
 
     def __init__(self, files: Sequence[str]) -> None:
-        """Read the given archives, else find this client's own package.
+        """Read the given archives, else find this client's own package or build it on demand.
 
         Raises:
             UsageError: there is none, one is invalid, or their versions differ.
@@ -66,8 +70,9 @@ class Packages:
         versions = sorted({package.version for package in self._packages})
         if len(versions) > 1:
             raise UsageError(f"--package: expected one version, not {' and '.join(versions)}")
-        self.version = versions[0]
-        self.stored_format = self._packages[0].stored_format
+        self._may_build = not files and _BUILDER.exists()
+        self.version = versions[0] if versions else package_version()
+        self.stored_format = self._packages[0].stored_format if versions else _format_of_clone()
         self._packing = threading.Lock()
         self._scratch = tempfile.TemporaryDirectory()
 
@@ -84,8 +89,7 @@ class Packages:
             HostError: none does.
         """
         system, architecture, *library = [*host.run(_PLATFORM).split(), "", ""]
-        found = next((one for one in self._packages if one.architecture == architecture), None)
-        if system != "Linux" or found is None:
+        if system != "Linux" or (found := self._find_or_build(architecture, host)) is None:
             raise HostError(
                 f"no package for {system} on {architecture}: pass one with --package"
                 f" stackyard-{self.version}-linux-ARCHITECTURE.tar.gz"
@@ -107,6 +111,20 @@ class Packages:
             host.run(_UNPACK, package.directory, data=self._archive(package), timeout_s=3600)
         return package.directory
 
+    def _find_or_build(self, architecture: str, host: Host) -> Package | None:
+        with self._packing:
+            found = next((one for one in self._packages if one.architecture == architecture), None)
+            if found or not self._may_build or architecture not in ("x86_64", "aarch64"):
+                return found
+            host.say(f"building the package for {architecture}")
+            output = Path(self._scratch.name, architecture)
+            command = [sys.executable, str(_BUILDER), "--hosts", architecture, f"--output={output}"]
+            done = subprocess.run(command, capture_output=True, text=True, check=False)
+            if done.returncode:
+                raise HostError(f"cannot build it: {done.stderr[-400:].strip()}; or pass --package")
+            self._packages += map(_read, output.glob("*.tar.gz"))
+            return self._packages[-1]
+
     def _archive(self, package: Package) -> Path:
         if not package.path.is_dir():
             return package.path
@@ -122,12 +140,17 @@ def _own() -> list[Path]:
     root, version = Path(sys.prefix).parent, package_version()
     if (root / "release.json").exists():
         return [root]
-    if built := sorted(_CLONE.glob(f"dist/stackyard-{version}-linux-*.tar.gz")):
-        return built
+    if _BUILDER.exists():
+        return sorted(_CLONE.glob(f"dist/stackyard-{version}-linux-*.tar.gz"))
     raise UsageError(
         f"no package for the hosts: pass --package stackyard-{version}-linux-x86_64.tar.gz, which"
         " scripts/package builds in a clone"
     )
+
+
+def _format_of_clone() -> int:
+    source = (_CLONE / "cluster/store/formats.py").read_text()  # which the client must not import
+    return int(re.findall(r"(?m)^NEWEST_FORMAT\b.*= (\d+)$", source)[0])
 
 
 def _read(path: Path) -> Package:

@@ -10,12 +10,9 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from stack.engine.payloads import Json
-from stack.engine_api.well_known import (
-    DEFAULT_ENCRYPTION_PORT,
-    ENCRYPT_LABEL,
-    ENCRYPTION_PORT_LABEL,
-)
+from stack.engine_api.well_known import DEFAULT_ENCRYPTION_PORT, ENCRYPTION_PORT_LABEL
 from stack.engine_api.wording import name_some
+from stack.hosts.founding import is_encrypted
 from stack.hosts.host import Host, HostError
 from stack.hosts.steps import step
 
@@ -51,8 +48,7 @@ class Ports(NamedTuple):
         labels = (cluster.get("Spec") or {}).get("Labels") or {}
         plain = f"{int(cluster.get('DataPathPort') or 4789)}/udp"
         encrypted = f"{int(labels.get(ENCRYPTION_PORT_LABEL, DEFAULT_ENCRYPTION_PORT))}/udp"
-        is_plain = labels.get(ENCRYPT_LABEL, "false") == "false"
-        return cls(plain, encrypted) if is_plain else cls(encrypted, plain)
+        return cls(encrypted, plain) if is_encrypted(cluster) else cls(plain, encrypted)
 
 
 class Arrivals(NamedTuple):

@@ -34,7 +34,8 @@ check() {
     case $(dockerd --version 2>/dev/null) in
         'Docker version 1'*) fail "its Docker Engine is too old: install 20.10 or newer" ;;
     esac
-    [ -z "$(needed)" ] || has apt-get || fail "it has no apt: install there first: $(needed | xargs)"
+    [ -z "$(needed)" ] || has apt-get ||
+        fail "it has no apt: install there first: $(needed | sed 's/docker.io/the Docker Engine/; $!s/$/,/' | xargs)"
     room /opt "$1"
     if has dockerd; then room /var/lib $(($1 + 100000)); else room /var/lib $(($1 + 600000)); fi
 }
@@ -154,6 +155,8 @@ missing() {
     needed
     [ ! -e $RECORD/unfinished ] || cat $RECORD/unfinished
     has docker || echo docker-cli
+    [ -s /etc/ssl/certs/ca-certificates.crt ] || echo ca-certificates # for registries
+    [ -e /usr/share/zoneinfo/UTC ] || echo tzdata
     has restic || echo restic
     has wireguard-go || modprobe -qn wireguard 2>/dev/null || echo wireguard-go
     has apparmor_parser || ! grep -qs Y /sys/module/apparmor/parameters/enabled || echo apparmor
@@ -206,7 +209,7 @@ allow_login() {
     if grep -qsxF "$line" $SUDOERS; then return; fi
     { cat $SUDOERS 2>/dev/null || true; echo "$line"; } >$SUDOERS.new # sudo skips names with a dot
     chmod 440 $SUDOERS.new
-    visudo -qcf $SUDOERS.new || { rm $SUDOERS.new; fail "sudo does not accept: $line"; }
+    visudo -qcf $SUDOERS.new >&2 || { rm $SUDOERS.new; fail "sudo does not accept: $line"; }
     mv $SUDOERS.new $SUDOERS
     echo $SUDOERS
 }

@@ -13,7 +13,7 @@ from typing import Final
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Node
 from stack.errors import EngineError, EngineUnreachable, StackError
-from stack.hosts.destination import SSH_LABEL, address_of, parse_destination
+from stack.hosts.destination import SSH_LABEL, Destination, address_of, parse_destination
 from stack.hosts.fleet import Fleet
 from stack.hosts.host import HostError
 from stack.hosts.installed import Installed, installed_on
@@ -69,11 +69,9 @@ class Upgrade:
         addresses = {node["ID"]: address_of(node) for node in nodes}
         for one in needed:
             if one.id not in known:
-                address = addresses[one.id]
-                if not address:
+                if not (address := addresses[one.id]):
                     raise StackError(f"node {one.name} has no address yet: --skip {one.name}")
-                host = f"[{address}]" if ":" in address else address
-                known[one.id] = parse_destination(f"{user}@{host}" if user else host)
+                known[one.id] = parse_destination(str(Destination(address, user)))
         self._fleet.managers |= {known[one.id] for one in self._managers}
         for one, reached in zip(
             needed, self._fleet.connect(known[m.id] for m in needed), strict=True

@@ -1,12 +1,14 @@
 """`stack node add` and `stack node uninstall` on hosts that have only systemd, sshd and apt.
 
-The tests share three hosts, and each begins where the one before has ended. h1 has ufw, and h3
-has a Docker Engine already.
+The tests share three hosts, and each begins where the one before has ended. h1 has ufw, the
+logins of h2 have zsh, and h3 has a Docker Engine already.
 """
 
 from __future__ import annotations
 
 import contextlib
+import json
+import platform
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -14,11 +16,14 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.canary import listening
 from tests.support.packages import release_archive
+from tests.support.proxy_lab import IMAGE, caddy_archive
 from tests.support.small_image import SMALL, busybox_archive
 from tools.lab.cluster import wait_for
-from tools.lab.host import environment, run
+from tools.lab.host import ROOT, environment, run
 from tools.lab.lab import Lab
+from tools.lab.programs import tool
 from tools.lab.ssh_hosts import PASSWORD, SshHosts
 from tools.lab.systemd_host import SYSTEMD
 
@@ -44,6 +49,33 @@ services:
     volumes: [data:/data]
 volumes: {{data: {{}}}}
 """
+BLOG = f"""
+services:
+  web:
+    image: {SMALL}
+    init: true
+    command: [sh, -c, "echo 'canary<page>' >/index.html; exec busybox httpd -f -p 8000"]
+    ports: ["8081:8000"]
+    x-stack: {{http: "blog.test:8000"}}
+    deploy: {{placement: {{constraints: [node.hostname == h3]}}}}
+  front:
+    image: {SMALL}
+    init: true
+    command: [busybox, nc, -ll, -p, "8000", -e, busybox, nc, web, "8000"]
+    ports: ["8082:8000"]
+    deploy: {{placement: {{constraints: [node.hostname == h2]}}}}
+"""
+NEWS = f"services: {{web: {{image: '{SMALL}', init: true, command: [sleep, '100000']}}}}"
+RECEIVER = """
+import http.server
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_POST(self):
+        print(self.rfile.read(int(self.headers["Content-Length"])).decode(), flush=True)
+        self.send_response_only(204)
+        self.end_headers()
+http.server.HTTPServer(("", 9000), Handler).serve_forever()
+"""
+FOUNDERS = ("admin@h1", "cloud@h2", "root@far")
 
 
 class Site:
@@ -52,10 +84,14 @@ class Site:
     def __init__(self, hosts: SshHosts) -> None:
         self.hosts = hosts
         self.package = ("--package", str(release_archive()))
+        for name in ("zsh", "sudo-rs", "old-sudo-rs", "old-restic"):
+            tool(name)  # hosts see what is there when they start
         hosts.up(len(HOSTS))
         hosts.install(1, "ufw")
         hosts.run(1, "ufw logging off; ufw allow 22/tcp; ufw --force enable")
         hosts.run(3, "dpkg --purge --force-depends rsync restic wireguard-go")
+        hosts.run(2, f"cp {tool('zsh').resolve()}/bin/zsh /bin/zsh")
+        hosts.run(2, "usermod -s /bin/zsh cloud; usermod -s /bin/zsh root")
         self.at_first = {host: hosts.state(host) for host in HOSTS}
 
     def stack(self, *arguments: str, code: int = 0, password: str = PASSWORD) -> str:
@@ -67,12 +103,20 @@ class Site:
     def add(self, *arguments: str, code: int = 0, password: str = PASSWORD) -> str:
         return self.stack("node", "add", *self.package, *arguments, code=code, password=password)
 
+    def deploy(self, name: str, text: str) -> str:
+        (file := self.hosts.home / f"{name}.yml").write_text(text)
+        return self.stack("deploy", "-c", str(file), "--resolve-image", "never", name)
+
+    def give_image(self, host: int, name: str, archive: bytes) -> None:
+        self.hosts.path_in(host, "/root/image.tar").write_bytes(archive)
+        self.hosts.run(host, f"docker import /root/image.tar {name}; rm /root/image.tar")
+
     def address(self, host: int) -> str:
         return self.hosts.lab.host(host).address
 
     def roles(self) -> dict[str, str]:
         said = self.stack("node", "ls", "--format", "{{.Hostname}},{{.Status}},{{.ManagerStatus}}")
-        rows = (line.split(",") for line in said.splitlines())
+        rows = (line.split(",") for line in said.splitlines() if line.startswith("h"))
         return {row[0]: "manager" if row[2] else "worker" for row in rows if row[1] == "Ready"}
 
     def changes(self, *hosts: int) -> list[str]:
@@ -152,6 +196,39 @@ def test_a_host_that_does_not_suit_is_refused(
     assert "copying" not in said
 
 
+@pytest.mark.parametrize("release", ["sudo-rs", "old-sudo-rs"])
+def test_sudo_rs_runs_the_steps_and_its_refusals_are_explained(site: Site, release: str) -> None:
+    """It needs the C library of its own release of Debian, so its sshd has mounts of its own."""
+    there, libraries = tool(release).resolve(), f"/usr/lib/{platform.machine()}-linux-gnu"
+    mounts = [
+        f"{file}:{libraries}/{file.name}" for file in there.glob(f"{libraries[1:]}/l*.so.*")
+        if Path(libraries, file.name).exists()
+    ]  # fmt: skip
+    change = (
+        f"install -m 4755 {there}/usr/lib/cargo/bin/sudo /usr/local/bin/sudo;"
+        f" systemd-run -u other -p Type=notify -p 'BindReadOnlyPaths={' '.join(mounts)}'"
+        " -p TemporaryFileSystem=/opt:size=9m /usr/sbin/sshd -D -p 23 -o PidFile=none"
+    )
+    with site.changed(3, change, "systemctl stop other; rm /usr/local/bin/sudo"):
+        assert "disk of /opt has 9 MB free" in site.add("admin@h3:23", code=1)
+        assert "wrong password" in site.add("admin@h3:23", code=1, password="wrong")
+        assert "set STACK_SUDO_PASSWORD" in site.add("admin@h3:23", code=1, password="")
+        version = site.hosts.on_laptop("ssh", "-p23", "admin@h3", "sudo --version 2>&1")
+        assert "sudo-rs" in version.stdout
+
+
+def test_a_minimal_host_gets_certificates_and_one_without_apt_is_told_what_it_lacks(
+    site: Site,
+) -> None:
+    bare = "mount -t tmpfs none /etc/ssl/certs; mount -t tmpfs none /usr/share/zoneinfo"
+    missing = f"has() {{ command -v $1 >&2; }}; . {ROOT}/stack/hosts/steps.sh; missing"
+    usual = site.hosts.run(2, missing).split()
+    minimal = site.hosts.run(2, f"unshare --mount sh -c '{bare}; {missing}'").split()
+    assert {*minimal} - {*usual} == {"ca-certificates", "tzdata"}
+    with site.changed(2, "mv /usr/bin/apt-get /usr/bin/away", "mv /usr/bin/away /usr/bin/apt-get"):
+        assert "first: the Docker Engine, nftables, rsync" in site.add("root@h2", code=1)
+
+
 def test_closed_ports_and_nat_are_named_and_no_refusal_has_changed_anything(site: Site) -> None:
     first, hidden, closed = map(site.address, HOSTS)
     outside = str(site.hosts.lab.subnet[50])
@@ -167,7 +244,7 @@ def test_closed_ports_and_nat_are_named_and_no_refusal_has_changed_anything(site
     )
     undo = f"/lab-nft delete table ip box; ip address delete {outside}/32 dev eth0"
     with site.changed(2, translating, undo):
-        said = site.add("root@h1", "root@h2", "root@h3", code=1)
+        said = site.add("root@h1", "root@h2", "root@h3", "--no-encrypt", code=1)
     run(*of_provider, "delete table bridge provider")
     assert f"behind NAT: root@h1 sees {hidden} as {outside}" in failure(said, "root@h2")
     assert f"closed: 4789/udp from {first} to {closed}: " in failure(said, "root@h3")
@@ -176,12 +253,15 @@ def test_closed_ports_and_nat_are_named_and_no_refusal_has_changed_anything(site
 
 
 def test_the_same_command_finishes_after_a_cut_cable_and_a_locked_apt(site: Site) -> None:
-    hosts, command = site.hosts, ("admin@h1", "cloud@h2", "--managers", "2")
+    hosts = site.hosts
+    hosts.run(3, "systemctl -q enable --now docker")
+    hosts.run(3, f"docker swarm init --advertise-addr {site.address(3)}")
     lock = "import fcntl, time; f = open('/var/lib/dpkg/lock-frontend', 'w'); fcntl.lockf(f, 2)"
     hosts.run(1, f'systemd-run --unit busy /usr/bin/python3 -c "{lock}; time.sleep(600)"')
+    hosts.run(1, "ufw limit 22/tcp")
     said = []
     with subprocess.Popen(
-        hosts.argv_on_laptop(STACK, "node", "add", *site.package, *command),
+        hosts.argv_on_laptop(STACK, "node", "add", *site.package, *FOUNDERS),
         env={**environment(), "STACK_SUDO_PASSWORD": PASSWORD},
         stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True,
     ) as adding:  # fmt: skip
@@ -192,6 +272,7 @@ def test_the_same_command_finishes_after_a_cut_cable_and_a_locked_apt(site: Site
                 hosts.lab.link(2, "down")
             if "waiting for another program that uses apt" in line:
                 hosts.run(1, "systemctl stop busy")
+    hosts.run(1, "ufw allow 22/tcp")
     assert adding.returncode == 1, said
     assert "admin@h1  waiting for another program that uses apt\n" in said
     assert "connection was lost" in failure("".join(said), "cloud@h2")
@@ -199,7 +280,10 @@ def test_the_same_command_finishes_after_a_cut_cable_and_a_locked_apt(site: Site
     assert site.address(2) not in hosts.run(1, "ufw status")
 
     hosts.lab.link(2, "up")
-    assert "copying" not in site.add(*command)
+    again = site.add(*FOUNDERS, code=1)
+    assert "copying" not in again
+    assert "swarm mode" in failure(again, "root@far")
+    assert "does not survive the loss of a manager" in again
     assert site.roles() == {"h1": "manager", "h2": "manager"}
     for host in (1, 2):
         log = hosts.run(host, "journalctl -t sudo --no-pager")
@@ -208,16 +292,24 @@ def test_the_same_command_finishes_after_a_cut_cable_and_a_locked_apt(site: Site
         assert "SWMTKN" not in log
 
 
-def test_a_later_host_is_let_in_by_the_others_once_its_engine_has_left_its_swarm(
-    site: Site,
+def test_the_third_manager_is_let_in_later_with_a_package_that_the_clone_builds(
+    site: Site, tmp_path: Path
 ) -> None:
     hosts = site.hosts
-    hosts.run(3, "systemctl -q enable --now docker")
-    hosts.run(3, f"docker swarm init --advertise-addr {site.address(3)}")
-    assert "swarm mode" in failure(site.add("root@far", code=1), "root@far")
     hosts.run(3, "docker swarm leave --force")
-    site.add("root@far")
-    assert site.roles() == {"h1": "manager", "h2": "manager", "h3": "worker"}
+    build = (f"{ROOT}/scripts/package", "--hosts", platform.machine(), f"--output={tmp_path}")
+    subprocess.run(build, check=True)  # for its downloads: the laptop reaches no registry
+    old_restic = f"cp {tool('old-restic').resolve()}/usr/bin/restic /usr/local/bin"
+    with site.changed(3, old_restic, "rm /usr/local/bin/restic"):
+        said = site.stack("node", "add", "root@far")
+    assert "building the package" in said
+    assert "warning: restic 0.11.0 on h3 cannot read" in said
+    assert "3 managers. Its networks are encrypted.\nIt survives the loss of any 1 host" in said
+    assert said.endswith("stack deploy -c docker-compose.yml NAME\n")
+    hosts.run(3, "ls /opt/stackyard-*/python/lib/python3.*/site-packages/stack/cli/__pycache__")
+    assert site.roles() == {"h1": "manager", "h2": "manager", "h3": "manager"}
+    assert "h3: is already a manager" in site.stack("node", "promote", "h2", "h3")
+    assert "for a new cluster" in site.add("root@far", "--no-encrypt", code=2)
     rules = [
         line.split() for line in hosts.run(1, "ufw status").splitlines() if "stackyard" in line
     ]
@@ -231,17 +323,78 @@ def test_a_later_host_is_let_in_by_the_others_once_its_engine_has_left_its_swarm
 def test_the_laptop_deploys_without_any_setting(site: Site) -> None:
     hosts = site.hosts
     for host in HOSTS:
-        hosts.path_in(host, "/root/image.tar").write_bytes(busybox_archive())
-        hosts.run(host, f"docker import /root/image.tar {SMALL}; rm /root/image.tar")
-    (hosts.home / "shop.yml").write_text(SHOP)
+        site.give_image(host, SMALL, busybox_archive())
     for name in ("h2", "h3"):  # so that the data is on h1
         site.stack("node", "update", "--availability", "pause", name)
-    site.stack("deploy", "-c", str(hosts.home / "shop.yml"), "--resolve-image", "never", "shop")
+    site.deploy("shop", SHOP)
     for name in ("h2", "h3"):
         site.stack("node", "update", "--availability", "active", name)
     wait_for("the row", lambda: _rows(site) == ["row"])
     refused = hosts.on_laptop(STACK, "-H", "ssh://guest@h1", "ls")
     assert "Permission denied" in refused.stderr
+
+
+def test_a_listener_between_the_hosts_reads_nothing_of_networks_ports_or_the_proxy(
+    site: Site,
+) -> None:
+    def is_served(url: str) -> bool:
+        through_h1 = ("--noproxy", "*", "--connect-to", f"::{site.address(1)}:")
+        return site.hosts.on_laptop("curl", "-skm5", *through_h1, url).stdout == "canary<page>\n"
+
+    site.give_image(2, IMAGE, caddy_archive())
+    on_h2 = ("--constraint", "node.hostname==h2", "--resolve-image", "never")
+    with listening(site.hosts.lab, site.hosts.laptop.address) as heard:
+        plain = f"echo 'canary<control>' | busybox nc -w 3 {site.address(3)} 22"
+        site.hosts.run(2, plain, check=False)
+        site.stack("proxy", "up", "--image", IMAGE, "--ca", "local", *on_h2)
+        site.deploy("blog", BLOG)
+        for url in ("http://blog.test:8081", "http://blog.test:8082", "https://blog.test"):
+            wait_for(url, lambda url=url: is_served(url))
+    site.stack("rm", "blog")
+    site.stack("proxy", "down")
+    assert set(heard.words) == {"control"}
+    assert set(heard.ports) == {"22/tcp", "2377/tcp", "4788/udp"}
+
+
+def test_without_the_first_host_the_laptop_deploys_and_one_alert_is_sent_and_resolved(
+    site: Site,
+) -> None:
+    hosts, log = site.hosts, site.hosts.home / "alerts"
+
+    def alerts() -> list[dict[str, list[str]]]:
+        received = map(json.loads, log.read_text().split("\n")[:-1])
+        return [one for one in received if one["firing"] or one["resolved"]]
+
+    receiving = hosts.argv_on_laptop(sys.executable, "-c", RECEIVER)
+    with log.open("w") as output, subprocess.Popen(receiving, stdout=output) as receiver:
+        try:
+            wait_for("the receiver", lambda: ":9000" in hosts.on_laptop("ss", "-ltn").stdout)
+            site.stack("alert", "add", f"http://{hosts.laptop.address}:9000/hook")
+            hosts.lab.poweroff(1)
+            try:
+                assert "going on with ssh://cloud@h2" in site.deploy("news", NEWS)
+                wait_for("the alert", alerts, limit_s=300)
+            finally:
+                hosts.boot(hosts.lab.host(1))
+            wait_for("its end", lambda: alerts()[1:], limit_s=300)
+        finally:
+            receiver.kill()
+    lost, back = alerts()
+    print(lost["text"], back["text"], sep="\n")
+    assert any("h1" in line and "down" in line for line in lost["firing"])
+    assert (sorted(back["resolved"]), back["firing"]) == (sorted(lost["firing"]), [])
+    wait_for("the row of each start", lambda: _rows(site) == ["row"] * 2)
+    site.stack("rm", "news")
+
+
+def test_once_the_cluster_is_complete_the_same_command_adds_workers(site: Site) -> None:
+    site.stack("cluster", "use", "ssh://admin@h1")
+    site.stack("node", "demote", "h3")
+    wait_for("the demotion", lambda: site.roles().get("h3") == "worker", pause_s=1)
+    site.hosts.run(3, "stack cluster leave --force --yes")
+    site.stack("node", "rm", "--force", "h3")
+    assert "copying" not in site.stack("node", "add", *FOUNDERS)  # the build has the same bytes
+    assert site.roles() == {"h1": "manager", "h2": "manager", "h3": "worker"}
 
 
 def test_the_sudo_rule_is_off_while_its_manager_is_demoted(site: Site) -> None:
@@ -252,7 +405,8 @@ def test_the_sudo_rule_is_off_while_its_manager_is_demoted(site: Site) -> None:
     site.stack("-H", "ssh://root@h2", "node", "demote", "h1")
     wait_for("the rule to be off", lambda: not has_rule())
     site.stack("-H", "ssh://root@h2", "node", "promote", "h1")
-    wait_for("the laptop to get in again", lambda: not site.hosts.on_laptop(STACK, "ls").returncode)
+    use = (STACK, "cluster", "use", "admin@h1")
+    wait_for("the laptop to get in again", lambda: not site.hosts.on_laptop(*use).returncode)
 
 
 def test_a_manager_goes_only_when_its_data_has_a_place(site: Site) -> None:
@@ -262,7 +416,7 @@ def test_a_manager_goes_only_when_its_data_has_a_place(site: Site) -> None:
     assert "h3 would have no manager" in site.stack("node", "uninstall", "h1", "h2", code=1)
     site.stack("node", "uninstall", "h1", "--volumes", "move")
     assert site.roles() == {"h2": "manager", "h3": "worker"}
-    wait_for("the old row and a new one", lambda: _rows(site) == ["row", "row"])
+    wait_for("the old rows and a new one", lambda: _rows(site) == ["row"] * 3)
     assert not (left := site.changes(1)), "\n".join(left)
 
 

@@ -26,6 +26,7 @@ class Heard:
 
     words: Mapping[str, int] = field(default_factory=dict)
     encrypted: int = 0
+    ports: Sequence[str] = ()  # of all packets of TCP and UDP over IPv4, the lower one
 
 
 @dataclass
@@ -87,15 +88,15 @@ def network(prefix: str, *, is_encrypted: bool = False) -> dict[str, Any]:
 
 
 @contextlib.contextmanager
-def listening(lab: Lab) -> Iterator[Heard]:
+def listening(lab: Lab, client: str = "") -> Iterator[Heard]:
     """Read every frame between the hosts; what the lab's client exchanges with them is its own."""
     heard = Heard()
     in_switch = ["nsenter", f"--net={NETNS / lab.switch.name}", "--"]
-    with _running([*in_switch, *_probe("listen", ClientHost(lab).address)]) as finish:
+    with _running([*in_switch, *_probe("listen", client or ClientHost(lab).address)]) as finish:
         yield heard
         found = json.loads(finish())
     assert not found["missed"], "the listener was too slow"
-    heard.words, heard.encrypted = found["words"], found["encrypted"]
+    heard.words, heard.encrypted, heard.ports = found["words"], found["encrypted"], found["ports"]
 
 
 @contextlib.contextmanager

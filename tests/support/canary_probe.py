@@ -6,7 +6,7 @@ echo PORT               echo datagrams until standard input ends
 stream WORD HOST PORT   send numbered canaries until standard input ends; print how many were sent,
                         and how many of them returned
 listen [ADDRESS]        read all frames but those of one machine until standard input ends; print
-                        as JSON how many had each word, were WireGuard's, and were missed
+                        as JSON how many had each word, were WireGuard's, and were missed, and their ports
 """
 
 import collections
@@ -92,7 +92,7 @@ def listen(outsider: str = "0.0.0.0") -> None:
     frames = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(ALL_PROTOCOLS))
     frames.setsockopt(socket.SOL_SOCKET, SO_RCVBUFFORCE, 1 << 26)
     frames.settimeout(PAUSE_S)
-    words, encrypted = collections.Counter(), 0
+    words, encrypted, ports = collections.Counter(), 0, set()
     ended = until_input_ends()
     while not ended.is_set():
         try:
@@ -104,8 +104,11 @@ def listen(outsider: str = "0.0.0.0") -> None:
             encrypted += (
                 frame[23:24] == bytes([socket.IPPROTO_UDP]) and frame[42:46] == WIREGUARD_DATA
             )
+            is_first_fragment = frame[12:14] == b"\x08\0" and not (frame[20] & 31 or frame[21])
+            if is_first_fragment and (protocol := {6: "tcp", 17: "udp"}.get(frame[23])):
+                ports.add(f"{min(struct.unpack_from('!HH', frame, 34))}/{protocol}")
     _, missed = struct.unpack("II", frames.getsockopt(SOL_PACKET, PACKET_STATISTICS, 8))
-    print(json.dumps({"words": words, "encrypted": encrypted, "missed": missed}))
+    print(json.dumps({"words": words, "encrypted": encrypted, "missed": missed, "ports": [*ports]}))
 
 
 if __name__ == "__main__":

@@ -29,10 +29,8 @@ _PROGRAMS = ("base64", "grep", "ln", "mkdir", "mv", "readlink", "rm", "tar", "wg
 _PORT = 9443
 
 
-def import_caddy(lab: Lab) -> None:
-    """Give all engines `IMAGE`: Caddy and busybox, as in the stock image."""
-    name, _, tag = IMAGE.partition(":")
-    query = urlencode({"fromSrc": "-", "repo": name, "tag": tag})
+def caddy_archive() -> bytes:
+    """The files of `IMAGE`: Caddy and busybox, as in the stock image."""
     archive = io.BytesIO(busybox_archive())
     with tarfile.open(fileobj=archive, mode="a") as tar:
         tar.add(tool("caddy") / "bin/caddy", "bin/caddy")
@@ -40,10 +38,17 @@ def import_caddy(lab: Lab) -> None:
             link = tarfile.TarInfo(f"bin/{program}")
             link.type, link.linkname = tarfile.SYMTYPE, "busybox"
             tar.addfile(link)
+    return archive.getvalue()
+
+
+def import_caddy(lab: Lab) -> None:
+    """Give all engines `IMAGE`."""
+    name, _, tag = IMAGE.partition(":")
+    query = urlencode({"fromSrc": "-", "repo": name, "tag": tag})
     with tempfile.TemporaryDirectory() as directory:
         file = Path(directory) / "caddy.tar"
         # An engine with containerd's image store would compress an archive that is not gzip.
-        file.write_bytes(gzip.compress(archive.getvalue(), compresslevel=0))
+        file.write_bytes(gzip.compress(caddy_archive(), compresslevel=0))
 
         def give(host: Host) -> None:
             with file.open("rb") as content:

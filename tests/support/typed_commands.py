@@ -31,7 +31,6 @@ _SYSTEMD = "a host of the lab has no systemd"
 
 NOT_TYPED: Final = {
     "scripts/demo": "brings up three hosts of its own beside those of the tests",
-    "scripts/package": "tests/integration/test_packages.py does",
     "scripts/test": "runs the tests",
     "python3 -m venv /opt/stackyard && sudo /opt/stackyard/bin/pip install .": _INSTALLS,
     "/opt/stackyard/bin/stackd install": _SERVICES,
@@ -109,7 +108,7 @@ def blocks(document: str, language: str) -> list[str]:
 def _plain(line: str) -> str:
     line = re.sub(r"(^|\s{2,})#.*", "", line).strip()
     line = re.sub(r"^sudo (-b )?", "", line)
-    return re.sub(r"^\.venv/bin/(?=stack)", "", line)
+    return re.sub(r"^(\.venv/bin|scripts)/(?=stack)", "", line)
 
 
 def replaced(text: str, words: Mapping[str, str]) -> str:

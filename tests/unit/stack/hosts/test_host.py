@@ -80,3 +80,9 @@ def test_a_recorded_host_cannot_pass_for_a_node_without_a_record(tmp_path: Path)
     nodes: Any = [{"ID": "worker", "Spec": {"Labels": {SSH_LABEL: "root@h1"}}}, {"ID": "manager"}]
     with pytest.raises(HostError, match="is recorded as worker"):
         node_of(Host(Destination("h1"), tmp_path, lambda *_: None), {"NodeID": "manager"}, nodes)
+
+
+def test_a_script_that_sudo_has_swallowed_is_no_success(host: Host) -> None:
+    host._sudo = "cat >/dev/null;"
+    with pytest.raises(HostError, match="has not run the command"):
+        host.run("true")
