@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
+from dataclasses import dataclass, field
 
 from cluster.errors import ClusterError
 from cluster.log import log
@@ -21,17 +22,14 @@ ReadLog = Callable[[Task, LogOptions], AsyncGenerator[list[LogLine], None]]
 """Reads a task's log, as `cluster.agent.executor.Executor.log` does."""
 
 
+@dataclass(eq=False, repr=False)
 class LogPublisher:
     """The logs that one session sends."""
 
-    def __init__(
-        self, find: Callable[[TaskId], Task | None], read: ReadLog, link: NodeChannel
-    ) -> None:
-        """Send the logs that `read` returns for the tasks of `find` to the manager at `link`."""
-        self._find = find
-        self._read = read
-        self._link = link
-        self._running: dict[tuple[str, TaskId], asyncio.Task[None]] = {}
+    _find: Callable[[TaskId], Task | None]
+    _read: ReadLog
+    _link: NodeChannel  # to the manager
+    _running: dict[tuple[str, TaskId], asyncio.Task[None]] = field(default_factory=dict)
 
     def handle(self, order: LogOrder, group: TaskGroup) -> None:
         """Start or stop sending a log, as a manager ordered; `group` runs it."""

@@ -73,7 +73,7 @@ class NodeNetworks:
         self._process = process
         self._remove_unused = remove_unused
         self._view: NodeView | None = None
-        self._applied: NodeView | None = None
+        self.applied_view: NodeView | None = None
         self._problems: Mapping[str, str] = {}  # of the applied view, by network or place
         self._removal_due = asyncio.Event()
         self._has_lost_networks = True  # so that the engine may have unused ones
@@ -114,33 +114,25 @@ class NodeNetworks:
         self._drained.pop(task_id, None)
 
     def network(self, network_id: NetworkId) -> NetworkView | None:
-        networks = _all_networks(self._applied) if self._applied is not None else ()
+        networks = _all_networks(self.applied_view) if self.applied_view is not None else ()
         return next((network for network in networks if network.id == network_id), None)
 
     def is_ingress(self, network_id: NetworkId) -> bool:
-        view = self._applied
-        return (
-            view is not None and view.ingress is not None and view.ingress.network.id == network_id
-        )
+        ingress = self.applied_view.ingress if self.applied_view is not None else None
+        return ingress is not None and ingress.network.id == network_id
 
     async def wait_network(self, network_id: NetworkId) -> NetworkView:
         """Wait until a network is applied, and return it."""
-        while True:
-            if (network := self.network(network_id)) is not None:
-                return network
+        while (network := self.network(network_id)) is None:
             self._progress.clear()
             await self._progress.wait()
-
-    @property
-    def applied_view(self) -> NodeView | None:
-        """The applied view, None if there is none."""
-        return self._applied
+        return network
 
     async def wait_task_networks(self, task: Task) -> None:
         newest = self._view.revision if self._view is not None else 0
 
         def is_known() -> bool:
-            applied = self._applied.revision if self._applied is not None else 0
+            applied = self.applied_view.revision if self.applied_view is not None else 0
             is_sent = applied >= newest and not self._is_unsent
             return is_sent and not self._missing(task) and not self._failed(task)
 
@@ -172,7 +164,7 @@ class NodeNetworks:
     def _reason_for_delay(self, task: Task) -> str:
         if not self.is_available():
             return "stack-netd does not run on this node: start it; the task waits for its networks"
-        is_pending = self._view is not None and self._view is not self._applied
+        is_pending = self._view is not None and self._view is not self.applied_view
         if is_pending or self._is_unsent:
             return "stack-netd on this node has not applied the task's networks: see its log"
         if failed := self._failed(task):
@@ -232,7 +224,7 @@ class NodeNetworks:
                 await asyncio.sleep(RETRY_PAUSE_S)
                 continue
             self._is_unsent = not is_available
-            self._applied = view
+            self.applied_view = view
             failed = tuple(n.id for n in _all_networks(view) if n.id in self._problems)
             self._carried_out = view.revision, failed
             self._settling_due.set()
@@ -294,7 +286,7 @@ class NodeNetworks:
         if not self.is_available():
             return
         with log.warning_on(ClusterError, event="the network process does not respond"):
-            self._applied = await self._process.view()
+            self.applied_view = await self._process.view()
         self._progress.set()
 
     async def _apply(self, view: NodeView) -> bool:
@@ -343,12 +335,7 @@ class NodeNetworks:
                 has_leftovers = False
 
     def _is_wanted(self, network_id: NetworkId) -> bool:
-        return any(
-            network_id == network.id
-            for view in (self._applied, self._view)
-            if view is not None
-            for network in _all_networks(view)
-        )
+        return any(network_id in _ids(view) for view in (self.applied_view, self._view) if view)
 
     def _drain_event(self, task_id: TaskId) -> asyncio.Event:
         return self._drained.setdefault(task_id, asyncio.Event())

@@ -12,13 +12,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Final
 
 from cluster.agent.node_networks import NodeNetworks
 from cluster.agent.session import Session
 from cluster.engine.engine import Engine
-from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
+from cluster.errors import ClusterError, FailedPrecondition, NotFound
 from cluster.log import log
 from cluster.model.attachment import PlainAttachment, PlainEndpoint
 from cluster.model.ids import NetworkId, TaskId
@@ -33,6 +34,7 @@ from cluster.model.network_view import (
 )
 from cluster.rpc import methods
 from cluster.rpc.messages import AttachRequest, AttachResponse, PlainContainersRequest
+from cluster.task_group import unavailable_after
 from stack.engine_api.well_known import TASK_ID_LABEL
 
 REQUEST_TIMEOUT_S: Final = 10.0
@@ -100,12 +102,10 @@ class PlainContainers:
                 is_due = True
                 await asyncio.sleep(RETRY_PAUSE_S)
                 continue
-            try:
+            with suppress(TimeoutError):
                 async with asyncio.timeout(REPORT_INTERVAL_S if is_due else None):
                     await self._engine.wait_plain_change()
                 is_due = False
-            except TimeoutError:
-                pass
 
     async def _ready(self, attached: AttachResponse) -> PlainAttachment:
         if not self._networks.is_available():
@@ -113,14 +113,9 @@ class PlainContainers:
                 "this node cannot join containers to the cluster's networks: stack-netd does not "
                 "run here; start it, then the Docker Engine, then stackd"
             )
-        try:
-            async with asyncio.timeout(NETWORK_TIMEOUT_S):
-                network = await self._networks.wait_network(attached.network_id)
-        except TimeoutError:
-            raise Unavailable(
-                f"network {attached.network_id} is not ready on this node after "
-                f"{NETWORK_TIMEOUT_S:.0f} s; try again"
-            ) from None
+        late = f"is not ready on this node after {NETWORK_TIMEOUT_S:.0f} s; try again"
+        async with unavailable_after(NETWORK_TIMEOUT_S, f"network {attached.network_id} {late}"):
+            network = await self._networks.wait_network(attached.network_id)
         return PlainAttachment(
             attachment_id=attached.attachment_id,
             network_name=await self._engine.create_network(network),

@@ -6,12 +6,12 @@ the counts to ``/metrics``.
 
 from collections import Counter
 from collections.abc import Callable
-from typing import Final
+from typing import Any, Final
 
 from cluster.metrics.histogram import MINUTES, Histogram
 from cluster.model.ids import ServiceId
-from cluster.model.service import Service, UpdateState
-from cluster.model.stack import Stack, StackRevision
+from cluster.model.service import Service, UpdateState, UpdateStatus
+from cluster.model.stack import Rollout, Stack, StackRevision
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS
@@ -61,7 +61,7 @@ class ChangeCounts:
         for change in committed.changes:
             item = change.item
             key = (type(item), item.id)
-            old = newest.get(key) or before.table_of(item).get(item.id)
+            old: Any = newest.get(key) or before.table_of(item).get(item.id)
             if isinstance(change, Deleted):
                 if isinstance(item, Service):
                     self.failures.pop(item.id, None)
@@ -70,10 +70,12 @@ class ChangeCounts:
             match item:
                 case Task():
                     self._record_task(old, item)
-                case Service():
-                    self._record_service(old, item)
-                case Stack():
-                    self._record_stack(old, item)
+                case Service(update_status=UpdateStatus(state=end)) if end in ENDS_OF_UPDATES:
+                    if not (old and old.update_status and old.update_status.state == end):
+                        self.updates[end] += 1
+                case Stack(rollout=Rollout(state=result)) if result in ENDS_OF_ROLLOUTS:
+                    if not (old and old.rollout and old.rollout.state == result):
+                        self.rollouts[ENDS_OF_ROLLOUTS[result]] += 1
                 case StackRevision():
                     self.deployments += old is None
 
@@ -87,19 +89,3 @@ class ChangeCounts:
             is_moved = task.status.message == REJECTED_BY_ENFORCER
             if old.is_wanted and not is_moved:
                 self.failures[task.service_id] += 1
-
-    def _record_service(self, old: StoredObject | None, service: Service) -> None:
-        status = service.update_status
-        former = old.update_status if isinstance(old, Service) else None
-        if status is None or status.state not in ENDS_OF_UPDATES:
-            return
-        if former is None or former.state != status.state:
-            self.updates[status.state] += 1
-
-    def _record_stack(self, old: StoredObject | None, stack: Stack) -> None:
-        rollout = stack.rollout
-        former = old.rollout if isinstance(old, Stack) else None
-        if rollout is None or rollout.state not in ENDS_OF_ROLLOUTS:
-            return
-        if former is None or former.state != rollout.state:
-            self.rollouts[ENDS_OF_ROLLOUTS[rollout.state]] += 1

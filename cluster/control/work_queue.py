@@ -1,6 +1,7 @@
 """Queues what `controller` has to reconcile, such as the ID of a service, each at most once."""
 
 import heapq
+import itertools
 from collections import OrderedDict
 from typing import Generic, TypeVar
 
@@ -19,7 +20,7 @@ class WorkQueue(Generic[K]):
         self._due: OrderedDict[K, None] = OrderedDict()
         self._later: dict[K, Timestamp] = {}
         self._heap: list[tuple[Timestamp, int, K]] = []
-        self._counter = 0  # keeps the heap from comparing keys
+        self._counter = itertools.count()  # keeps the heap from comparing keys
 
     def add(self, key: K) -> None:
         """Make a key due now."""
@@ -36,8 +37,7 @@ class WorkQueue(Generic[K]):
         if key in self._due or self._later.get(key) == when:
             return
         self._later[key] = when
-        self._counter += 1
-        heapq.heappush(self._heap, (when, self._counter, key))
+        heapq.heappush(self._heap, (when, next(self._counter), key))
 
     def pop(self, now: Timestamp) -> K | None:
         """Remove and return the next key that is due at `now`, None if there is none."""

@@ -43,11 +43,10 @@ class Autolock:
         is_new = unlock_key != lock.unlock_key
         if not is_new and not lock.is_changing:
             return
-        if unlock_key:
-            if is_new or lock.wrapping_key is None:
-                await asyncio.to_thread(lock.begin, unlock_key)
-        else:
+        if not unlock_key:
             await asyncio.to_thread(lock.begin_disabling)
+        elif is_new or lock.wrapping_key is None:
+            await asyncio.to_thread(lock.begin, unlock_key)
         await self._save_credentials()
         await self._log_on_disk.wrap_keys(with_new=is_new and bool(unlock_key))
         await asyncio.to_thread(lock.complete)

@@ -60,7 +60,7 @@ from cluster.model.network_view import NodeView
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
-from cluster.task_group import TaskGroup, unavailable_after
+from cluster.task_group import TaskGroup, unavailable_after, wait_at_most
 from stack.version import package_version
 
 if TYPE_CHECKING:
@@ -191,9 +191,8 @@ class NodeProcess:
         if self._locked is not None:
             return local_node.LocalNodeInfo(node_id=self._locked.node_id, local_state="locked")
         if member is None:
-            return local_node.LocalNodeInfo(
-                local_state="pending" if self._is_joining else "inactive"
-            )
+            state: local_node.LocalState = "pending" if self._is_joining else "inactive"
+            return local_node.LocalNodeInfo(local_state=state)
         return local_node.LocalNodeInfo(
             node_id=member.membership.node_id,
             addr=member.membership.advertise_addr,
@@ -215,11 +214,13 @@ class NodeProcess:
             raise local_node.not_manager(self.info())
         return self._manager
 
-    def store(self) -> ClusterStore:
-        manager = self.manager()
-        if not manager.store.is_leader:
+    def _leader(self) -> ManagerRole:
+        if not self.manager().store.is_leader:
             raise local_node.LeaderRequired
-        return manager.store
+        return self.manager()
+
+    def store(self) -> ClusterStore:
+        return self._leader().store
 
     def replica(self) -> ClusterStore:
         manager = self.manager()
@@ -274,10 +275,6 @@ class NodeProcess:
         if self._member is None:
             raise local_node.not_manager(self.info())
         return self._member.worker
-
-    def _leader(self) -> ManagerRole:
-        self.store()
-        return self.manager()
 
     # -- changes of the membership ------------------------------------------------------------
 
@@ -370,9 +367,8 @@ class NodeProcess:
             member = await self._start(membership)
             self._locked = None  # only now: a node that is neither locked nor a member may join
             log.info("unlocked", cluster=membership.cluster_id)
-            with contextlib.suppress(TimeoutError, NotLeader):  # the others may still be locked
-                async with asyncio.timeout(JOIN_TIMEOUT_S):
-                    await member.wait_ready()
+            with contextlib.suppress(NotLeader):  # the others may still be locked
+                await wait_at_most(JOIN_TIMEOUT_S, member.wait_ready())
 
     async def _force_new_cluster(self, member: Member, request: local_node.InitRequest) -> NodeId:
         """Make this manager the only one, with the state that it has."""

@@ -229,10 +229,8 @@ class WorkerRole:
 
     async def say_goodbye(self, *, is_leaving: bool = False) -> None:
         """Inform the managers that this node stops; without it, they notice missing heartbeats."""
-        try:
+        with log.warning_on(Unavailable, event="cannot inform the managers that this node stops"):
             await self.session.goodbye(is_leaving=is_leaving)
-        except Unavailable as error:
-            log.warning("cannot inform the managers that this node stops", error=str(error))
 
     async def leave(self) -> None:
         """Say goodbye and remove all containers of the cluster; `run` must be running."""

@@ -7,7 +7,7 @@ ends by itself: a command may print long after its input has ended.
 import asyncio
 import socket
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
@@ -86,7 +86,7 @@ async def upgraded_exchange(
         )
     except OSError as error:
         raise unreachable(str(client.socket), error) from error
-    try:
+    with closing(writer):
         lines = [f"{method} {path} HTTP/1.1", "Host: docker"]
         lines += [f"{name}: {value}" for name, value in headers]
         lines += ["Connection: Upgrade", f"Content-Length: {len(body)}", "", ""]
@@ -106,21 +106,17 @@ async def upgraded_exchange(
             sending = group.create_task(_send(sent, writer))
             yield Answer(status, reason, received, lambda: _chunks(reader))
             sending.cancel()
-    finally:
-        writer.close()
 
 
 @asynccontextmanager
 async def raw_exchange(opened: socket.socket, sent: AsyncIterator[bytes]) -> AsyncIterator[Answer]:
     """Treat a connected socket as an upgraded connection, and close it afterwards."""
     reader, writer = await asyncio.open_connection(sock=opened)
-    try:
+    with closing(writer):
         async with TaskGroup() as group:
             sending = group.create_task(_send(sent, writer))
             yield Answer(_UPGRADED, "UPGRADED", (), lambda: _chunks(reader))
             sending.cancel()
-    finally:
-        writer.close()
 
 
 async def _send(sent: AsyncIterator[bytes], writer: asyncio.StreamWriter) -> None:

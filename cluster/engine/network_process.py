@@ -98,12 +98,9 @@ class NetworkProcessClient:
             reader, writer = await asyncio.open_unix_connection(str(self._socket))
         except OSError as error:
             raise Unavailable(f"{self._socket}: {error.strerror or error}") from error
-        try:
-            with contextlib.suppress(OSError):
-                await reader.read()
-            self._accepted_at = self._clock()  # it may be starting again
-        finally:
-            writer.close()
+        with contextlib.closing(writer), contextlib.suppress(OSError):
+            await reader.read()
+        self._accepted_at = self._clock()  # it may be starting again
 
     async def put_view(self, view: NodeView) -> Mapping[str, str]:
         """Apply a view; return when that is done.

@@ -19,12 +19,7 @@ from cluster.engine.exchange import Answer, exchange, raw_exchange, upgraded_exc
 from cluster.errors import InvalidArgument, NotFound, PermissionDenied
 from cluster.executor.create_payload import CLUSTER_LABEL
 from cluster.executor.forwarded_ports import EnterNetwork, connect_inside
-from cluster.model.container_request import (
-    ACTIONS,
-    EXEC_ACTIONS,
-    ContainerRequest,
-    is_privileged,
-)
+from cluster.model.container_request import ACTIONS, EXEC_ACTIONS, ContainerRequest, is_privileged
 from cluster.model.ids import ClusterId
 from stack.engine_api.well_known import TASK_ID_LABEL
 
@@ -131,10 +126,8 @@ class ContainerAccess:
             return request.body
         if request.action != "exec":
             return b""
-        try:
+        with InvalidArgument.wraps("invalid JSON", msgspec.DecodeError, RecursionError):
             command = msgspec.json.decode(request.body, type=dict[str, Any])
-        except (msgspec.DecodeError, RecursionError) as error:
-            raise InvalidArgument(f"invalid JSON: {error}") from None
         if "privileged" in self._forbidden and is_privileged(command):
             raise PermissionDenied(
                 "this node forbids privileged commands (stackd --forbid privileged): leave out "

@@ -225,9 +225,7 @@ def _obstacle(state: ClusterState, backups: groups.BackupSet) -> str:
         return f"which is {node.status.state}"
     if not node.supports(FEATURE):
         return "which has an older stackd"
-    for name in {backup.volume for backup in backups.backups} & {
-        one.name for one in node.volumes or ()
-    }:
+    for name in set(backups.names) & {one.name for one in node.volumes or ()}:
         if name not in homes or node.id not in homes[name].former_nodes:
             remove = f"stack volume rm --node {quote(node.shown_name)} {name}"
             return f"which has other data in a volume {name} (`{remove}` removes it)"

@@ -28,7 +28,6 @@ from cluster.model.constraint import node_fits, parse
 from cluster.model.hooks import has_project_files
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
-from cluster.model.placement import Placement
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import (
@@ -160,11 +159,11 @@ def targets(state: ClusterState, group: Group, source: Node) -> list[Node]:
     """
     services = storage_map(state).group_of(Storage("volume", group.names[0])).services
     asking = (one.service for one in group.members.values())
-    placements = [one.spec.task_template.placement for one in (*services, *asking)]
+    placements = filter(None, (one.spec.task_template.placement for one in (*services, *asking)))
     constraints = [
         text
         for placement in placements
-        for text in (placement or Placement()).constraints
+        for text in placement.constraints
         if not (parse(text).is_equal and parse(text).key.lower() in ("node.hostname", "node.id"))
     ]
     has_files = any(has_project_files(one.spec.task_template) for one in services)
