@@ -1,10 +1,9 @@
 """``stack completion``: prints a shell completion script."""
 
 import click
-from click.shell_completion import get_completion_class
+from click.shell_completion import BashComplete, FishComplete, ZshComplete
 
 from stack.console.terminal import say
-from stack.errors import StackError
 
 VARIABLE = "_STACK_COMPLETE"
 """The environment variable with which the script requests completions from click."""
@@ -20,9 +19,7 @@ fish  stack completion fish | source      in ~/.config/fish/config.fish
 @click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
 def completion(shell: str) -> None:
     """Print a completion script for SHELL."""
-    kind = get_completion_class(shell)
-    if kind is None:
-        raise StackError(f"{shell} is not supported by this version of click")
+    kind = {"bash": BashComplete, "zsh": ZshComplete, "fish": FishComplete}[shell]
     # only the template: click's own method would run the shell to get its version
     made = kind(click.get_current_context().find_root().command, {}, "stack", VARIABLE)
     say(made.source_template % made.source_vars())

@@ -6,6 +6,7 @@ from copy import deepcopy
 import click
 
 from stack.console.command_context import pass_client, print_warnings
+from stack.console.duration_type import seconds_option
 from stack.console.output.deploy_output import output_of
 from stack.console.project_choice import stack_here
 from stack.console.service_names import find_service
@@ -28,12 +29,12 @@ services_argument = click.argument("names", nargs=-1, metavar="[SERVICE]...")
 
 @click.command()
 @services_argument
-@wait_time_options
+@seconds_option("--timeout", "timeout_s", default=300.0, text="How long to wait for the tasks.")
 @pass_client
-def stop(client: EngineClient, names: tuple[str, ...], *, waiting: WaitOptions) -> None:
+def stop(client: EngineClient, names: tuple[str, ...], *, timeout_s: float) -> None:
     """Stop services of the project, dependents first. Their replicas are remembered."""
     specs, stopping = _chosen(client, names), dict[str, Json]()
-    late = TimedOut(f"tasks have not stopped after {waiting.timeout_s:g} s: see 'stack ps'")
+    late = TimedOut(f"tasks have not stopped after {timeout_s:g} s: see 'stack ps'")
 
     def advance() -> bool:
         for name in [one for one in stopping if not _has_tasks(client, one)]:
@@ -46,7 +47,7 @@ def stop(client: EngineClient, names: tuple[str, ...], *, waiting: WaitOptions) 
                 stopping[spec["Name"]] = spec
         return not specs
 
-    Poller().wait_until(advance, lambda: late, waiting.timeout_s)
+    Poller().wait_until(advance, lambda: late, timeout_s)
 
 
 @click.command()

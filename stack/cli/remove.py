@@ -13,6 +13,7 @@ from stack.console.stack_removal import remove_stacks
 from stack.console.wait_options import wait_lock_option
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
+from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.errors import UsageError
 from stack.features.volumes.commands import remove_volumes
 from stack.translate.object_names import full_name, stack_label
@@ -68,11 +69,12 @@ def _own_volumes(client: EngineClient, stack: str) -> list[Json]:
 
     declared = load(chosen_source(), stack).compose.volumes.values()
     names = {full_name(stack, one) for one in declared if not (one.external or one.project)}
-    patterns = ("[0-9]+".join(map(re.escape, re.split("{{ *.Task.Slot *}}", one))) for one in names)
-    pattern = "|".join(patterns)
     own = {one["Spec"]["Name"] for one in client.services({"label": stack_label(stack)})}
-    return [
-        one
-        for one in client.volumes()["Volumes"]
-        if re.fullmatch(pattern, one["Name"]) and own.issuperset(one["Services"])
-    ]
+
+    def is_declared(volume: Json) -> bool:
+        is_of_stack = volume.get("Labels", {}).get(NAMESPACE_LABEL) == stack
+        slots = re.findall("[0-9]+", volume["Name"]) if is_of_stack else ()
+        of_slots = {name.replace("{{.Task.Slot}}", slot) for name in names for slot in slots}
+        return volume["Name"] in names | of_slots
+
+    return [v for v in client.volumes()["Volumes"] if is_declared(v) and own >= {*v["Services"]}]

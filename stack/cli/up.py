@@ -1,7 +1,6 @@
 """``stack up`` and ``stack pull``: Compose's commands on top of `stack.cli.deploy`."""
 
-import threading
-import time
+from concurrent.futures import ThreadPoolExecutor, wait
 from typing import Any
 
 import click
@@ -47,14 +46,14 @@ def up(ctx: click.Context, /, *, detach: bool, force_recreate: bool, **options: 
         ctx.invoke(restart, names=kept, timeout_s=options["timeout_s"], stable_s=0)
     if detach:
         return
-    shown = {"names": names, "since": since, "follow": True}
-    logs = threading.Thread(target=ctx.invoke, args=[stack_logs], kwargs=shown, daemon=True)
     try:
         say("Following the logs; Ctrl-C stops the services.", err=True)
-        logs.start()
-        while not all(map(has_ended, client.tasks({"service": names}))):
-            time.sleep(1)
-        logs.join(2)  # for the last lines
+        thread = ThreadPoolExecutor(1)  # ends with the process
+        logs = thread.submit(ctx.invoke, stack_logs, names=names, since=since, follow=True)
+        while not logs.done() and not all(map(has_ended, client.tasks({"service": names}))):
+            wait([logs], 1)
+        if wait([logs], 2).done:  # the last lines may still be on their way
+            logs.result()
     except KeyboardInterrupt:
         ctx.invoke(stop, names=names)
         raise

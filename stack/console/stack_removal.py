@@ -37,11 +37,10 @@ def remove_stacks(
             )
         if not found:
             say(f"Nothing found in stack: {stack}", err=True)
-        elif lease.is_kept and _is_restorable(client, stack):
-            say(
-                f"To restore it within a day, with its secrets: stack rollback {stack}",
-                err=True,
-            )
+        with suppress(EngineError):  # older servers keep no removed stacks
+            if found and lease.is_kept and client.stack_history(stack):
+                way_back = f"stack rollback {stack}"
+                say(f"To restore it within a day, with its secrets: {way_back}", err=True)
 
 
 def _save_revision(client: EngineClient, stack: str, lease: str) -> None:
@@ -49,10 +48,3 @@ def _save_revision(client: EngineClient, stack: str, lease: str) -> None:
     request = {"Services": [], "Message": "as it was removed", "Author": author(), "Lease": lease}
     with suppress(EngineError):  # the stack is removed in any case
         client.deploy_stack(stack, request)
-
-
-def _is_restorable(client: EngineClient, stack: str) -> bool:
-    try:
-        return bool(client.stack_history(stack))
-    except EngineError:  # older servers keep no removed stacks
-        return False

@@ -99,6 +99,7 @@ def test_a_token_with_exec_reaches_only_its_tasks_also_after_a_restart(cluster: 
     services = {"near": echo("", "h1"), "far": echo("127.0.0.1", "h3"), "open": lean()}
     cluster.deploy("shop", services)
     assert "its node's network" in cluster.stack("port-forward", "open", "0:7", code=1).stderr
+    assert "No such container" in cluster.stack("port-forward", "nothing", "0:7", code=1).stderr
     with accepting_tokens(cluster) as certificates, inside(cluster.lab.host(2).label):
 
         def token(name: str, *options: str) -> dict[str, str]:

@@ -176,7 +176,7 @@ async def _target(api: RequestContext, request: ApiRequest) -> _Target | None:
     if state is not None:
         found = find_container(state, text) if api.is_limited else await _find(api, state, text)
     if found is None:
-        if api.is_limited:
+        if api.is_limited or request.path.endswith("/port-forward"):
             raise NotFound(f"No such container: {text}")
         return None
     if found.is_by_task_id and request.path.endswith("/json"):

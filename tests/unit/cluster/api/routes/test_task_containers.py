@@ -11,6 +11,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 
+from cluster.api.remote_relay import StreamNotices
 from cluster.model.container_request import exec_id_on
 from tests.compat.memory_node import WORKER_ID
 from tests.support.remote_engine import (
@@ -306,3 +307,7 @@ async def test_a_session_ends_when_its_token_is_removed(api: Client, reached: Re
         with contextlib.suppress(ConnectionResetError):
             assert await reader.read() == b""
     writer.close()
+
+
+def test_no_notice_is_written_into_a_forwarded_connection() -> None:
+    assert StreamNotices(has_terminal=True, is_raw=True).notice("node h2 went away") == b""
