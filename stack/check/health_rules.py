@@ -108,14 +108,20 @@ def _short_start(service: ServicePart) -> FoundInService:
     has_volume = any(mount.text("type") == "volume" for mount in service.items("volumes"))
     if has_volume and not _seconds(check, "start_period"):
         return  # it has `FIRST_START_S`
-    image = service.text("image").partition("@")[0].rpartition("/")[2].partition(":")[0]
     failing_s = (check.number("retries") or _RETRIES) * (_seconds(check, "interval") or _INTERVAL_S)
     limit_s = _seconds(check, "start_period") + failing_s
-    if limit_s < _SHORT_START_S and (image in _DATABASES or words & _THEIR_CHECKS):
+    if limit_s < _SHORT_START_S and is_database(service):
         text = f"{service.name} is replaced if it is not healthy after about {limit_s:g} s"
         if not _seconds(check, "start_period"):
             text += ", unless its image declares a volume"
         yield "healthcheck", text
+
+
+def is_database(service: ServicePart) -> bool:
+    """Whether the image or the health check is that of a known database."""
+    image = service.text("image").partition("@")[0].rpartition("/")[2].partition(":")[0]
+    test = " ".join(text for text, _ in service.below("healthcheck").texts("test"))
+    return image in _DATABASES or not _THEIR_CHECKS.isdisjoint(_WORD.findall(test))
 
 
 def _seconds(check: Part, key: str) -> float:

@@ -19,9 +19,11 @@ from cluster.model.meta import Meta
 from cluster.model.node import Node, NodeDescription, NodeSpec, NodeStatus
 from cluster.model.service import Service, ServiceSpec, task_extensions
 from cluster.rules.extensions import decode_extensions
+from stack.check.health_rules import is_database
 from stack.check.project import Part, Project, ServicePart
 from stack.check.rule import Finding
 from stack.check.storage_rules import STORAGE_APART, STORAGE_GROUP, VOLUME_MOVES, VOLUME_REPLICAS
+from stack.engine_api.backup_policy import BACKUPS_LABEL
 from stack.translate.stack_spec import StackSpec
 
 _MOST_NAMED = 5
@@ -37,14 +39,20 @@ def kept_storage(project: Project, wanted: StackSpec) -> Iterator[Finding]:
     for part, use in uses:
         if use.is_of_step or (mount := _mount_of(part, use)) is None:
             continue
-        if mount.text("type") == "bind" and use.storage.kind != "path":
+        options = use.mount.volume_options
+        has_backups = options is not None and BACKUPS_LABEL in (options.labels or {})
+        is_only_copy = use.storage.kind == "volume" and not use.is_of_slot and not has_backups
+        if use.is_binding and is_only_copy and use.is_written and is_database(part):
+            text = f"the database {part.name} has no backup, and is lost with its node"
+            yield VOLUME_MOVES.finding(mount.place, text)
+        elif mount.text("type") == "bind" and use.storage.kind != "path":
             continue  # the decision about the project's paths has said it
-        if not use.is_binding:
+        elif not use.is_binding:
             is_temporary = use.storage.kind == "temporary" and use.storage in bound
             is_expected = is_temporary or bool(storages.group_of(use.storage).services)
             if use.storage.kind == "volume" or (is_expected and not part.is_global):
                 yield _not_shared(part, mount, use)
-        elif use.storage.kind == "volume" and not use.is_of_slot and not part.is_pinned:
+        elif is_only_copy and not part.is_pinned:
             text = f"{part.name} waits while the node with the data in {mount.text('source')}"
             yield VOLUME_MOVES.finding(mount.place, f"{text} is away")
     for group in storages.groups:

@@ -119,8 +119,8 @@ VOLUME_MOVES = Rule(
     Severity.NOTE,
     "Local volume that keeps a service on its node",
     "The data is on one node. If that fails, the task waits for it instead of starting empty.",
-    "move the data with stack volume move, use a network file system, or let the service begin "
-    "with an empty volume: x-stack: {scratch: true}",
+    "back it up to another node with x-stack: {backups: 1} (docs/backups.md); before maintenance, "
+    "move it with stack volume move",
 )
 STORAGE_GROUP = Rule(
     "storage-group",

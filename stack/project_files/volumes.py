@@ -26,7 +26,7 @@ def with_keys(layout: Layout, local: str, held: InVolume) -> InVolume:
     spread = next((one for one in uses if not fits_one_node(one.service)), None)
     if spread and not volume.role:
         text = f"{spread.service.name} runs on several nodes, and each has a {shown} of its own"
-        instead = "add :ro if it is only read, or x-stack: {scratch: true} if that is as meant"
+        instead = "add :ro if it is only read, or x-stack: {scratch: true} if it is only a cache"
         layout.say("warning", spread, text, instead, news=held.name not in layout.facts.mounted)
     elif is_many and not volume.role:
         volume = replace(volume, role=SHARED)

@@ -424,3 +424,21 @@ def test_a_note_that_fits_most_services_is_given_once(rule: str) -> None:
     text = f"services:\n  web: {{{same}}}\n  worker: {{{same}}}\n  db: {{image: a:1}}\n"
     [found] = (one for one in look(text) if one.rule == rule)
     assert "web, worker" in found.message
+
+
+@pytest.mark.parametrize("more", ["", PINNED])
+@pytest.mark.parametrize("mount", ["data:/d", "./data:/d"])
+def test_a_database_is_led_to_backups_and_never_to_scratch(mount: str, more: str) -> None:
+    text = web(f"volumes: [{mount}]", more, top="volumes: {data: }").replace("nginx", "postgres")
+    found = {one.rule: one.instead for one in look(text)}
+    assert "x-stack: {backups: 1}" in found["volume-moves"]
+    assert "scratch" not in str(found)
+
+
+@pytest.mark.parametrize("keys", ["backups: 1", "offsite: true"])
+@pytest.mark.parametrize("image", ["nginx", "postgres"])
+def test_a_volume_with_backups_gets_no_note(image: str, keys: str) -> None:
+    named = web("volumes: [data:/d]", top=f"volumes: {{data: {{x-stack: {{{keys}}}}}}}")
+    path = web(f"volumes: [{{type: bind, source: ./d, target: /d, x-stack: {{{keys}}}}}]")
+    for text in (named, path):
+        assert {one.rule for one in look(text.replace("nginx", image))} <= {"bind-relative"}
