@@ -187,7 +187,9 @@ def deploy_stack(
     if is_change and has_services(tx.state, name):
         # other clients may have changed the stack: a rollback returns to its present state
         former = record_revision(tx, name, new_id, message="as it was found", author="")
-        if not message and any(has_failed(tx.state, s) for s in services_of_stack(tx.state, name)):
+        last = stack_object(tx, name, new_id).rollout
+        has_run = last is not None and (last.state, last.revision + 1) == ("back", former)
+        if not message and not has_run and has_failed(tx.state, services_of_stack(tx.state, name)):
             message = AFTER_FAILURE.format(former)
     drop_services(tx, giving_way)
     made = _create_objects(tx, name, wanted, new_id, attempt)

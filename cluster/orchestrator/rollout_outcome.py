@@ -4,6 +4,8 @@ The rules are in `stack.engine_api.rollout_rules`; `cluster.commands.rollouts` c
 follows. Only stored objects are read, so that a new leader decides the same.
 """
 
+from collections.abc import Iterable
+
 from cluster.model.ids import TaskId
 from cluster.model.service import RestartPolicy, Service, UpdateStatus
 from cluster.model.spec_struct import ObjectStruct
@@ -75,12 +77,23 @@ def evaluate_rollout(state: ClusterState, stack: str, rollout: Rollout, now: Tim
     return Undecided(steady_since=Timestamp(0), wake_at=wake_at)
 
 
-def has_failed(state: ClusterState, service: Service) -> bool:
-    """Whether a service does not run as requested because its tasks fail or find no node."""
+def has_failed(state: ClusterState, services: Iterable[Service]) -> bool:
+    """Whether a stack's services do not run as requested because of their specs.
+
+    That is unknown while a task waits after losing its node, as others may fail for lack of it.
+    """
     ever = Rollout(revision=0, former=0, began_at=Timestamp(0), timeout_ns=0, stable_ns=0)
-    facts = service_facts(state, service, ever, Timestamp(0))._replace(update="")
-    has_culprits = bool(facts.failed or facts.hopeless or facts.unplaced)
-    return is_paused(service.update_status) or (has_culprits and not facts.is_done)
+    is_failing = has_lost_node = False
+    for service in services:
+        if is_paused(service.update_status):
+            return True
+        facts = service_facts(state, service, ever, Timestamp(0))._replace(update="")
+        placed = {
+            task.place for task in present_tasks(state, service) if task.node_id and task.slot
+        }
+        has_lost_node |= any(task.place in placed for task in facts.unplaced)
+        is_failing |= bool(facts.failed or facts.hopeless or facts.unplaced) and not facts.is_done
+    return is_failing and not has_lost_node
 
 
 def service_facts(

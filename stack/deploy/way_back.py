@@ -4,15 +4,18 @@ The revision before may have failed too. The managers note that in the next one
 (`cluster.commands.stacks`), and such revisions are passed over.
 """
 
+import re
 from collections.abc import Collection, Sequence
 
 from stack.deploy.deployment_status import stack_state
 from stack.deploy.progress import past_rollback, update_state
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Service
-from stack.engine_api.rollout_rules import AFTER_FAILURE, AS_ROLLED_BACK, PAUSED, ROLLBACK_TO
+from stack.engine_api.rollout_rules import AFTER_FAILURE, AS_ROLLED_BACK, PAUSED
 from stack.errors import NotConverged, NotFound, RolledBack, StackError
 from stack.translate.object_names import stack_label
+
+_RETURNED_TO = re.compile(r"(?:roll)?back to ([0-9]{1,9})(?:, as [0-9]+ failed)?$")
 
 
 def add_way_back(
@@ -98,7 +101,6 @@ def _before_failures(history: Sequence[Json]) -> int:
             return int(number)
         if note in (AFTER_FAILURE.format(number - 1), AS_ROLLED_BACK):
             failed.add(number - 1)
-        for earlier in history:
-            if note == ROLLBACK_TO.format(earlier["Number"]):  # the later ones were given up
-                failed.update(range(earlier["Number"], number))
+        if back := _RETURNED_TO.match(note):  # the later ones were given up
+            failed.update(range(max(int(back[1]), history[-1]["Number"]), number))
     return 0

@@ -20,6 +20,7 @@ from cluster.model.service import RestartPolicy, ServiceSpec, UpdateConfig
 from cluster.model.stack import Rollout
 from cluster.model.units import SECOND_NS
 from cluster.store.transaction import Transaction
+from stack.deploy.way_back import _before_failures
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.support.builders import make_cluster, make_network, make_node, make_service
 from tests.support.cluster_model import Behaviour, ClusterModel
@@ -327,3 +328,34 @@ def test_foreign_and_deployed_objects_are_not_surplus(name: str, said: str) -> N
     stack.model.put(make_service("other"))
     with pytest.raises(InvalidArgument, match=said):
         stack.deploy({"shop_a": "good:2"}, surplus=(name,))
+
+
+def test_a_rollback_that_has_worked_is_not_called_failed() -> None:
+    stack = Stack()
+    for image in ("good:1", "crashing"):
+        stack.deploy({"shop_a": image})
+        stack.wait(random.Random(0))
+    stack.model.kill_container(stack.model.running(stack.id_of("shop_a"))[0])
+    stack.deploy({"shop_a": "good:2"})
+    assert stack.numbers_and_notes()[2:] == [(3, "back to 1, as 2 failed"), (4, "")]
+
+
+@pytest.mark.parametrize(("image", "note"), [("good:1", ""), ("unplaceable", "after 1 failed")])
+def test_a_revision_is_not_blamed_for_lost_nodes(image: str, note: str) -> None:
+    stack = Stack()
+    stack.deploy({"shop_a": image})
+    stack.model.run_for(3)
+    for name in ("n1", "n2"):
+        stack.model.lose_node(name)
+    stack.model.run_for(1)
+    stack.deploy({"shop_a": "good:2"})
+    assert stack.numbers_and_notes()[-1] == (2, note)
+
+
+def test_the_way_back_passes_over_a_failed_atomic_deployment() -> None:
+    stack = Stack()
+    for image in ("good:1", "good:2", "crashing"):
+        stack.deploy({"shop_a": image})
+        stack.wait(random.Random(0))
+    history = [{"Number": number, "Message": note} for number, note in stack.numbers_and_notes()]
+    assert _before_failures(history[::-1]) == 1
