@@ -49,6 +49,9 @@ def service_json(
             CompletedAt=update.completed_at and rfc3339(update.completed_at),
             Message=update.message,
         )
+    elif service.timetable is not None:  # or Docker's client would wait for replicas
+        times = dict.fromkeys(("StartedAt", "CompletedAt"), shown["UpdatedAt"])
+        shown["UpdateStatus"] = {"State": "completed", **times, "Message": "update completed"}
     if service.spec.is_job:
         shown["JobStatus"] = {"JobIteration": kept(Index=service.job_iteration)}
         if service.job_began_at:
