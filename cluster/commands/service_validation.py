@@ -26,6 +26,7 @@ from cluster.model.service import (
     ServiceSpec,
     TaskSpec,
     UpdateConfig,
+    numbers_of,
     task_extensions,
 )
 from cluster.rules.containers import CONTAINER
@@ -34,7 +35,8 @@ from cluster.rules.problem import refuse
 from cluster.rules.services import named_before, service_problems, subnet_problems
 from cluster.store.encryption import refuse_tunnel_ports
 from cluster.store.state import ClusterState
-from stack.engine_api.well_known import PREDEFINED_NETWORKS
+from stack.engine_api.extensions import label_text
+from stack.engine_api.well_known import EXTENSION_LABEL, PREDEFINED_NETWORKS
 
 
 def validate_service_spec(
@@ -56,6 +58,7 @@ def validate_service_spec(
         NotFound: a network that does not exist.
         Unimplemented: a setting that is not supported.
     """
+    spec = _without_settings_of_removed_ports(spec, former) if former else spec
     refuse(one for one in service_problems(spec, former) if must_start or one.kind != "fails")
     spec = with_defaults(spec)
     template = spec.task_template
@@ -85,6 +88,22 @@ def check_references(state: ClusterState, spec: ServiceSpec) -> None:
     if template.container_spec is not None:
         _check_secrets_and_configs(state, template.container_spec)
     _with_network_ids(state, template)
+
+
+def _without_settings_of_removed_ports(spec: ServiceSpec, former: ServiceSpec) -> ServiceSpec:
+    """Take removed ports out of the extension label, unless a new port may be replacing one."""
+    ports = ((one.endpoint_spec or EndpointSpec()).ports for one in (former, spec))
+    before, now = (set(map(numbers_of, some)) for some in ports)
+    if not now < before:
+        return spec
+    extensions, removed = decode_extensions(spec.labels), before - now
+    left = tuple(one for one in extensions.ports if numbers_of(one) not in removed)
+    if left == extensions.ports:
+        return spec
+    labels = {**spec.labels, EXTENSION_LABEL: label_text(replace(extensions, ports=left))}
+    if not labels[EXTENSION_LABEL]:
+        del labels[EXTENSION_LABEL]
+    return replace(spec, labels=labels)
 
 
 # Defaults

@@ -15,13 +15,19 @@ from cluster.locality.mount_conflicts import other_writers
 from cluster.model.constraint import node_fits
 from cluster.model.container import Mount
 from cluster.model.engine_version import HAS_START_INTERVAL, release
+from cluster.model.ids import NetworkId
 from cluster.model.port_guard import FEATURE as PORTS
-from cluster.model.service import ServiceSpec
+from cluster.model.service import ServiceSpec, numbers_of
 from cluster.model.stack import stack_of
 from cluster.rules.extensions import decode_extensions
 from cluster.rules.services import fixed_address_problem, service_problems
 from cluster.store.state import ClusterState
-from stack.engine_api.extensions import NetworkExtensions, port_settings_of
+from stack.engine_api.extensions import (
+    EVERY_ADDRESS,
+    NetworkExtensions,
+    port_settings_of,
+    routes_of,
+)
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
 from stack.engine_api.wording import name_some
 
@@ -35,6 +41,8 @@ def service_warnings(state: ClusterState, spec: ServiceSpec) -> tuple[str, ...]:
         *unused_addresses(state, spec),
         *_unsupported_by_engines(state, spec),
         *_ports_on_older_nodes(state, spec),
+        *_open_beside_restricted(spec),
+        *_unencrypted_ingress(state, spec),
         *_missing_volumes(state, spec),
         *spec_warnings(state, spec),
         *(text for one in state.admission for text in one.warnings(state, spec)),
@@ -70,6 +78,32 @@ def _ports_on_older_nodes(state: ClusterState, spec: ServiceSpec) -> Iterator[st
         yield (
             f"service {spec.name}: ports with x-allow answer only on 127.0.0.1 of "
             f"{name_some(older, _MAX_NAMED)}, whose release does not know it: upgrade stackd there"
+        )
+
+
+def _open_beside_restricted(spec: ServiceSpec) -> Iterator[str]:
+    settings = port_settings_of(spec.labels)
+    guarded = {(one.target, one.protocol) for one in settings if one.allow}
+    limited = {numbers_of(one) for one in settings if set(one.host_ips) - set(EVERY_ADDRESS)}
+    for port in spec.endpoint_spec.ports if spec.endpoint_spec else ():
+        if (port.target_port, port.protocol) in guarded and numbers_of(port) not in limited:
+            yield (
+                f"service {spec.name}: port {port.target_port}/{port.protocol} is open to everyone "
+                f"through {port.published_port or 'a second port'}, as x-allow limits only its own "
+                "published port: remove the open one, or give it x-allow in the compose file"
+            )
+
+
+def _unencrypted_ingress(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
+    own = (state.network(NetworkId(one.target)) for one in spec.task_template.networks)
+    ports = spec.endpoint_spec.ports if spec.endpoint_spec else ()
+    ways = ["from the reverse proxy"] if routes_of(spec.labels) else []
+    ways += ["to its published ports"] if any(p.publish_mode != "host" for p in ports) else []
+    is_expected = ways and any(network and network.is_encrypted for network in own)
+    if is_expected and not any(one.spec.ingress and one.is_encrypted for one in state.networks):
+        yield (
+            f"service {spec.name}: requests {' and '.join(ways)} cross nodes unencrypted, as the "
+            "ingress network is not encrypted: see docs/operations/networking.md#encrypted-networks"
         )
 
 

@@ -331,7 +331,8 @@ def _of_port_settings(
         yield Problem(
             place,
             f"the service publishes no port {settings.published} -> {settings.target}/"
-            f"{settings.protocol} at all; change or remove this member together with the port",
+            f"{settings.protocol} at all, and another port would not get these limits: change the "
+            "port in the compose file, or remove it in an update that adds none",
         )
         return
     if not (settings.host_ips or settings.hide_client or settings.allow):

@@ -51,7 +51,8 @@ def test_a_published_port_leads_to_a_task_on_another_node(
         services[name] = service | {"networks": [name]}
     networks = {name: {**one, "driver_opts": options} for name, one in NETWORKS.items()}
     file = cluster.compose_file({"services": services, "networks": networks})
-    cluster.stack("deploy", "-c", file, "--stable", "0", "--resolve-image", "never", "shop")
+    done = cluster.stack("deploy", "-c", file, "--stable", "0", "--resolve-image", "never", "shop")
+    assert "unencrypted" not in done.stderr
     assert bool(cluster.api("GET", "/networks/ingress").get("Encryption")) == bool(options)
     entry = cluster.lab.host(2)
     with ClientHost(cluster.lab).plugged_in() as client:

@@ -12,6 +12,7 @@ from cluster.api.convert.nodes import node_json
 from cluster.api.convert.objects import rfc3339
 from cluster.api.convert.services import service_json
 from cluster.model.container import ContainerSpec
+from cluster.model.endpoint import EndpointSpec
 from cluster.model.manager_lag import ManagerLag
 from cluster.model.node import Node
 from cluster.model.service import Service, numbers_of
@@ -45,8 +46,12 @@ def service_overview_json(service: Service, state: ClusterState) -> dict[str, An
     whole = service_json(service, state)
     shown: dict[str, Any] = {name: whole[name] for name in _SERVICE_MEMBERS if name in whole}
     shown["Endpoint"].pop("Spec", None)
-    for port in shown["Endpoint"].get("Ports", ()):
-        port.update(_limits(service, port))
+    limits = {numbers_of(one): one for one in port_settings_of(service.spec.labels)}
+    named = set(map(numbers_of, (service.spec.endpoint_spec or EndpointSpec()).ports))
+    for port, given in zip(shown["Endpoint"].get("Ports", ()), service.endpoint.ports, strict=True):
+        target, _, protocol = numbers = numbers_of(given)
+        if one := limits.get(numbers if numbers in named else (target, 0, protocol)):  # 0: any
+            port.update(kept(HostIPs=one.addresses, Allow=one.allow))
     stack, template = stack_of(service.spec.labels), service.spec.task_template
     container = template.container_spec or ContainerSpec()
     shown["Spec"] = {
@@ -64,15 +69,6 @@ def service_overview_json(service: Service, state: ClusterState) -> dict[str, An
     }
     shown["HasPreviousSpec"] = service.previous_spec is not None
     return shown
-
-
-def _limits(service: Service, port: dict[str, Any]) -> dict[str, tuple[str, ...]]:
-    settings = port_settings_of(service.spec.labels)
-    for published in (port.get("PublishedPort", 0), 0):  # 0: the cluster has chosen the number
-        for one in settings:
-            if numbers_of(one) == (port.get("TargetPort"), published, port.get("Protocol", "tcp")):
-                return kept(HostIPs=one.addresses, Allow=one.allow)
-    return {}
 
 
 def task_overview_json(task: Task) -> dict[str, Any]:

@@ -75,12 +75,5 @@ def domain_warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
         )
     targets = spec.task_template.networks if routes_of(spec.labels) else ()
     own = [network for one in targets if (network := state.network(NetworkId(one.target)))]
-    if any(network.is_encrypted for network in own) and not any(
-        network.spec.ingress and network.is_encrypted for network in state.networks
-    ):
-        yield (
-            f"service {spec.name}: requests from the reverse proxy cross nodes unencrypted: the "
-            "ingress network is encrypted only in a cluster made by `stack cluster init --encrypt`"
-        )
     if own and all(network.spec.internal for network in own):
         yield f"service {spec.name}: with http it can reach the outside, as with a published port"

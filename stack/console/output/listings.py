@@ -14,7 +14,7 @@ from stack.deploy.progress import task_warnings
 from stack.deploy.schedule_status import is_scheduled, schedule_line
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Service, ServiceStatus, Task, node_name
-from stack.engine_api.extensions import port_settings_of
+from stack.engine_api.extensions import PortExtensions, port_settings_of
 
 SERVICE_COLUMNS = {
     "ID": "ID",
@@ -52,7 +52,7 @@ def _service_row(service: Service) -> dict[str, str]:
         "Mode": next((name for key, name in _MODES.items() if key in mode), "replicated"),
         "Replicas": _counts({} if is_scheduled(service) else mode, service.get("ServiceStatus")),
         "Image": _image(spec.get("TaskTemplate") or {}),
-        "Ports": _ports(_endpoint_ports(service), _allowed(service)),
+        "Ports": _ports(_endpoint_ports(service), service),
     }
 
 
@@ -82,17 +82,6 @@ def _endpoint_ports(service: Service) -> list[Json]:
     return endpoint.get("Ports") or spec.get("Ports") or []
 
 
-def _allowed(service: Service) -> dict[tuple[int, int, str], tuple[str, ...]]:
-    """The allowed sources of ports, by target, published port and protocol."""
-    labels = service["Spec"].get("Labels") or {}
-    said = {(p.target, p.published, str(p.protocol)): p.allow for p in port_settings_of(labels)}
-    named = set(map(_numbers, (service["Spec"].get("EndpointSpec") or {}).get("Ports") or ()))
-    return {  # the cluster has chosen the number of a port that the spec does not name
-        key: said.get(key if key in named else (key[0], 0, key[2]), ())
-        for key in map(_numbers, _endpoint_ports(service))
-    }
-
-
 def _numbers(port: Json) -> tuple[int, int, str]:
     return port.get("TargetPort", 0), port.get("PublishedPort", 0), port.get("Protocol", "tcp")
 
@@ -107,7 +96,7 @@ def show_tasks(client: EngineClient, tasks: Iterable[Task], listing: Listing) ->
         key=lambda task: (task.get("CreatedAt", ""), task.get("DesiredState") != "shutdown"),
         reverse=True,
     )
-    services = {one["ID"]: str(one["Spec"]["Name"]) for one in client.services()} if tasks else {}
+    services = {one["ID"]: one for one in client.services()} if tasks else {}
     nodes = {one["ID"]: node_name(one) for one in client.nodes()} if tasks else {}
     now_s = client.now_s()
     rows = [_task_row(task, services, nodes, now_s) for task in tasks]
@@ -130,21 +119,22 @@ def show_schedules(services: Iterable[Service], listing: Listing) -> None:
 
 
 def _task_row(
-    task: Task, services: Mapping[str, str], nodes: Mapping[str, str], now_s: float
+    task: Task, services: Mapping[str, Service], nodes: Mapping[str, str], now_s: float
 ) -> dict[str, str]:
     status = task.get("Status") or {}
     service_id, node_id = task.get("ServiceID", ""), task.get("NodeID", "")
-    service = services.get(service_id, service_id)
+    service = services.get(service_id)
+    name = service["Spec"]["Name"] if service else service_id
     state = status.get("State", "").capitalize()
     return {
         "ID": short_id(task["ID"]),
-        "Name": f"{service}.{task.get('Slot') or node_id}",
+        "Name": f"{name}.{task.get('Slot') or node_id}",
         "Image": _image(task.get("Spec") or {}),
         "Node": nodes.get(node_id, node_id),
         "DesiredState": task.get("DesiredState", "").capitalize(),
         "CurrentState": f"{state} {age(status.get('Timestamp', ''), now_s)}".strip(),
         "Error": status.get("Err", ""),
-        "Ports": _ports((status.get("PortStatus") or {}).get("Ports") or []),
+        "Ports": _ports((status.get("PortStatus") or {}).get("Ports") or [], service),
     }
 
 
@@ -153,16 +143,21 @@ def _image(template: Json) -> str:
     return image.split("@", 1)[0]
 
 
-def _ports(
-    ports: Iterable[Json], allowed: Mapping[tuple[int, int, str], tuple[str, ...]] | None = None
-) -> str:
+def _ports(ports: Iterable[Json], service: Service | None) -> str:
+    """Describe ports with the addresses and allowed sources that their service gives them."""
+    spec = service["Spec"] if service else {}
+    named = set(map(_numbers, (spec.get("EndpointSpec") or {}).get("Ports") or ()))
+    settings = port_settings_of(spec.get("Labels") or {})
+    said = {(one.target, one.published, str(one.protocol)): one for one in settings}
     texts = []
-    for port in ports:
-        target, published, protocol = _numbers(port)
-        front = f"*:{published}->" if published else ""  # 0: chosen by each node
-        sources = (allowed or {}).get((target, published, protocol))
-        only = f" (only {' '.join(sources)})" if sources else ""
-        texts.append(f"{front}{target}/{protocol}{only}")
+    for target, published, protocol in map(_numbers, ports):
+        asked = published if (target, published, protocol) in named else 0  # 0: any free port
+        limits = said.get((target, asked, protocol), PortExtensions(target=target))
+        only = f" (only {' '.join(limits.allow)})" if limits.allow else ""
+        for address in limits.addresses or ("*",):
+            host = f"[{address}]" if ":" in address else address
+            front = f"{host}:{published or ''}->" if published or limits.addresses else ""
+            texts.append(f"{front}{target}/{protocol}{only}")
     return ", ".join(dict.fromkeys(texts))  # engines list IPv4 and IPv6 separately
 
 

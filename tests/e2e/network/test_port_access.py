@@ -106,6 +106,12 @@ def test_ports_of_both_modes_are_refused_to_all_but_their_allowed_sources(
     wait_open_to_nodes()
     wait_seen({"address": False, "address6": False})
 
+    assert "*:8082->8000/tcp (only cluster)" in cluster.stack("ps", "--no-trunc", "shop").stdout
+    update = partial(cluster.docker, "service", "update", "--detach", "shop_node")
+    assert "open to everyone through 8125" in update("--publish-add", f"8125:{PORT}").stderr
+    update("--publish-rm", f"target={PORT},protocol=udp,mode=host")
+    assert "udp" not in str(cluster.service("shop_node")["Spec"]["Labels"])
+
 
 def test_allowed_sources_do_not_close_the_port_of_another_program(cluster: Cluster) -> None:
     guarded = {"target": PORT, "published": 2377, "x-allow": "192.0.2.1"}
