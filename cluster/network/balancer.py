@@ -19,7 +19,7 @@ from cluster.network.balancer_rules import (
     render_change,
     render_table,
 )
-from cluster.network.conntrack import Connection, Conntrack
+from cluster.network.conntrack import Connection, Conntrack, keep_half_closed
 from cluster.network.device_names import TABLE
 from cluster.network.half_open_connections import HalfOpenConnections
 from cluster.network.nftables import Nftables
@@ -29,7 +29,7 @@ class Balancer:
     """The balancing of one IP version of a network, for the network thread only."""
 
     def __init__(self, namespace: str, family: str) -> None:
-        self._family = family
+        self._namespace, self._family = namespace, family
         self._nftables = Nftables(namespace)
         with namespaces.inside(namespace):
             self._conntrack = Conntrack(socket.AF_INET6 if family == "ip6" else socket.AF_INET)
@@ -47,6 +47,7 @@ class Balancer:
             # without virtual addresses there is no table, which would cost connection tracking
             if wanted.chains or self._nftables.has_table(self._family, TABLE):
                 self._nftables.run(render_table(wanted, network.gateway, turn))
+                keep_half_closed(self._namespace)
                 self._applied = wanted
                 vips = {service.vip for service in network.services}  # the counter starts anew
                 self._conntrack.delete_if(lambda flow: was_refused(flow, vips))

@@ -12,9 +12,11 @@ import socket
 import struct
 from collections.abc import Callable
 from contextlib import suppress
+from pathlib import Path
 
 import msgspec
 
+from cluster.network.namespaces import inside
 from cluster.network.netlink_socket import (
     NESTED,
     NETLINK_NETFILTER,
@@ -36,6 +38,16 @@ STATISTICS_ENTRIES = 1
 TUPLE_IP, TUPLE_PROTO = 1, 2
 SOURCE_AND_DESTINATION = {socket.AF_INET: (1, 2), socket.AF_INET6: (3, 4)}
 PROTO_NUM, PROTO_SRC_PORT, PROTO_DST_PORT = 1, 2, 3
+
+HALF_CLOSED_TIMEOUT_S = 3600
+
+
+def keep_half_closed(namespace: str) -> None:
+    """Track half-closed connections longer than the default minute; rules must be loaded."""
+    setting = Path("/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_close_wait")
+    with inside(namespace), suppress(OSError):  # then only late responses are lost
+        if int(setting.read_text()) == 60:
+            setting.write_text(str(HALF_CLOSED_TIMEOUT_S))
 
 
 class Connection(msgspec.Struct, frozen=True, kw_only=True):

@@ -16,7 +16,7 @@ from cluster.model.network_view import IngressView, NodeView
 from cluster.model.port_guard import PortGuard
 from cluster.network import namespaces
 from cluster.network.balancer_rules import without_table
-from cluster.network.conntrack import Connection, Conntrack
+from cluster.network.conntrack import Connection, Conntrack, keep_half_closed
 from cluster.network.device_names import (
     TABLE,
     UPLINK_HOST,
@@ -147,6 +147,8 @@ class Ingress:
         has_changed = self._applied is None or self._applied.ports != wanted.ports
         if self._applied is None:
             self._rules.run(render_ingress(wanted, turn))
+            keep_half_closed(self._overlay.name)
+            keep_half_closed("")
             with suppress(RulesError):  # a kernel without the family netdev has the same rule above
                 self._rules.run(render_uplink())
         elif text := render_ingress_change(self._applied, wanted, turn):
@@ -296,7 +298,7 @@ def _guard(rule: PortRule, *, has_ipv6: bool) -> PortGuard | None:
 def _target(rule: PortRule, direct: Mapping[str, str]) -> Target:
     tasks = tuple(direct.get(address, "") for address in rule.backends) if direct else ()
     tasks = tasks if rule.keeps_source and any(tasks) else ()
-    return Target(rule.published_port, rule.target_port, tasks, rule.stack)
+    return Target(rule.published_port, rule.target_port, tasks, rule.stack, bool(rule.allow))
 
 
 def is_to_uplink(connection: Connection) -> bool:

@@ -349,12 +349,9 @@ def render_tunnel_filter(view: NodeView) -> str:
     `forward`. A container can also forge a node's address. Then the reverse path does not lead to
     the device from which the packet came, and it is dropped as well.
 
-    <<<<<<< ours
     The table also closes two ways that engines before release 28 leave to a neighbour who routes
     through this host: to the tasks on the engine's bridge, and to ports on a loopback address.
-    =======
     The view of a large cluster lacks some nodes, so there the port is closed for all destinations.
-    >>>>>>> theirs
     """
     is_partial = len(view.nodes) > 2 * NEIGHBOURS
     addresses = sorted(n.address for n in view.nodes if n.index != view.own_index)

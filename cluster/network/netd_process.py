@@ -40,6 +40,8 @@ from cluster.network.half_open_connections import POLL_INTERVAL_S
 from cluster.network.http_socket import Request, Response, serving
 from cluster.network.names.dns_server import DnsServer
 from cluster.network.names.engine_outage import answer_without_engine
+from cluster.network.netlink_socket import NETLINK_NETFILTER
+from cluster.network.nftables import CHANGES_GROUP, RulesError
 from cluster.network.node_network import NodeNetwork
 from cluster.network.plugin import Plugin
 from cluster.network.probe import try_peers
@@ -111,6 +113,7 @@ class NetworkProcess:
             await restored
             for loop in (
                 self._verify(network, dns),
+                self._restore_guards(network),
                 self._sweep(network),
                 self._adopt(network),
                 self._restart_wireguard(network),
@@ -236,6 +239,19 @@ class NetworkProcess:
             is_well = network.is_reconciled and not self._name_problems
             is_well = is_well and not (network.firewall and network.firewall.awaits_engine)
             await asyncio.sleep(VERIFY_INTERVAL_S if is_well else RETRY_INTERVAL_S)
+
+    async def _restore_guards(self, network: NodeNetwork) -> None:
+        """Check the guards of ports whenever the host's rules change, as when they are flushed."""
+        kind = socket.SOCK_RAW | socket.SOCK_NONBLOCK
+        with socket.socket(socket.AF_NETLINK, kind, NETLINK_NETFILTER) as changes:
+            changes.bind((0, CHANGES_GROUP))
+            while True:
+                with contextlib.suppress(OSError):  # all are read, or there were too many
+                    await asyncio.get_running_loop().sock_recv(changes, 1)
+                    while changes.recv(1):
+                        pass
+                with contextlib.suppress(RulesError, OSError):  # `_verify` reports it, and retries
+                    await self._call(network.guards.verify)
 
     async def _restart_wireguard(self, network: NodeNetwork) -> None:
         """Apply the view again as soon as `wireguard-go` ends; it is no child of this process."""

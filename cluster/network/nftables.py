@@ -26,6 +26,7 @@ from cluster.network.netlink_socket import (
 )
 
 # of linux/netfilter/nf_tables.h
+CHANGES_GROUP: Final = 1 << 6  # NFNLGRP_NFTABLES as a mask
 _GET_TABLE, _TABLE_NAME = 10 << 8 | 1, 1
 _JSON, _TERSE = 1 << 4, 1 << 11  # output flags of nftables/libnftables.h
 _FAMILIES: Final = {"inet": 1, "ip": 2, "ip6": 10}
@@ -104,12 +105,8 @@ class Nftables:
         """
         if self._is_namespace_gone():
             return False
-        named = netfilter_header(_FAMILIES[family]) + attribute(_TABLE_NAME, f"{name}\0".encode())
         with inside(self._namespace), closing(NetlinkSocket(NETLINK_NETFILTER)) as kernel:
-            try:
-                return bool(kernel.request(_GET_TABLE, named))
-            except OSError:
-                return False
+            return has_table(kernel, family, name)
 
     def drop_cache(self) -> None:
         """Free what the library keeps after a command: half a MiB for each table, others' too."""
@@ -132,6 +129,15 @@ class Nftables:
         if self._context is not None:
             self._library.nft_ctx_free(self._context)
             self._context = None
+
+
+def has_table(kernel: NetlinkSocket, family: str, name: str) -> bool:
+    """Return whether a table exists in the namespace of a socket."""
+    named = netfilter_header(_FAMILIES[family]) + attribute(_TABLE_NAME, f"{name}\0".encode())
+    try:
+        return bool(kernel.request(_GET_TABLE, named))
+    except OSError:
+        return False
 
 
 def parse_counters(listing: str) -> dict[str, int]:

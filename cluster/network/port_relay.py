@@ -4,7 +4,7 @@
 is in the ingress namespace. There it connects to the port's own chain, so that tasks are chosen and
 drained as for IPv4 clients; they see the node's address. A task that has an IPv6 address is called
 from the client's own address instead, unless it refuses that. `port_guards` has judged a client
-before it arrives here.
+before it arrives here; while its rules are missing, a guarded port takes no new clients.
 
 The relay holds no bytes of a stream: it takes from one socket only what the other has accepted.
 """
@@ -29,6 +29,9 @@ import msgspec
 from cluster.log import log
 from cluster.network import namespaces
 from cluster.network.device_names import UPLINK_INSIDE_ADDRESS
+from cluster.network.netlink_socket import NETLINK_NETFILTER, NetlinkSocket
+from cluster.network.nftables import has_table
+from cluster.network.port_guard_rules import GUARD_TABLE
 from cluster.network.shares import OverShareError, Shares
 from cluster.open_files import is_reserved
 
@@ -71,6 +74,7 @@ class Target(NamedTuple):
     target_port: int = 0
     tasks: tuple[str, ...] = ()
     stack: str = ""
+    is_guarded: bool = False
 
 
 class PortRelay:
@@ -96,6 +100,7 @@ class PortRelay:
         self._thread = threading.Thread(target=self._run, args=(namespace, entered), daemon=True)
         self._thread.start()
         entered.result()
+        self._host = NetlinkSocket(NETLINK_NETFILTER)
 
     def serve(self, targets: Mapping[socket.socket, Target], tasks: frozenset[str]) -> None:
         """Serve exactly these listening sockets; the caller may close others afterwards.
@@ -110,6 +115,7 @@ class PortRelay:
         asyncio.run_coroutine_threadsafe(_cancel(self._work), self._loop).result()
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join()
+        self._host.close()
         self._loop.close()
 
     def _run(self, namespace: str, entered: Future[None]) -> None:
@@ -219,7 +225,7 @@ class PortRelay:
     async def _connected(
         self, client: Address, target: Target, task: str, timeout_s: float
     ) -> socket.socket:
-        with _towards(socket.SOCK_STREAM, client, target, task) as (inner, place):
+        with _towards(self._host, socket.SOCK_STREAM, client, target, task) as (inner, place):
             async with asyncio.timeout(timeout_s):
                 await self._loop.sock_connect(inner, place)
             return inner
@@ -310,7 +316,7 @@ class PortRelay:
             ((largest, _),) = self._flows_of_stacks.most_common(1)
             self._end_flow(next(flow for flow in self._flows.values() if flow.stack == largest))
         target = self._targets[key[0]]
-        with _towards(socket.SOCK_DGRAM, key[1], target, task) as (inner, place):
+        with _towards(self._host, socket.SOCK_DGRAM, key[1], target, task) as (inner, place):
             if is_reserved(inner.fileno()):
                 raise OSError("no descriptor is left")
             inner.connect(place)
@@ -381,9 +387,11 @@ class _Flow(msgspec.Struct, eq=False):
 
 @contextlib.contextmanager
 def _towards(
-    kind: int, client: Address, target: Target, task: str
+    host: NetlinkSocket, kind: int, client: Address, target: Target, task: str
 ) -> Iterator[tuple[socket.socket, Address]]:
     """Yield a new socket and where to connect it; it is closed if the context fails."""
+    if target.is_guarded and not has_table(host, "inet", GUARD_TABLE):
+        raise PermissionError("the rules that check the client are missing")
     inner = socket.socket(socket.AF_INET6 if task else socket.AF_INET, kind | socket.SOCK_NONBLOCK)
     try:
         if task:

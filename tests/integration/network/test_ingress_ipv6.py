@@ -177,8 +177,10 @@ def test_flushed_guards_return_and_go_with_their_port(plane: DataPlane, node: An
         return "stackyard_ports" in plane.inside("h3", "nft", "list", "tables").stdout
 
     publish(plane, 8092, allow=("cluster",), **GUARDED)
-    assert not plane.inside("h3", "nft", "delete", "table", "inet", "stackyard_ports").returncode
-    eventually(is_guarded, "the guards are back", 60)
+    # Periodic checks alone would need 15 s for each round.
+    flush = "until nft delete table inet stackyard_ports; do sleep 0.02; done; "
+    assert not plane.inside("h3", "timeout", "50", "sh", "-c", flush * 30).returncode
+    eventually(is_guarded, "the guards are back")
     assert not is_answered(plane, "client", node.address6, 8092)
     publish(plane, 8092)
     assert not is_guarded()

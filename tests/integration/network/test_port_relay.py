@@ -16,6 +16,7 @@ import pytest
 from cluster.network import namespaces, port_relay
 from cluster.network.device_names import UPLINK_INSIDE_ADDRESS
 from cluster.network.ingress_rules import PortRule
+from cluster.network.port_guard_rules import GUARD_TABLE
 from cluster.network.port_relay import PortRelay, Target
 from cluster.network.port_reservations import PortReservations
 from tests.support.data_plane import eventually
@@ -60,7 +61,7 @@ class Relayed:
 
 
 @pytest.fixture
-def port(monkeypatch: pytest.MonkeyPatch) -> Iterator[Relayed]:
+def port(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> Iterator[Relayed]:
     monkeypatch.setattr(port_relay, "CHECK_INTERVAL_S", 0.05)
     name = f"relay-test-{os.getpid()}"
     with contextlib.ExitStack() as opened:
@@ -77,7 +78,8 @@ def port(monkeypatch: pytest.MonkeyPatch) -> Iterator[Relayed]:
         listeners = opened.enter_context(contextlib.closing(PortReservations(6)))
         assert not listeners.reserve(rules)
         relay = opened.enter_context(contextlib.closing(PortRelay(name)))
-        relay.serve(dict.fromkeys(listeners.sockets(rules), Target(PORT)), frozenset())
+        target = getattr(request, "param", Target(PORT))
+        relay.serve(dict.fromkeys(listeners.sockets(rules), target), frozenset())
         yield Relayed(opened)
 
 
@@ -179,3 +181,14 @@ def test_a_further_udp_client_replaces_the_one_that_was_silent_longest(
         seen_as(client)
     flows = subprocess.check_output(["ss", "-4Hun", f"dport = {PORT}"], text=True)
     assert len(flows.splitlines()) == 2
+
+
+@pytest.mark.parametrize("port", [Target(PORT, is_guarded=True)], indirect=True)
+def test_a_guarded_port_takes_no_client_while_its_rules_are_missing(port: Relayed) -> None:
+    client = port.client(kind=socket.SOCK_DGRAM)
+    client.send(b"unchecked")
+    assert not port.is_served()
+    subprocess.run(["nft", "add", "table", "inet", GUARD_TABLE], check=True)
+    assert port.is_served()
+    client.send(b"checked")
+    assert port.datagrams.recv(20) == b"checked"
