@@ -9,6 +9,8 @@ from pathlib import Path
 import pytest
 
 from stack.engine_api.proxy import SERVICE, STACK
+from tests.support.browser import NARROW, chromium, opened
+from tests.support.dashboard_server import dashboard_address
 from tests.support.proxy_lab import Authority, import_caddy, set_names
 from tests.support.typed_commands import commands
 from tools.lab.cluster import Cluster, wait_for
@@ -37,6 +39,29 @@ def typed(cluster: Cluster, directory: Path, command: str, *more: str) -> tuple[
     script = f"cd {directory}; PATH={ROOT}/.venv/bin:$PATH DOCKER_HOST=unix://{socket} {command} "
     done = cluster.lab.enter(1, "sh", "-c", script + shlex.join(more), check=False)
     return done.returncode, done.stdout + done.stderr
+
+
+def see_domains_on_the_dashboard(cluster: Cluster) -> None:
+    routes = cluster.api("GET", "/stackyard/entry")["Routes"]
+    issuer = next(one["Certificate"]["Issuer"] for one in routes if one["Name"] == "app.test")
+    views = {
+        "": ("a.own.test certificate expires soon", "away.test no certificate yet", issuer),
+        "stacks": ("app.test and 1 more",),
+        "stacks/shop": ("app.test/api/v1", "mine (your own)", "History"),
+        "services/shop_web": ("web.1", "redirect to app.test", issuer),
+        "services/shop_web?tab=settings": ("app.test→8080",),
+    }
+    with (
+        dashboard_address(cluster.lab.host(1).stackd_socket) as address,
+        chromium() as browser,
+        opened(browser, address, size=NARROW) as watched,
+    ):
+        watched.page.locator("h1").wait_for()
+        for path, texts in views.items():
+            watched.page.evaluate("path => { location.hash = path }", f"#/{path}")
+            for text in texts:
+                watched.page.locator("main").filter(has_text=text).wait_for()
+            assert watched.clipped() == watched.wrong == [], path
 
 
 def test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_lost(
@@ -105,6 +130,7 @@ def test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_
     assert "away.test has no certificate yet" in said
     assert "a.own.test needs a newer certificate" in said
     assert "warning: app.test" not in said.lower()
+    see_domains_on_the_dashboard(cluster)
 
     # The way of the proxy is closed to other tasks.
     vips = cluster.service("shop_api")["Endpoint"]["VirtualIPs"]

@@ -6,15 +6,15 @@
 //   for await (const chunk of readBytes(path, query, signal))        a stream as it is
 //
 // They throw an ApiError: `status` is that of the answer, 0 when none came, and `message` is what
-// the server said. `link` is a cell with {state: "up" | "lost" | "signed-out", answeredAt: ms}.
+// the server said. `link` is a cell with {state: "up" | "lost" | "signed-out"}.
 
 import { makeCell } from "./cell.js";
-import { serverTime, setClock } from "./clock.js";
+import { setClock } from "./clock.js";
 
 const ROOT = new URL("../", import.meta.url);
 const TIMEOUT_MS = 30_000;
 
-export const link = makeCell({ state: "up", answeredAt: 0 });
+export const link = makeCell({ state: "up" });
 export const session = makeCell(null); // {CanWrite, Name, Server, Stacks, CanSignOut, CsrfToken}; null: not known yet
 
 export class ApiError extends Error {
@@ -152,9 +152,5 @@ async function messageOf(answer) {
 }
 
 function setLink(state) {
-  const answeredAt = state === "lost" ? link.get().answeredAt : serverTime();
-  const before = link.get();
-  // the time alone renders nothing: it is read when the state changes
-  if (before.state === state) before.answeredAt = answeredAt;
-  else link.set({ state, answeredAt });
+  if (link.get().state !== state) link.set({ state });
 }

@@ -16,7 +16,7 @@ import {
 } from "./components.js";
 import { clockTime, userName } from "./format.js";
 import { findRoute, ROUTES } from "./routes.js";
-import { leadership } from "./store.js";
+import { leadership, shownStateTime, staleness } from "./store.js";
 import { Component, render } from "./vendor/preact.js";
 
 const PING_MS = 3000;
@@ -105,7 +105,9 @@ function Navigation({ user }) {
 
 // Lost connection and lost leader: what is shown stays, with the time that it is from.
 function Notices() {
-  const { state, answeredAt } = useCell(link);
+  const { state } = useCell(link);
+  const isLost = useCell(staleness) || state === "lost"; // a busy server may answer small requests only
+  const from = shownStateTime();
   const isLocal = useCell(session)?.CanSignOut === false;
   const hasLeader = useCell(leadership);
   const [why, setWhy] = useState("");
@@ -122,14 +124,14 @@ function Notices() {
   }, [state]);
   return html`<div class="notices" role="status" aria-live="polite">
     ${
-      state === "lost" &&
+      isLost &&
       html`<p class="notice bad">
-      <b>Connection lost.</b> ${answeredAt ? `What you see is from ${clockTime(answeredAt)}. ` : ""}Trying again…
+      <b>Connection lost.</b> ${from ? `What you see is from ${clockTime(from)}. ` : ""}Trying again…
       ${isLocal && html` If <code>stack dashboard</code> has ended, start it again.`}
     </p>`
     }
     ${
-      state === "up" &&
+      !isLost &&
       !hasLeader &&
       html`<div class="notice warn">
       <p><b>The cluster has no leader.</b> What you see is the last known state. Running tasks continue; changes have to wait until a majority of the managers is back.</p>

@@ -362,7 +362,7 @@ function plotOptions({ series, format, width, height, top }) {
         space: 60,
         values: (_, ticks, at, space, step) => ticks.map((tick) => tickText(tick, step)),
       },
-      { ...axis, size: 58, space: 32, incrs: STEPS, values: (_, ticks) => ticks.map(format) },
+      { ...axis, size: 66, space: 32, incrs: STEPS, values: (_, ticks) => ticks.map(format) },
     ],
     series: [
       { label: "Time", value: (_, time) => (time ? clockTime(time * 1000).slice(0, 5) : "–") },

@@ -62,11 +62,30 @@ export function revisionToReturnTo(name, history, newest) {
   const cameLater = templateIn(newest.Specs) !== templateIn(newest.PresentSpecs) || isHidden;
   if (cameLater) return newest.Number;
   const failed = new Set([newest.Number]);
-  for (const { Number: number, Message: note } of history) {
+  for (const revision of history) {
+    const { Number: number } = revision;
     if (!failed.has(number)) return number;
-    if (note === `after ${number - 1} failed` || note === "as rolled back") failed.add(number - 1);
-    const restored = history.find((one) => note === `rollback to ${one.Number}`);
-    for (let given = restored?.Number ?? number; given < number; given += 1) failed.add(given);
+    const { failure, restored = number } = readNote(revision);
+    failed.add(failure);
+    for (const { Number: given } of history) if (given >= restored) failed.add(given);
   }
   return 0;
+}
+
+// Map by number of the revisions that later ones call "failed", or that were "rolled back" by hand.
+export function revisionOutcomes(history) {
+  const outcomes = new Map();
+  for (const revision of history) {
+    const { failure, restored } = readNote(revision);
+    if (failure) outcomes.set(failure, "failed");
+    else if (restored < revision.Number - 1) outcomes.set(revision.Number - 1, "rolled back");
+  }
+  return outcomes;
+}
+
+// The numbers in a message of the managers: of the revision that has failed, and the one that is restored.
+function readNote({ Number: number, Message: note }) {
+  if (note === `after ${number - 1} failed` || note === "as rolled back") return { failure: number - 1 };
+  const found = /^(?:roll)?back to (\d+)(?:, as (\d+) failed)?$/.exec(note);
+  return found ? { restored: Number(found[1]), failure: Number(found[2] ?? 0) } : {};
 }

@@ -2,17 +2,16 @@
 
 import { serverTime } from "./clock.js";
 
-const SIZES = ["B", "KB", "MB", "GB", "TB", "PB"];
+// Volumes, backups, images and traffic, in units of 1000 as `stack volume ls` shows them: "41.3 MB".
+export const bytes = (count) => scaled(count, 1000, ["B", "kB", "MB", "GB", "TB"]);
 
-export function bytes(count) {
+// The load of nodes and tasks, in units of 1024 as `stack top` shows memory and disks: "39.4 MiB".
+export const binaryBytes = (count) => scaled(count, 1024, ["B", "KiB", "MiB", "GiB", "TiB"]);
+
+function scaled(count, base, [unit, ...larger]) {
   if (count === null || count === undefined) return "–";
-  let size = count;
-  let unit = 0;
-  while (size >= 1000 && unit < SIZES.length - 1) {
-    size /= 1024;
-    unit += 1;
-  }
-  return `${unit && size < 10 ? size.toFixed(1) : Math.round(size)} ${SIZES[unit]}`;
+  if (count >= 999.5 && larger.length) return scaled(count / base, base, larger);
+  return `${unit === "B" ? Math.round(count) : Number(count.toPrecision(3))} ${unit}`;
 }
 
 export function cores(count) {

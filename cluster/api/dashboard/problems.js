@@ -4,14 +4,17 @@ import { serverTime } from "./clock.js";
 import { taskName } from "./shape.js";
 
 const LATELY_MS = 60 * 60 * 1000;
+const RECOVERED_MS = 5 * 60 * 1000; // a service that has not failed for so long is well again
+const RENEW_OWN_MS = 14 * 24 * 3600 * 1000;
 
 // → [{id, kind: "bad" | "warn" | "busy", title, href, what, why, where, at, times, service?, task?}]
 //   what: in a few words; why: the error in full; where: the node's name; times: how often it failed;
 //   task: the one with the error
-export function findProblems({ nodes, services, tasks, volumes = [] }, now = serverTime()) {
+export function findProblems({ nodes, services, tasks, volumes = [], domains = [] }, now = serverTime()) {
   const byService = Map.groupBy(tasks, (task) => task.serviceId);
   const found = [
     ...nodes.map(nodeProblem),
+    ...domainProblems(domains, now),
     ...volumes.map(restoreTestProblem),
     ...(volumes.backups ?? []).map((one) => backupProblem(one.Trouble || !one.Elsewhere ? one : { ...one, ...one.Elsewhere, Kept: [one.Elsewhere] })),
     ...services.map((service) => serviceProblem(service, byService.get(service.id) ?? [], nodes, now)),
@@ -34,6 +37,29 @@ function nodeProblem(node) {
     at: node.updatedAt,
     times: 1,
   };
+}
+
+// One for each domain, however many paths it has, and one for all if the proxy does not run.
+function domainProblems(domains, now) {
+  const found = new Map();
+  for (const route of domains) {
+    const trouble = domainTrouble(route, domains, now);
+    const title = domains.nodes.length ? route.Name : "Domains";
+    if (trouble) found.set(title, { ...trouble, id: `domain ${title}`, title, href: `#/services/${route.Service}`, where: "", at: 0, times: 1 });
+  }
+  return found.values();
+}
+
+// Why a route of `domains` is not served as it should be: {kind, what, why}, or null.
+export function domainTrouble(route, domains, now = serverTime()) {
+  const trouble = (kind, what, command) => ({ kind, what, why: `Run: ${command}` });
+  if (!domains.nodes.length)
+    return trouble("bad", "reverse proxy is not running", domains.isDeployed ? "stack ps stackyard-entry" : "stack proxy up");
+  if (route.IsShadowed) return trouble("warn", "served by another service", "stack proxy status");
+  if (!route.Certificate) return trouble("warn", "no certificate yet", "stack proxy status");
+  const { IsOwn: isOwn } = route.Certificate;
+  if (route.expiresAt < now) return trouble("bad", "certificate has expired", "stack proxy status");
+  return isOwn && route.expiresAt < now + RENEW_OWN_MS ? trouble("warn", "certificate expires soon", "stack proxy status") : null;
 }
 
 function backupProblem({ Name, Trouble, Error, Kept }) {
@@ -64,8 +90,8 @@ function serviceProblem(service, tasks, nodes, now) {
   };
 }
 
-// How a service is, for all views: {kind, what, task, isLacking}. `what` is "" if nothing is to be
-// said, and `task` has the error or the reason to show.
+// How a service is, for all views: {kind, what, task, earlier, isLacking}. `what` is "" if nothing is to be
+// said, and `task` has the error or the reason to show. `earlier` is a failure that the service has got over.
 export function conditionOf(service, tasks, now = serverTime()) {
   if (service.schedule?.Runs) {
     const outcome = service.schedule.Trouble?.Outcome;
@@ -90,10 +116,11 @@ export function conditionOf(service, tasks, now = serverTime()) {
   }
   if (isStopped) return { kind: "warn", what: ROLLOUTS[state], task: last };
   if (service.isCompleted || !service.wanted) return { kind: "ok", what: "" };
+  const task = recent?.isFinished && now - recent.at >= RECOVERED_MS ? null : recent;
   if (state === "rollback_completed" && now - service.rollout.completedAt < LATELY_MS) {
-    return { kind: "warn", what: "running; its last update was rolled back", task: recent };
+    return { kind: "warn", what: "running; its last update was rolled back", task, earlier: recent };
   }
-  return recent ? { kind: "warn", what: "running again after a failure", task: recent } : { kind: "ok", what: "" };
+  return task ? { kind: "warn", what: "running again after a failure", task } : { kind: "ok", what: "", earlier: recent };
 }
 
 const STARTING = ["new", "pending", "assigned", "accepted", "preparing", "prepared", "starting"];

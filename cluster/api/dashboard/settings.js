@@ -2,7 +2,7 @@
 // `differences.js`. Numbers, switches and the texts of the table below are shown. Any other text may
 // hold a password: of such a setting the dashboard says only that it is set.
 
-import { bytes, digestOf, duration, image } from "./format.js";
+import { binaryBytes, digestOf, duration, image } from "./format.js";
 
 export const GROUPS = ["Container", "Variables and files", "Networks", "Health check", "Limits and placement", "Updates"];
 const [CONTAINER, FILES, NETWORKS, HEALTH, LIMITS, UPDATES] = GROUPS;
@@ -84,6 +84,7 @@ const keys = (object) =>
 
 const imageWithDigest = (name) => (digestOf(name) ? `${image(name)} (${digestOf(name)})` : image(name));
 const mountText = (mount) => `${mount.Source || mount.Type}:${mount.Target}${mount.ReadOnly ? ":ro" : ""}`;
+const routeText = ({ name, path = "", port, redirect }) => `${name}${path}→${redirect || port}`;
 const portText = (port) =>
   `${port.PublishedPort || "any"}→${port.TargetPort}/${port.Protocol ?? "tcp"}${port.PublishMode === "host" ? " (host)" : ""}`;
 
@@ -125,6 +126,7 @@ const KNOWN = new Map([
     ["Mounts", FILES, "Mounts", each(mountText)],
     ["Networks", NETWORKS, "Networks", each(({ Target: id }, all) => all?.get(id)?.Name ?? `network ${id.slice(0, 12)}`)],
     ["networks", NETWORKS, "In network"],
+    ["http", NETWORKS, "Domains", each(routeText)],
     ["EndpointSpec.Ports", NETWORKS, "Ports", each(portText)],
     ["ports", NETWORKS, "Limits of ports", each(limitsOfPort)],
     ["EndpointSpec.Mode", NETWORKS, "Endpoint mode", (mode) => (mode === "vip" ? "" : mode)],
@@ -134,10 +136,10 @@ const KNOWN = new Map([
     ["Healthcheck.Test", HEALTH, "Health check", checkText],
     ["Healthcheck", HEALTH, "Health check"],
     ["Resources.Limits.NanoCPUs", LIMITS, "CPU limit", cores],
-    ["Resources.Limits.MemoryBytes", LIMITS, "Memory limit", bytes],
+    ["Resources.Limits.MemoryBytes", LIMITS, "Memory limit", binaryBytes],
     ["Resources.Limits.Pids", LIMITS, "Process limit"],
     ["Resources.Reservations.NanoCPUs", LIMITS, "CPU reserved", cores],
-    ["Resources.Reservations.MemoryBytes", LIMITS, "Memory reserved", bytes],
+    ["Resources.Reservations.MemoryBytes", LIMITS, "Memory reserved", binaryBytes],
     ["Resources", LIMITS, ""],
     ["Ulimits", LIMITS, "Ulimits", each((one) => `${one.Name} ${one.Soft ?? 0}:${one.Hard ?? 0}`)],
     ["Placement.Constraints", LIMITS, "Constraints", each(plain)],
@@ -155,7 +157,7 @@ const SHOWN_BY_KEY = new Map(
   [
     [duration, "Delay Window Monitor Interval Timeout StartPeriod StartInterval StopGracePeriod"],
     [plain, "Order FailureAction StopSignal Groups Nameservers Search pull_policy cpuset ipc pid ipv4_address ipv6_address"],
-    [bytes, "shm_size"],
+    [binaryBytes, "shm_size"],
     [unlessZero, "MaxFailureRatio MaxAttempts"],
     [(number) => (number ? String(number) : "all at once"), "Parallelism"],
   ].flatMap(([show, names]) => names.split(" ").map((name) => [name, show])),

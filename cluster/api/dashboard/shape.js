@@ -64,7 +64,7 @@ export function serviceOf(service) {
     wanted: Math.min(desired + completed, total),
     total,
     isCompleted: total > 0 && completed >= total,
-    rollout: update?.State
+    rollout: update?.State && !service.Schedule?.Runs
       ? {
           state: update.State,
           message: withoutTaskId(update.Message ?? ""),
@@ -137,6 +137,16 @@ export function volumesOf(answer) {
   all.paths = (answer.Paths ?? []).map((one) => ({ id: `${one.Stack} ${one.Name} ${one.NodeID}`, ...one }));
   all.unreported = answer.Unreported ?? [];
   return all;
+}
+
+// The reverse proxy's routes as the API has them, with `id`, `address` and `expiresAt` (0: no certificate).
+// `byService` has them by their service's name, and `nodes` the names of those on which the proxy runs.
+export function domainsOf({ Routes, Nodes, IsDeployed }) {
+  const all = Routes.map((route) => {
+    const address = route.Name + route.Path;
+    return { ...route, id: `${address} ${route.Service}`, address, expiresAt: (route.Certificate?.Expires ?? 0) * 1000 };
+  });
+  return Object.assign(all, { byService: Map.groupBy(all, (route) => route.Service), nodes: Nodes, isDeployed: IsDeployed });
 }
 
 // "shop_web.2"; a task of a global service has its node's name instead of a number

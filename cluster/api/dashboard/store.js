@@ -5,7 +5,7 @@
 //   if (!live.isReady) return html`<${Waiting} on=${live} />`;
 //   live.nodes.map(…); live.tasks.byId.get(id);
 //
-// Kinds: nodes, services, tasks, usage, volumes (`shape.js` says what is in them), stacks and
+// Kinds: nodes, services, tasks, usage, volumes, domains (`shape.js` says what is in them), stacks and
 // networks (as the API has them). Nodes, services and tasks arrive as they change: the server sends
 // only what differs from the last answer. The others are fetched every few seconds while some view
 // shows them, once for all views. A hidden tab asks for nothing.
@@ -13,12 +13,13 @@
 //   refresh("stacks", …)   after a change that the view made itself
 //   recentEvents           a cell with the cluster's events of the last day, the newest first
 //   leadership             a cell: whether the cluster has a leader
+//   staleness              a cell: whether nodes, services and tasks have stopped arriving
 
 import { get, getText, link, readLines, whileVisible } from "./api.js";
 import { makeCell } from "./cell.js";
 import { serverTime } from "./clock.js";
 import { compareNames } from "./format.js";
-import { makeList, nodeOf, serviceOf, taskOf, usageOf, volumesOf } from "./shape.js";
+import { domainsOf, makeList, nodeOf, serviceOf, taskOf, usageOf, volumesOf } from "./shape.js";
 import { useEffect, useMemo, useState } from "./vendor/hooks.js";
 
 const WATCHED = {
@@ -31,10 +32,11 @@ const POLLED = {
   stacks: { path: "/stacks", everyS: 15, id: "Name" },
   networks: { path: "/networks", everyS: 15, id: "Id" },
   volumes: { path: "/stackyard/volumes", everyS: 20, shape: volumesOf },
+  domains: { path: "/stackyard/entry", everyS: 20, shape: domainsOf },
 };
 
 // Views are ready without these, and show less: a cluster without a leader does not tell them.
-const EXTRAS = ["usage", "stacks"];
+const EXTRAS = ["usage", "stacks", "domains"];
 const WAIT_S = 10; // the server answers earlier when something changes
 const LATE_MS = 5000; // after that the server counts as gone
 const PAUSE_MS = 800; // between two answers, however much changes
@@ -49,6 +51,14 @@ const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 const isIdle = () => document.hidden || link.get().state === "signed-out";
 
 export const leadership = makeCell(true);
+export const staleness = makeCell(false);
+
+// When the state that is shown has arrived, in ms; 0 if that is not known.
+export function shownStateTime() {
+  if (viewers) return watchedAt;
+  const times = [...polls.values()].filter((poll) => poll.isUsed).map((poll) => poll.fetchedAt);
+  return times.length ? Math.min(...times) : 0;
+}
 
 export function useLive(...names) {
   const cells = useMemo(() => names.map((name) => [name.split("?")[0], cellOf(name)]), [names.join()]);
@@ -88,6 +98,7 @@ function cellOf(name) {
 
 let viewers = 0;
 let tag = "";
+let watchedAt = 0;
 let isWatching = false;
 let early = isIdle() ? null : get("/stackyard/changes"); // on its way while the dashboard is still being made
 early?.catch(() => {});
@@ -120,20 +131,27 @@ async function watch() {
       early = null;
       waitS = 0;
       if (error.status === 503) leadership.set(false); // only the leader answers deploy tokens
+      staleness.set(error.status !== 503 && watchedAt > 0);
       for (const { cell } of Object.values(watched)) cell.set({ ...cell.get(), error });
       await sleep(RETRY_MS);
     }
   }
   isWatching = false;
+  staleness.set(false);
 }
 
 function take(news) {
+  watchedAt = serverTime();
+  staleness.set(false);
   leadership.set(news.HasLeader);
   for (const one of Object.values(watched)) {
     const { known, cell, member, shape, isSorted } = one;
     const changed = news[member] ?? [];
     if (news.IsWhole) known.clear();
     const gone = (news.Removed ?? []).filter((id) => known.delete(id));
+    // only a changed spec can change domains, and the leader reads all certificates for them
+    const isUpdated = (item) => known.get(item.ID)?.updatedAt !== Date.parse(item.UpdatedAt);
+    if (member === "Services" && (gone.length || changed.some(isUpdated))) refreshPolls("domains");
     for (const item of changed) known.set(item.ID, shape(item));
     const hasChanged = news.IsWhole || changed.length || gone.length;
     if (!hasChanged && !cell.get().error) continue;
@@ -159,6 +177,7 @@ class Poll {
     if (query) this.path += `?${query}`;
     this.text = "";
     this.timer = 0;
+    this.fetchedAt = 0;
     this.isUsed = false;
     this.isFetching = false;
     this.isOutdated = false;
@@ -186,6 +205,7 @@ class Poll {
     const began = performance.now();
     try {
       const text = await getText(this.path);
+      this.fetchedAt = serverTime();
       // no change: nothing is parsed and nothing rendered
       if (this.isUsed && (text !== this.text || this.cell.get().error)) {
         this.text = text;
@@ -246,6 +266,7 @@ link.follow(({ state }) => {
   if (state === "up") refresh();
   if (state !== "signed-out") return;
   tag = "";
+  watchedAt = 0;
   recentEvents.set([]);
   for (const { cell, known } of Object.values(watched)) {
     known.clear();

@@ -6,6 +6,7 @@ All tests share one cluster, one stack, one browser and mostly one page.
 from __future__ import annotations
 
 import base64
+import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
@@ -35,6 +36,8 @@ PORT = 2376
 QUICK = {"update_config": {"parallelism": 0, "monitor": "1s"}}
 TAG = "shop-db:1"
 HOUR_S = 3600
+WITHOUT_SERVER_TIME = "Headers.prototype.get = () => null"
+"""Makes the dashboard follow the browser's clock, which a test can set."""
 
 
 @dataclass
@@ -259,6 +262,21 @@ def test_a_failed_update_shows_its_reason_and_the_way_back(shop: Shop) -> None:
             view.act("Roll back to revision 1", shows=["Command"], said="returns to revision 1")
             shop.group.wait_running(name, 1, without=[good.id])
             view.go(shop.service(name), "1 of 1")
+            view.go("stacks/blog", "Revision 4")
+            heads = view.watched.page.locator(".history header").all_inner_texts()
+            assert ["failed" in one for one in heads] == [False, False, True, False]
+            assert ["Roll back to this" in one for one in heads] == [False, True, False, True]
+            assert "rolled back" in heads[1]
+
+            view.see("Last error")
+            view.watched.page.clock.set_system_time(
+                view.watched.page.evaluate("Date.now()") / 1000 + 900
+            )
+            view.watched.page.add_init_script(WITHOUT_SERVER_TIME)
+            view.watched.page.reload()
+            view.go("stacks/blog", "1 of 1", "Revision 4")
+            assert view.watched.page.locator(".error-text").count() == 0
+            view.go(shop.service(name), "Recovered from a failure")
     finally:
         shop.group.stack("rm", "blog")
 
@@ -302,6 +320,9 @@ def test_a_cron_job_shows_its_runs_and_is_run_by_a_button(shop: Shop) -> None:
         view.act("Run now", said="night_job runs")
         view.go(shop.service("night_job"), "last run failed", "by hand", MARKUP)
         view.go("", "night_job", "last run failed")
+    # Docker's client does not wait for replicas.
+    shop.group.docker("service", "update", "--no-resolve-image", "--env-add", "A=1", "night_job")
+    shop.group.docker("service", "rollback", "night_job")
     shop.group.stack("rm", "night")
 
 
@@ -318,6 +339,8 @@ def test_the_backups_of_a_volume_and_their_restore_test_are_shown(shop: Shop) ->
     )
     with shop.dashboard_at(MANAGERS[0], PHONE) as view:
         view.go("volumes", "Kept on", "healthy", "It is not backed up off-site")
+        (size,) = re.findall(r"[\d.]+ k?B", group.stack("volume", "ls").stdout)
+        view.see("complete", f"the volume's files{size}")
         view.see("Bind mounts that keep services on a node", "/srv")
         view.go("", "kept_rows", "is not backed up off-site")
     group.stack("rm", "kept")
@@ -360,6 +383,21 @@ def test_the_dashboard_continues_after_the_leader_was_killed(shop: Shop) -> None
         lost.see("5 nodes, all ready")
         lost.watched.page.get_by_text("Connection lost").wait_for(state="detached")
         assert kept.watched.wrong == lost.watched.wrong == []
+
+
+def test_other_answers_do_not_make_an_old_state_look_newer(shop: Shop) -> None:
+    with shop.dashboard_at(MANAGERS[0]) as view:
+        page = view.watched.page
+        view.go("nodes", "5 nodes")
+        page.route("**/stackyard/changes*", lambda route: route.abort())
+        view.see("What you see is from")
+        first = page.locator(".notices").inner_text()
+        for _ in range(2):
+            with page.expect_event("requestfailed"):
+                page.evaluate("import('./api.js').then((api) => api.getText('/_ping'))")
+                assert page.locator(".notices").inner_text() == first
+        page.unroute("**/stackyard/changes*")
+        page.get_by_text("Connection lost").wait_for(state="detached")
 
 
 def test_tokens_sign_in_with_their_permissions(shop: Shop) -> None:

@@ -3,7 +3,7 @@
 import { get } from "../api.js";
 import { rollBackStack } from "../actions.js";
 import { Ago, Badge, canWrite, Empty, Failure, html, useEffect, useMemo, useState, Waiting } from "../components.js";
-import { revisionChanges } from "../differences.js";
+import { revisionChanges, revisionOutcomes } from "../differences.js";
 import { userName } from "../format.js";
 import { useLive } from "../store.js";
 import { Changes } from "./changes.js";
@@ -36,7 +36,7 @@ export function History({ stack, revision, hasDrifted, service }) {
   useEffect(() => {
     load();
   }, [stack, revision]);
-  const { networks } = useLive("networks");
+  const { networks, services } = useLive("networks", "services");
   const revisions = useMemo(
     () =>
       state.revisions?.map((one, at, all) => ({
@@ -57,15 +57,20 @@ export function History({ stack, revision, hasDrifted, service }) {
     return html`<${Empty} title="No revisions are kept">They begin with the next <code>stack deploy</code>.</${Empty}>`;
   // a service may be unchanged since an earlier revision than its stack's present one
   const present = service ? shown[0].Number : revision;
+  const outcomes = revisionOutcomes(revisions);
+  if (!hasDrifted && services?.some((one) => one.stack === stack && one.rollout?.state === "paused")) outcomes.set(revision, "failed");
+  const hasFailed = (one) => outcomes.get(one.Number) === "failed";
   return html`<ol class="history rows">
     ${shown.map(
       (one) => html`<li key=${one.Number}>
         <header>
           <h3>Revision ${one.Number}</h3>
-          ${one.Number === present && html`<${Badge} kind="ok">present</${Badge}>`}
+          ${one.Number === present && html`<${Badge} kind=${hasFailed(one) ? "off" : "ok"}>present</${Badge}>`}
+          ${outcomes.has(one.Number) && html`<${Badge} kind=${hasFailed(one) ? "bad" : "off"}>${outcomes.get(one.Number)}</${Badge}>`}
           <span class="muted"><${Ago} time=${Date.parse(one.CreatedAt)} />${one.Author && html` by <b>${userName(one.Author)}</b>`}</span>
           ${
             canWrite() &&
+            !hasFailed(one) &&
             (one.Number !== present || hasDrifted) &&
             html`<button type="button" class="quiet linked" onClick=${() => rollBackStack(stack, one)}>Roll ${service ? "the stack " : ""}back to this</button>`
           }

@@ -2,7 +2,7 @@
 
 import { get, send } from "../api.js";
 import { Ago, canWrite, Card, change, Empty, html, Page, seesWhole, StateDot, Table, useMemo, Waiting } from "../components.js";
-import { bytes, compareNames, cores, count } from "../format.js";
+import { binaryBytes, compareNames, cores, count } from "../format.js";
 import { taskName } from "../shape.js";
 import { refresh, useLive } from "../store.js";
 import { NodeUsage } from "./usage.js";
@@ -56,7 +56,7 @@ const TASKS = [
   { title: "State", cell: (task) => html`<${StateDot} state=${task.state} />`, value: (task) => task.state },
   { title: "Since", minor: true, cell: (task) => html`<${Ago} time=${task.at} suffix="" />`, value: (task) => -task.at },
   { title: "CPU", align: "end", value: ({ used }) => used?.CpuCores, format: cores },
-  { title: "Memory", align: "end", value: ({ used }) => used?.MemoryBytes, format: bytes },
+  { title: "Memory", align: "end", value: ({ used }) => used?.MemoryBytes, format: binaryBytes },
 ];
 
 function problemsOf(node, nodes) {
@@ -107,9 +107,9 @@ function MoreFacts({ node, used, labels }) {
       <dt>CPU</dt>
       <dd><${Used} name="CPU" part=${used?.CpuCores} whole=${used?.Cores ?? node.cores} format=${cores} /></dd>
       <dt>Memory</dt>
-      <dd><${Used} name="Memory" part=${used?.MemoryBytes} whole=${used?.MemoryTotalBytes} format=${bytes} /></dd>
+      <dd><${Used} name="Memory" part=${used?.MemoryBytes} whole=${used?.MemoryTotalBytes} format=${binaryBytes} /></dd>
       <dt>Disk</dt>
-      <dd><${Used} name="Disk" part=${used?.DiskBytes} whole=${used?.DiskTotalBytes} format=${bytes} /></dd>
+      <dd><${Used} name="Disk" part=${used?.DiskBytes} whole=${used?.DiskTotalBytes} format=${binaryBytes} /></dd>
       <dt>Load</dt>
       <dd class="number">${used ? used.Load1.toFixed(1) : "–"}</dd>
     </dl>

@@ -1,7 +1,7 @@
 // All nodes: state, tasks, what is in use, versions.
 
 import { Badge, Card, Empty, Filter, html, Meter, Page, seesWhole, StateDot, Table, useMemo, useState, Waiting } from "../components.js";
-import { bytes, cores, count } from "../format.js";
+import { binaryBytes, cores, count } from "../format.js";
 import { useLive } from "../store.js";
 
 export default function Nodes() {
@@ -57,8 +57,8 @@ const COLUMNS = [
   { title: "State", cell: (node) => html`<${NodeState} node=${node} />`, value: (node) => node.state + node.availability },
   { title: "Tasks", align: "end", value: (node) => node.running, cell: (node) => (node.state === "down" ? "–" : node.running) },
   usedColumn("CPU", "CpuCores", "Cores", cores),
-  usedColumn("Memory", "MemoryBytes", "MemoryTotalBytes", bytes),
-  { ...usedColumn("Disk", "DiskBytes", "DiskTotalBytes", bytes), minor: true },
+  usedColumn("Memory", "MemoryBytes", "MemoryTotalBytes", binaryBytes),
+  { ...usedColumn("Disk", "DiskBytes", "DiskTotalBytes", binaryBytes), minor: true },
   { title: "Engine", minor: true, value: (node) => node.engine, format: orNone },
   { title: "Stackyard", minor: true, value: (node) => node.release, format: orNone },
 ];

@@ -17,10 +17,11 @@ import {
   useState,
   Waiting,
 } from "../components.js";
-import { bytes, cores, count, percent, since } from "../format.js";
+import { binaryBytes, cores, count, percent, since } from "../format.js";
 import { conditionOf, findProblems } from "../problems.js";
 import { taskName } from "../shape.js";
 import { useLive } from "../store.js";
+import { Domains } from "./domains.js";
 import { LastLines } from "./last_lines.js";
 import { WayBack } from "./way_back.js";
 
@@ -44,6 +45,7 @@ export default function Overview() {
         : html`<${Card}><${Empty} title="Nothing is deployed yet">Deploy a compose file with <code>stack deploy -c docker-compose.yml NAME</code></${Empty}></${Card}>`
     }
     <${Picture} ...${live} />
+    <${Domains} services=${services} />
   </${Page}>`;
 }
 
@@ -72,7 +74,7 @@ function Vitals({ nodes, services, tasks, usage }) {
       samples.length > 0 &&
       html`
       <${Vital} title="CPU" value=${sum("CpuCores").toFixed(1)} of=${`${sum("Cores")} cores`} part=${sum("CpuCores")} whole=${sum("Cores")} />
-      <${Vital} title="Memory" value=${bytes(sum("MemoryBytes"))} of=${bytes(sum("MemoryTotalBytes"))} part=${sum("MemoryBytes")} whole=${sum("MemoryTotalBytes")} />
+      <${Vital} title="Memory" value=${binaryBytes(sum("MemoryBytes"))} of=${binaryBytes(sum("MemoryTotalBytes"))} part=${sum("MemoryBytes")} whole=${sum("MemoryTotalBytes")} />
       <${Vital} title="Fullest disk" value=${`${Math.round(share(fullest) * 100)} %`} note=${fullest.Hostname} part=${fullest.DiskBytes} whole=${fullest.DiskTotalBytes} />
     `
     }
@@ -96,8 +98,8 @@ function Vital({ title, value, of, note, part, whole, isLacking }) {
 
 function Problems({ nodes, services, tasks }) {
   const [isWhole, setWhole] = useState(false);
-  const volumes = useLive("volumes").volumes ?? undefined;
-  const problems = useMemo(() => findProblems({ nodes, services, tasks, volumes }), [nodes, services, tasks, volumes]);
+  const { volumes, domains } = useLive("volumes", "domains");
+  const problems = useMemo(() => findProblems({ nodes, services, tasks, volumes, domains }), [nodes, services, tasks, volumes, domains]);
   if (!problems.length) {
     return html`<p class="muted"><${StateDot} state="running" label="Nothing needs attention" /></p>`;
   }
@@ -111,7 +113,7 @@ function Problems({ nodes, services, tasks }) {
             <p class="problem-head">
               <a href=${href}>${title}</a> <span>${what}</span>
               <span class="muted small">
-                ${times > 1 && `${times} times, last `}<${Ago} time=${at} />${where && ` on ${where}`}
+                ${times > 1 && `${times} times, last `}${at > 0 && html`<${Ago} time=${at} />`}${where && ` on ${where}`}
               </span>
             </p>
             ${why && html`<p class="why">${why}</p>`}
@@ -222,7 +224,7 @@ function Tile({ node, tasks, sample, ...parts }) {
       !isDown &&
       html`<div class="load">
       <div><span>CPU</span><b>${percent(sample.CpuCores, sample.Cores)}</b><${Meter} part=${sample.CpuCores} whole=${sample.Cores} label="CPU" text=${`${cores(sample.CpuCores)} of ${sample.Cores} cores`} /></div>
-      <div><span>Memory</span><b>${percent(sample.MemoryBytes, sample.MemoryTotalBytes)}</b><${Meter} part=${sample.MemoryBytes} whole=${sample.MemoryTotalBytes} label="Memory" text=${`${bytes(sample.MemoryBytes)} of ${bytes(sample.MemoryTotalBytes)}`} /></div>
+      <div><span>Memory</span><b>${percent(sample.MemoryBytes, sample.MemoryTotalBytes)}</b><${Meter} part=${sample.MemoryBytes} whole=${sample.MemoryTotalBytes} label="Memory" text=${`${binaryBytes(sample.MemoryBytes)} of ${binaryBytes(sample.MemoryTotalBytes)}`} /></div>
     </div>`
     }
     ${tasks.length > 0 && html`<${Cells} tasks=${tasks} isLost=${node.state === "down"} label=${`Tasks on ${node.name}`} ...${parts} />`}
@@ -306,7 +308,7 @@ function HintBox({ at, task, name, node, sample }) {
   return html`<div class="hint" style=${style} aria-hidden="true">
     <b>${name}</b>
     <p><${StateDot} state=${node?.state === "down" ? "unknown" : task.state} /> <span class="muted">for ${since(task.at)}${node ? ` on ${node.name}` : ""}</span></p>
-    ${sample && html`<p class="muted">${cores(sample.CpuCores)} cores · ${bytes(sample.MemoryBytes)}</p>`}
+    ${sample && html`<p class="muted">${cores(sample.CpuCores)} cores · ${binaryBytes(sample.MemoryBytes)}</p>`}
     ${task.error && html`<p class="error-text">${task.error}</p>`}
   </div>`;
 }

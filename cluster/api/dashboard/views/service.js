@@ -16,10 +16,11 @@ import {
   useState,
   Waiting,
 } from "../components.js";
-import { bytes, cores, digestOf, image } from "../format.js";
+import { binaryBytes, cores, digestOf, image } from "../format.js";
 import { conditionOf, hasFailed, ROLLOUTS } from "../problems.js";
 import { presentTasks, taskName } from "../shape.js";
 import { useLive } from "../store.js";
+import { Domains } from "./domains.js";
 import { History } from "./history.js";
 import { Logs } from "./logs.js";
 import { Runs } from "./runs.js";
@@ -56,6 +57,7 @@ export default function Service({ params: { id }, query }) {
     <${Tabs} label="Parts of the service" tabs=${tabs} current=${tab} />
     ${tab === "tasks" && html`<${Troubles} service=${service} tasks=${tasks} nodes=${live.nodes} />`}
     ${tab === "tasks" && html`<${Tasks} service=${service} tasks=${tasks} nodes=${live.nodes} />`}
+    ${tab === "tasks" && html`<${Domains} services=${[service]} />`}
     ${tab === "tasks" && service.schedule && html`<${Runs} schedule=${service.schedule} />`}
     ${tab === "logs" && html`<${Logs} path=${`/services/${service.id}`} services=${[service]} tasks=${tasks} nodes=${live.nodes} chosen=${query.task} />`}
     ${tab === "settings" && html`<${Settings} service=${service} />`}
@@ -103,7 +105,7 @@ function Troubles({ service, tasks, nodes }) {
   const { rollout } = service;
   const isRolling = rollout && (rollout.state === "updating" || rollout.state === "rollback_started");
   const isStopped = rollout && (rollout.state === "paused" || rollout.state === "rollback_paused");
-  const { kind, task: last } = conditionOf(service, tasks);
+  const { kind, task: last, earlier } = conditionOf(service, tasks);
   const renewed = tasks.filter(
     (task) => task.isWanted && task.state === "running" && task.createdAt >= rollout?.startedAt,
   );
@@ -116,6 +118,7 @@ function Troubles({ service, tasks, nodes }) {
     </div>`
     }
     ${isStopped && html`<div class="notice warn inside"><b>The ${rollout.state === "paused" ? "roll-out" : "roll-back"} has stopped.</b> ${rollout.message}<${WayBack} service=${service} /></div>`}
+    ${!last && earlier && html`<p class="note">Recovered from a failure <${Ago} time=${earlier.at} />: ${earlier.error || earlier.message}</p>`}
     ${last && kind !== "busy" && html`<div class=${`notice ${kind} inside`}><${LastError} task=${last} nodes=${nodes} /></div>`}
   `;
 }
@@ -213,6 +216,6 @@ function NodeLink({ id, nodes }) {
 function Memory({ sample }) {
   if (!sample) return "–";
   const { MemoryBytes: used, MemoryLimitBytes: limit } = sample;
-  if (!limit) return bytes(used);
-  return html`<span class="with-meter">${bytes(used)}<${Meter} part=${used} whole=${limit} label="Memory" text=${`${bytes(used)} of ${bytes(limit)}`} /></span>`;
+  if (!limit) return binaryBytes(used);
+  return html`<span class="with-meter">${binaryBytes(used)}<${Meter} part=${used} whole=${limit} label="Memory" text=${`${binaryBytes(used)} of ${binaryBytes(limit)}`} /></span>`;
 }

@@ -3,6 +3,7 @@
 import { Card, Empty, html, Page, Tabs, Waiting } from "../components.js";
 import { withoutTaskId } from "../shape.js";
 import { useLive } from "../store.js";
+import { Domains } from "./domains.js";
 import { History } from "./history.js";
 import { Logs } from "./logs.js";
 import { isRolledBack, ServiceTable, StackFacts } from "./stacks.js";
@@ -30,6 +31,7 @@ export default function Stack({ params: { name }, query }) {
         : html`
           ${failure && html`<p class=${`notice inside ${isRolledBack(stack) ? "warn" : "bad"}`}><b>The last deployment failed${isRolledBack(stack) && ", and the stack is as it was before"}.</b> ${withoutTaskId(stack.Rollout.Reason || failure)}</p>`}
           <${Card} label="Services"><${ServiceTable} services=${services} tasks=${live.tasks} nodes=${live.nodes} /></${Card}>
+          <${Domains} services=${services} />
           <${Card} title="History"><${History} stack=${name} revision=${stack?.Revision} hasDrifted=${stack?.HasDrifted} /></${Card}>`
     }
   </${Page}>`;

@@ -19,6 +19,7 @@ import { compareNames, count, image, userName } from "../format.js";
 import { linkOf } from "../links.js";
 import { conditionOf, hasFailed, ROLLOUTS } from "../problems.js";
 import { useLive } from "../store.js";
+import { FirstDomain } from "./domains.js";
 import { LastLines } from "./last_lines.js";
 import { WayBack } from "./way_back.js";
 
@@ -89,7 +90,7 @@ export function ServiceTable({ services, tasks, nodes, isPlain }) {
       value: (one) => image(one.image),
       class: "image",
     },
-    { title: "Ports", cell: (one) => html`<${Ports} service=${one} tasks=${tasksOf(one)} nodes=${nodes} />`, minor: true },
+    { title: "Domains and ports", cell: (one) => html`<${FirstDomain} service=${one} /><${Ports} service=${one} tasks=${tasksOf(one)} nodes=${nodes} />`, minor: true },
     {
       title: "Changed",
       cell: (one) => html`<${Ago} time=${one.updatedAt} />`,

@@ -2,7 +2,7 @@
 
 import { serverTime } from "../clock.js";
 import { Card, Empty, html, Plot, useMemo, Waiting } from "../components.js";
-import { bytes, cores } from "../format.js";
+import { binaryBytes, cores } from "../format.js";
 import { usePolled } from "../polled.js";
 
 const POINTS = 288; // one for five minutes
@@ -36,7 +36,7 @@ export function Usage({ service }) {
   if (hasNoTasks(history)) return html`<${Nothing} />`;
   return html`<div class="columns">
     <${Card} title="CPU" aside=${html`<span class="muted small">cores</span>`}><${Plot} label="CPU in cores" times=${history.Times} series=${lines.cpu} format=${cores} top=${0.1} height=${220} /></${Card}>
-    <${Card} title="Memory"><${Plot} label="Memory" times=${history.Times} series=${lines.memory} format=${bytes} top=${1 << 20} height=${220} /></${Card}>
+    <${Card} title="Memory"><${Plot} label="Memory" times=${history.Times} series=${lines.memory} format=${binaryBytes} top=${1 << 20} height=${220} /></${Card}>
   </div>`;
 }
 
@@ -90,11 +90,11 @@ function withoutBeginning({ Times: times, Series: [one] }) {
   return { Times: times.slice(first), Series: [Object.fromEntries(shown)] };
 }
 
-const perSecond = (number) => `${bytes(number)}/s`;
+const perSecond = (number) => `${binaryBytes(number)}/s`;
 
 const plotsOf = (one) => [
   { title: "CPU", series: [{ name: "Cores", values: one.CpuCores }], format: cores, top: 0.1 },
-  { title: "Memory", series: [{ name: "In use", values: one.MemoryBytes }], format: bytes, top: 1 << 20 },
+  { title: "Memory", series: [{ name: "In use", values: one.MemoryBytes }], format: binaryBytes, top: 1 << 20 },
   {
     title: "Traffic",
     series: [

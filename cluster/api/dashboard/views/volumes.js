@@ -90,6 +90,7 @@ const BACKUP_COLUMNS = [
   COLUMNS[0],
   { title: "Kept on", cell: (one) => (one.isOffsite ? "off-site" : one.Node && COLUMNS[1].cell(one)), value: (one) => one.Node ?? "" },
   { title: "Taken", cell: (one) => html`<${Ago} time=${one.TakenAt && Date.parse(one.TakenAt)} />`, value: (one) => one.TakenAt ?? "" },
+  { title: "Contains", minor: true, value: (one) => (one.Node ? (one.IsDump ? "a dump" : "the volume's files") : "–") },
   { title: "Size", minor: true, align: "end", value: (one) => one.Size, format: bytes },
   { title: "State", cell: (one) => html`<${BackupState} backup=${one} />`, value: (one) => one.Trouble ?? "" },
 ];
@@ -100,8 +101,7 @@ function BackupState({ backup }) {
   if (backup.IsDamaged) return html`<${Badge} kind="bad">damaged</${Badge}>`;
   if (backup.IsRenewed === false) return html`<${Badge} kind="warn" title="stack backup rm --stale removes it">stale</${Badge}>`;
   if (backup.Trouble) return html`<${Badge} kind="warn">behind</${Badge}>`;
-  if (backup.isOffsite && backup.TakenAt) return html`<${Badge} kind="ok">saved</${Badge}>`;
-  return backup.Node ? html`<${Badge} kind="ok">${backup.IsDump ? "dump" : "files"}</${Badge}>` : html`<span class="muted">being made</span>`;
+  return backup.TakenAt ? html`<${Badge} kind="ok">complete</${Badge}>` : html`<span class="muted">being made</span>`;
 }
 
 const NodeNote = ({ volume }) =>

@@ -10,13 +10,13 @@ Map.groupBy ??= (items, keyOf) => {
 };
 const load = (name) => import(`${process.env.PAGE}/${name}.js`);
 const { serverTime, setClock } = await load("clock");
-const { differencesOf, revisionChanges, revisionToReturnTo } = await load("differences");
+const { differencesOf, revisionChanges, revisionOutcomes, revisionToReturnTo } = await load("differences");
 const { KEPT, partsOf, readLog, withLines } = await load("log_lines");
 const { linkOf } = await load("links");
 const { conditionOf, findProblems } = await load("problems");
-const { since, userName } = await load("format");
+const { binaryBytes, bytes, since, userName } = await load("format");
 const { findRoute } = await load("routes");
-const { makeList, nodeOf, presentTasks, serviceOf, taskName, taskOf, usageOf, withNames } = await load("shape");
+const { domainsOf, makeList, nodeOf, presentTasks, serviceOf, taskName, taskOf, usageOf, withNames } = await load("shape");
 
 const spec = (container = {}, replicas = 1) => ({
   Name: "shop_web",
@@ -78,6 +78,7 @@ test("the way back passes over revisions that have failed", () => {
   assert.equal(to(["", "", ""]), 2);
   assert.equal(to(["", "", note("AFTER_FAILURE", 2)]), 1);
   assert.equal(to(["", "", "", note("ROLLBACK_TO", 2)]), 1);
+  assert.equal(to(["", "", "", "back to 2, as 3 failed"]), 1);
   assert.equal(to(["", ""], spec({}, 5)), 1, "scaling is no update");
   assert.equal(to(["", ""], spec({ Image: "web:2" })), 2, "the update came after the deployment");
   assert.equal(to(["", ""], spec(), { shop_web: ["MODE"] }), 2);
@@ -194,8 +195,8 @@ test("problems come worst first, each with its reason", () => {
   const tasks = makeList([
     task("t1", "crashing", "failed", 2, "exit 1"),
     task("t2", "crashing", "failed", 1, "exit 2"),
-    task("t3", "recovered", "failed", 10, "exit 3"),
-    task("t4", "long_ago", "failed", 600, "exit 4"),
+    task("t3", "recovered", "failed", 3, "exit 3"),
+    task("t4", "long_ago", "failed", 15, "exit 4"),
   ]);
   assert.ok(!JSON.stringify(tasks).includes("hush"));
   const found = findProblems({ nodes, services, tasks }, NOW);
@@ -305,4 +306,24 @@ test("times are right although the browser's clock is wrong", () => {
   assert.equal(since(own + HOUR), "2 h", "an answer without a time changes nothing");
   setClock(headers(own));
   assert.equal(since(own), "0 s");
+});
+
+test("the history knows the revisions that have failed or were rolled back", () => {
+  const notes = ["", "", "back to 1, as 2 failed", "", "after 4 failed", "rollback to 3", "rollback to 6"];
+  const history = notes.map((Message, at) => ({ Number: at + 1, Message })).reverse();
+  assert.deepEqual([...revisionOutcomes(history)], [[5, "rolled back"], [4, "failed"], [2, "failed"]]);
+});
+
+test("sizes are those of the command line", () => {
+  assert.deepEqual([0, 999_600, 41_300_000].map(bytes), ["0 B", "1 MB", "41.3 MB"]);
+  assert.equal(binaryBytes(512 << 20), "512 MiB");
+});
+
+test("a domain without a good certificate or without the proxy needs attention", () => {
+  const route = (Name, days, IsOwn, Path = "") => ({ Name, Path, Certificate: days && { Expires: NOW / 1000 + days * 86_400, IsOwn } });
+  const Routes = [route("renewed", 1), route("old", -1), route("old", -1, false, "/a"), route("own", 3, true), route("long", 60, true), route("new")];
+  const said = (Nodes) =>
+    findProblems({ nodes: [], services: [], tasks: [], domains: domainsOf({ Routes, Nodes }) }, NOW).map(({ title, what }) => `${title}: ${what}`);
+  assert.deepEqual(said(["h1"]), ["old: certificate has expired", "own: certificate expires soon", "new: no certificate yet"]);
+  assert.deepEqual(said([]), ["Domains: reverse proxy is not running"]);
 });
