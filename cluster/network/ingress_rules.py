@@ -292,12 +292,13 @@ def render_host(ports: Mapping[str, PortRule], bridges: Mapping[str, bool]) -> s
 
     `bridges` tells of devices whether they are the engine's; the first name that matches counts.
     """
+    rules = [ports[key] for key in sorted(ports)]
     on_all_addresses = _elements(
-        f"{p.protocol} . {p.published_port}" for p in _sorted(ports) if "" in p.addresses(4)
+        f"{p.protocol} . {p.published_port}" for p in rules if "" in p.addresses(4)
     )
     on_one_address = _elements(
         f"{address} . {p.protocol} . {p.published_port}"
-        for p in _sorted(ports)
+        for p in rules
         for address in filter(None, p.addresses(4))
     )
     to_ingress = f"dnat to {UPLINK_INSIDE_ADDRESS}"
@@ -427,7 +428,3 @@ def _chain(rule: PortRule) -> Chain:
 def _elements(texts: Iterable[str]) -> str:
     joined = ", ".join(texts)
     return f" elements = {{ {joined} }};" if joined else ""
-
-
-def _sorted(ports: Mapping[str, PortRule]) -> list[PortRule]:
-    return [rule for _, rule in sorted(ports.items())]

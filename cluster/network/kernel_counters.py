@@ -73,11 +73,8 @@ def parse_netstat(text: str, name: str) -> int:
     Source: Documentation/networking/snmp_counter.rst of Linux.
     """
     lines = text.splitlines()
-    for names, values in zip(lines[::2], lines[1::2], strict=False):
-        found = dict(zip(names.split(), values.split(), strict=False))
-        if name in found:
-            return int(found[name])
-    return 0
+    names, values = (" ".join(lines[first::2]).split() for first in (0, 1))
+    return int(values[names.index(name)]) if name in names else 0
 
 
 def traffic_of(links: Iterable[Traffic]) -> Traffic:

@@ -151,7 +151,7 @@ class NetworkProcess:
                 if request.method == "PUT":
                     await self._call(network.set_key, _decoded(request, NodeKey, "key"))
                     self._has_applied.set()
-                return _json(network.key_status)
+                return _json(network.underlay.key_status())
             case "POST", "/diagnosis":
                 order = _decoded(request, DiagnosisOrder, "order")
                 return _json(await self._diagnose(order, network))
@@ -221,8 +221,7 @@ class NetworkProcess:
     async def _verify(self, network: NodeNetwork, dns: DnsServer) -> None:
         thoroughly = True
         while True:
-            firewall = network.firewall
-            if firewall is not None and firewall.awaits_engine:
+            if (firewall := network.firewall) and firewall.awaits_engine:
                 with contextlib.suppress(Unavailable):
                     # when the engine responds, it has created its rules
                     await firewall_backend(self._engine_socket)
@@ -273,7 +272,7 @@ class NetworkProcess:
             await self._may_expect_keys.wait()
             self._may_expect_keys.clear()
             with contextlib.suppress(ClusterError, OSError):  # `_verify` reports it, and retries
-                while (pause_s := await self._call(network.follow_keys)) is not None:
+                while (pause_s := await self._call(network.underlay.follow_keys)) is not None:
                     await wait_at_most(pause_s, self._may_expect_keys.wait())
                     self._may_expect_keys.clear()
 

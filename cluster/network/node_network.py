@@ -1,7 +1,7 @@
 """Sets up the cluster's networks in the kernel of this node, and connects its containers to them.
 
 `cluster.network.netd_process` has the one `NodeNetwork`, and calls every method in one thread, the
-network thread; only properties are read elsewhere. So there are no locks, and views and calls of
+network thread; other threads only read. So there are no locks, and views and calls of
 the engine take effect in the order in which they arrive. The calls come from three sides:
 
 - At the start `reconcile` restores the networks of the stored view. From then on `verify` checks
@@ -31,7 +31,6 @@ tunnels of encrypted networks run through WireGuard (`underlay`). `close` leaves
 place, so containers stay connected while `stack-netd` restarts.
 """
 
-from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
@@ -41,13 +40,7 @@ from msgspec.structs import replace
 from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
 from cluster.log import log
 from cluster.model.diagnosis import DiagnosisOrder
-from cluster.model.encryption import (
-    ENCRYPTION_OVERHEAD_BYTES,
-    KeyStatus,
-    NodeKey,
-    is_encrypted,
-    vxlan_id,
-)
+from cluster.model.encryption import ENCRYPTION_OVERHEAD_BYTES, NodeKey, is_encrypted, vxlan_id
 from cluster.model.ipv6 import Ipv6Subnet
 from cluster.model.network_counters import NodeCounters
 from cluster.model.network_view import IngressView, NetworkView, NodeView, by_family
@@ -58,7 +51,7 @@ from cluster.network.device_names import TABLE, TUNNEL, router_link
 from cluster.network.firewall_check import findings, read_host_rules
 from cluster.network.host_firewall import HostFirewall
 from cluster.network.ingress import Ingress, host_mode_ports
-from cluster.network.ingress_rules import REFUSED, PortRule, render_tunnel_filter
+from cluster.network.ingress_rules import REFUSED, render_tunnel_filter
 from cluster.network.kernel_counters import network_counters
 from cluster.network.netlink import Netlink
 from cluster.network.nftables import Nftables
@@ -97,7 +90,7 @@ class NodeNetwork:
         self._state = stored_state.load(directory)
         self._host = Netlink()
         self._host_rules = Nftables()
-        self._underlay = Underlay(self._host, directory)
+        self.underlay = Underlay(self._host, directory)
         self.guards = PortGuards(directory, self._host_rules)
         self._overlays: dict[str, Overlay] = {}
         self._balancers: dict[tuple[str, str], Balancer] = {}  # by network ID and family
@@ -128,26 +121,17 @@ class NodeNetwork:
         old = self._state.view
         retained: tuple[str, ...] = ()
         if not view.own_index:  # the node leaves its cluster
-            self._underlay.set_key(None)
+            self.underlay.set_key(None)
         if old is not None:
             view, retained = retain_used_networks(view, old, self._used_networks())
             view = retain_keys(view, old)
         self._save(view=view, retained=retained)
         return self.reconcile()
 
-    @property
-    def key_status(self) -> KeyStatus:
-        """The node's public key for WireGuard."""
-        return self._underlay.key_status()
-
     def set_key(self, key: NodeKey) -> None:
         """Store a key for WireGuard and use it at once; errors as of `Underlay.set_key`."""
-        self._underlay.set_key(key)
+        self.underlay.set_key(key)
         self.reconcile()
-
-    def follow_keys(self) -> float | None:
-        """Change to the next keys of other nodes, as `Underlay.follow_keys`."""
-        return self._underlay.follow_keys()
 
     def poll_half_open(self) -> frozenset[tuple[str, str]]:
         """Return network and address of withdrawn tasks with half-open connections."""
@@ -173,7 +157,7 @@ class NodeNetwork:
         ends = {False: (view, mtu)}  # of the tunnels, by whether they are encrypted
         if encrypted or self._probes_encryption:
             ends[True] = inner_view(view), mtu - ENCRYPTION_OVERHEAD_BYTES
-            self._attempt(_UNDERLAY, lambda: self._underlay.apply(plan_underlay(view, mtu)))
+            self._attempt(_UNDERLAY, lambda: self.underlay.apply(plan_underlay(view, mtu)))
         for network in view.networks:
             if self._settled.get(network.id) != network:
                 end = ends[is_encrypted(network.vni)]
@@ -190,7 +174,7 @@ class NodeNetwork:
         if problem := self._problems.pop(_UNDERLAY, ""):
             self._problems.update(dict.fromkeys(encrypted or [HOST], problem))
         if not (encrypted or self._probes_encryption):
-            self._attempt(HOST, self._underlay.remove)
+            self._attempt(HOST, self.underlay.remove)
         return dict(self._problems)
 
     def verify(self, *, thoroughly: bool) -> dict[str, str]:
@@ -258,7 +242,7 @@ class NodeNetwork:
             balancer.close()
         if self._ingress is not None:
             self._ingress.close()
-        self._underlay.close()
+        self.underlay.close()
         self._host_rules.close()
         self._host.close()
 
@@ -409,7 +393,7 @@ class NodeNetwork:
                 self._probes_encryption = True
                 self.reconcile()
                 inner = inner_order(order), mtu - ENCRYPTION_OVERHEAD_BYTES
-                self._probes.append(ProbeNetwork(self._host, *inner, self._underlay.open()))
+                self._probes.append(ProbeNetwork(self._host, *inner, self.underlay.open()))
         except BaseException:
             self.close_probe()
             raise
@@ -455,13 +439,9 @@ class NodeNetwork:
     def _apply_ingress(self, ingress: IngressView, view: NodeView, mtu: int) -> None:
         host_mode = host_mode_ports(self._state.endpoints)
         is_current = self._ingress is not None and not self._ingress.is_outdated
-        if self._settled.pop(ingress.network.id, None) != (ingress, host_mode) or not is_current:
-            self._change_ingress(ingress, host_mode, view, mtu)
-        self._settled[ingress.network.id] = ingress, host_mode
-
-    def _change_ingress(
-        self, ingress: IngressView, host_mode: Mapping[str, PortRule], view: NodeView, mtu: int
-    ) -> None:
+        if is_current and self._settled.get(ingress.network.id) == (ingress, host_mode):
+            return
+        self._settled.pop(ingress.network.id, None)
         overlay = self._ensure_overlay(ingress.network)
         if self._ingress is not None and self._ingress.network_id != ingress.network.id:
             self._ingress.remove()  # the network was replaced by a new one
@@ -473,13 +453,14 @@ class NodeNetwork:
         tunnel = plan_tunnel(ingress.network, view, mtu)
         overlay.apply(plan_ingress(ingress, view), tunnel, strict=False, ipv6=ingress.network.ipv6)
         self._ingress.apply(ingress, view, host_mode, self.guards)
+        self._settled[ingress.network.id] = ingress, host_mode
 
     def _ensure_overlay(self, network: NetworkView) -> Overlay:
         found = self._overlays.get(network.id)
         if found is None:
             found = self._overlays[network.id] = Overlay(self._host, network.id)
         # A rollback may bring a removed network back encrypted, and this node may still have it.
-        found.underlay = self._underlay.open() if is_encrypted(network.vni) else None
+        found.underlay = self.underlay.open() if is_encrypted(network.vni) else None
         return found
 
     def _apply_tunnel_filter(self, view: NodeView) -> None:

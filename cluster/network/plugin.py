@@ -34,6 +34,7 @@ GENERIC: Final = "com.docker.network.generic"
 PORT_MAP: Final = "com.docker.network.portmap"
 NEXT_HOP, CONNECTED = 0, 1
 PROTOCOL_NAMES: Final = {6: "tcp", 17: "udp", 132: "sctp"}
+_Interface = ipaddress.IPv4Interface | ipaddress.IPv6Interface
 
 
 class Plugin:
@@ -100,13 +101,10 @@ class Plugin:
                 f"endpoint option {ADDRESS_OPTION} is missing: the cluster assigns addresses;"
                 " connect containers through the cluster's socket"
             )
-        try:
-            interface = ipaddress.IPv4Interface(text)
-        except ValueError as error:
-            raise InvalidArgument(
-                f"{ADDRESS_OPTION}: {error}; want an address like 10.0.1.5/24"
-            ) from None
-        address, address6 = str(interface.ip), _address6(options)
+        interface = _interface(ipaddress.IPv4Interface, ADDRESS_OPTION, text, "10.0.1.5/24")
+        address, address6 = str(interface.ip), ""
+        if text := options.get(ADDRESS6_OPTION):
+            address6 = str(_interface(ipaddress.IPv6Interface, ADDRESS6_OPTION, text, "fd00::5/64"))
         self._networks.add_endpoint(
             call["EndpointID"],
             EngineEndpoint(
@@ -146,14 +144,11 @@ class Plugin:
         return response
 
 
-def _address6(options: dict[str, Any]) -> str:
-    text = options.get(ADDRESS6_OPTION)
+def _interface(kind: type[_Interface], option: str, text: str, example: str) -> _Interface:
     try:
-        return str(ipaddress.IPv6Interface(text)) if text else ""
+        return kind(text)
     except ValueError as error:
-        raise InvalidArgument(
-            f"{ADDRESS6_OPTION}: {error}; want an address like fd00::5/64"
-        ) from None
+        raise InvalidArgument(f"{option}: {error}; want an address like {example}") from None
 
 
 def _routes(ipv6: Ipv6Subnet) -> list[dict[str, Any]]:

@@ -2,7 +2,7 @@
 
 from collections import defaultdict
 
-from stack.check.project import Place, Project, ServicePart
+from stack.check.project import Project, ServicePart
 from stack.check.rule import Found, FoundInService, RuleTable, Severity
 from stack.compose.network_drivers import DEFAULT_DRIVERS
 
@@ -69,20 +69,17 @@ def _port_replicas(project: Project) -> Found:
     in_deploy=True,
 )
 def _port_clash(project: Project) -> Found:
-    owners: dict[str, list[tuple[ServicePart, Place]]] = defaultdict(list)
+    owners: dict[str, ServicePart] = {}
     for service in project.services:
         for name, port in service.host_ports():
-            owners[name].append((service, port.place))
-    for name, users in owners.items():
-        first = users[0][0]
-        for service, place in users[1:]:
+            first = owners.setdefault(name, service)
             if service.name == first.name:
                 continue
             if service.is_global or first.is_global or project.nodes == 1:
                 text = f"port {name} is already used by {first.name} on every node"
             else:
                 text = f"port {name} is also used by {first.name}: they cannot share a node"
-            yield place, text
+            yield port.place, text
 
 
 @RULES.add_for_services(

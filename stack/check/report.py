@@ -2,10 +2,10 @@
 
 import json
 import re
-import string
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import Any
+from urllib.parse import quote
 
 import msgspec
 
@@ -15,7 +15,6 @@ from stack.engine_api.wording import counted
 _SCHEMA = (
     "https://docs.oasis-open.org/sarif/sarif/v2.1.0/errata01/os/schemas/sarif-schema-2.1.0.json"
 )
-_PLAIN = frozenset(string.ascii_letters + string.digits + "-._~/")
 
 
 def text_report(findings: Sequence[Finding]) -> str:
@@ -106,8 +105,4 @@ def _result(finding: Finding, rule_index: int) -> dict[str, Any]:
 
 def _uri(file: str) -> str:
     """A file name as a URI reference, relative if the name is."""
-    quoted = "".join(
-        character if character in _PLAIN else "".join(f"%{byte:02X}" for byte in character.encode())
-        for character in file
-    )
-    return f"file://{quoted}" if quoted.startswith("/") else quoted
+    return f"file://{quote(file)}" if file.startswith("/") else quote(file)

@@ -46,13 +46,14 @@ def service_rows(services: Iterable[Service]) -> list[dict[str, str]]:
 def _service_row(service: Service) -> dict[str, str]:
     spec = service["Spec"]
     mode = spec.get("Mode") or {}
+    given, asked = service.get("Endpoint") or {}, spec.get("EndpointSpec") or {}
     return {
         "ID": short_id(service["ID"]),
         "Name": spec["Name"],
         "Mode": next((name for key, name in _MODES.items() if key in mode), "replicated"),
         "Replicas": _counts({} if is_scheduled(service) else mode, service.get("ServiceStatus")),
         "Image": _image(spec.get("TaskTemplate") or {}),
-        "Ports": _ports(_endpoint_ports(service), service),
+        "Ports": _ports(given.get("Ports") or asked.get("Ports") or (), service),
     }
 
 
@@ -74,12 +75,6 @@ def _counts(mode: Json, status: ServiceStatus | None) -> str:
     else:
         return counts
     return f"{counts} ({completed}/{total} completed)"
-
-
-def _endpoint_ports(service: Service) -> list[Json]:
-    endpoint = service.get("Endpoint") or {}
-    spec = service["Spec"].get("EndpointSpec") or {}
-    return endpoint.get("Ports") or spec.get("Ports") or []
 
 
 def _numbers(port: Json) -> tuple[int, int, str]:
