@@ -73,6 +73,10 @@ class Node:
 @pytest.fixture
 def node(plane: DataPlane) -> Iterator[Node]:
     raise_file_limit()
+    # The tests count every place, and the relay may still hold connections of earlier tests.
+    plane.lab.kill_netd(3)
+    plane.lab.start_netd(3)
+    plane.send(3)
     ingress, ports, nets = plane.nets[INGRESS], list(plane.ports), dict(plane.nets)
     changed = plane.add_network(Net(INGRESS, ingress.name, ingress.vni, ingress.prefix))
     for task, stack in (("web.1", ServiceId("greedy")), ("web.2", ServiceId("modest"))):
