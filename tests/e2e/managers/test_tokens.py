@@ -18,13 +18,13 @@ def test_a_token_works_at_every_manager_until_it_is_removed(group: ManagerGroup)
     for host in (followers[0], leader):
         group.stack("deploy", "-c", file, *here, "shop", host=host, env=mine)
         assert "shop_web" in group.stack("services", "shop", host=host, env=mine).stdout
+    said = group.stack("deploy", "-c", file, "other", host=followers[1], env=mine, code=1)
+    assert "deploy token ci may only deploy shop" in said.stderr
     wider = group.compose_file({"services": {"web": {**idle(), "privileged": True}}})
     said = group.stack(
         "deploy", "--dry-run", "-c", wider, "shop", host=followers[0], env=mine, code=1
     )
     assert "services.web.privileged: deploy token ci may not" in said.stderr
-    said = group.stack("deploy", "-c", file, "other", host=followers[1], env=mine, code=1)
-    assert "deploy token ci may only deploy shop" in said.stderr
     assert "may not" in group.stack("token", "ls", host=followers[1], env=mine, code=1).stderr
     assert group.rows("history", "shop", host=followers[1])[0]["Author"] == "token ci"
     assert "may not" in group.stack("audit", host=leader, env=mine, code=1).stderr
@@ -35,7 +35,8 @@ def test_a_token_works_at_every_manager_until_it_is_removed(group: ManagerGroup)
     done = {one["Node"]["ID"]: one for one in by_ci if not one["Refusal"]}
     assert {one["Action"] for one in done.values()} == {"stack deploy"}
     assert nodes[followers[0]] in done, "the client's node is told, not the one that passed it on"
-    assert {one["Node"]["ID"] for one in by_ci if one["Refusal"]} == {nodes[followers[1]]}
+    first_refusal = [one for one in by_ci if one["Refusal"]][-1]  # one a minute is recorded
+    assert first_refusal["Node"]["ID"] == nodes[followers[1]]
     assert (entries[0]["Who"], entries[0]["Origin"]) == ("user root", "unix uid 0")
     assert entries[0]["Node"]["ID"] == nodes[followers[1]]
     assert entries[0]["Changes"] == [
