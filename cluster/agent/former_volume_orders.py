@@ -40,7 +40,7 @@ _RESULT: Final = Method("Volumes/Result", _Result, Empty)
 
 async def refuse_orders(session: Session) -> None:
     """Answer each order with an error that asks for the upgrade; return if the leader is new."""
-    while True:
+    while session.is_open:
         try:
             polled = await session.call(_ORDERS, Empty(), timeout_s=TIMEOUT_S)
             for order in polled.orders:

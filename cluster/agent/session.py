@@ -54,6 +54,7 @@ UNREACHED_SHARE = 0.25  # of the longest pause, if no manager was reached
 HEARTBEAT_PERIODS = 2.0  # until a response is late; a manager counts a node as down after four
 SPREAD_PERIODS = 1.5  # over which the nodes of a large cluster spread their first attempts
 TURNED_AWAY_PERIODS = 4.0  # the longest pause after a manager had no room; it waits for six
+URGENT_METHODS = (methods.RENEW_LEASE, methods.ATTACH)  # containers depend on them
 MAX_REASONS = 100
 CLOCK_SIGNS = ("certificate is not yet valid", "certificate has expired")  # of OpenSSL
 
@@ -147,7 +148,9 @@ class Session:
         self._leaving = asyncio.Lock()  # held while this node says goodbye
         self._had_opened = True  # whether the last attempt opened a session; True before the first
         self._period_s = 0.0  # of heartbeats; the more nodes a manager has, the longer
-        self._is_crowded = False  # see `SessionMessage`
+        self._is_crowded, self._spread_s = False, 0.0  # see `SessionMessage`
+        self._turn_s = 0.0  # how long to wait once a manager can be reached again
+        self._is_urgent = asyncio.Event()  # ends that wait
         self._failures: dict[tuple[str, str], int] = {}  # by address and reason, since a session
         self._outage_s: float | None = None  # since when the engine does not respond
         self._reported_outage = ""  # the reason that the managers know
@@ -193,6 +196,8 @@ class Session:
                 failures = 0
             failures += 1
             self._log_failure(addr, error)
+            if self._had_opened and self._spread_s and await self._is_leader_lost(addr, error):
+                self._turn_s = self._spread_s * self.rng.random()
             if not isinstance(error, LeaderRedirect) or self._error is None:
                 self._error = error
             if isinstance(error, EngineOutage):
@@ -207,6 +212,17 @@ class Session:
             elif not isinstance(error, DescriptionChanged):
                 self._next_addr = self._after(addr)
             await asyncio.sleep(self._pause_s(error, failures))
+
+    async def _is_leader_lost(self, addr: str, error: ClusterError) -> bool:
+        """Whether the sessions of all nodes have ended; a leader that stays waits less long."""
+        if isinstance(error, NotLeader):
+            return True
+        try:
+            async with self.connect(addr) as link:
+                await link.reach()
+        except Unavailable:
+            return True
+        return False
 
     def _pause_s(self, error: ClusterError, failures: int) -> float:
         """Return the pause before the next attempt; the more nodes, the further they spread out."""
@@ -230,6 +246,8 @@ class Session:
             ClusterError: the manager's error.
         """
         if self._opened is None:
+            if method in URGENT_METHODS:
+                self._is_urgent.set()
             raise Unavailable("no session with a manager is open; try again")
         return await self._opened[0].call(method, request, timeout_s=timeout_s)
 
@@ -363,6 +381,9 @@ class Session:
             async with self.connect(addr) as link:
                 if not had_opened or self._is_crowded:  # is the manager busy or unreachable?
                     await link.reach()
+                if self._turn_s:
+                    await wait_at_most(self._turn_s, self._is_urgent.wait())
+                    self._turn_s = 0.0
                 try:
                     await self._open(link, description)
                 finally:
@@ -404,6 +425,7 @@ class Session:
         self._had_opened = True
         self._reported_outage = ""
         self._timeouts.clear()
+        self._is_urgent.clear()
         log.info("session opened", session=first.session_id)
         # Large messages have a connection of their own, so that they do not delay calls.
         # It opens with its first use.
@@ -448,7 +470,7 @@ class Session:
 
     def _handle_message(self, message: SessionMessage) -> None:
         self._check_generation(message)
-        self._is_crowded = message.is_crowded
+        self._is_crowded, self._spread_s = message.is_crowded, message.spread_s
         self.worker.update_managers(message.managers)
         self.on_message(message)
 

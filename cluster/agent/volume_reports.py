@@ -105,6 +105,8 @@ class VolumeReports:
             await wait_at_most(REPORT_EVERY_S, self._is_due.wait())
             await asyncio.sleep(SETTLE_S)
             self._is_due.clear()
+            if not self._session.is_open:
+                continue  # `follow` reports to the next leader
             removed = tuple(sorted(self._removed))
             try:
                 volumes, backups = await self._volumes.list(), await self.list_backups()

@@ -63,7 +63,7 @@ from cluster.dispatcher.node_status import (
     update_with_retries,
     with_status,
 )
-from cluster.dispatcher.session import Session, has_changed, session_message
+from cluster.dispatcher.session import Session, has_changed, session_message, spread_s
 from cluster.dispatcher.size_limits import check_description
 from cluster.dispatcher.status_writer import StatusWriter, in_leaders_time
 from cluster.errors import ClusterError, NotFound, NotLeader, PermissionDenied, Unavailable
@@ -401,7 +401,7 @@ class _Term:
             if node is not None and is_restarting(node):
                 self._grant_restart(node)
                 continue
-            self._await_return(node_id)
+            self._await_return(node_id, spread_s(self._store.view(), node) if node else 0.0)
             if node is not None and node.manager_status is not None:  # it may have led
                 self._suspect_restart(node)
 
@@ -645,8 +645,9 @@ class _Term:
         ):
             self._await_return(node.id)
 
-    def _await_return(self, node_id: NodeId) -> None:
-        self._heartbeats.expect_return(node_id, self._clock.monotonic_s(), self._beat_period_s())
+    def _await_return(self, node_id: NodeId, extra_s: float = 0.0) -> None:
+        now_s = self._clock.monotonic_s()
+        self._heartbeats.expect_return(node_id, now_s, self._beat_period_s(), extra_s)
 
     def _grant_restart(self, node: Node) -> None:
         period_s = max(self._beat_period_s(), restarts.GRACE_S / RETURN_FACTOR)

@@ -75,10 +75,12 @@ class Heartbeats:
     def __contains__(self, node_id: NodeId) -> bool:
         return node_id in self._nodes
 
-    def expect_return(self, node_id: NodeId, now_s: float, period_s: float) -> None:
+    def expect_return(
+        self, node_id: NodeId, now_s: float, period_s: float, extra_s: float = 0.0
+    ) -> None:
         """Give a node without a session the longer grace period to open one."""
         self._nodes[node_id] = _Watched(
-            session_id="", heard_s=now_s, deadline_s=now_s + _return_s(period_s)
+            session_id="", heard_s=now_s, deadline_s=now_s + _return_s(period_s) + extra_s
         )
 
     def open_session(self, node_id: NodeId, session_id: str, now_s: float, period_s: float) -> None:

@@ -12,15 +12,20 @@ from cluster.errors import ClusterError, NotFound
 from cluster.model.diagnosis import DiagnosisOrder
 from cluster.model.ids import NetworkId, NodeId, TaskId
 from cluster.model.network_counters import CountersOrder
+from cluster.model.node import Node
 from cluster.model.node_images import ImagesOrder
 from cluster.model.node_paths import PathsOrder
 from cluster.model.units import SECOND_NS
 from cluster.model.usage import UsageOrder
 from cluster.rpc.messages import LineOrder, ManagerAddress, SessionMessage
+from cluster.store.formats import newest_format_of
 from cluster.store.state import ClusterState
 
 CROWDED_NODES: Final = 100
 """With more nodes, a second connection for each takes too much of the leader's memory."""
+
+RETURNS_A_SECOND: Final = 20
+"""The rate at which the nodes of such a cluster return to a new leader; each takes it 25 ms."""
 
 Order = DiagnosisOrder | CountersOrder | ImagesOrder | PathsOrder | UsageOrder | LineOrder
 """What a node is told in its session's messages, until it has responded."""
@@ -126,7 +131,16 @@ def session_message(
         heartbeat_key=session.heartbeat_key,
         paths=tuple(one for one in orders if isinstance(one, PathsOrder)),
         is_crowded=len(state.nodes) > CROWDED_NODES,
+        spread_s=spread_s(state, node),
     )
+
+
+def spread_s(state: ClusterState, node: Node) -> float:
+    """Return for how long a node may put off its return to a new leader, which waits for that."""
+    if len(state.nodes) <= CROWDED_NODES or node.manager_status is not None:
+        return 0.0
+    has_older = any(newest_format_of(one) < 3 for one in state.nodes.each("manager", ""))
+    return 0.0 if has_older else len(state.nodes) // RETURNS_A_SECOND  # it would not wait
 
 
 def has_changed(sent: SessionMessage | None, message: SessionMessage) -> bool:

@@ -81,7 +81,8 @@ class SessionMessage(ObjectStruct, frozen=True, kw_only=True, gc=False):
     report what it uses, `paths` to look for paths, `lines` to open lines to managers, once for each
     ID. `generation` is that of the cluster: a node ignores managers of an older generation than it
     knows. `heartbeat_key` is the secret for `cluster.rpc.heartbeat_connection`, "" from earlier
-    releases. With `is_crowded` the node opens no second connection for its assignments.
+    releases. With `is_crowded` the node opens no second connection for its assignments. If the
+    leader is lost, the node waits for a random part of `spread_s` before it registers again.
     """
 
     session_id: str
@@ -99,6 +100,7 @@ class SessionMessage(ObjectStruct, frozen=True, kw_only=True, gc=False):
     heartbeat_key: str = ""
     paths: tuple[PathsOrder, ...] = ()
     is_crowded: bool = False
+    spread_s: float = 0.0
 
 
 class ReportRequest(ObjectStruct, Generic[Report], frozen=True, kw_only=True, gc=False):

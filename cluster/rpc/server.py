@@ -35,6 +35,7 @@ from __future__ import annotations
 import asyncio
 import functools
 import itertools
+import math
 import socket
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
@@ -91,6 +92,10 @@ HANDSHAKE_FAILED: Final = (
 FEW_CONNECTIONS: Final = 32
 """Further connections pass the `connection_gate`, and their calls have a queue of their own."""
 
+_CROWDED_S: Final = 600.0
+"""For how long that holds afterwards. A follower's connections end with their redirect, and each
+would otherwise make room for the next one in Raft's queue."""
+
 _CLOCK_DIGITS: Final = 20
 _ADDRESS_MARK: Final = "-from-"
 """Stands before the client's address in the name of a relayed connection."""
@@ -127,6 +132,7 @@ class RpcServer:
         self._methods: dict[str, grpc.RpcMethodHandler[bytes, bytes]] = {}
         self._queues: dict[bool, CallQueue] = {}  # by whether it is the preferred one
         self._connections = 0
+        self._crowded_until_s = -math.inf
         self._gate = ConnectionGate()
         # by the address that gRPC sees
         self._unauthenticated: dict[str, UnauthenticatedClient] = {}
@@ -222,7 +228,10 @@ class RpcServer:
         `is_urgent`, as those between managers are, does not wait behind those of many nodes.
         """
         address = connection.getpeername()[0].partition("%")[0]
-        is_preferred = is_urgent or self._connections < FEW_CONNECTIONS
+        now_s = self.clock.monotonic_s()
+        if self._connections >= FEW_CONNECTIONS:
+            self._crowded_until_s = now_s + _CROWDED_S
+        is_preferred = is_urgent or now_s > self._crowded_until_s
         queue = await self._queue(is_preferred=is_preferred)
         if not is_preferred and not await self._gate.enter(connection, queue.catch_up):
             return

@@ -73,6 +73,7 @@ class FakeManagers:
         self.late_beats = 0  # so many are not answered in time
         self.is_cut_off = False
         self.is_crowded = False
+        self.spread_s = 0.0
         self.turns_away = 0  # so many new connections to the leader
         self.report_errors: list[Exception] = []
         self.used_links: set[FakeLink] = set()
@@ -169,6 +170,7 @@ class FakeLink:
                 generation=managers.generations.get(self._addr, 0),
                 heartbeat_key=managers.key,
                 is_crowded=managers.is_crowded,
+                spread_s=managers.spread_s,
             )
             await managers.ended.wait()
             return
@@ -613,3 +615,19 @@ async def test_a_node_that_the_leader_turns_away_spares_the_other_managers(tmp_p
         managers.turns_away, managers.refuses_beats = 1, True
         await until(lambda: len(managers.sessions) == 2)
         assert managers.connected == ["m1:1", "m2:1", "m1:1", "m1:1"]
+
+
+async def test_a_node_waits_for_its_turn_only_at_a_new_leader_and_not_for_a_lease(
+    tmp_path: Path,
+) -> None:
+    async with at_work(tmp_path) as bench:
+        managers = bench.managers
+        managers.is_crowded, managers.spread_s, managers.refuses_beats = True, 1e9, True
+        await until(lambda: len(managers.sessions) == 2 and bench.session.is_open)
+        managers.leader = "m2:1"
+        await until(lambda: not bench.session.is_open)
+        await asyncio.sleep(0.3)
+        assert len(managers.sessions) == 2
+        with pytest.raises(Unavailable):
+            await bench.session.call(methods.RENEW_LEASE, Empty(), timeout_s=1)
+        await until(lambda: len(managers.sessions) == 3)

@@ -104,6 +104,20 @@ async def test_managers_do_not_wait_behind_nodes(monkeypatch: pytest.MonkeyPatch
             await asyncio.wait_for(manager.connect(), 0.2)
 
 
+async def test_a_connection_that_ends_makes_no_room_for_nodes_in_the_managers_queue(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(server_module, "FEW_CONNECTIONS", 1)
+    async with serving() as manager:
+        for channel in (await manager.connect(), await manager.connect()):
+            await channel.close()
+        while manager.server._connections:
+            await asyncio.sleep(0.01)
+        monkeypatch.setattr(ConnectionGate, "enter", lambda *_: asyncio.Event().wait())
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(manager.connect(), 0.5)
+
+
 async def test_an_open_stream_keeps_no_message_that_was_sent() -> None:
     async with serving() as manager:
         channel = await manager.connect()
