@@ -159,10 +159,14 @@ async def connected(
     ):
         works = [requests.run, *duties]
         for node in nodes:
-            works += [node.lines.run, node.steps.recover, node.engine.serve]
+            works += [node.lines.run, node.steps.recover]
         tasks = [group.create_task(work()) for work in works]
+        engines = [group.create_task(node.engine.serve()) for node in nodes]
         for node in nodes:
             await node.steps._is_recovered.wait()
         yield f"{host}:{port}"
         for task in tasks:
+            task.cancel()
+        await asyncio.wait(tasks)  # a pause guard ends only when its engine has responded
+        for task in engines:
             task.cancel()
