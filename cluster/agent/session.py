@@ -149,6 +149,7 @@ class Session:
         self._had_opened = True  # whether the last attempt opened a session; True before the first
         self._period_s = 0.0  # of heartbeats; the more nodes a manager has, the longer
         self._is_crowded, self._spread_s = False, 0.0  # see `SessionMessage`
+        self._is_returning = False  # to a new leader, together with many others
         self._turn_s = 0.0  # how long to wait once a manager can be reached again
         self._is_urgent = asyncio.Event()  # ends that wait
         self._failures: dict[tuple[str, str], int] = {}  # by address and reason, since a session
@@ -196,8 +197,7 @@ class Session:
                 failures = 0
             failures += 1
             self._log_failure(addr, error)
-            if self._had_opened and self._spread_s and await self._is_leader_lost(addr, error):
-                self._turn_s = self._spread_s * self.rng.random()
+            await self._choose_turn(addr, error)
             if not isinstance(error, LeaderRedirect) or self._error is None:
                 self._error = error
             if isinstance(error, EngineOutage):
@@ -212,6 +212,13 @@ class Session:
             elif not isinstance(error, DescriptionChanged):
                 self._next_addr = self._after(addr)
             await asyncio.sleep(self._pause_s(error, failures))
+
+    async def _choose_turn(self, addr: str, error: ClusterError) -> None:
+        """Spread the return to a new leader, and again if that has too much to do."""
+        if self._had_opened:
+            self._is_returning = bool(self._spread_s) and await self._is_leader_lost(addr, error)
+        if self._is_returning and (self._had_opened or isinstance(error, TurnedAway | NoResponse)):
+            self._turn_s = self._spread_s * self.rng.uniform(0 if self._had_opened else 0.5, 1)
 
     async def _is_leader_lost(self, addr: str, error: ClusterError) -> bool:
         """Whether the sessions of all nodes have ended; a leader that stays waits less long."""
@@ -413,7 +420,7 @@ class Session:
                 first = await anext(messages)
         except TimeoutError as error:
             self._timeouts[self._addr_now] = self._timeouts.get(self._addr_now, 0) + 1
-            raise Unavailable(f"no response within {timeout_s:.1f} s") from error
+            raise NoResponse(f"no response within {timeout_s:.1f} s") from error
         except NotConnected as error:
             if self._is_crowded:
                 raise TurnedAway(str(error)) from error
@@ -599,6 +606,10 @@ class DescriptionChanged(Unavailable):
 
 class TurnedAway(Unavailable):
     """The manager of a large cluster can be reached, but has closed the new connection."""
+
+
+class NoResponse(Unavailable):
+    """The manager has not responded to a registration in time."""
 
 
 class SessionEnded(Unavailable):

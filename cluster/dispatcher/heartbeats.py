@@ -38,6 +38,9 @@ SPARE_PERIODS: Final = 30.0
 """The most that one silence is extended by, beyond the time that the manager has lost. So a dead
 node is found even if the manager is never idle."""
 
+SPARE_ATTEMPTS: Final = 4
+"""In addition, a node of a large cluster gets the pauses of this many attempts at a new leader."""
+
 _OVERDUE_PERIODS: Final = 1.5
 _LONG_DELAY_S: Final = 2.0
 _JITTER: Final = 0.1
@@ -52,13 +55,15 @@ class _Watched(msgspec.Struct, kw_only=True, gc=False):
     session_id: str  # "" for a node that has not registered yet
     heard_s: float
     deadline_s: float
+    extra_s: float = 0.0  # for how long it may put off each attempt to return to a new leader
     spared_s: float = 0.0  # see `SPARE_PERIODS`
     is_extended: bool = False  # its deadline was extended once
 
     def spare(self, most_s: float, now_s: float, period_s: float) -> None:
         """Extend the deadline, but not beyond the time to register again."""
-        missing_s = now_s + _return_s(period_s) - self.deadline_s
-        spare_s = max(0.0, min(most_s, missing_s, SPARE_PERIODS * period_s - self.spared_s))
+        missing_s = now_s + _return_s(period_s) + self.extra_s - self.deadline_s
+        left_s = SPARE_PERIODS * period_s + SPARE_ATTEMPTS * self.extra_s - self.spared_s
+        spare_s = max(0.0, min(most_s, missing_s, left_s))
         self.deadline_s += spare_s
         self.spared_s += spare_s
 
@@ -80,15 +85,21 @@ class Heartbeats:
     ) -> None:
         """Give a node without a session the longer grace period to open one."""
         self._nodes[node_id] = _Watched(
-            session_id="", heard_s=now_s, deadline_s=now_s + _return_s(period_s) + extra_s
+            session_id="",
+            heard_s=now_s,
+            deadline_s=now_s + _return_s(period_s) + extra_s,
+            extra_s=extra_s,
         )
 
     def open_session(self, node_id: NodeId, session_id: str, now_s: float, period_s: float) -> None:
         """Watch a session, in place of the node's earlier one."""
-        if node_id in self._nodes and not self._nodes[node_id].session_id:
+        before = self._nodes.get(node_id)
+        if before is not None and not before.session_id:
             self._returned.add(node_id)
+        extra_s = before.extra_s if before else 0.0  # the node may have given up this attempt
+        deadline_s = now_s + GRACE_FACTOR * period_s + extra_s
         self._nodes[node_id] = _Watched(
-            session_id=session_id, heard_s=now_s, deadline_s=now_s + GRACE_FACTOR * period_s
+            session_id=session_id, heard_s=now_s, deadline_s=deadline_s, extra_s=extra_s
         )
 
     def beat(self, node_id: NodeId, session_id: str, now_s: float, period_s: float) -> float:
@@ -99,6 +110,7 @@ class Heartbeats:
         """
         self.check(node_id, session_id)
         next_s = period_s * (1.0 - _JITTER + 2.0 * _JITTER * self._draw())
+        self._nodes[node_id].extra_s = 0.0
         self.open_session(node_id, session_id, now_s, next_s)
         return next_s
 

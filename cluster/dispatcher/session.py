@@ -24,8 +24,8 @@ from cluster.store.state import ClusterState
 CROWDED_NODES: Final = 100
 """With more nodes, a second connection for each takes too much of the leader's memory."""
 
-RETURNS_A_SECOND: Final = 20
-"""The rate at which the nodes of such a cluster return to a new leader; each takes it 25 ms."""
+RETURNS_A_SECOND: Final = 12
+"""The rate at which the nodes of such a cluster return to a new leader; it takes half of a core."""
 
 Order = DiagnosisOrder | CountersOrder | ImagesOrder | PathsOrder | UsageOrder | LineOrder
 """What a node is told in its session's messages, until it has responded."""

@@ -46,6 +46,10 @@ BATCH_DELAY_S: Final = 0.05
 REPLY_DELAY_S: Final = 0.1
 """A call waits this long for the member's replies; later ones are sent by a call of their own."""
 
+QUICK_RETRIES: Final = 20
+RETRY_DELAY_S: Final = 0.2
+"""After that many failed calls in a row, the next ones are this far apart."""
+
 KEPT_ROUND_TRIPS: Final = 50
 """The link is judged by this many calls: five seconds of heartbeats."""
 
@@ -158,6 +162,8 @@ class MemberLink:
                     self._small.clear()
                     call = group.create_task(self._send_small(batch))
                     await asyncio.wait({call}, timeout=BATCH_DELAY_S)
+                    if self._failures > QUICK_RETRIES:  # each read would open a new connection
+                        await asyncio.sleep(RETRY_DELAY_S)
         finally:
             await self._connection.close()
             await self._bulk_connection.close()

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -631,3 +632,17 @@ async def test_a_node_waits_for_its_turn_only_at_a_new_leader_and_not_for_a_leas
         with pytest.raises(Unavailable):
             await bench.session.call(methods.RENEW_LEASE, Empty(), timeout_s=1)
         await until(lambda: len(managers.sessions) == 3)
+
+
+@pytest.mark.parametrize(("turns_away", "turns"), [(0, 1), (2, 3)])
+async def test_a_node_that_a_new_leader_turns_away_waits_for_another_turn(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, turns_away: int, turns: int
+) -> None:
+    async with at_work(tmp_path) as bench:
+        managers, waited = bench.managers, AsyncMock()
+        managers.is_crowded, managers.spread_s = True, 1e9
+        monkeypatch.setattr(bench.session._is_urgent, "wait", waited)
+        await until(lambda: bench.session.is_open)
+        managers.leader, managers.turns_away = "m2:1", turns_away
+        await until(lambda: len(managers.sessions) == 2)
+        assert waited.await_count == turns

@@ -160,13 +160,16 @@ async def test_reports_that_arrive_one_by_one_share_writes_only_in_a_large_clust
 @in_virtual_time
 async def test_a_new_leader_waits_as_long_as_nodes_may_put_off_their_return() -> None:
     async with cluster(400) as (store, (first, last, *_)):
-        await asyncio.sleep((await first.register()).spread_s + GRACE_FACTOR)
-        assert down(store) == ["w0"]  # which has sent no heartbeat
+        message = await first.register()
+        await first.beat()
+        await last.register()  # and gives up before the response
+        await asyncio.sleep(message.spread_s + GRACE_FACTOR)
+        assert down(store) == ["w0"]
         await asyncio.sleep(SPARE_PERIODS)
         assert last.caller.node_id in down(store)
 
 
-@pytest.mark.parametrize(("features", "spread_s"), [(FORMAT_FEATURES, 10), (("format 2",), 0)])
+@pytest.mark.parametrize(("features", "spread_s"), [(FORMAT_FEATURES, 16), (("format 2",), 0)])
 @in_virtual_time
 async def test_nodes_put_off_their_return_only_if_every_manager_would_wait(
     features: tuple[str, ...], spread_s: float
