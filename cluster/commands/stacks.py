@@ -192,7 +192,7 @@ def deploy_stack(
         if not message and not has_run and has_failed(tx.state, services_of_stack(tx.state, name)):
             message = AFTER_FAILURE.format(former)
     drop_services(tx, giving_way)
-    made = _create_objects(tx, name, wanted, new_id, attempt)
+    made = create_objects(tx, name, wanted, new_id, attempt)
     ids: list[ServiceId] = []
     released = _released_ports(tx.state, wanted)
     refused = {one.new: one for one in reversed(writers) if one.is_new and one.is_refused}
@@ -234,7 +234,7 @@ def _deploy_service(
     outgoing: Collection[str],
 ) -> Accepted:
     """Create or update a service; it may take ports that services in `released` give up."""
-    spec = _with_file_ids(tx.state, wanted.spec)
+    spec = with_file_ids(tx.state, wanted.spec)
     if not wanted.service_id:
         return create_service(
             tx, spec, new_id, wanted.auth, released, outgoing=outgoing, must_start=True
@@ -308,9 +308,10 @@ def _has_subnet(network: NetworkSpec) -> bool:
     return network.ipam is not None and any("." in one.subnet for one in network.ipam.config)
 
 
-def _create_objects(
-    tx: Transaction, name: str, wanted: Deployment, new_id: NewId, attempt: Attempt
+def create_objects(
+    tx: Transaction, name: str, wanted: Deployment, new_id: NewId, attempt: Attempt = _naming
 ) -> _Created:
+    """Create the networks, secrets and configs of a deployment."""
     networks = tuple(NetworkId(new_id()) for _ in wanted.networks)
     # those with a subnet of their own come first: the others could get it
     pairs = sorted(
@@ -576,7 +577,7 @@ def _restore_service(
     return service.id
 
 
-def _with_file_ids(state: ClusterState, spec: ServiceSpec) -> ServiceSpec:
+def with_file_ids(state: ClusterState, spec: ServiceSpec) -> ServiceSpec:
     """Add the IDs of secrets and configs that the spec refers to by name only."""
 
     def change(kind: FileKind, file_id: str, name: str) -> tuple[str, str]:

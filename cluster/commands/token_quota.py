@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from cluster.commands.name_owners import OtherStacks
 from cluster.errors import PermissionDenied
@@ -214,6 +215,8 @@ def _items_of_stacks(state: ClusterState) -> Iterator[tuple[str, StoredObject]]:
     """Yield the objects that users create in stacks, with the stack's name."""
     for item in (*state.services, *state.networks, *state.secrets, *state.configs):
         yield stack_of(item.spec.labels), item
+    for run in filter(None, map(state.service_of, state.tasks.find("one-off", ""))):
+        yield stack_of(run.spec.labels), replace(run, spec=replace(run.spec, mode=None))
     for stack in state.stacks:
         yield stack.name, stack
     for revision in state.revisions:

@@ -103,10 +103,10 @@ def check_change(
     for item in (former, change.item):
         if item is not None:
             _check_owner(state, before, item, token)
-    if isinstance(change.item, Task) and change.item.is_restarted:
-        restarted = state.service(change.item.service_id)
-        if restarted is not None:
-            check_service(token, state, restarted.spec, others)
+    if isinstance(change.item, Task) and (change.item.is_restarted or change.item.one_off):
+        started = state.service_of(change.item)
+        if started is not None:
+            check_service(token, state, started.spec, others)
     if isinstance(change, Deleted) or not isinstance(change.item, Service):
         return
     spec = change.item.spec
@@ -279,20 +279,20 @@ def _check_login(former: Service, service: Service, token: DeployToken) -> None:
     """Check that a stored registry login is only sent to the registry that it was stored for."""
     login = service.registry_auth
     given = {
-        (former.registry_auth, _registry(former.spec)),
-        (former.previous_registry_auth, _registry(former.previous_spec)),
+        (former.registry_auth, registry_of(former.spec)),
+        (former.previous_registry_auth, registry_of(former.previous_spec)),
     }
     known = {registry for auth, registry in given if auth == login}
-    if login is not None and known and _registry(service.spec) not in known:
+    if login is not None and known and registry_of(service.spec) not in known:
         raise denied(
             token,
             f"use the stored registry login of service {service.spec.name} for "
-            f"{_registry(service.spec)}",
+            f"{registry_of(service.spec)}",
             "send the login for that registry (--with-registry-auth)",
         )
 
 
-def _registry(spec: ServiceSpec | None) -> str:
+def registry_of(spec: ServiceSpec | None) -> str:
     """Return the registry that a service's image comes from, "" for no image."""
     container = spec.task_template.container_spec if spec else None
     return registry_host(container.image) if container is not None else ""

@@ -20,7 +20,7 @@ from cluster.model.network_view import NodeView
 from cluster.model.network_view_change import ViewChange, difference
 from cluster.model.registry_login import RegistryLogin
 from cluster.model.secrets_configs import Secret
-from cluster.model.task import Task, TaskStatus
+from cluster.model.task import OneOff, Task, TaskStatus
 from cluster.model.task_state import TaskState
 from cluster.rpc.messages import AssignmentsMessage
 from cluster.store.state import ClusterState
@@ -127,8 +127,8 @@ class Assignments:
             sent, task = self._tasks.pop(task_id, None), state.task(task_id)
             if task and task.node_id == self._node_id and task.status.state >= TaskState.ASSIGNED:
                 self._tasks[task_id] = task
-                if _has_changed(sent, task):
-                    tasks.append(task)
+                if _has_changed(sent, task):  # nodes store tasks, which must not hold a login
+                    tasks.append(replace(task, one_off=OneOff()) if task.one_off else task)
             elif sent is not None:
                 removed.append(task_id)
             for needed in (self._secrets, self._configs, self._logins):
@@ -207,7 +207,8 @@ def _is_same_file(*_: object) -> bool:
 
 
 def _login(state: ClusterState, service_id: ServiceId) -> RegistryLogin | None:
-    service = state.service(service_id)
+    run = state.tasks.get(service_id)  # a one-off task has the ID of its stand-in service
+    service = state.service_of(run) if run else state.service(service_id)
     if service is None or service.registry_auth is None:
         return None
     return RegistryLogin(service_id=service.id, auth=service.registry_auth)

@@ -41,7 +41,7 @@ from cluster.model.port_guard import FEATURE as PORTS
 from cluster.model.service import Service, ServiceSpec, numbers_of
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.stack import stack_of
-from cluster.model.task import Task
+from cluster.model.task import Stay, Task
 from cluster.model.task_state import TaskState
 from cluster.store.change import Change
 from cluster.store.proxy import proxy_service
@@ -267,11 +267,15 @@ class NetworkViews:
         return networks
 
     def _update_removed(self, tasks: Iterable[Task | None]) -> set[NetworkId]:
-        """Keep the removed services of these tasks in their networks while tasks of them stay."""
+        """Keep the removed services of these tasks in their networks while tasks of them stay.
+
+        A one-off task gets a service of its own name, from which the name server knows its stack.
+        """
         networks: set[NetworkId] = set()
-        for task, stay in {t.service_id: (t, t.stay) for t in tasks if t and t.stay}.values():
-            labels = task.service_labels
-            spec = ServiceSpec(name=task.service_name, labels=labels, task_template=task.spec)
+        for task in {t.service_id: t for t in tasks if t and (t.stay or t.one_off)}.values():
+            labels, stay = task.service_labels, task.stay or Stay()
+            name = task.name if task.one_off else task.service_name
+            spec = ServiceSpec(name=name, labels=labels, task_template=task.spec)
             gone = Service(id=task.service_id, meta=task.meta, spec=spec, spec_version=0)
             gone = replace(gone, endpoint=replace(gone.endpoint, virtual_ips=stay.virtual_ips))
             stays = any(one.is_active for one in self.state.tasks_of_service(gone.id))
@@ -438,7 +442,7 @@ def _ingress_ipv6(network: Network) -> Ipv6Subnet:
 def _hostnames(task: Task) -> tuple[str, ...]:
     """Return the names by which programs in a task announce themselves to others."""
     container = task.status.container
-    if container is None:
+    if container is None or task.one_off:
         return ()
     names = {container.hostname, container.container_id[:SHORT_ID]}
     return tuple(sorted(names - {""}))

@@ -77,6 +77,7 @@ def create_payload(
             WorkingDir=spec.dir,
             Tty=spec.tty,
             OpenStdin=spec.open_stdin,
+            StdinOnce=spec.open_stdin and task.one_off is not None,  # passes on the input's end
             StopSignal=spec.stop_signal,
             Healthcheck=_healthcheck(spec.health_check, api_version),
         ),

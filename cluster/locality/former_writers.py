@@ -59,7 +59,7 @@ class FormerWriters:
         return PathIndex((storage, task) for (storage, _), task in found.items())
 
     def _given_up(self, task: Task) -> list[Storage]:
-        service = self._state.service(task.service_id)
+        service = self._state.service_of(task)
         if service is None:
             return _written_by(task)
         spec = service.spec

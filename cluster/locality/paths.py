@@ -69,7 +69,7 @@ def place_of_path(state: ClusterState, path: Storage, task: Task, now: Timestamp
 
 def nodes_of_path(state: ClusterState, path: Storage, task: Task) -> dict[NodeId, str]:
     """Return the nodes that have the data of a path for a task, with their names."""
-    service = state.service(task.service_id)
+    service = state.service_of(task)
     if service is None or not binds(state, path, service):
         return {}
     own = homes_of_path(state, path, task.service_name)

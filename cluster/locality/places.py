@@ -50,7 +50,7 @@ class VolumePlaces:
 
     def bound_volumes(self, task: Task) -> tuple[str, ...]:
         """Return the volumes that bind a task; empty if it may run without data."""
-        service = self._state.service(task.service_id)
+        service = self._state.service_of(task)
         uses = uses_of(service, task.slot, task.spec) if service is not None else ()
         bound = (use.storage for use in uses if use.is_binding)
         return tuple(one.name for one in bound if one.kind == "volume" and self._is_own(one.name))

@@ -56,7 +56,7 @@ class TaskPlaces:
 
     def needs_of(self, task: Task) -> list[Storage]:
         """Return the storage that must be on the node of a task, sorted."""
-        state, service = self._state, self._state.service(task.service_id)
+        state, service = self._state, self._state.service_of(task)
         if service is None or not all_mounts(task.spec):
             return []
         needs = self.storages.needs_of_task(task, service)
@@ -99,7 +99,7 @@ class TaskPlaces:
         counts if the recorded node is in doubt. So does a task that must follow another service,
         with which it has nothing but temporary storage.
         """
-        service = self._state.service(task.service_id)
+        service = self._state.service_of(task)
         if service is None or not service.follows_storage:
             return False
         for storage in self.needs_of(task):

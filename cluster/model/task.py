@@ -5,17 +5,23 @@ A task is never restarted: the orchestrator replaces it. `task_state` has the tr
 
 from __future__ import annotations
 
+from typing import Final
+
 from msgspec.structs import replace
 
 from cluster.model.container import Driver
 from cluster.model.endpoint import EndpointSpec, NetworkAttachment, PortConfig, VirtualIp
 from cluster.model.ids import NodeId, ServiceId, TaskId
 from cluster.model.meta import Meta
+from cluster.model.registry_login import RegistryAuth
 from cluster.model.resources import GenericResource
-from cluster.model.service import ModeName, TaskSpec
+from cluster.model.service import ModeName, ServiceMode, TaskSpec
 from cluster.model.spec_struct import Labels, ObjectStruct
 from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
+
+ONE_OFF: Final = "run"
+"""What a node reports if it accepts one-off tasks."""
 
 
 class ContainerStatus(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -46,6 +52,16 @@ class Stay(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     dependents: tuple[ServiceId, ...] = ()
     virtual_ips: tuple[VirtualIp, ...] = ()
+
+
+class OneOff(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """Marks a task of ``stack run``. No stored service has its `service_id`, so none replaces it."""
+
+    mode: ServiceMode | None = None  # of the service whose storage it uses; else that of one task
+    auth: RegistryAuth | None = None
+    made: tuple[str, ...] = ()  # IDs of networks, secrets and configs that are removed with it
+    is_detached: bool = False
+    ends_with_stack: bool = False  # its stack had services when it was created
 
 
 class Task(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="task", tag_field="kind"):
@@ -82,6 +98,7 @@ class Task(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="task", tag_fi
     default_log_driver: Driver | None = None  # of the cluster, if its spec has none
     steps: tuple[int, ...] = ()  # the numbers, from 0, of the `pre_start` steps that it runs
     stay: Stay | None = None  # it counts while the task is wanted
+    one_off: OneOff | None = None
 
     @property
     def is_of_job(self) -> bool:
@@ -98,12 +115,14 @@ class Task(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="task", tag_fi
     @property
     def name(self) -> str:
         """Name of the task, and of its container without the ID: ``web.1`` or ``web.<node id>``."""
+        if self.one_off:
+            return f"{self.service_name}-run-{self.id[:12]}"
         return f"{self.service_name}.{self.slot or self.node_id}"
 
     @property
     def container_name(self) -> str:
         """Name of the task's container, as Docker Swarm names it."""
-        return f"{self.name}.{self.id}"
+        return self.name if self.one_off else f"{self.name}.{self.id}"
 
     @property
     def is_wanted(self) -> bool:

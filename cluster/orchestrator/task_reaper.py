@@ -86,7 +86,7 @@ class TaskReaper:
             for task in state.tasks_of_service(ServiceId(service_id), place)
         ]
         if service_id not in state.services:
-            reaping.remove_together(tasks)
+            reaping.remove_together([task for task in tasks if not _is_kept_run(task)])
         else:
             reaping.remove_each(t for t in tasks if t.desired_state is TaskState.REMOVE)
             cluster = state.cluster
@@ -107,6 +107,10 @@ def _keys_of(state: ClusterState, task: Task) -> tuple[str, ...]:
         if any(_is_present(state, one.node_id) for one in live):
             return ()
     return (task.service_id,)
+
+
+def _is_kept_run(task: Task) -> bool:
+    return task.one_off is not None and task.desired_state < TaskState.REMOVE
 
 
 def _is_present(state: ClusterState, node_id: NodeId) -> bool:

@@ -21,7 +21,7 @@ from cluster.model.ipv6 import FEATURE as IPV6
 from cluster.model.node import NETWORK_PLUGIN
 from cluster.model.placement import Platform
 from cluster.model.resources import GenericResource
-from cluster.model.task import Task
+from cluster.model.task import ONE_OFF, Task
 from cluster.scheduler.node_load import NodeLoad
 from cluster.scheduler.requirements import Requirements, SlotId, reservations_of, slot_id_of
 from stack.engine_api.project_files import FEATURE as PROJECT_FILES
@@ -187,6 +187,12 @@ def _has_project_files(load: NodeLoad, _: Requirements, __: Allowance) -> bool:
 def _takes_entry(load: NodeLoad, _: Requirements, __: Allowance) -> bool:
     """The node lets the leader into the proxy's container, and the proxy to the services."""
     return load.node.supports(ENTRY)
+
+
+@_filter("one-off", lambda r: r.node.is_one_off, "stackd is too old or forbids exec on {}")
+def _takes_one_offs(load: NodeLoad, _: Requirements, __: Allowance) -> bool:
+    """The node lets `stack run` attach to the container."""
+    return load.node.supports(ONE_OFF)
 
 
 @_filter("constraints", lambda r: r.constraints, "scheduling constraints not satisfied on {}")

@@ -45,6 +45,7 @@ class NodeRequirements(ObjectStruct, frozen=True, kw_only=True, gc=False):
     needs_ipv6: bool = False
     needs_project_files: bool = False
     is_proxy: bool = False
+    is_one_off: bool = False
     needs_disk: bool = True  # False for a task that is no new data there
 
 
@@ -91,6 +92,7 @@ def requirements_of(task: Task, state: ClusterState) -> Requirements:
             needs_networks=bool(task.networks),
             needs_encryption=any(network.is_encrypted for network in networks),
             is_proxy=(entry := proxy_service(state)) is not None and entry.id == task.service_id,
+            is_one_off=task.one_off is not None,
             needs_hooks=has_hooks(task.spec),
             needs_project_files=has_project_files(task.spec),
             needs_ipv6=any(map(has_ipv6, networks)),

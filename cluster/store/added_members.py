@@ -52,6 +52,7 @@ PASSED_OVER: Final = frozenset(
         "PortExtensions.allow",
         "PortExtensions.allow_at",
         "Service.follows_storage",  # without it, a service is placed as that manager would
+        "Task.one_off",  # without it, the task is stopped like that of a removed service
         "Task.stay",  # without it, a task of a removed service is stopped at once
         "TaskStatus.warnings",
         "VolumeHome.doubt",

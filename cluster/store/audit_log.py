@@ -229,6 +229,8 @@ def _changes_of(change: Change, before: ClusterState) -> Iterator[AuditedChange]
         case Network() | Secret() | Config():
             kind = type(item).__name__.lower()
             yield AuditedChange(deed=deed, kind=kind, name=printable(item.spec.name))
+        case Task() if item.one_off and former is None:
+            yield AuditedChange(deed=deed, kind="task", name=printable(item.name))
         case Task() if item.is_restarted and not (former and former.is_restarted):
             yield AuditedChange(deed="updated", kind="task", name=printable(item.name))
         case Node():

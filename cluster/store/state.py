@@ -184,6 +184,7 @@ class ClusterState(ObjectStruct, frozen=True, kw_only=True, gc=False, eq=False):
             "node": lambda task: (task.node_id,) if task.node_id else (),
             "state": lambda task: (task.status.state.name,),
             "load": _task_keys_by_load,  # see `carried_key`
+            "one-off": lambda t: ("",) if t.one_off and t.desired_state < TaskState.REMOVE else (),
             "move": lambda task: ("",) if task.is_moving else (),
             "network": _task_keys_by_network,
         }
@@ -234,6 +235,20 @@ class ClusterState(ObjectStruct, frozen=True, kw_only=True, gc=False, eq=False):
 
     def service(self, service_id: ServiceId) -> Service | None:
         return self.services.get(service_id)
+
+    def service_of(self, task: Task) -> Service | None:
+        """Return a task's service; for a one-off task a stand-in, so that the same rules apply."""
+        if task.one_off is None:
+            return self.service(task.service_id)
+        spec = ServiceSpec(name=task.service_name, labels=task.service_labels)
+        return Service(
+            id=task.service_id,
+            meta=task.meta,
+            spec=replace(spec, task_template=task.spec, mode=task.one_off.mode),
+            spec_version=task.spec_version,
+            registry_auth=task.one_off.auth,
+            follows_storage=True,
+        )
 
     def task(self, task_id: TaskId) -> Task | None:
         return self.tasks.get(task_id)

@@ -92,8 +92,8 @@ def converse(
         stream.close()
 
 
-def exit_code(read_state: Callable[[], Json]) -> int:
-    """Return the exit code of a process whose output has ended, 0 if it goes on without.
+def exit_code(read_state: Callable[[], Json]) -> int | None:
+    """Return the exit code of a process whose output has ended, None if it goes on without.
 
     Args:
         read_state: returns its state: Running and ExitCode. The engine notices the end of a process
@@ -102,7 +102,7 @@ def exit_code(read_state: Callable[[], Json]) -> int:
     deadline_s = time.monotonic() + _END_S
     while (state := read_state())["Running"] and time.monotonic() < deadline_s:
         time.sleep(_END_POLL_S)
-    return 0 if state["Running"] else int(state["ExitCode"] or 0)
+    return None if state["Running"] else int(state["ExitCode"] or 0)
 
 
 class DetachKeys:

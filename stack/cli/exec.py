@@ -3,22 +3,28 @@
 import os
 import signal
 import sys
-from collections.abc import Iterator
+import time
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
+from itertools import count
 from types import FrameType
+from typing import TypeVar
 
 import click
+import msgspec
 
 from stack.cli.container_terminal import converse, exit_code
 from stack.cli.task_target import find_target, reaching
 from stack.console.command_context import pass_client
-from stack.console.option_groups import Decorator, repeated_option, text_option
+from stack.console.option_groups import Decorator, option_group, repeated_option, text_option
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.containers import Containers
 from stack.engine.payloads import Json
-from stack.errors import StackError, UsageError
+from stack.errors import EngineError, StackError, UsageError
+
+T = TypeVar("T")
 
 
 def _detach_keys_option(what: str) -> Decorator:
@@ -26,81 +32,109 @@ def _detach_keys_option(what: str) -> Decorator:
     return text_option("--detach-keys KEYS", text)
 
 
+class Process(msgspec.Struct, frozen=True):
+    """The options that ``stack exec`` and ``stack run`` share."""
+
+    detach: bool
+    env: tuple[str, ...]
+    user: str
+    workdir: str
+    no_tty: bool
+    interactive: bool
+    tty: bool
+
+    def __post_init__(self) -> None:
+        if self.tty and self.no_tty:
+            raise UsageError("--tty and --no-tty contradict each other: leave out one")
+
+    @property
+    def has_terminal(self) -> bool:
+        """Whether the command gets a terminal."""
+        is_one = sys.stdin.isatty() and sys.stdout.isatty()
+        return (self.tty or is_one) and not (self.no_tty or self.detach)
+
+    @property
+    def variables(self) -> list[str]:
+        """Each as NAME=VALUE; one without a value has that of this process, if any."""
+        known = (one for one in self.env if "=" in one or one in os.environ)
+        return [one if "=" in one else f"{one}={os.environ[one]}" for one in known]
+
+
+process_options = option_group(
+    "process",
+    Process,
+    click.option("-d", "--detach", is_flag=True, help="Start the command and leave it alone."),
+    repeated_option("-e, --env NAME[=VALUE]", "Set a variable. Repeatable."),
+    text_option("-u, --user USER[:GROUP]", "Run as this user."),
+    text_option("-w, --workdir PATH", "Run in this directory."),
+    click.option("-T", "--no-tty", "--no-TTY", is_flag=True, help="Give the command no terminal."),
+    click.option("-i", "--interactive", is_flag=True, help="Accepted: input is always connected."),
+    click.option("-t", "--tty", is_flag=True, help="Give it a terminal. Default: if this is one."),
+)
+
+
 @click.command("exec", context_settings={"allow_interspersed_args": False})
 @click.argument("target", metavar="SERVICE|TASK")
 @click.argument("command", nargs=-1, required=True, metavar="COMMAND [ARG]...")
-@click.option("-d", "--detach", is_flag=True, help="Start the command and leave it alone.")
-@repeated_option("-e, --env NAME[=VALUE]", "Set a variable. Repeatable.")
-@text_option("-u, --user USER[:GROUP]", "Run as this user.", "User")
-@text_option("-w, --workdir PATH", "Run in this directory.", "WorkingDir")
-@click.option(
-    "--privileged", "Privileged", is_flag=True, help="Give the command extended privileges."
-)
-@click.option("-T", "--no-tty", is_flag=True, help="Give the command no terminal.")
-@click.option(
-    "-i", "--interactive", is_flag=True, help="Accepted as by Docker's client: input is connected."
-)
-@click.option(
-    "-t", "--tty", is_flag=True, help="Give the command a terminal. Default: if this is one."
-)
+@process_options
+@click.option("--privileged", is_flag=True, help="Give the command extended privileges.")
 @_detach_keys_option("command")
 @pass_client
-def exec_(  # noqa: PLR0913 - the options of Docker's command
+def exec_(
     client: EngineClient,
     *,
     target: str,
     command: tuple[str, ...],
-    detach: bool,
-    env: tuple[str, ...],
-    no_tty: bool,
-    interactive: bool,  # noqa: ARG001 - for the habit of typing -it
-    tty: bool,
+    process: Process,
+    privileged: bool,
     detach_keys: str,
-    **members: object,  # of the request
 ) -> int:
     """Run a command in the container of a task, on any node.
 
     SERVICE means its first running task. The command gets a terminal if this is one, and its exit
     code is that of 'stack exec'.
     """
-    if tty and no_tty:
-        raise UsageError("--tty and --no-tty contradict each other: leave out one")
-    found = find_target(client, target)
-    has_terminal = tty or (sys.stdin.isatty() and sys.stdout.isatty() and not no_tty)
-    has_terminal = has_terminal and not detach
+    found, containers = find_target(client, target), client.containers
     request: Json = {
         "Cmd": command,
-        "Env": [one if "=" in one else f"{one}={os.environ[one]}" for one in env if _is_set(one)],
-        **members,
-        "Tty": has_terminal,
-        "AttachStdin": not detach,
-        "AttachStdout": not detach,
-        "AttachStderr": not detach,
+        "Env": process.variables,
+        "User": process.user,
+        "WorkingDir": process.workdir,
+        "Privileged": privileged,
+        "Tty": process.has_terminal,
+        **dict.fromkeys(("AttachStdin", "AttachStdout", "AttachStderr"), not process.detach),
         "DetachKeys": detach_keys,
     }
-    containers = client.containers
     with reaching(client, found):
-        exec_id = containers.create_command(found.container, request)
-    if detach:
-        containers.start_command_detached(exec_id)
+        exec_id = _unpaused(found.name, lambda: containers.create_command(found.container, request))
+    if process.detach:
+        _unpaused(found.name, lambda: containers.start_command_detached(exec_id))
         return 0
-    stream, early = containers.start_command(exec_id, tty=has_terminal)
     is_over = converse(
-        stream,
-        early,
+        *_unpaused(found.name, lambda: containers.start_command(exec_id, tty=process.has_terminal)),
         has_input=True,
-        has_terminal=has_terminal,
+        has_terminal=process.has_terminal,
         resize=partial(containers.resize, f"exec/{exec_id}"),
         detach_keys=detach_keys,
     )
     if not is_over:
         say("\nthe command goes on without this terminal", err=True)
         return 0
-    return exit_code(lambda: containers.command(exec_id))
+    return exit_code(lambda: containers.command(exec_id)) or 0
 
 
-def _is_set(variable: str) -> bool:
-    return "=" in variable or variable in os.environ
+def _unpaused(name: str, request: Callable[[], T]) -> T:
+    """Send a request, and repeat it for two minutes while the container is paused."""
+    for attempt in range(240):
+        try:
+            return request()
+        except EngineError as error:
+            if "is paused" not in str(error):
+                raise
+        if not attempt:
+            say(f"{name} is paused, as for a backup or transfer of its volume: waiting", err=True)
+        time.sleep(0.5)
+    raise StackError(f"{name} is still paused: try again later, or end a 'docker pause' of it")
 
 
 @click.command()
@@ -128,12 +162,10 @@ def attach(
         config = containers.inspect(container)["Config"]
     has_terminal = bool(config["Tty"])
     has_input = bool(config["OpenStdin"]) and not no_stdin
-    query = {"stream": 1, "stdout": 1, "stderr": 1, "stdin": int(has_input)}
-    stream, early = containers.attach(container, {**query, "detachKeys": detach_keys or None})
-    with _passed_signals(containers, container, is_wanted=sig_proxy and not has_terminal):
+    attached = containers.attach(container, detach_keys, has_input=has_input)
+    with passed_signals(containers, container, is_wanted=sig_proxy and not has_terminal):
         is_over = converse(
-            stream,
-            early,
+            *attached,
             has_input=has_input,
             has_terminal=has_terminal,
             resize=partial(containers.resize, f"containers/{container}"),
@@ -142,14 +174,17 @@ def attach(
     if not is_over:
         say("\nthe task goes on without this terminal", err=True)
         return 0
-    return exit_code(lambda: containers.inspect(container)["State"])
+    return exit_code(lambda: containers.inspect(container)["State"]) or 0
 
 
 @contextmanager
-def _passed_signals(containers: Containers, container: str, *, is_wanted: bool) -> Iterator[None]:
-    """Send signals that this process gets to the container."""
+def passed_signals(containers: Containers, container: str, *, is_wanted: bool) -> Iterator[None]:
+    """Send signals that this process gets to the container; the third Ctrl-C is for this one."""
+    interrupts = count(1)
 
     def send(number: int, _frame: FrameType | None) -> None:
+        if number == signal.SIGINT and next(interrupts) == 3:
+            raise KeyboardInterrupt
         with suppress(StackError):  # it has ended
             containers.kill(container, signal.Signals(number).name)
 

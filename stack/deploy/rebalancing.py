@@ -39,7 +39,7 @@ def wait_until_empty(
         }
         reasons = {
             str(task["Status"]["Err"])
-            for task in client.tasks({"service": sorted(services)} if services else None)
+            for task in client.tasks()
             if task.get("ServiceID") in services
             and task.get("DesiredState") in ("ready", "running")
             and task.get("Status", {}).get("Err")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Final
 from urllib.parse import quote
 
@@ -61,9 +61,10 @@ class Containers:
         """Return a command: Running and ExitCode."""
         return self._connection.request("GET", f"/exec/{exec_id}/json")
 
-    def attach(self, container: str, query: Mapping[str, object]) -> tuple[RawStream, bytes]:
+    def attach(self, container: str, keys: str = "", *, has_input: bool) -> tuple[RawStream, bytes]:
         """Attach to a container; returns its input and output, and what has arrived already."""
-        path = _path(container, "attach")
+        path, output = _path(container, "attach"), {"stream": 1, "stdout": 1, "stderr": 1}
+        query = {**output, "stdin": int(has_input), "detachKeys": keys or None}
         response, stream = self._connection.begin("POST", path, query, upgrade="tcp")
         return stream, response.early_data()
 

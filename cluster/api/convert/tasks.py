@@ -29,6 +29,8 @@ def task_json(task: Task, state: ClusterState, *, with_swap: bool = False) -> di
     if with_swap:
         show_swap(shown["Spec"], task.spec)
     shown["ServiceID"] = task.service_id
+    if task.one_off:
+        shown["Name"] = task.name
     if task.slot:
         shown["Slot"] = task.slot
     if task.node_id:

@@ -123,7 +123,7 @@ async def make_revision(api: RequestContext, request: ApiRequest) -> web.StreamR
     for config in wanted.configs:
         api.check_own("config", config.name, config.labels)
     for network in wanted.networks:
-        await _check_network(api, network)
+        await check_network(api, network)
     _check_named(api, wanted)
 
     def deploy(tx: Transaction) -> Deployed:
@@ -143,7 +143,7 @@ async def try_revision(api: RequestContext, request: ApiRequest) -> web.StreamRe
     refusals = {}
     for network in wanted.networks:
         try:
-            await _check_network(api, network)
+            await check_network(api, network)
         except (AlreadyExists, PermissionDenied) as error:
             is_denied = isinstance(error, PermissionDenied)
             refusals["network", network.name] = Refusal("Name", str(error), is_denied)
@@ -176,7 +176,8 @@ async def try_revision(api: RequestContext, request: ApiRequest) -> web.StreamRe
     return json_response(answer)
 
 
-async def _check_network(api: RequestContext, network: NetworkSpec) -> None:
+async def check_network(api: RequestContext, network: NetworkSpec) -> None:
+    """Refuse a new network that is not the caller's, or whose name the leader's engine has."""
     api.check_own("network", network.name, network.labels)
     if await is_local_name(api, network.name):
         raise AlreadyExists(taken_by_local_network(network.name, "the leader"))

@@ -263,7 +263,7 @@ def _check_token(api: RequestContext, task: Task) -> None:
     token = api.caller.token
     if token is None:
         return
-    service = api.state.service(task.service_id)
+    service = api.state.service_of(task)
     if service is None:
         raise NotFound(f"No such container: the service of task {task.name} was removed")
     spec = replace(service.spec, task_template=task.spec)

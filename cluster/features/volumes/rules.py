@@ -149,6 +149,7 @@ def plan_moves(
             continue  # `why_held` looks at it
         source = source_of(state, one, now)
         _check_one_node(state, one)
+        _check_runs(state, one)
         labels = next(volume.labels for volume in source.volumes or () if volume.name == one)
         parts.append(Part(one, source, labels))
     for service in _services_of(state, names):
@@ -269,10 +270,17 @@ def check_pause(state: ClusterState, name: str, node_id: NodeId) -> None:
     Raises:
         FailedPrecondition: one does not.
     """
+    _check_runs(state, name)
     tasks = state.tasks.find("load", carried_key(node_id))
     users = {t.service_id for t in tasks if any(volume.name == name for volume in volumes_of(t))}
     for service in filter(None, map(state.service, sorted(users))):
         _check_restart(service)
+
+
+def _check_runs(state: ClusterState, name: str) -> None:
+    for task in state.tasks.find("one-off", ""):
+        if task.is_active and task.node_id and any(one.name == name for one in volumes_of(task)):
+            raise FailedPrecondition(f"{task.name} uses volume {name}: wait until it has ended")
 
 
 def _check_one_node(state: ClusterState, name: str) -> None:

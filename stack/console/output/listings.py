@@ -123,7 +123,7 @@ def _task_row(
     state = status.get("State", "").capitalize()
     return {
         "ID": short_id(task["ID"]),
-        "Name": f"{name}.{task.get('Slot') or node_id}",
+        "Name": task.get("Name") or f"{name}.{task.get('Slot') or node_id}",
         "Image": _image(task.get("Spec") or {}),
         "Node": nodes.get(node_id, node_id),
         "DesiredState": task.get("DesiredState", "").capitalize(),

@@ -93,6 +93,7 @@ class BackupRestores(msgspec.Struct, frozen=True):
             state = self.store.view()
             reader, users = restoring_service(state, name), users_of(state, home, [name])
             tasks = [one for one in users if one.id not in ended and one.service_name == reader]
+            tasks = [one for one in tasks if not one.one_off]
             if any(task.running_since for task in tasks):
                 return
             for task in (one for one in tasks if one.status.error and one.status.state.is_terminal):

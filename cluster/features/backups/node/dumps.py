@@ -64,6 +64,8 @@ async def prepare_restore(engine: Engine, task: Task) -> None:
     """
     commands = {name: policy.restore for name, policy in policies_of(task)}
     async for name, root, directory in _waiting(engine, task):
+        if task.one_off:
+            raise FailedPrecondition(f"volume {name} is still a dump: start its service first")
         if (service := (directory / _SERVICE).read_text()) not in ("", task.service_name):
             raise Unavailable(
                 f"waiting: {service} has not restored volume {name} from its dump yet"

@@ -1,0 +1,1 @@
+"""One-off tasks, which ``stack run`` starts with the settings of a service."""

@@ -1,0 +1,85 @@
+"""Handles requests for one-off tasks, an extension of the API."""
+
+from typing import Final
+
+from aiohttp import web
+
+from cluster.api.context import RequestContext
+from cluster.api.convert.tasks import task_json
+from cluster.api.error_response import empty_response, json_response
+from cluster.api.payloads.stacks import decode_deployment
+from cluster.api.query import strict_flag
+from cluster.api.request import ApiRequest
+from cluster.api.routes.stacks import check_network
+from cluster.api.routing import NOT_AUDITED, Routes
+from cluster.commands.token_scope import denied
+from cluster.errors import InvalidArgument, NotFound
+from cluster.features.run.leader import RunLeases
+from cluster.features.run.rules import create_run, end_runs, start_run
+from cluster.model.task import Task
+from cluster.model.task_state import TaskState
+from cluster.task_group import wait_at_most
+
+ROUTES = Routes()
+
+_WAIT_S: Final = 3.0
+
+
+@ROUTES.add("POST", "/stackyard/runs", audit="run", tokens="stack")
+async def make_run(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Create a one-off task from a deployment with one service; it needs no lock of the stack."""
+    store, detach = api.store, strict_flag(request.query, "detach")
+    _check_token(api)
+    wanted = decode_deployment(await request.body(), request.version)
+    if len(wanted.services) != 1:
+        raise InvalidArgument(f"Services: there are {len(wanted.services)}, and a run takes one")
+    api.check_own("service", wanted.services[0].spec.name, wanted.services[0].spec.labels)
+    for network in wanted.networks:
+        await check_network(api, network)
+    task = await store.update(lambda tx: create_run(tx, wanted, api.new_id, is_detached=detach))
+    return json_response({"ID": task.id}, status=201)
+
+
+@ROUTES.add("POST", "/stackyard/runs/{id}", audit=NOT_AUDITED, tokens="stack")
+async def renew_run(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Renew the lease of a one-off task, and show it once it is in the state ``until``, or in 3 s.
+
+    Waiting for ``running`` starts it.
+    """
+    store, task_id = api.node.store(), _find(api, request).id
+    until = TaskState.__members__.get(request.query.get("until", "new").upper())
+    if until is None:
+        raise InvalidArgument("until: expected the state of a task, such as ready or running")
+    api.node.part(RunLeases).renewed_s[task_id] = api.clock.monotonic_s()
+    if until is TaskState.RUNNING:
+        await store.update(lambda tx: start_run(tx, task_id))
+
+    async def wait() -> None:
+        async with store.subscribe() as feed:
+            changes = aiter(feed)
+            while (task := store.view().task(task_id)) and task.status.state < until:
+                await anext(changes)
+
+    await wait_at_most(_WAIT_S, wait())
+    return json_response(task_json(_find(api, request), api.state))
+
+
+@ROUTES.add("DELETE", "/stackyard/runs/{id}", audit=NOT_AUDITED, tokens="stack")
+async def delete_run(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Stop and remove a one-off task."""
+    store, task = api.node.store(), _find(api, request)
+    await store.update(lambda tx: end_runs(tx, [task.id]))
+    return empty_response(204)
+
+
+def _find(api: RequestContext, request: ApiRequest) -> Task:
+    _check_token(api)
+    task = api.state.tasks.get(request.parameter("id"))
+    if task is None or task.one_off is None:
+        raise NotFound(f"one-off task {request.parameter('id')} not found: it has been removed")
+    return task
+
+
+def _check_token(api: RequestContext) -> None:
+    if (token := api.caller.token) is not None and "exec" not in token.allowed:
+        raise denied(token, "run a command", "let an administrator make a token with --allow exec")

@@ -1,0 +1,134 @@
+"""``stack run``: runs a command once, in a new container with the settings of a service.
+
+`run_settings` finds those. The managers drop what a one-off task must not have.
+"""
+
+import shlex
+import threading
+import time
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+import click
+
+from stack.cli.container_terminal import converse, exit_code
+from stack.cli.exec import Process, passed_signals, process_options
+from stack.cli.run_settings import run_request
+from stack.console.command_context import if_unsupported, pairs, pass_client, print_warnings
+from stack.console.option_groups import repeated_option
+from stack.console.project import source_options
+from stack.console.terminal import say
+from stack.engine.client import EngineClient
+from stack.engine.payloads import Json
+from stack.errors import EngineUnreachable, StackError, Unavailable, Unschedulable
+
+_RUNS = "/stackyard/runs"
+_LIFE = ("new", "pending", "assigned", "accepted", "preparing", "ready", "starting", "running")
+_RENEWAL_S = 5.0
+_RETRIES = 60  # one a second, while there is no leader
+
+
+@click.command(context_settings={"allow_interspersed_args": False})
+@click.argument("service")
+@click.argument("command", nargs=-1, metavar="[COMMAND [ARG]...]")
+@process_options
+@click.option("--entrypoint", type=shlex.split, metavar="COMMAND", help="Replace the entrypoint.")
+@repeated_option("-l, --label KEY=VALUE", "Label the container. Repeatable.")
+@repeated_option("-v, --volume SOURCE:TARGET", "Add a mount, as in the file. Repeatable.")
+@click.option("--rm", is_flag=True, expose_value=False, help="Accepted: it is always removed.")
+@click.option("--no-deps", is_flag=True, help="Do not start the services that it depends on.")
+@click.option("--build", is_flag=True, help="Build the image first.")
+@click.option("--with-registry-auth", "with_login", is_flag=True, help="Send your registry login.")
+@source_options
+@pass_client
+def run(
+    client: EngineClient,
+    command: tuple[str, ...],
+    process: Process,
+    entrypoint: list[str] | None,
+    label: tuple[str, ...],
+    **choice: Any,
+) -> int:
+    """Run a command in a new container of a service, on the node that has its data.
+
+    It has the deployed settings. With -c, -v or --build, or if SERVICE is not deployed, it has
+    those of the compose file. The command's exit code is that of 'stack run'.
+    """
+    labels, request = pairs("--label", label), run_request(client, **choice)
+    container = request["Services"][0]["Spec"]["TaskTemplate"]["ContainerSpec"]
+    if entrypoint is not None:
+        container.update(Command=entrypoint or [""], Args=[])
+    literal = (one.replace("{{", '{{"{{"}}') for one in process.variables)  # no templates
+    env = {one.partition("=")[0]: one for one in (*container.get("Env", ()), *literal)}
+    given = {"Args": command, "User": process.user, "Dir": process.workdir, "Env": [*env.values()]}
+    container.update({name: value for name, value in given.items() if value})
+    container.update(TTY=process.has_terminal, OpenStdin=not process.detach)
+    container.setdefault("Labels", {}).update(labels)
+    with if_unsupported(StackError("the server cannot run this: see 'stack cluster upgrade'")):
+        made = client.request("POST", _RUNS, {"detach": int(process.detach)}, request)
+    path, is_over, stays = f"{_RUNS}/{made['ID']}", threading.Event(), False
+    threading.Thread(target=_renew, args=(client.another(), path, is_over), daemon=True).start()
+    try:
+        task = _wait(client, path, "ready")
+        if not process.detach:
+            return _attend(client, path, task, has_terminal=process.has_terminal)
+        say(_wait(client, path, "running")["Name"])
+        stays = True
+        return 0
+    finally:
+        is_over.set()
+        if not stays:
+            with suppress(StackError), client.another() as fresh:  # else its lease runs out
+                fresh.request("DELETE", path)
+
+
+def _attend(client: EngineClient, path: str, task: Json, *, has_terminal: bool) -> int:
+    """Attach before the start, so that no output is lost, and return the exit code."""
+    container, containers = task["Status"]["ContainerStatus"]["ContainerID"], client.containers
+    attached = containers.attach(container, has_input=True)
+    _wait(client, path, "running")
+    client.close()  # the server would close it during a long command, and a signal would be lost
+    resize = partial(containers.resize, f"containers/{container}")
+    with passed_signals(containers, container, is_wanted=True):
+        if not converse(*attached, has_input=True, has_terminal=has_terminal, resize=resize):
+            raise KeyboardInterrupt
+    with suppress(StackError):
+        if (code := exit_code(lambda: containers.inspect(container)["State"])) is not None:
+            return code
+    print_warnings([f"the connection to {task['Name']} was lost: waiting; Ctrl-C stops it"])
+    code = _wait(client, path, "complete")["Status"]["ContainerStatus"]["ExitCode"]
+    raise StackError(f"the command ended with exit code {code}, but input or output may be missing")
+
+
+def _wait(client: EngineClient, path: str, until: str) -> Json:
+    """Return the task once it has reached a state or exited, and say what it waits for."""
+    earlier, said = _LIFE[: (*_LIFE, "complete").index(until)], ""
+    while True:
+        task = _ask(client, path, until)
+        name, state, error = task["Name"], task["Status"]["State"], task["Status"].get("Err", "")
+        if error.startswith("no suitable node"):
+            raise Unschedulable(f"{name} cannot run: {error}")
+        if state in (*_LIFE[len(earlier) :], "complete") or error.startswith("task: non-zero"):
+            return task
+        if state not in earlier:
+            raise StackError(f"{name}: {error or 'the cluster has stopped it'}")
+        if "NodeID" in task and client.node(task["NodeID"])["Status"]["State"] == "down":
+            raise StackError(f"the node of {name} is down: check how far the command got")
+        if said != (said := error or state):
+            say(f"{name}: {said}", err=True)
+
+
+def _ask(client: EngineClient, path: str, until: str) -> Json:
+    for _ in range(_RETRIES):
+        with suppress(EngineUnreachable, Unavailable):
+            return dict(client.request("POST", path, {"until": until}))
+        time.sleep(1)
+    raise StackError("no leader has responded for a minute: check how far the command got")
+
+
+def _renew(client: EngineClient, path: str, is_over: threading.Event) -> None:
+    with client:
+        while not is_over.wait(_RENEWAL_S):
+            with suppress(StackError):
+                client.request("POST", path)
