@@ -55,7 +55,7 @@ class Stay(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
 
 class OneOff(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """Marks a task of ``stack run``. No stored service has its `service_id`, so none replaces it."""
+    """Marks a task of ``stack run``. It has no stored service, so nothing replaces it."""
 
     mode: ServiceMode | None = None  # of the service whose storage it uses; else that of one task
     auth: RegistryAuth | None = None

@@ -39,6 +39,7 @@ def complete_names(command: click.Command, group: str = "") -> None:
             words = re.findall("[A-Z]+", metavar.partition("=")[0])
             kinds = [f"{group} NAME" if word == "NAME" else word for word in words]
             kinds = ["FILE SERVICE"] if command.name in ("up", "pull") else kinds
+            kinds += ["FILE SERVICE"] * ((group, command.name, metavar) == ("", "run", "SERVICE"))
             if known := [kind for kind in kinds if kind in _LISTS]:
                 parameter.type = _ObjectName(known, "=" if "=" in metavar else "")
 

@@ -30,7 +30,7 @@ _RETRIES = 60  # one a second, while there is no leader
 
 
 @click.command(context_settings={"allow_interspersed_args": False})
-@click.argument("service")
+@click.argument("service", metavar="SERVICE")
 @click.argument("command", nargs=-1, metavar="[COMMAND [ARG]...]")
 @process_options
 @click.option("--entrypoint", type=shlex.split, metavar="COMMAND", help="Replace the entrypoint.")

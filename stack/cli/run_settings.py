@@ -42,7 +42,7 @@ def run_request(
             raise UsageError(f"stack {stack} is not deployed: write {choices}")
     if found:
         start_spec(found["Spec"])
-        request = {"Services": [{"ID": found["ID"], "Spec": found["Spec"]}]}
+        request: Json = {"Services": [{"ID": found["ID"], "Spec": found["Spec"]}]}
     else:
         request = _of_files(client, service, project, None if no_deps else specs, **more)
     needed = dependencies_of(request["Services"][0]["Spec"]["Labels"]).keys() & specs.keys()
@@ -87,7 +87,9 @@ def _of_files(
     if observed.unfilled:
         raise StackError(f"{service} mounts a large directory: run 'stack up -d' first")
     create_paths(wanted)
-    pinning = StackPinning(images, client, lambda it: supply_images(client, loaded, it, lambda: None))
+    pinning = StackPinning(
+        images, client, lambda it: supply_images(client, loaded, it, lambda: None)
+    )
     steps = make_plan(pinning.pinned(wanted, observed), replace(observed, services={}), prune=False)
     return deployment_request(steps, images.logins(wanted.services))
 
@@ -95,5 +97,6 @@ def _of_files(
 def _invoke(name: str, **options: object) -> None:
     command = import_command(name)
     assert command is not None
-    with redirect_stdout(sys.stderr):  # standard output belongs to the container
-        click.get_current_context().invoke(command, **options)
+    ctx = command.make_context(name, [], click.get_current_context())
+    with ctx, redirect_stdout(sys.stderr):  # standard output belongs to the container
+        ctx.forward(command, **options)

@@ -12,8 +12,6 @@ INSTEAD = {
     **dict.fromkeys(("tunnel", "forward"), "'stack port-forward SERVICE PORT' forwards a port"),
     **dict.fromkeys(("shell", "ssh"), "'stack exec SERVICE sh' opens a shell in a task"),
     "compose": "leave it out: 'stack up -d' is 'docker compose up -d'",
-    "run": "'stack service create --mode replicated-job IMAGE' runs a job in the cluster, "
-    "'docker run' a container on this node",
     "push": "'stack image push' pushes images to the cluster, 'stack deploy --build' builds and "
     "pushes those of a file",
     "port": "'stack services' lists the published ports, 'stack port-forward' reaches others",

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import click
 import msgspec
 
-from stack.compose.source import Source
+from stack.compose.source import Source, SourceFile
 from stack.compose.tree import Notice
 from stack.console.command_context import print_warnings
 from stack.console.option_groups import option_group, repeated_option, text_option
@@ -56,10 +56,13 @@ class ProjectOptions(msgspec.Struct, frozen=True):
     strict: bool = False  # warnings are errors
     services: tuple[str, ...] = ()  # as in `Loaded`; their profiles are enabled
     no_deps: bool = False
+    mounts: str = ""  # the text of a last file, for `stack run -v`
 
     def source(self, further_files: tuple[str, ...] = ()) -> Source:
         """Read the files, then `further_files`, which are merged over them."""
-        return chosen_source((*self.files, *further_files), self.env_files, self.directory)
+        source = chosen_source((*self.files, *further_files), self.env_files, self.directory)
+        last = [SourceFile("--volume", self.mounts.encode())] if self.mounts else []
+        return msgspec.structs.replace(source, files=(*source.files, *last))
 
 
 source_options = option_group("project", ProjectOptions, *_SOURCE_OPTIONS)

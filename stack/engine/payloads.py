@@ -70,7 +70,6 @@ class Task(TypedDict, total=False):
     ID: str
     Name: str
     Spec: Json
-    Name: str  # of a one-off task
     ServiceID: str
     Slot: int
     NodeID: str

@@ -101,11 +101,13 @@ def test_a_run_gets_no_requests_outlives_a_deployment_and_gets_signals(shell: Sh
         try:
             assert process.stdout is not None
             assert process.stdout.readline() == "begun\n"
-            assert not cluster.api("GET", "/stacks/once")["HasDrifted"]
+            assert not cluster.api("GET", "/stacks/once").get("HasDrifted")
             shell("deploy", "--prune")
             names = "for n in db database; do nslookup -type=a $n. | grep -c ^Name; done"
             assert shell("exec", "web", "sh", "-c", names)[0] == "1\n1\n"
-            assert "wait until it has ended" in shell("volume", "move", "once_data", "h2", code=1)[1]
+            assert (
+                "wait until it has ended" in shell("volume", "move", "once_data", "h2", code=1)[1]
+            )
         finally:
             process.send_signal(signal.SIGTERM)
         assert process.wait(60) == 9

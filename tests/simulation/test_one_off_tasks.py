@@ -129,7 +129,7 @@ def test_a_volume_is_not_replaced_under_a_run() -> None:
 
 
 def test_the_node_gets_the_login_beside_the_task_that_it_stores() -> None:
-    model, login = Runs(), RegistryAuth(username="me", password="hush")
+    model, login = Runs(), RegistryAuth(encoded="hush")
     model.deploy(replace(mounting("web"), registry_auth=login))
     task = model.run(mounting("web"))
     message = Assignments(task.node_id).next_message(model.state)

@@ -14,13 +14,16 @@ from msgspec.structs import replace
 from cluster.errors import FailedPrecondition, NotFound
 from cluster.features.backups.node.checksums import list_files, write_listing
 from cluster.features.backups.node.directories import CHECKSUMS, FILES, BackupDirectories
-from cluster.features.backups.node.dumps import stage_dump
+from cluster.features.backups.node.dumps import prepare_restore, stage_dump
 from cluster.features.backups.node.recovery import set_aside, take_backup
 from cluster.features.backups.steps import RestoreBackup
 from cluster.features.volumes.node.steps import VolumeSteps
-from cluster.model.volume import VolumeBackup
+from cluster.model.task import OneOff
+from cluster.model.volume import PENDING_DUMP, VolumeBackup
 from cluster.model.volume_recovery import ASIDE_LABEL
 from stack.engine_api.well_known import NAMESPACE_LABEL, TASK_ID_LABEL
+from tests.support.builders import make_task
+from tests.support.storage_cases import mounting, volume
 from tests.support.volume_trees import digest, fill
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
@@ -138,6 +141,15 @@ def test_no_link_beside_a_dump_is_followed(tmp_path: Path) -> None:
     with contextlib.suppress(FailedPrecondition):
         stage_dump(tmp_path / "staged", "db")
     assert (tmp_path / "of the host").read_text() == "as it was"
+
+
+async def test_a_one_off_task_does_not_start_on_a_volume_that_is_a_dump(tmp_path: Path) -> None:
+    engine = volume_with_container(tmp_path, "exited")
+    (tmp_path / PENDING_DUMP).mkdir()
+    (tmp_path / PENDING_DUMP / "dump").touch()
+    task = replace(make_task("t", mounting("db", volume("data"))), one_off=OneOff())
+    with pytest.raises(FailedPrecondition, match="still a dump"):
+        await prepare_restore(engine, task)
 
 
 def volume_with_container(root: Path, state: str, *labels: str) -> Any:
