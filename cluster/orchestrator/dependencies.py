@@ -70,17 +70,15 @@ def plan_running_spec(
     Changes of the service itself are dropped. Tasks in `without`, and those that still run the
     `pre_start` steps of their version, do not count.
     """
-    wanted = [
-        task
-        for task in state.tasks_of_service(service.id)
-        if task.is_wanted and task.id not in without and not is_first_task(task)
-    ]
+    tasks = (t for t in state.tasks_of_service(service.id) if t.desired_state < TaskState.REMOVE)
+    kept = [task for task in tasks if task.id not in without and not is_first_task(task)]
+    wanted = [task for task in kept if task.is_wanted]
     if not wanted:
         return NOTHING
     newest = max(wanted, key=lambda task: (task.spec_version, task.id))
     mode = service.spec.mode
     if service.spec.mode_name == "replicated":
-        places = {task.place for task in wanted}
+        places = {task.place for task in kept}  # also given-up ones, or a slot would be surplus
         mode = ServiceMode(replicated=ReplicatedMode(replicas=len(places)))
     labels = {name: text for name, text in service.spec.labels.items() if name != EXTENSION_LABEL}
     spec = replace(
