@@ -81,6 +81,9 @@ class TaskController(Protocol):
         `on_begin` is called if there are any. Raises as `run_hook` does.
         """
 
+    async def is_lost(self) -> bool:
+        """Whether the container has ended with its engine or its host, whatever its exit code."""
+
     async def check_output(self) -> str:
         """Return the last lines of the health check that failed last, "" if there are none."""
 

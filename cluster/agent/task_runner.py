@@ -30,7 +30,7 @@ from cluster.model.observed_container import completion_message
 from cluster.model.task import ContainerStatus, Task, TaskStatus
 from cluster.model.task_state import TaskState
 from cluster.task_group import TaskGroup, wait_at_most
-from stack.engine_api.rollout_rules import NOT_HEALTHY_YET
+from stack.engine_api.rollout_rules import LOST_WITH_ENGINE, NOT_HEALTHY_YET
 
 RETRY_PAUSE_S = 1.0  # before a failed step is repeated
 
@@ -178,6 +178,9 @@ class TaskRunner:
             return
         error = await self._act(step)
         result = report_of_success(step, self._controller.container)
+        if result is not None and step is Step.REPORT_END and await self._controller.is_lost():
+            why = f"{result.error or 'task'}: {LOST_WITH_ENGINE}"
+            result = Report(TaskState.FAILED, LOST_WITH_ENGINE, why)
         if error is not None:
             can_retry = isinstance(error, Unavailable)
             result = None if can_retry else report_of_failure(step, str(error))

@@ -13,6 +13,7 @@ import posixpath
 import tarfile
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
+from datetime import datetime
 from pathlib import Path
 from typing import Final
 from urllib.parse import quote, urlencode
@@ -29,7 +30,7 @@ from cluster.engine.errors import EngineFailure, response_error
 from cluster.engine.exchange import upgraded_exchange
 from cluster.engine.log_reader import LogReader
 from cluster.engine.sdk_calls import CALL_TIMEOUT_S, SdkCalls
-from cluster.errors import InvalidArgument, NotFound, Unavailable
+from cluster.errors import ClusterError, InvalidArgument, NotFound, Unavailable
 from cluster.log import log
 from cluster.model.ids import TaskId
 from cluster.model.image_origin import ImageOrigin, OriginSource, image_origin, origin_source
@@ -43,6 +44,7 @@ _OK: Final = 200
 _KEPT_OUTPUT_BYTES: Final = 16 * 1024
 _READ_FILE_BYTES: Final = 256 * 1024
 _MOST_LINKS: Final = 8
+_STOPPING_S: Final = 3.0  # systemd's socket accepts connections for an engine that has closed it
 
 PULLS: Final = 3
 """Image pulls at a time."""
@@ -131,6 +133,20 @@ class Engine:
         """Return ``/containers/ID/json`` of a container, given its ID or name."""
         found: Json = await self._sdk.call(lambda sdk: sdk.inspect_container(container))
         return found
+
+    async def has_stopped_since(self, container_id: str) -> bool:
+        """Whether the engine is stopping, or was started after a container had ended.
+
+        An engine closes its socket before it stops the containers. It makes its default network
+        anew at each start, unless containers have outlived it (``live-restore``).
+        """
+        try:
+            bridge = await self._client.request("GET", "/networks/bridge", timeout_s=_STOPPING_S)
+            state = (await self.inspect(container_id))["State"]
+            ended = datetime.fromisoformat(state["FinishedAt"])
+        except ClusterError as error:
+            return isinstance(error, Unavailable)
+        return bridge.status == _OK and ended < datetime.fromisoformat(bridge.json()["Created"])
 
     async def kill(self, container_id: str, signal: str) -> None:
         """Send a signal to the container's first process."""

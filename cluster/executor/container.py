@@ -79,6 +79,7 @@ from cluster.model.stack import stack_of
 from cluster.model.task import Task
 from cluster.task_group import wait_at_most
 from stack.engine_api.extensions import Hook
+from stack.engine_api.rollout_rules import LOST_WITH_ENGINE
 from stack.engine_api.well_known import TASK_ID_LABEL
 
 DEFAULT_STOP_SIGNAL = "SIGTERM"
@@ -247,6 +248,8 @@ class ContainerController:
         ended = step.container
         if ended is None or ended.exit_code is None:
             raise NotFound("its container was removed")
+        if await step.is_lost():
+            raise FailedPrecondition(LOST_WITH_ENGINE)
         if not ended.exit_code:
             return 0, ""
         return ended.exit_code, await last_lines(self._engine, step.task)
@@ -277,6 +280,11 @@ class ContainerController:
             self._changed.clear()
             await self._changed.wait()
         return await self._node.hooks.restore(self.task, self._id())
+
+    async def is_lost(self) -> bool:
+        if self.container is None or not self.container.is_stopped:
+            return False
+        return await self._engine.has_stopped_since(self.container.container_id)
 
     async def check_output(self) -> str:
         spec = self.task.spec.container_spec
@@ -340,9 +348,11 @@ class ContainerController:
         if container is None or container.phase != "running":
             return
         await self._signal(container.stop_signal or DEFAULT_STOP_SIGNAL)
-        if not await self._ends_within(stop_grace_s(self.task)):
+        await wait_at_most(stop_grace_s(self.task), self.wait_end())
+        if self._runs():
             await self._signal("SIGKILL")
-            if not await self._ends_within(KILL_GRACE_S):
+            await wait_at_most(KILL_GRACE_S, self.wait_end())
+            if self._runs():
                 await self._monitor.refresh(self.task.id, container.container_id)
         if self._runs():
             raise Unavailable(f"container {container.container_id[:12]} does not stop")
@@ -461,10 +471,6 @@ class ContainerController:
         except (NotFound, FailedPrecondition, InvalidArgument):
             # it has ended meanwhile, or is paused, which SIGKILL ends
             await self._monitor.refresh(self.task.id, self.task.container_name)
-
-    async def _ends_within(self, limit_s: float) -> bool:
-        await wait_at_most(limit_s, self.wait_end())
-        return not self._runs()
 
 
 async def remove_container(engine: Engine, container_id: str) -> None:

@@ -35,8 +35,6 @@ MAX_PAUSE_S = 1.0
 MAX_PAUSE_AFTER_BREAK_S = 10.0  # while streams open and break again at once
 STABLE_AFTER_S = 5.0  # a stream that lasted this long resets the pauses
 SETTLE_S = 0.1  # by then a container that this node started has been inspected already
-_FOUND_DEAD = 255  # the exit code that a starting engine gives to containers that had run
-_RESTARTED = "the host or its Docker Engine has probably restarted"
 _HEALTH_ACTION = "health_status: "
 
 
@@ -197,9 +195,6 @@ class ContainerMonitor:
         if listed_container(entry).phase == "ended" and (known is None or known.phase != "ended"):
             self._stopped.add(task_id)  # it may have ended with the engine or the host
         if await self._inspect(task_id, entry["Id"]):
-            found = self._containers.get(task_id)
-            if found is not None and found.exit_code == _FOUND_DEAD and not found.cause:
-                self._put(task_id, replace(found, cause=_RESTARTED))
             return
         if task_id not in self._containers:  # or its task would count the container as removed
             self._put(task_id, listed_container(entry))

@@ -2,8 +2,8 @@
 
 The policy is Docker Swarm's: condition, delay, attempts, window. Three things differ:
 
-* A task that was lost through no fault of its own (its node is down, removed or drained, or no
-  longer suitable) is replaced without delay, and does not count as an attempt.
+* A task that was lost through no fault of its own (its node is down, removed, drained or no longer
+  suitable, or its engine has stopped) is replaced without delay, and does not count as an attempt.
 * Crash loops back off. The first three consecutive failures wait for the policy's delay, each
   further one twice as long as the one before, up to a minute or the policy's delay, whichever is
   longer. A failure is consecutive if the task ran for less than half a minute after its earliest
@@ -22,7 +22,11 @@ from cluster.model.spec_struct import ObjectStruct
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, DurationNs, Timestamp, after
-from stack.engine_api.rollout_rules import COMPLETED_FOR_GOOD, REJECTED_BY_ENFORCER
+from stack.engine_api.rollout_rules import (
+    COMPLETED_FOR_GOOD,
+    LOST_WITH_ENGINE,
+    REJECTED_BY_ENFORCER,
+)
 
 STABLE_NS = 30 * SECOND_NS
 """A task that ran for this long resets the count of consecutive failures."""
@@ -55,7 +59,8 @@ def restart_after_end(
     `slot_tasks` are all stored tasks of its slot, this one included. The delay begins at `now`.
     """
     policy = policy_of(task)
-    if not _condition_holds(task, policy) or _attempts_are_used_up(task, slot_tasks, policy):
+    is_done = policy.condition == "on-failure" and task.status.state is TaskState.COMPLETE
+    if is_done or policy.condition == "none" or _attempts_are_used_up(task, slot_tasks, policy):
         return None
     failures, wait_ns = 0, DEFAULT_RESTART_DELAY_NS if policy.delay is None else policy.delay
     is_short = _ran_for_ns(task, task.status.timestamp) < STABLE_NS
@@ -84,10 +89,8 @@ def ended_by_itself(task: Task) -> bool:
     """Whether the restart policy applies to the end of the task."""
     status = task.status
     match status.state:
-        case TaskState.COMPLETE | TaskState.FAILED:
-            return True
-        case TaskState.REJECTED:
-            return status.message != REJECTED_BY_ENFORCER
+        case TaskState.COMPLETE | TaskState.FAILED | TaskState.REJECTED:
+            return status.message not in {LOST_WITH_ENGINE, REJECTED_BY_ENFORCER}
         case TaskState.SHUTDOWN:  # on request, unless it is still wanted
             return task.is_wanted
         case _:
@@ -112,12 +115,6 @@ def backoff_ns(delay_ns: DurationNs, failures_before: int) -> DurationNs:
 def is_attempt(task: Task) -> bool:
     """Whether the end of the task counts against the policy's maximum of attempts."""
     return task.status.state is not TaskState.SHUTDOWN and ended_by_itself(task)
-
-
-def _condition_holds(task: Task, policy: RestartPolicy) -> bool:
-    if policy.condition == "on-failure":
-        return task.status.state is not TaskState.COMPLETE
-    return policy.condition != "none"
 
 
 def _attempts_are_used_up(task: Task, slot_tasks: Iterable[Task], policy: RestartPolicy) -> bool:

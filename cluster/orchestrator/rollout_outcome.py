@@ -60,7 +60,7 @@ def evaluate_rollout(state: ClusterState, stack: str, rollout: Rollout, now: Tim
         for service in sorted(mine, key=lambda service: service.spec.name)
     ]
     for service in services:
-        if (failure := find_failure(service)) is not None:
+        if (failure := find_failure(service, is_atomic=True)) is not None:
             return failure
     left = [service for service in services if not service.is_done]
     if not left:

@@ -106,7 +106,7 @@ class Progress(NamedTuple):
         facts = self.facts
         culprits = facts.recoverable or facts.hopeless or facts.failed
         errors = [task.error for task in culprits if task.error]
-        ends = _ends(facts)
+        ends = (f"{RESTART_LOOP}: {RESTART_LOOP_REMEDY}",) if facts.loops else ()
         reasons = (*ends, self.remark) if facts.is_done else errors or self.waiting or ends
         return ServiceEvent(
             name=self.name,
@@ -124,11 +124,6 @@ class Progress(NamedTuple):
     def line(self) -> str:
         """The progress in one line."""
         return service_line(self.event)
-
-
-def _ends(facts: ServiceFacts) -> tuple[str, ...]:
-    """Why a service is started again and again although no task fails, as Compose's jobs are."""
-    return (f"{RESTART_LOOP}: {RESTART_LOOP_REMEDY}",) if facts.loops else ()
 
 
 def progress_of(
@@ -401,15 +396,11 @@ def _waits_to_start(
     )
     if stopping:
         grace_ns = (template.get("ContainerSpec") or {}).get("StopGracePeriod")
-        return "old task", _seconds(grace_ns, _STOP_GRACE_S)
+        return "old task", _STOP_GRACE_S if grace_ns is None else grace_ns / 1e9
     if any(_place(service, task) in held and _state(task) == "failed" for task in current):
         delay_ns = (template.get("RestartPolicy") or {}).get("Delay")
-        return "next try", _seconds(delay_ns, _RESTART_DELAY_S)
+        return "next try", _RESTART_DELAY_S if delay_ns is None else delay_ns / 1e9
     return "", 0
-
-
-def _seconds(nanoseconds: int | None, default: float) -> float:
-    return default if nanoseconds is None else nanoseconds / 1e9
 
 
 def _is_judged_by_cluster(service: Service) -> bool:

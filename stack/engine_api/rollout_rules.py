@@ -13,6 +13,7 @@ whatever becomes of the client.  Both describe each service as `ServiceFacts`:
   least five seconds once a task has failed.
 """
 
+import re
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from itertools import takewhile
@@ -67,6 +68,9 @@ PRUNED: Final = "pruned"
 REJECTED_BY_ENFORCER: Final = "task rejected by constraint enforcer"
 """Message of a task that its node no longer fits; another node may run its replacement."""
 
+LOST_WITH_ENGINE: Final = "stopped with its host or Docker Engine"
+"""Message of a failed task whose exit code, even 0, says nothing about its work."""
+
 COMPLETED_FOR_GOOD: Final = "finished for good"
 STOPPED_FROM_OUTSIDE: Final = "stopped from outside"
 """Messages of complete tasks, beside "finished", which is all that older nodes say.
@@ -82,6 +86,7 @@ ENDED: Final = ("complete", "shutdown", "failed", "rejected", "orphaned", "remov
 """States that a task never leaves."""
 _NO_NODE: Final = "no suitable node"
 _NO_PROGRAM: Final = ("executable file not found", "no such file or directory: unknown")
+_STATE_IN_MESSAGE: Final = re.compile("^(update|rollback) (paused|rolled back|completed)")
 _STOPPED: Final = {
     "paused": "the update is paused",
     "rollback_started": "the update is being rolled back",
@@ -145,7 +150,8 @@ class ServiceFacts(NamedTuple):
         """Why the update does not go on, "" if it does."""
         if self.update not in _STOPPED or self._has_completed_early:
             return ""
-        return ": ".join(filter(None, (_STOPPED[self.update], self.update_message)))
+        text, is_named = _STATE_IN_MESSAGE.subn(_STOPPED[self.update], self.update_message)
+        return text if is_named else ": ".join(filter(None, (_STOPPED[self.update], text)))
 
     @property
     def is_done(self) -> bool:
@@ -295,12 +301,13 @@ def ended_places(tasks: Iterable[TaskFacts], restart: str) -> set[object]:
     return {task.place for task in tasks if task.is_present and task.state in ends}
 
 
-def find_failure(service: ServiceFacts) -> Failure | None:
+def find_failure(service: ServiceFacts, *, is_atomic: bool = False) -> Failure | None:
     """Return why a service will not come to run, None while it may, or if it does."""
     if service.is_done:
         return None
     if service.stopped and not (service.is_judged_by_cluster and service.update in UPDATING):
-        return _failed(service, service.stopped, service.culprits)
+        what = "the update failed" if is_atomic else service.stopped  # it does not stay paused
+        return _failed(service, what, service.culprits)
     if not service.is_judged_by_cluster:
         if service.hopeless:
             return _failed(service, "a task cannot run", service.hopeless)

@@ -11,7 +11,10 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from tests.e2e.conftest import Measure
+from tests.support.host_firewalls import restart_engine
 from tools.lab.cluster import HOSTS, MANAGER, WORKERS, Cluster, idle, lean, wait_for
 from tools.lab.host import LabError, environment, in_parallel
 
@@ -282,6 +285,35 @@ def test_a_worker_that_was_away_keeps_the_tasks_that_nothing_replaced(cluster: C
     cluster.lab.engine(2, "POST", f"/containers/{database.id}/stop")
     cluster.lab.start_stackd(2)
     cluster.wait_running("shop_db", 1, without={database.id})
+
+
+@pytest.mark.parametrize("is_watched", [True, False])
+def test_a_task_that_exits_with_0_as_its_engine_stops_is_lost(
+    cluster: Cluster, is_watched: bool
+) -> None:
+    def server(**policy: object) -> dict[str, object]:
+        service = lean(placement={"constraints": ["node.hostname == h2"]}, restart_policy=policy)
+        return {**service, "command": ["sh", "-c", "trap 'exit 0' TERM; sleep 999 & wait"]}
+
+    services = {
+        "web": server(condition="on-failure", delay="1h"),
+        "once": server(condition="none"),
+        "done": server(condition="on-failure"),
+    }
+    cluster.deploy("shop", services)
+    before = cluster.container_ids()
+    with cluster.long_heartbeats():
+        cluster.lab.engine(2, "POST", f"/containers/{cluster.containers('shop_done')[0].id}/stop")
+        wait_for("its end", lambda: cluster.tasks("shop_done")[0].state == "complete")
+        if not is_watched:  # as in a quick reboot
+            cluster.lab.kill_stackd(2)
+        restart_engine(cluster.lab, 2)
+        if not is_watched:
+            cluster.lab.start_stackd(2)
+        cluster.wait_running("shop_web", 1, without=before)
+        wait_for("its end", lambda: cluster.tasks("shop_once")[0].state != "running")
+    assert cluster.tasks("shop_once")[0].state != "complete"
+    assert [task.state for task in cluster.tasks("shop_done")] == ["complete"]
 
 
 def test_tasks_of_a_worker_whose_engine_was_killed_are_replaced(

@@ -176,6 +176,9 @@ class FakeController:
     async def take_back(self) -> None:
         pass
 
+    async def is_lost(self) -> bool:
+        return False
+
     async def check_output(self) -> str:
         return "" if self._executor.is_away else self._executor.check_output
 

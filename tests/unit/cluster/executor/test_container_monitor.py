@@ -241,7 +241,7 @@ async def test_the_last_state_is_kept_while_the_engine_is_away(bench: Bench) -> 
         bench.engine.come_back()
         await until(lambda: bench.view.phase == "ended")
         assert bench.view.exit_code == 255
-        assert bench.view.cause == "the host or its Docker Engine has probably restarted"
+        assert bench.view.is_stopped
 
 
 @in_virtual_time
@@ -250,7 +250,7 @@ async def test_a_program_that_exits_with_255_is_not_taken_for_a_restart(bench: B
     async with at_work(bench):
         bench.engine.put("exited", ExitCode=255)
         await bench.engine.event("die", exitCode="255")
-        assert (bench.view.exit_code, bench.view.cause) == (255, "")
+        assert (bench.view.exit_code, bench.view.is_stopped) == (255, False)
 
 
 @in_virtual_time

@@ -104,7 +104,7 @@ def test_a_service_with_a_rolled_back_update_is_not_done() -> None:
         service({"Replicated": {"Replicas": 1}}, UpdateStatus=update), task("a", "running")
     )
     assert not progress.facts.is_done
-    assert progress.facts.stopped == "the update was rolled back: rollback completed"
+    assert progress.facts.stopped == "the update was rolled back"
 
 
 def test_crashes_are_counted_by_slot() -> None:
@@ -171,7 +171,10 @@ def test_a_paused_update_shows_the_reason_of_its_failed_task() -> None:
         task("a", "running"),
         task("b", "rejected", "No such image: x"),
     )
-    assert progress.facts.stopped == f"the update is paused: {message}"
+    assert (
+        progress.facts.stopped
+        == "the update is paused due to failure or early termination of task b"
+    )
     assert [task.reason for task in progress.culprits] == ["No such image: x"]
 
 

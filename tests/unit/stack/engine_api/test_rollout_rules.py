@@ -51,7 +51,7 @@ CASES: dict[str, tuple[ServiceFacts, object]] = {
     "an update is complete": (service(RUNNING, update="completed"), "done"),
     "an update is paused": (
         service(RUNNING, FAILED, update="paused", update_message=NAMED),
-        f"web: the update is paused: {NAMED}: {EXIT}",
+        f"web: the update is paused due to failure or early termination of task failed1: {EXIT}",
     ),
     "an update is paused as its task completed soon": (
         service(DONE, restart="none", update="paused"),
@@ -165,3 +165,10 @@ def test_a_deployment_that_lacks_only_nodes_is_unschedulable() -> None:
     assert time_out([unplaced], 60, ["web: 0/1 running"]).kind == "unschedulable"
     failure = time_out([unplaced, slow], 60, ["a", "b"])
     assert (failure.kind, failure.reason) == ("timed out", "not running after 60 s; a; b")
+
+
+def test_an_update_that_an_atomic_deployment_undoes_is_not_called_paused() -> None:
+    paused = service(task("failed", EXIT), update="paused", update_message=NAMED)
+    failure = find_failure(paused, is_atomic=True)
+    assert failure is not None
+    assert failure.reason == f"web: the update failed: {EXIT}"

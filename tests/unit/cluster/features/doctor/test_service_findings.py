@@ -111,7 +111,7 @@ def test_a_paused_update_is_a_warning() -> None:
     paused = UpdateStatus(state="paused", message="update paused due to failure of task t1")
     [(severity, _, text, remedy)] = found(replace(WEB, update_status=paused), running())
     assert severity == "warning"
-    assert text.startswith("service web: the update is paused: ")
+    assert text.startswith("service web: the update is paused due to ")
     assert "stack service rollback web" in remedy
 
 
