@@ -133,6 +133,20 @@ def _restart(project: Project) -> Found:
 
 
 @RULES.add_for_services(
+    "restart-schedule",
+    Severity.WARNING,
+    "Cron job with the restart of a server",
+    "While a run is repeated, all later runs are skipped.",
+    "remove restart, or limit the attempts with restart: on-failure:3",
+    in_deploy=True,
+)
+def _endless_run(service: ServicePart) -> FoundInService:
+    applies = service.below("x-stack").has("schedule") and not service.deploy.has("restart_policy")
+    if applies and service.text("restart") in {"always", "unless-stopped"}:
+        yield "restart", f"a run of {service.name} that fails is repeated without end"
+
+
+@RULES.add_for_services(
     "hostname",
     Severity.WARNING,
     "Same host name for several tasks",

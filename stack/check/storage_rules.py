@@ -102,6 +102,9 @@ def _engine_socket(project: Project) -> Found:
         )
         if proxy := proxy_of(service):
             yield mount.place, text, f"{_ON_MANAGERS} {proxy.setting}"
+        elif "swarm-cronjob" in service.text("image"):
+            instead = "remove this service (--prune): the cluster follows the labels by itself"
+            yield mount.place, f"swarm-cronjob starts no job, as {text}", instead
         elif not service.is_pinned and not service.is_global:
             yield mount.place, text
 

@@ -88,6 +88,7 @@ FOUND = [  # rule, file, line
     ("bind-absolute", web("volumes: [~/conf:/etc/conf]"), 4),
     ("bind-relative", web("volumes:", "- {type: bind, source: ., target: /app}"), 5),
     ("bind-absolute", web("volumes: [/srv/data:/data]"), 4),
+    ("restart-schedule", web("restart: always", "x-stack: {schedule: daily}"), 4),
     ("engine-socket", web("volumes: [/var/run/docker.sock:/var/run/docker.sock]"), 4),
     ("volume-replicas", web("volumes: [data:/data]", MANY, top="volumes: {data: }"), 4),
     ("volume-replicas", web("volumes: [data:/d]", "deploy: {mode: global}", top="volumes: {data: }"), 4),
@@ -442,3 +443,17 @@ def test_a_volume_with_backups_gets_no_note(image: str, keys: str) -> None:
     path = web(f"volumes: [{{type: bind, source: ./d, target: /d, x-stack: {{{keys}}}}}]")
     for text in (named, path):
         assert {one.rule for one in look(text.replace("nginx", image))} <= {"bind-relative"}
+
+
+def test_swarm_cronjob_at_the_engine_of_a_manager_is_to_be_removed() -> None:
+    text = web("volumes: [/var/run/docker.sock:/var/run/docker.sock]", PINNED)
+    found = {one.rule: one for one in look(text.replace("nginx", "crazymax/swarm-cronjob"))}
+    assert "starts no job" in found["engine-socket"].message
+    assert found["engine-socket"].instead.startswith("remove this service")
+
+
+@pytest.mark.parametrize("restart", ["always", "unless-stopped", "on-failure:3"])
+def test_a_cron_job_is_warned_of_a_servers_restart(restart: str) -> None:
+    found = look(web(f"restart: {restart}", "x-stack: {schedule: daily}"))
+    said = [one.severity for one in found if "repeated without end" in one.message]
+    assert said == [Severity.WARNING] * (restart != "on-failure:3")
