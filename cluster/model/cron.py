@@ -1,7 +1,7 @@
 """Calculates the times of a schedule, such as ``0 3 * * *`` or ``@every 15m``.
 
 `cronsim` matches the fields, and has Debian's rule for daylight saving time. This module adds the
-forms that swarm-cronjob accepts. It reads no clock; time zones come from the host's database.
+forms that swarm-cronjob accepts. It reads no clock; time zones are the host's, else `tzdata`'s.
 """
 
 import functools
@@ -78,6 +78,20 @@ def runs_a_minute(schedule: str) -> int:
     return count
 
 
+def from_swarm_cronjob(schedule: str) -> str:
+    """Rewrite a valid schedule so that it has the days that swarm-cronjob's library gives it.
+
+    There ``*/2`` restricts a day field as a list does, so either field may match, and steps through
+    the week end on Saturday.
+    """
+    fields = schedule.replace("?", "*").split()
+    for index, whole in ((-3, "1-31"), (-1, "0-6")) if len(fields) >= 5 else ():
+        is_any = not {"*", "*/1"}.isdisjoint(fields[index].split(","))
+        fields[index] = "*" if is_any else fields[index].replace("*", whole)
+    fields[-1] = re.sub("(^|,)(0?[0-6]|[A-Za-z]+)/", r"\1\2-6/", fields[-1])
+    return " ".join(fields)
+
+
 def time_text(at: Timestamp) -> str:
     """Return a time for messages."""
     return f"{datetime.fromtimestamp(at // SECOND_NS, UTC):%Y-%m-%d %H:%M:%S} UTC"
@@ -112,6 +126,4 @@ def _zone(name: str) -> tzinfo:
             return UTC if name == "UTC" else ZoneInfo(name)
     except (KeyError, ValueError, OSError):
         pass
-    raise ValueError(
-        f"time zone {name!r} is unknown: name one like Europe/Berlin, and install tzdata"
-    )
+    raise ValueError(f"time zone {name!r} is unknown: name one like Europe/Berlin")

@@ -24,6 +24,7 @@ TESTS = {
     "docker": "cluster/engine/test_engine.py",
     "jsonschema": "stack/check/test_specification.py",
     "cronsim": "cluster/model/test_cron.py",
+    "tzdata": "cluster/model/test_cron.py",
     "tabulate": "stack/cli/output/test_tables.py",
     "msgspec": "stack/engine/test_registry_logins.py cluster/store/test_codec.py",
     "immutables": "cluster/store/test_table.py",

@@ -332,3 +332,17 @@ def test_an_upgrade_alone_takes_no_schedule_over() -> None:
     model.request(lambda tx: tx.update(replace(model.service("job"), spec_version=99)))
     model.run_for(70)
     assert model.outcomes == ["completed"]
+
+
+def test_a_run_that_is_repeated_names_its_failure() -> None:
+    model = Model(own(image="bad", restart=RestartPolicy(condition="any")))
+    model.run_for(130)
+    assert model.outcomes == ["running", "skipped"]
+    assert model.runs[0].reason.startswith("an attempt failed: task: non-zero exit")
+    assert model.runs[0].reason in model.findings
+
+
+def test_either_day_field_starts_a_job_of_swarm_cronjob() -> None:
+    model = Model(labelled(more={"schedule": "0 3 */31 * 0-6"}))
+    model.run_for(3 * 86_400)
+    assert model.outcomes == ["completed"] * 3

@@ -25,7 +25,7 @@ from stack.engine_api.extensions import schedule_in
 def check_schedule(tx: Transaction, spec: ServiceSpec, _: Leaving) -> None:
     """Refuse a schedule that not all managers could store."""
     if schedule_in(spec.labels):
-        check_managers(tx.state)
+        use_format(Transaction(tx.state, tx.now), FORMAT, "schedules")  # only as a trial
 
 
 def warnings(state: ClusterState, spec: ServiceSpec) -> list[str]:
@@ -45,11 +45,6 @@ def take_over_schedules(tx: Transaction) -> None:
         if service.timetable is None and schedule_to_follow(tx.state, service.spec):
             use_format(tx, FORMAT, "schedules")
             tx.update(replace(service, timetable=Timetable()))
-
-
-def check_managers(state: ClusterState) -> None:
-    """Raise what `use_format` would, if the managers cannot store schedules."""
-    use_format(Transaction(state, Timestamp(0)), FORMAT, "schedules")
 
 
 def run_now(tx: Transaction, text: str) -> int:
@@ -85,7 +80,7 @@ def why_not_followed(state: ClusterState, spec: ServiceSpec) -> str:
     if problem := label_problem(spec):
         return f"its schedule is not followed: {problem}"
     try:
-        check_managers(state)
+        use_format(Transaction(state, Timestamp(0)), FORMAT, "schedules")
     except ClusterError as error:
         return f"its schedule is not followed: {error}"
     return "" if tasks_of_run(spec) else "its schedule is paused while it has 0 replicas"

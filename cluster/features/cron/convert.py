@@ -14,20 +14,15 @@ from cluster.store.state import ClusterState
 
 
 def service_members(service: Service) -> dict[str, Any]:
-    """Return what the JSON of a service has if it is a cron job."""
-    return {"Schedule": schedule} if (schedule := schedule_json(service)) else {}
-
-
-def schedule_json(service: Service) -> dict[str, Any] | None:
     """Return the member ``Schedule`` of a service; it has ``Runs`` if the cluster follows it."""
     schedule, table = schedule_of(service.spec.labels), service.timetable
     if schedule is None:
-        return None
+        return {}
     if table is None:
         problem = label_problem(service.spec)
         note = f"not followed by the cluster: {problem}" if problem else "left to swarm-cronjob"
-        return {"Expression": schedule.text, "Note": note}
-    return {
+        return {"Schedule": {"Expression": schedule.text, "Note": note}}
+    followed = {
         "Expression": schedule.text,
         "Note": table.problem or ("paused" if table.handled_until and not table.schedule else ""),
         "NextAt": rfc3339(table.next_at) if table.next_at else "",
@@ -35,6 +30,7 @@ def schedule_json(service: Service) -> dict[str, Any] | None:
         "Trouble": _run_json(table.trouble) if table.trouble else None,
         "Runs": [_run_json(run) for run in reversed(table.runs)],
     }
+    return {"Schedule": followed}
 
 
 def add_schedules(page: MetricsPage, state: ClusterState) -> None:

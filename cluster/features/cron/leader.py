@@ -16,7 +16,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from cluster.model.cron import next_time, time_text
+from cluster.model.cron import from_swarm_cronjob, next_time, time_text
 from cluster.model.ids import NewId, ServiceId
 from cluster.model.node import Node
 from cluster.model.service import Service
@@ -29,7 +29,7 @@ from cluster.orchestrator.affected_services import ServiceKeys
 from cluster.orchestrator.dependencies import unmet_dependencies
 from cluster.orchestrator.global_services import fitting_nodes
 from cluster.orchestrator.jobs import JobRun
-from cluster.orchestrator.restart_policy import policy_of
+from cluster.orchestrator.restart_policy import is_attempt, policy_of
 from cluster.orchestrator.scheduled_services import (
     as_job,
     is_scheduled,
@@ -118,7 +118,8 @@ def _follow_clock(
 ) -> Service:
     """Handle the times that have come, and calculate the next one."""
     table = _timetable(service)
-    text = schedule.text if tasks_of_run(service.spec) else ""
+    text = schedule.text if schedule.is_own else from_swarm_cronjob(schedule.text)
+    text = text if tasks_of_run(service.spec) else ""
     is_corrected = now < table.handled_until - CORRECTION_NS
     is_same = text == table.schedule and not table.problem and not is_corrected
     if is_same and not 0 < table.next_at <= now:
@@ -142,7 +143,7 @@ def _handle_due(
     if due_at <= now - CATCH_UP_NS:
         reason = f"no manager led from then until {time_text(now)}, or the clock was set"
         service = _with(service, Run(due_at=due_at, outcome="missed", ended_at=now, reason=reason))
-        due_at = next_time(schedule.text, Timestamp(now - CATCH_UP_NS))
+        due_at = next_time(_timetable(service).schedule, Timestamp(now - CATCH_UP_NS))
         if due_at > now:
             return service
     tasks = state.tasks_of_service(service.id)
@@ -156,7 +157,8 @@ def _handle_due(
     ):
         waiting = (task.status.error for task in tasks if task.is_active and task.status.error)
         detail = next(waiting, "") or " and ".join(unmet_dependencies(state, as_job(service)))
-        reason = _short(f"the run before had not ended{detail and f': waiting: {detail}'}")
+        detail = f"waiting: {detail}" if detail else _failed_attempt(service, tasks)
+        reason = _short(f"the run before had not ended{detail and f': {detail}'}")
         return _with(service, Run(due_at=due_at, outcome="skipped", ended_at=now, reason=reason))
     if table.is_running:
         service = _ended(service, "failed", now, "it was stopped for the next run")
@@ -192,9 +194,16 @@ def _advance(
         node.status.state == "unknown" for node in fitting_nodes(state, job)
     )
     if run.is_active or plan.wake_at is not None or is_early:
-        return service, plan
+        return _ended(service, "running", Timestamp(0), _failed_attempt(service, tasks)), plan
     failure = run.failure()
     return _ended(service, "failed" if failure else "completed", now, failure), plan
+
+
+def _failed_attempt(service: Service, tasks: Iterable[Task]) -> str:
+    """Describe the newest failure of a task in the last run; "" if there is none."""
+    failed = (t.status for t in tasks if t.job_iteration == service.job_iteration and is_attempt(t))
+    last = max((one for one in failed if one.error), key=lambda one: one.timestamp, default=None)
+    return _short(f"an attempt failed: {last.error}") if last else ""
 
 
 def _is_inherited(service: Service, task: Task) -> bool:
@@ -298,4 +307,5 @@ def _timetable(service: Service) -> Timetable:
 
 
 def _short(reason: str) -> str:
-    return str(redacted(reason))[:_MAX_REASON]
+    text = str(redacted(reason))  # the cause and the advice are at its end
+    return text if len(text) <= _MAX_REASON else f"{text[:97]}...{text[100 - _MAX_REASON :]}"

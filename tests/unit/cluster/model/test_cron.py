@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import zoneinfo
 from datetime import UTC, datetime
 
 import pytest
 
-from cluster.model.cron import next_time, schedule_problem
+from cluster.model.cron import from_swarm_cronjob, next_time, schedule_problem
 from cluster.model.units import SECOND_NS, Timestamp
 
 
@@ -60,3 +61,32 @@ def test_a_time_in_every_hour_keeps_its_distance_when_clocks_go_back() -> None:
 )
 def test_an_invalid_schedule_has_a_reason(schedule: str) -> None:
     assert "is no schedule: " in schedule_problem(schedule)
+
+
+@pytest.mark.parametrize(
+    ("schedule", "days"),
+    [
+        ("0 3 */7 * 2", "06 08 13 15"),
+        ("0 0 3 5 * */6", "03 04 05 10"),
+        ("TZ=UTC 0 3 ? * 1/3", "05 08 12 15"),
+        ("0 3 * * mon/3", "05 08 12 15"),
+        ("0 3 2,* * 1-5/4", "02 05 09 12"),
+        ("0 3 */1 * 2", "06 13 20 27"),
+        ("@every 24h", "02 03 04 05"),
+    ],
+)
+def test_a_schedule_of_swarm_cronjob_has_the_days_that_it_has_there(
+    schedule: str, days: str
+) -> None:
+    found = times(from_swarm_cronjob(schedule), "2026-01-01T10:07:00", 4)
+    assert [one[:2] for one in found] == days.split()
+
+
+@pytest.mark.parametrize("zone", ["Europe/Berlin", "US/Eastern", "Asia/Calcutta", "CET"])
+def test_time_zones_are_known_on_a_host_without_any(zone: str) -> None:
+    zoneinfo.reset_tzpath([])
+    zoneinfo.ZoneInfo.clear_cache()
+    try:
+        assert times(f"TZ={zone} @daily", "2026-01-01T10:07:00", 1) != ["02 00:00:00"]
+    finally:
+        zoneinfo.reset_tzpath()
