@@ -58,13 +58,9 @@ def pinned(
     The client's `token` may look up only images with the names of its stacks. An update with the
     same image as in the `former` spec leaves it as it is.
     """
-    container = spec.task_template.container_spec
-    if container is None or not container.image or "@" in container.image:
+    if not spec.image or "@" in spec.image or (former and former.image == spec.image):
         return spec
-    before = former.task_template.container_spec if former is not None else None
-    if before is not None and before.image == container.image:
-        return spec
-    found = newest_for(state, named, container.image, (stack_of(spec.labels),))
+    found = newest_for(state, named, spec.image, (stack_of(spec.labels),))
     if found is None or not found.token:
         return spec
     if token is not None and not _own_part(token, repository(found.name)):

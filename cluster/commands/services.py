@@ -172,7 +172,7 @@ def roll_back_service(tx: Transaction, service_text: str, version: int) -> Accep
         since=tx.now,
         message=REQUESTED_ROLLBACK,
     )
-    auth = service.previous_registry_auth
+    auth = service.login_for(service.previous_spec, service.previous_registry_auth)
     service = with_ports(tx.state, with_spec(tx, service, service.previous_spec))
     service = replace(service, registry_auth=auth)
     if not service.spec.is_job and service.timetable is None:

@@ -403,6 +403,13 @@ def roll_back_stack(
     return restore_revision(tx, name, revision, new_id, author=author, message=message)
 
 
+def renew_logins(tx: Transaction, name: str, logins: Mapping[str, RegistryAuth | None]) -> None:
+    """Give the services of a stack the logins for their images."""
+    for service in services_of_stack(tx.state, name):
+        if login := logins.get(service.spec.image):
+            tx.update(replace(service, registry_auth=login))
+
+
 def restore_revision(
     tx: Transaction, name: str, revision: StackRevision, new_id: NewId, *, author: str, message: str
 ) -> Deployed:
@@ -431,6 +438,8 @@ def restore_revision(
         if before is not None:
             released.discard(before.id)
         login = revision.login_of(spec.name)
+        if newer := found.service_by_name(spec.name):
+            login = newer.login_for(spec, login)
         ids.append(_restore_service(tx, before, spec, login, new_id, released, wanted))
         warnings += service_warnings(tx.state, spec)
     warnings += change_warnings(found, tx.state, wanted, unnamed_services(found, name, wanted))

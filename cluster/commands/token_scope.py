@@ -294,8 +294,7 @@ def _check_login(former: Service, service: Service, token: DeployToken) -> None:
 
 def registry_of(spec: ServiceSpec | None) -> str:
     """Return the registry that a service's image comes from, "" for no image."""
-    container = spec.task_template.container_spec if spec else None
-    return registry_host(container.image) if container is not None else ""
+    return registry_host(spec.image) if spec and spec.image else ""
 
 
 def _may_use(network: Network, token: DeployToken) -> bool:

@@ -32,6 +32,7 @@ from cluster.model.resources import ResourceRequirements
 from cluster.model.service import DEFAULT_STOP_GRACE_PERIOD_NS
 from cluster.model.spec_struct import Json, kept
 from cluster.model.task import Task
+from cluster.model.timetable import schedule_of
 from cluster.model.units import SECOND_NS
 from stack.engine_api.backup_policy import without_policy
 from stack.engine_api.well_known import (
@@ -79,7 +80,7 @@ def create_payload(
             OpenStdin=spec.open_stdin,
             StdinOnce=spec.open_stdin and task.one_off is not None,  # passes on the input's end
             StopSignal=spec.stop_signal,
-            Healthcheck=_healthcheck(spec.health_check, api_version),
+            Healthcheck=_healthcheck(task, spec.health_check, api_version),
         ),
     }
     if endpoint := _main_endpoint(task, api_version):
@@ -254,8 +255,10 @@ def _given_resources(task: Task) -> Iterable[str]:
         yield f"DOCKER_RESOURCE_{kind.upper()}={','.join(values)}"
 
 
-def _healthcheck(check: HealthCheck | None, api_version: ApiVersion) -> Json:
+def _healthcheck(task: Task, check: HealthCheck | None, api_version: ApiVersion) -> Json:
     """Return the check; older engines have no separate interval for the start period."""
+    if task.is_of_job and schedule_of(task.service_labels) and not (check and check.test):
+        return {"Test": ["NONE"]}  # the image's check is for its server, and would end a long run
     if check is None:
         return {}
     if api_version < ApiVersion(1, 44):

@@ -33,11 +33,13 @@ from cluster.model.container import ContainerSpec
 from cluster.model.hooks import is_step
 from cluster.model.ids import ServiceId
 from cluster.model.image_origin import ImageOrigin, registry_host, repository, tagged_name
+from cluster.model.node_images import ImagesOrder, ImagesReport
 from cluster.model.registry_login import RegistryAuth
 from cluster.model.task import Task
 from stack.engine_api.login_advice import login_advice
 
 _IS_ID: Final = re.compile(r"(sha256:)?[0-9a-f]{64}")
+_INTERRUPTED: Final = re.compile("503 Service Unavailable|unavailable: |unexpected EOF")
 
 _MAX_SERVICES = 10_000  # whose refreshed version is remembered
 
@@ -94,6 +96,9 @@ class Images:
         """
         if "@" in image or _IS_ID.fullmatch(image):
             return
+        if len(self._refreshed) >= _MAX_SERVICES:
+            self._refreshed.clear()
+            self._refreshing.clear()
         async with self._refreshing.setdefault(service_id, asyncio.Lock()):
             if self._refreshed.get(service_id) == spec_version:
                 return
@@ -107,15 +112,9 @@ class Images:
                         error=str(error),
                     )
                 except NoRoom:
-                    self._note_refreshed(service_id, spec_version)
+                    self._refreshed[service_id] = spec_version
                     raise
-            self._note_refreshed(service_id, spec_version)
-
-    def _note_refreshed(self, service_id: ServiceId, spec_version: int) -> None:
-        if len(self._refreshed) >= _MAX_SERVICES:
-            self._refreshed.clear()
-            self._refreshing.clear()
-        self._refreshed[service_id] = spec_version
+            self._refreshed[service_id] = spec_version
 
     async def _came_from_its_registry(self, image: str) -> bool:
         if await self._engine.origin_source() == "nothing" and not self._records.has_name(image):
@@ -138,10 +137,21 @@ class Images:
         Raises:
             NotFound: ``No such image: X``, with the registry's message.
             NoRoom: it does not fit.
-            Unavailable: the engine cannot be reached.
+            Unavailable: the engine or the managers cannot be reached.
         """
         pushed = await self._pulling.call(image, lambda: self._pull_pushed(image))
         return pushed or await self._pulling.call((image, auth), lambda: self._pull(image, auth))
+
+    async def pull_ahead(self, order: ImagesOrder) -> ImagesReport:
+        """Pull the images of tasks that start later; one that was built here stays."""
+        try:
+            for image in order.pull:
+                is_missing = await self._engine.image_origin(image) is None
+                if is_missing or ("@" not in image and await self._came_from_its_registry(image)):
+                    await self.pull(image, order.auth)
+        except ClusterError as error:
+            return ImagesReport(error=str(error))
+        return ImagesReport()
 
     async def _pull(self, image: str, auth: RegistryAuth | None) -> str:
         log.info("pulling image", image=image)
@@ -161,19 +171,17 @@ class Images:
 
         Raises:
             NotFound: the engine cannot use it, for example as it is for another platform.
-            Unavailable: the engine cannot be reached.
+            Unavailable: the engine or the managers cannot be reached.
         """
-        name = self.pushed.name_of(image) if self.pushed is not None else ""
-        if not name or self.pushed is None:
+        if self.pushed is None or not (name := self.pushed.name_of(image)):
             return ""
         if await self._engine.image_origin(name) is not None:
             return name
         try:
             if not await self.pushed.has(image):
                 return ""
-        except Unavailable as error:  # a registry may have it
-            log.info("cannot look for an image on the managers", image=image, error=str(error))
-            return ""
+        except Unavailable as error:
+            raise Unavailable(f"cannot ask the managers for image {image}: {error}") from error
         log.info("pulling image from the managers", image=image)
         try:
             await self.pulls.pull(name, self.pushed.login, image=image)
@@ -181,6 +189,8 @@ class Images:
             raise
         except ClusterError as error:
             reason = f"cannot get it from the managers: {error}"
+            if _INTERRUPTED.search(str(error)):
+                raise Unavailable(f"image {image}: {reason}") from error
             raise NotFound(f"No such image: {image} ({reason})") from error
         return name
 

@@ -80,7 +80,7 @@ class Feature:
     service_members: ServiceMembers = lambda _: {}
     offer: FindOffer = lambda *_: None
     on_restore: Callable[[Transaction, Destination | None], None] = lambda *_: None
-    on_manager: Callable[[ManagerContext], None] = lambda _: None
+    on_manager: Callable[[ManagerContext], object] = lambda _: None
     on_node: Callable[[NodeContext], None] = lambda _: None
 
 

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from cluster.model.ids import NodeId
+from cluster.model.registry_login import RegistryAuth
 from cluster.model.spec_struct import ObjectStruct
 
 
@@ -32,6 +33,8 @@ class ImagesOrder(ObjectStruct, frozen=True, kw_only=True, gc=False):
     used: tuple[str, ...] = ()
     prune: bool = False
     spare: tuple[str, ...] = ()
+    pull: tuple[str, ...] = ()  # instead of all that, with `auth`; older nodes only count
+    auth: RegistryAuth | None = None
 
 
 class ImagesReport(ObjectStruct, frozen=True, kw_only=True, gc=False):

@@ -12,6 +12,7 @@ import msgspec
 from cluster.model.container import ContainerSpec, Driver
 from cluster.model.endpoint import EndpointSpec, PortConfig, ServiceEndpoint
 from cluster.model.ids import ServiceId
+from cluster.model.image_origin import registry_host
 from cluster.model.meta import Meta
 from cluster.model.placement import Placement
 from cluster.model.registry_login import RegistryAuth
@@ -204,6 +205,11 @@ class ServiceSpec(SpecStruct, frozen=True, kw_only=True, gc=False):
         return self.mode_name in {"global", "global-job"}
 
     @property
+    def image(self) -> str:
+        """The image of its containers, "" if it has none."""
+        return (self.task_template.container_spec or ContainerSpec()).image
+
+    @property
     def is_job(self) -> bool:
         """Whether its tasks run to completion and are not replaced then."""
         return self.mode_name in {"replicated-job", "global-job"}
@@ -275,6 +281,11 @@ class Service(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="service", 
     endpoint: ServiceEndpoint = ServiceEndpoint()
     timetable: Timetable | None = None  # while the cluster follows its schedule
     follows_storage: bool = False  # False for a spec of a release that knew only named volumes
+
+    def login_for(self, spec: ServiceSpec, former: RegistryAuth | None) -> RegistryAuth | None:
+        """Return the login for a rollback to `spec`; its `former` one may have expired."""
+        is_same = registry_host(spec.image) == registry_host(self.spec.image)
+        return (self.registry_auth if is_same else None) or former
 
 
 def task_extensions(

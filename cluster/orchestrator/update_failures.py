@@ -40,6 +40,7 @@ from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import PREDEFINED_NETWORKS
 
 _BECAUSE = "due to failure or early termination of task"
+_REMOVED = "of the previous spec was removed"
 
 
 def is_in_progress(status: UpdateStatus | None) -> bool:
@@ -156,7 +157,7 @@ def _paused_or_rolled_back(
         service,
         spec=before,
         previous_spec=None,
-        registry_auth=service.previous_registry_auth,
+        registry_auth=service.login_for(before, service.previous_registry_auth),
         previous_registry_auth=None,
         spec_version=state.revision + 1,  # of the step that stores it
         update_status=back,
@@ -165,27 +166,20 @@ def _paused_or_rolled_back(
 
 def _obstacle(state: ClusterState, spec: ServiceSpec, now: Timestamp) -> str:
     """Return why a service cannot return to its previous spec, "" if it can."""
-    if missing := _missing_reference(state, spec):
-        return f"{missing} of the previous spec was removed"
-    try:
-        Transaction(state, now).admit(spec, None)
-    except ClusterError as error:
-        return f"its previous spec is refused ({error})"
-    return ""
-
-
-def _missing_reference(state: ClusterState, spec: ServiceSpec) -> str:
-    """Return an object that a spec needs and that was removed, "" if there is none."""
     template = spec.task_template
     container = template.container_spec
     for secret in container.secrets if container else ():
         if state.secret(SecretId(secret.secret_id)) is None:
-            return f"secret {secret.secret_name}"
+            return f"secret {secret.secret_name} {_REMOVED}"
     for config in container.configs if container else ():
         if state.config(ConfigId(config.config_id)) is None:
-            return f"config {config.config_name}"
+            return f"config {config.config_name} {_REMOVED}"
     for network in template.networks:
         is_predefined = network.target in PREDEFINED_NETWORKS
         if not is_predefined and state.network(NetworkId(network.target)) is None:
-            return f"network {network.target}"
+            return f"network {network.target} {_REMOVED}"
+    try:
+        Transaction(state, now).admit(spec, None)
+    except ClusterError as error:
+        return f"its previous spec is refused ({error})"
     return ""

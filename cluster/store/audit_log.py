@@ -268,8 +268,7 @@ def _of_service(deed: Deed, service: Service, former: Service | None) -> Audited
 
 
 def _image(service: Service) -> str:
-    container = service.spec.task_template.container_spec
-    return container.image.split("@", 1)[0] if container else ""
+    return service.spec.image.partition("@")[0]
 
 
 def _of_node(deed: Deed, node: Node, former: Node | None) -> AuditedChange:

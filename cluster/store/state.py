@@ -100,8 +100,7 @@ def awaited_ports(service: Service) -> set[str]:
 
 def is_swarm_cronjob(spec: ServiceSpec) -> bool:
     """Whether a service has the image of swarm-cronjob, from any registry."""
-    container = spec.task_template.container_spec
-    image = container.image.partition("@")[0] if container is not None else ""
+    image = spec.image.partition("@")[0]
     return image.rpartition("/")[2].partition(":")[0] == "swarm-cronjob"
 
 

@@ -1,19 +1,20 @@
 """``stack history``, ``rollback``, ``wait``: list or restore a stack's revisions, wait for it."""
 
 import json
-from collections.abc import Iterator
-from contextlib import contextmanager
+import os
 from itertools import zip_longest
 
 import click
 
 from stack.cli.stack_argument import stack_argument
 from stack.console.command_context import if_unsupported, pass_client
+from stack.console.image_options import login_option
 from stack.console.output.deploy_output import Output, output_option
 from stack.console.output.tables import Listing, age, format_options
+from stack.console.project import report
 from stack.console.terminal import say
 from stack.console.wait_options import wait_lock_option, wait_time_options, waiting_options
-from stack.deploy.converge import converge, list_ended
+from stack.deploy.converge import converge, list_ended, pull_job_images
 from stack.deploy.deployment_status import last_rollout
 from stack.deploy.events import WarningEvent
 from stack.deploy.lease import StackLease, author
@@ -23,6 +24,7 @@ from stack.deploy.rollout import follow_rollout
 from stack.deploy.way_back import add_way_back, harmless_rollbacks
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
+from stack.engine.registry_logins import RegistryLogins
 from stack.engine_api.project_files import shown_path
 from stack.engine_api.wording import name_some
 from stack.errors import NotFound, StackError
@@ -100,6 +102,7 @@ def _new_files(revision: Json, former: Json) -> str:
 @click.command()
 @click.argument("stack")  # not from the directory, whose files may be of several stacks
 @click.argument("revision", required=False, default=0, type=click.IntRange(min=0))
+@login_option
 @waiting_options
 @wait_lock_option
 @output_option
@@ -109,6 +112,7 @@ def rollback(
     stack: str,
     *,
     revision: int,
+    with_login: bool,
     waiting: WaitOptions,
     wait_s: float,
     output: Output,
@@ -127,23 +131,24 @@ def rollback(
         seen = list_ended(client, stack)
         request = {"Revision": revision, "Author": author(), "Lease": lease.token}
         with if_unsupported(NotFound(404, _NO_REVISIONS)):
+            if with_login:
+                known = RegistryLogins(os.environ, lambda text: report([text], strict=False))
+                kept = client.stack_history(stack)
+                images = {service["Image"] for one in kept for service in one["Services"]}
+                request["RegistryAuth"] = {image: known.encoded(image) for image in images}
             response = client.roll_back_stack(stack, request)
         for warning in response["Warnings"]:
             output.show(WarningEvent(message=warning))
         if not waiting.is_detached:
-            with _naming_way_back(client, stack):
+            try:
                 ids = response["Services"]
                 converge(client, stack, ids, seen, waiting, output.show, lease.poller)
+            except StackError as error:
+                add_way_back(error, client, stack, ())
+                raise
+    if with_login:
+        pull_job_images(client, stack, waiting, output.show)
     output.end(is_detached=waiting.is_detached)
-
-
-@contextmanager
-def _naming_way_back(client: EngineClient, stack: str) -> Iterator[None]:
-    try:
-        yield
-    except StackError as error:
-        add_way_back(error, client, stack, ())
-        raise
 
 
 @click.command()
@@ -175,6 +180,9 @@ def wait(client: EngineClient, stack: str, *, waiting: WaitOptions, output: Outp
                 name = service["Spec"]["Name"]
                 output.show(WarningEvent(message=f"{name}: its last update was rolled back"))
             ids = [service["ID"] for service in services]
-            with _naming_way_back(client, stack):
+            try:
                 converge(client, stack, ids, seen, waiting, output.show, output.poller())
+            except StackError as error:
+                add_way_back(error, client, stack, ())
+                raise
     output.end()

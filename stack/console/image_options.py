@@ -163,6 +163,12 @@ class StackPinning:
                 say(f"{one.text}: stack deploy builds and pushes it", err=True)
 
 
+login_option = click.option(
+    "--with-registry-auth",
+    "with_login",
+    is_flag=True,
+    help="Send your registry logins (from docker login) to the nodes that pull the images.",
+)
 IMAGE_OPTIONS = (
     click.option(
         "--resolve-image",
@@ -174,12 +180,7 @@ IMAGE_OPTIONS = (
         "never. A new image without a digest is an error, unless it is a local image of the "
         "manager.",
     ),
-    click.option(
-        "--with-registry-auth",
-        "with_login",
-        is_flag=True,
-        help="Send your registry logins (from docker login) to the nodes that pull the images.",
-    ),
+    login_option,
 )
 
 image_options = option_group("images", ImageOptions, *IMAGE_OPTIONS)

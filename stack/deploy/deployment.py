@@ -29,7 +29,7 @@ from typing import Protocol
 import msgspec
 
 from stack.deploy.apply import Applied, apply, apply_at_once, named_services
-from stack.deploy.converge import converge, list_ended
+from stack.deploy.converge import converge, list_ended, pull_job_images
 from stack.deploy.deployment_status import pending_rollout
 from stack.deploy.events import AnyEvent, WarningEvent
 from stack.deploy.failure_details import failure_events
@@ -155,6 +155,8 @@ class Deployment:
                 found = self._deploy(lease, found)
             if self._waiting is not None or not self._managers_prune:
                 self._remove_surplus(lease, found)
+        if self._logins():
+            pull_job_images(self.client, self._wanted.name, self.options.waiting, self.notify)
 
     def _compare_and_judge(self) -> Comparison:
         judge = self.options.judge or (lambda: None)

@@ -310,6 +310,7 @@ OWN_OPERATIONS: dict[str, str] = {
     "POST /stackyard/runs": "e2e/test_run.py::test_input_output_options_and_exit_code_are_passed_on",
     "POST /stackyard/runs/{id}": "e2e/test_run.py::test_input_output_options_and_exit_code_are_passed_on",
     "DELETE /stackyard/runs/{id}": "e2e/test_run.py::test_input_output_options_and_exit_code_are_passed_on",
+    "POST /stackyard/services/{id}/pull": "e2e/test_registry.py::test_a_cron_job_outlasts_its_login_and_the_health_check_of_its_image",
     "POST /stackyard/services/{id}/run": "e2e/test_cron_jobs.py::test_jobs_run_at_their_times_and_by_hand_but_never_by_a_deployment",
     "POST /stackyard/services/{id}/redeploy": (
         "unit/cluster/api/test_viewers.py::test_a_redeployed_service_gets_the_current_digest_of_its_tag"

@@ -14,7 +14,7 @@ import pytest
 
 from tests.support.registry import USER, Registry
 from tests.support.small_image import SMALL, import_small
-from tools.lab.cluster import HOSTS, Cluster, wait_for
+from tools.lab.cluster import HOSTS, Cluster, lean, wait_for
 from tools.lab.host import LabError
 
 
@@ -25,8 +25,7 @@ def registry(cluster: Cluster) -> Iterator[Registry]:
         found = Registry(cluster.lab, 1, Path(directory))
         try:
             found.start()
-            login = ("login", "--username", USER, "--password-stdin", found.address)
-            cluster.docker(*login, stdin=found.password)
+            log_in(cluster, found)
             import_small(cluster.lab, 1)
             push(cluster, found, "1")
             yield found
@@ -36,17 +35,22 @@ def registry(cluster: Cluster) -> Iterator[Registry]:
             forget(cluster, found)
 
 
+def log_in(cluster: Cluster, registry: Registry) -> None:
+    login = ("login", "--username", USER, "--password-stdin", registry.address)
+    cluster.docker(*login, stdin=registry.password)
+
+
 def image(registry: Registry, tag: str = "1") -> str:
     return f"{registry.address}/team/web:{tag}"
 
 
-def push(cluster: Cluster, registry: Registry, tag: str) -> None:
+def push(cluster: Cluster, registry: Registry, tag: str, change: str = "") -> None:
     """Put an image into the registry that no other tag names, and take it from the engine."""
     if tag == "1":
         cluster.docker("tag", SMALL, image(registry, tag))
     else:
         container = cluster.docker("create", SMALL).stdout.strip()
-        change = f"LABEL tag={tag}"
+        change = change or f"LABEL tag={tag}"
         cluster.docker("commit", "--change", change, container, image(registry, tag))
         cluster.docker("rm", container)
     cluster.docker("push", "--quiet", image(registry, tag))
@@ -198,3 +202,52 @@ def test_a_stack_is_pinned_and_keeps_its_images_without_the_registry(
     else:
         assert f"taken is {moved.partition('@')[2]}" in said
         assert image_of(cluster, "shop_new") == f"{image(registry, '2')}@{moved.partition('@')[2]}"
+
+
+def with_login(cluster: Cluster, *words: str) -> str:
+    env = {"DOCKER_CONFIG": cluster.docker_config}
+    return cluster.stack(*words, "--with-registry-auth", "--stable", "0", env=env).stderr
+
+
+def test_a_rollback_pulls_with_the_newest_login(cluster: Cluster, registry: Registry) -> None:
+    for host in HOSTS:  # three revisions, each with its own login and a node that has not pulled
+        registry.change_password()
+        log_in(cluster, registry)
+        web = lean(replicas=0, placement={"constraints": [f"node.hostname == h{host}"]})
+        file = cluster.compose_file({"services": {"web": {**web, "image": image(registry)}}})
+        with_login(cluster, "deploy", "-c", file, "logins")
+    cluster.stack("rollback", "logins", "--stable", "0")
+    cluster.stack("service", "scale", "logins_web=1")
+    assert [one.host for one in cluster.wait_running("logins_web", 1)] == [2]
+
+    registry.change_password()
+    log_in(cluster, registry)
+    with_login(cluster, "rollback", "logins", "3")
+    cluster.wait_running("logins_web", 0)
+    cluster.stack("service", "scale", "logins_web=1")
+    assert [one.host for one in cluster.wait_running("logins_web", 1)] == [3]
+
+
+def test_a_cron_job_outlasts_its_login_and_the_health_check_of_its_image(
+    cluster: Cluster, registry: Registry
+) -> None:
+    push(cluster, registry, "job", "HEALTHCHECK --interval=200ms --retries=1 CMD false")
+    job = lean(placement={"constraints": ["node.hostname == h2"]})
+    job["deploy"].pop("restart_policy", None)
+    job |= {"image": image(registry, "job"), "entrypoint": ["sh", "-c", "sleep 2"]}
+    file = cluster.compose_file(
+        {"services": {"job": job | {"x-stack": {"schedule": "0 3 29 2 *"}}}}
+    )
+    assert "may be missing" not in with_login(cluster, "deploy", "-c", file, "night")
+    registry.change_password()
+    cluster.stack("service", "run", "night_job")
+
+    moved = ("--constraint-rm", "node.hostname == h2", "--constraint-add", "node.hostname == h3")
+    cluster.stack("service", "update", "--detach", *moved, "night_job")
+    said = cluster.stack("service", "run", "night_job", code=1).stderr
+    assert "the login was refused" in said
+    assert "stack logs" not in said
+    Path(file).write_text(Path(file).read_text().replace("== h2", "== h3"))
+    assert "may be missing on h3: No such image" in with_login(
+        cluster, "deploy", "-c", file, "night"
+    )

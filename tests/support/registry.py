@@ -34,19 +34,23 @@ class Registry:
         self._lab = lab
         self._host = host
         self.address = f"{lab.host(host).address}:{PORT}"
-        self.password = secrets.token_urlsafe(24)
         self._config = directory / "registry.json"
-        accounts = directory / "htpasswd"
-        accounts.write_text(f"{USER}:{_bcrypt(self.password)}\n")
+        self._accounts = directory / "htpasswd"
+        self.change_password()
         settings = {
             "version": "0.1",
             "log": {"level": "error"},
             "storage": {"filesystem": {"rootdirectory": str(directory / "registry")}},
             "http": {"addr": f"{self.address}"},
-            "auth": {"htpasswd": {"realm": "lab", "path": str(accounts)}},
+            "auth": {"htpasswd": {"realm": "lab", "path": str(self._accounts)}},
         }
         self._config.write_text(json.dumps(settings))
         self._process: subprocess.Popen[bytes] | None = None
+
+    def change_password(self) -> None:
+        """Let all logins expire; the registry reads its accounts again by itself."""
+        self.password = secrets.token_urlsafe(24)
+        self._accounts.write_text(f"{USER}:{_bcrypt(self.password)}\n")
 
     def start(self) -> None:
         """Start it and wait until it asks for a password."""

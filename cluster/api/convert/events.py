@@ -127,9 +127,8 @@ def _differences(before: StoredObject | None, item: StoredObject) -> dict[str, s
 
 def _service_facts(service: Service) -> dict[str, str]:
     spec = service.spec
-    container = spec.task_template.container_spec
     return {
-        "image": container.image if container else "",
+        "image": spec.image,
         "replicas": str(spec.replicas) if spec.mode_name == "replicated" else "",
         "updatestate": service.update_status.state if service.update_status else "",
     }

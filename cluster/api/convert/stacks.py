@@ -55,7 +55,7 @@ def revision_json(state: ClusterState, revision: StackRevision) -> dict[str, Any
         "CreatedAt": rfc3339(revision.meta.created_at),
         "Author": revision.author,
         "Message": revision.message,
-        "Services": [_service_json(spec) for spec in revision.services],
+        "Services": [{"Name": spec.name, "Image": spec.image} for spec in revision.services],
         "Networks": [network.spec.name for network in revision.networks],
         "Secrets": sorted(secret.name for secret in secrets),
         "Configs": sorted(config.spec.name for config in configs if config),
@@ -124,11 +124,6 @@ def _changed_variables(
 def _variables(spec: ServiceSpec) -> dict[str, str]:
     container = spec.task_template.container_spec
     return dict(one.partition("=")[::2] for one in container.env) if container else {}
-
-
-def _service_json(spec: ServiceSpec) -> dict[str, str]:
-    container = spec.task_template.container_spec
-    return {"Name": spec.name, "Image": container.image if container else ""}
 
 
 def _rollout_json(rollout: Rollout) -> dict[str, Any]:

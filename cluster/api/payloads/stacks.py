@@ -56,6 +56,7 @@ class RollbackRequest(SpecStruct, frozen=True, kw_only=True, gc=False):
     revision: int = 0
     author: str = ""
     lease: str = ""
+    registry_auth: dict[str, str] = {}  # by image
 
 
 def decode_deployment(body: bytes, version: ApiVersion) -> Deployment:

@@ -17,6 +17,7 @@ from cluster.api.convert.stacks import (
 from cluster.api.error_response import empty_response, json_response
 from cluster.api.log_stream import stream_logs
 from cluster.api.payloads.decoding import decode_body
+from cluster.api.payloads.services import decode_login
 from cluster.api.payloads.stacks import LeaseRequest, RollbackRequest, decode_deployment
 from cluster.api.query import read_number, strict_flag
 from cluster.api.request import ApiRequest
@@ -36,6 +37,7 @@ from cluster.commands.stacks import (
     deploy_stack,
     find_revision,
     known_revisions,
+    renew_logins,
     roll_back_stack,
 )
 from cluster.errors import AlreadyExists, NotFound, PermissionDenied
@@ -221,17 +223,15 @@ async def return_to_revision(api: RequestContext, request: ApiRequest) -> web.St
     """Roll a stack back to a revision in one transaction."""
     store, name = api.store, request.parameter("name")
     wanted = decode_body(await request.body(), RollbackRequest)
-    deployed = await store.update(
-        lambda tx: roll_back_stack(
-            tx,
-            name,
-            wanted.revision,
-            api.new_id,
-            author=_author(api, wanted.author),
-            lease=wanted.lease,
-        )
-    )
-    return _deployed(deployed)
+    logins = {image: decode_login(text) for image, text in wanted.registry_auth.items()}
+
+    def roll_back(tx: Transaction) -> Deployed:
+        by = _author(api, wanted.author)
+        done = roll_back_stack(tx, name, wanted.revision, api.new_id, author=by, lease=wanted.lease)
+        renew_logins(tx, name, logins)
+        return done
+
+    return _deployed(await store.update(roll_back))
 
 
 def _removal_action(query: Mapping[str, str]) -> str:

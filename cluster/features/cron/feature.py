@@ -16,4 +16,5 @@ CRON: Final = Feature(
     findings=lambda state, _: findings.schedule_findings(state),
     metrics=convert.add_schedules,
     service_members=convert.service_members,
+    on_manager=lambda manager: manager.add(manager.dispatcher),
 )

@@ -36,13 +36,15 @@ def _on_node(node: NodeContext) -> None:
     registry = PullRegistry(BlobSource(lambda: _sources(node), node.connect))
     cleaning = asyncio.Lock()
 
-    async def clean(order: ImagesOrder) -> ImagesReport:
+    async def respond(order: ImagesOrder) -> ImagesReport:
+        if order.pull:
+            return await node.executor.parts.images.pull_ahead(order)
         async with cleaning:
             return await node.executor.clean_images(order)
 
     node.executor.parts.images.pushed = registry
     node.servers.append(registry.serving)
-    node.queries.handle(ImagesOrder, clean, methods.REPORT_IMAGES)
+    node.queries.handle(ImagesOrder, respond, methods.REPORT_IMAGES)
 
 
 def _sources(node: NodeContext) -> Sequence[str]:

@@ -54,7 +54,8 @@ def run(client: EngineClient, name: str, *, detach: bool) -> None:
             say(f"Run {number} of {name} completed")
             return
         if ours is not None and ours["Outcome"] != "running":
-            raise StackError(f"run {number} of {name} {outcome(ours)}; see 'stack logs {name}'")
+            logs = f"; see 'stack logs {name}'" if "exit" in ours["Reason"] else ""
+            raise StackError(f"run {number} of {name} {outcome(ours)}{logs}")
         for task in client.tasks({"service": service["ID"]}):
             if task["Status"]["State"] == "pending" and task["Status"].get("Err", "") not in said:
                 said.add(task["Status"]["Err"])

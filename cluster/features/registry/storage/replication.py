@@ -260,7 +260,7 @@ def used_images(state: ClusterState) -> UsedImages:
 
 
 def _former_templates(state: ClusterState) -> Iterator[tuple[TaskSpec, RegistryAuth | None]]:
-    """Yield what has run before, with the login that a rollback would have."""
+    """Yield what has run before, with the login that it had."""
     for service in state.services:
         if service.previous_spec is not None:
             yield service.previous_spec.task_template, service.previous_registry_auth

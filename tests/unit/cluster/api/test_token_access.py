@@ -136,6 +136,7 @@ async def test_objects_of_other_stacks_are_refused(api: Client) -> None:
         ("GET", "/stacks/other/revisions"),
         ("POST", "/stackyard/services/other_web/restart"),
         ("POST", "/stackyard/services/other_web/run"),
+        ("POST", "/stackyard/services/other_web/pull"),
         ("POST", "/stackyard/services/other_web/redeploy"),
     ):
         status, said = await api(method, path)

@@ -298,7 +298,7 @@ ALICE, BOB = RegistryAuth(encoded="alice"), RegistryAuth(encoded="bob")
 OF_PREVIOUS_SPEC = Credentials(from_previous_spec=True)
 
 
-def test_registry_credentials_stay_with_the_spec_they_were_sent_for(store: MemoryStore) -> None:
+def test_registry_credentials_stay_until_others_are_asked_for(store: MemoryStore) -> None:
     store.commit(lambda tx: create_service(tx, spec("web"), NEW_ID, ALICE))
     service = store.view().service_by_name("web")
 
@@ -318,7 +318,8 @@ def test_registry_credentials_stay_with_the_spec_they_were_sent_for(store: Memor
     store.commit(lambda tx: roll_back_service(tx, service.id, _version(store)))
     now = store.view().service_by_name("web")
     assert now is not None
-    assert (now.registry_auth, now.previous_registry_auth) == (ALICE, BOB)
+    assert (now.registry_auth, now.previous_registry_auth) == (BOB, BOB)
+    assert change(_scaled(spec("web"), 5), Credentials(given=ALICE, is_given=True)) == ALICE
     assert change(_scaled(spec("web"), 4), OF_PREVIOUS_SPEC) == BOB
 
 

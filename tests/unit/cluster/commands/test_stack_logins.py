@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.api.convert.stacks import full_revision_json
-from cluster.commands.services import remove_service
+from cluster.commands.services import remove_service, roll_back_service
 from cluster.commands.stacks import WantedService
 from cluster.model.registry_login import RegistryAuth
 from cluster.model.service import GlobalMode, ServiceMode
@@ -85,3 +85,15 @@ def test_credentials_are_in_snapshots_and_never_shown(cluster: Cluster) -> None:
     assert "two.example/web" in shown
     for text in (shown, repr(first), repr(second)):
         assert not any(login.encoded in text for login in (ONE, TWO))
+
+
+@pytest.mark.parametrize("of_stack", [True, False])
+def test_a_rollback_keeps_the_newer_login_of_a_registry(cluster: Cluster, of_stack: bool) -> None:
+    third = cluster.again("shop_web", service("shop_web", "two.example/web:3"))
+    cluster.deploy(with_login(third, RENEWED))
+    if of_stack:
+        cluster.roll_back(2)
+    else:
+        cluster(roll_back_service, "shop_web", cluster.service("shop_web").meta.version)
+    web = cluster.service("shop_web")
+    assert (web.spec.image, web.registry_auth) == ("two.example/web", RENEWED)

@@ -166,3 +166,32 @@ async def test_a_newer_image_that_does_not_fit_fails_one_task(
         await images.refresh("app:1", None, WEB, 1)
     await images.refresh("app:1", None, WEB, 1)  # a restart takes the image that is here
     assert (puller.pulls, puller.cleanups) == (1, 1)
+
+
+class Managers:
+    """Managers that have every image, once they respond."""
+
+    login = "of the node"
+    is_slow = True
+
+    def name_of(self, image: str) -> str:
+        return f"localhost/{image}"
+
+    async def has(self, _: str) -> bool:
+        if self.is_slow:
+            raise Unavailable("manager m1 did not respond in time")
+        return True
+
+
+async def test_no_registry_is_asked_in_place_of_a_slow_manager(pulled: PulledImages) -> None:
+    puller, managers = Puller(), Managers()
+    images = Images(puller, pulled, managers)  # type: ignore[arg-type]
+    with pytest.raises(Unavailable, match=r"cannot ask the managers .* m1 did not respond"):
+        await images.pull("app@sha256:1", None)
+    managers.is_slow = False
+    puller.error = EngineFailure("received unexpected HTTP status: 503 Service Unavailable")
+    with pytest.raises(Unavailable, match="cannot get it from the managers"):
+        await images.pull("app@sha256:1", None)
+    puller.error = None
+    assert await images.pull("app@sha256:1", None) == "localhost/app@sha256:1"
+    assert set(puller.auths) == {managers.login}

@@ -178,12 +178,12 @@ def test_a_delay_longer_than_the_monitor_extends_the_last_one() -> None:
     assert last_monitor_ns(UpdateConfig()) == 5 * SECOND_NS
 
 
-def test_a_rollback_restores_the_registry_credentials() -> None:
+def test_a_rollback_keeps_the_newer_registry_credentials() -> None:
     old, new = RegistryAuth(encoded="old"), RegistryAuth(encoded="new")
     service = replace(web("rollback"), registry_auth=new, previous_registry_auth=old)
     found = judge(service, ended(1))
     assert found.spec == service.previous_spec
-    assert (found.registry_auth, found.previous_registry_auth) == (old, None)
+    assert (found.registry_auth, found.previous_registry_auth) == (new, None)
 
 
 @pytest.mark.parametrize("condition", ["none", "on-failure"])
