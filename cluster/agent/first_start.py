@@ -55,8 +55,8 @@ def pause_s(status: TaskStatus, container: ObservedContainer | None, now: Timest
 
 def with_advice(output: str, task: Task, status: TaskStatus) -> str:
     """Return the output of the check that has ended a task, and what its user may not know."""
-    spec = task.spec.container_spec
-    is_of_image = spec is None or spec.health_check is None or not spec.health_check.test
+    check = task.spec.container.health_check
+    is_of_image = check is None or not check.test
     may_be_slow = status.state < TaskState.RUNNING and not _BROKEN_CHECK.search(output)
     advice = _ADVICE.get((is_of_image, may_be_slow))
     return f"{output} ({advice})".lstrip() if advice else output

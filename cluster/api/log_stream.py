@@ -40,7 +40,7 @@ async def stream_logs(
         InvalidArgument: no stream is selected, or a parameter is invalid.
     """
     options = _options(request.query)
-    has_terminal = template.container_spec is not None and template.container_spec.tty
+    has_terminal = template.container.tty
     has_timestamps = lenient_flag(request.query, "timestamps")
     sees_values = api.caller.sees_values
     is_framed = request.version >= _FRAMES_SINCE and not has_terminal

@@ -47,10 +47,8 @@ class FileReference(NamedTuple):
     target: FileTarget | None
 
 
-def references_to(kind: FileKind, container: ContainerSpec | None) -> list[FileReference]:
+def references_to(kind: FileKind, container: ContainerSpec) -> list[FileReference]:
     """Return a container's references to secrets or configs."""
-    if container is None:
-        return []
     if kind == "secret":
         return [FileReference(s.secret_id, s.secret_name, s.file) for s in container.secrets]
     return [FileReference(c.config_id, c.config_name, c.file) for c in container.configs]
@@ -58,7 +56,7 @@ def references_to(kind: FileKind, container: ContainerSpec | None) -> list[FileR
 
 def ids_of_files(kind: FileKind, *specs: ServiceSpec | None) -> set[str]:
     """Return the IDs of all secrets or configs that some services use."""
-    containers = (spec.task_template.container_spec for spec in specs if spec is not None)
+    containers = (spec.task_template.container for spec in specs if spec is not None)
     return {one.file_id for container in containers for one in references_to(kind, container)}
 
 

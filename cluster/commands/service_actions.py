@@ -40,8 +40,7 @@ def with_image(spec: ServiceSpec, digest: str, platforms: tuple[Platform, ...]) 
     for none of them, its own take their place.
     """
     template = spec.task_template
-    assert template.container_spec is not None
-    container = replace(template.container_spec, image=f"{tag_of(spec)}@{digest}")
+    container = replace(template.container, image=f"{tag_of(spec)}@{digest}")
     placement = template.placement
     if placement is not None and placement.platforms and platforms:
         kept = tuple(one for one in placement.platforms if one in platforms)

@@ -62,9 +62,8 @@ def validate_service_spec(
     refuse(one for one in service_problems(spec, former) if must_start or one.kind != "fails")
     spec = with_defaults(spec)
     template = spec.task_template
-    assert template.container_spec is not None
-    _check_secrets_and_configs(state, template.container_spec)
-    ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else ()
+    _check_secrets_and_configs(state, template.container)
+    ports = spec.ports
     extensions = task_extensions(decode_extensions(spec.labels), ports)
     template = replace(_with_network_ids(state, template), extensions=extensions)
     networks = template.networks if spec.networks else ()
@@ -84,10 +83,8 @@ def check_references(state: ClusterState, spec: ServiceSpec) -> None:
         InvalidArgument: a missing secret or config.
         NotFound: a missing network.
     """
-    template = spec.task_template
-    if template.container_spec is not None:
-        _check_secrets_and_configs(state, template.container_spec)
-    _with_network_ids(state, template)
+    _check_secrets_and_configs(state, spec.task_template.container)
+    _with_network_ids(state, spec.task_template)
 
 
 def _without_settings_of_removed_ports(spec: ServiceSpec, former: ServiceSpec) -> ServiceSpec:

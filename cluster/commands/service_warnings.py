@@ -85,7 +85,7 @@ def _open_beside_restricted(spec: ServiceSpec) -> Iterator[str]:
     settings = port_settings_of(spec.labels)
     guarded = {(one.target, one.protocol) for one in settings if one.allow}
     limited = {numbers_of(one) for one in settings if set(one.host_ips) - set(EVERY_ADDRESS)}
-    for port in spec.endpoint_spec.ports if spec.endpoint_spec else ():
+    for port in spec.ports:
         if (port.target_port, port.protocol) in guarded and numbers_of(port) not in limited:
             yield (
                 f"service {spec.name}: port {port.target_port}/{port.protocol} is open to everyone "
@@ -96,7 +96,7 @@ def _open_beside_restricted(spec: ServiceSpec) -> Iterator[str]:
 
 def _unencrypted_ingress(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
     own = (state.network(NetworkId(one.target)) for one in spec.task_template.networks)
-    ports = spec.endpoint_spec.ports if spec.endpoint_spec else ()
+    ports = spec.ports
     ways = ["from the reverse proxy"] if routes_of(spec.labels) else []
     ways += ["to its published ports"] if any(p.publish_mode != "host" for p in ports) else []
     is_expected = ways and any(network and network.is_encrypted for network in own)
@@ -146,8 +146,7 @@ def _is_external(mount: Mount) -> bool:
 def _unsupported_by_engines(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
     """Name the nodes for the service's tasks whose engine is too old for a setting."""
     template = spec.task_template
-    container = template.container_spec
-    check = container.health_check if container is not None else None
+    check = template.container.health_check
     if check is None or not check.start_interval:
         return
     constraints = template.placement.constraints if template.placement is not None else ()

@@ -486,11 +486,8 @@ def _is_mid_rename(revision: StackRevision) -> bool:
     keys = [
         key
         for spec in revision.services
-        if spec.endpoint_spec is not None
         for key in {
-            port_key(port)
-            for port in spec.endpoint_spec.ports
-            if port.published_port and port.publish_mode != "host"
+            port_key(p) for p in spec.ports if p.published_port and p.publish_mode != "host"
         }
     ]
     return len(set(keys)) < len(keys)

@@ -11,7 +11,6 @@ from cluster.commands.second_writers import written_by
 from cluster.locality.homes import homes_of
 from cluster.locality.places import VolumePlaces, suits
 from cluster.locality.storage import Storage, Use, storage_map, uses_of
-from cluster.model.container import ContainerSpec
 from cluster.model.hooks import extensions_of
 from cluster.model.service import Service, ServiceSpec
 from cluster.model.stack import stack_of
@@ -159,7 +158,7 @@ def _other_writers(
 
 
 def _program(service: Service) -> object:
-    container = service.spec.task_template.container_spec or ContainerSpec()
+    container = service.spec.task_template.container
     return container.image.partition("@")[0], container.command, container.args
 
 

@@ -87,7 +87,7 @@ def _needed_permissions(spec: ServiceSpec) -> _Needed:
     for attachment in template.networks:
         if attachment.target in PREDEFINED_NETWORKS and attachment.target != "none":
             yield "host-namespaces", f"the nodes' own network {attachment.target}", place
-    ports = spec.endpoint_spec.ports if spec.endpoint_spec else ()
+    ports = spec.ports
     if not template.networks and all(port.publish_mode == "host" for port in ports):
         setting = "no network of its stack, and so the nodes' own network bridge"
         yield "host-namespaces", setting, place
@@ -96,8 +96,7 @@ def _needed_permissions(spec: ServiceSpec) -> _Needed:
     for number, published in enumerate(port.published_port for port in ports):
         if published in _SYSTEM_PORTS:
             yield "ports", f"the published port {published}", f"EndpointSpec.Ports[{number}]"
-    if template.container_spec is not None:
-        yield from _container_permissions(stack_of(spec.labels), template.container_spec)
+    yield from _container_permissions(stack_of(spec.labels), template.container)
     if template.extensions is not None:
         yield from _extension_permissions(template.extensions.container)
     for member in unjudged_members(spec):

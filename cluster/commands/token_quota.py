@@ -228,7 +228,7 @@ def _mounts(service: Service) -> int:
 
 
 def _ports(service: Service) -> int:
-    ports = service.spec.endpoint_spec.ports if service.spec.endpoint_spec else ()
+    ports = service.spec.ports
     return len(ports) + sum(len(one.addresses[1:]) for one in port_settings_of(service.spec.labels))
 
 

@@ -237,9 +237,7 @@ def _check_uses(state: ClusterState, run: Run, token: DeployToken, others: Other
                 f"join {run.name} to network {name}",
                 f"let an administrator make a token with --network {name}",
             ).at(f"TaskTemplate.Networks[{number}].Target")
-    container = template.container_spec
-    if container is None:
-        return
+    container = template.container
     for number, mount in enumerate(container.mounts if "volumes" not in token.allowed else ()):
         if mount.type == "volume" and (reason := others.why_not_given(mount.source)):
             raise denied(
@@ -261,8 +259,7 @@ def _check_uses(state: ClusterState, run: Run, token: DeployToken, others: Other
 
 def _check_entry_ports(state: ClusterState, run: Run, token: DeployToken) -> None:
     """Keep a token from answering for all names while the cluster's entry is down."""
-    ports = run.spec.endpoint_spec.ports if run.spec.endpoint_spec else ()
-    for number, port in enumerate(ports if "ports" not in token.allowed else ()):
+    for number, port in enumerate(run.spec.ports if "ports" not in token.allowed else ()):
         if (
             port.published_port in {80, 443}
             and port.protocol != "udp"

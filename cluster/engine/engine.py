@@ -413,10 +413,8 @@ async def _events(chunks: AsyncIterator[bytes]) -> AsyncIterator[Json]:
 
 
 def _decoded(line: bytes) -> Json:
-    try:
+    with Unavailable.wraps("the local Docker Engine sent invalid JSON", msgspec.DecodeError):
         return msgspec.json.decode(line, type=Json)
-    except msgspec.DecodeError as error:
-        raise Unavailable(f"the local Docker Engine sent invalid JSON: {error}") from error
 
 
 def _pull_failure(progress: Json) -> str:

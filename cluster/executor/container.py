@@ -334,11 +334,9 @@ class ContainerController:
         await self._monitor.refresh(self.task.id, container_id)
 
     async def take_back(self) -> None:
-        try:
+        with log.warning_on(ClusterError, event="cannot take files back", task=self.task.id):
             for task in (self.task, *(step.task for step in self._steps.values())):
                 await self._node.fills.take_back(task)
-        except ClusterError as error:
-            log.warning("cannot take files back", task=self.task.id, error=str(error))
         self._node.fills.discard(self.task)
 
     async def shutdown(self) -> None:

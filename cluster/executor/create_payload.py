@@ -29,7 +29,6 @@ from cluster.model.ids import ClusterId
 from cluster.model.network_view import OWN_OPTIONS
 from cluster.model.node import NodeDescription
 from cluster.model.resources import ResourceRequirements
-from cluster.model.service import DEFAULT_STOP_GRACE_PERIOD_NS
 from cluster.model.spec_struct import Json, kept
 from cluster.model.task import Task
 from cluster.model.timetable import schedule_of
@@ -93,9 +92,7 @@ def create_payload(
 
 def stop_grace_s(task: Task) -> float:
     """Return how long a task's container may take to stop, in seconds."""
-    spec = task.spec.container_spec
-    grace_ns = spec.stop_grace_period if spec is not None else None
-    return (DEFAULT_STOP_GRACE_PERIOD_NS if grace_ns is None else grace_ns) / SECOND_NS
+    return task.spec.stop_grace_ns / SECOND_NS
 
 
 def _refuse_unsupported(task: Task, spec: ContainerSpec, api_version: ApiVersion) -> None:
@@ -186,10 +183,8 @@ def _host_config(task: Task, spec: ContainerSpec, templates: TemplateContext) ->
 
 def _network_mode(task: Task) -> str:
     """Return the predefined network that the task names, otherwise the default bridge."""
-    for network in task.spec.networks:
-        if network.target in PREDEFINED_NETWORKS:
-            return network.target
-    return "bridge"
+    targets = (network.target for network in task.spec.networks)
+    return next((one for one in targets if one in PREDEFINED_NETWORKS), "bridge")
 
 
 def driver_options(task: Task, target: str) -> Json:

@@ -63,7 +63,7 @@ async def last_lines(engine: Engine, task: Task) -> str:
 
 def read_log(engine: Engine, task: Task, options: LogOptions) -> AsyncGenerator[list[LogLine]]:
     """Iterate over the log of a task's container; the lines of a step count as its task's."""
-    tty = task.spec.container_spec is not None and task.spec.container_spec.tty
+    tty = task.spec.container.tty
     return engine.read_log(task.container_name, owner_of(task.id), options, has_terminal=tty)
 
 

@@ -29,7 +29,6 @@ from cluster.errors import ClusterError, NotFound, Unavailable
 from cluster.executor.image_pulls import ImagePulls, NoRoom
 from cluster.executor.shared_calls import SharedCalls
 from cluster.log import log
-from cluster.model.container import ContainerSpec
 from cluster.model.hooks import is_step
 from cluster.model.ids import ServiceId
 from cluster.model.image_origin import ImageOrigin, registry_host, repository, tagged_name
@@ -177,11 +176,9 @@ class Images:
             return ""
         if await self._engine.image_origin(name) is not None:
             return name
-        try:
+        with Unavailable.wraps(f"cannot ask the managers for image {image}", Unavailable):
             if not await self.pushed.has(image):
                 return ""
-        except Unavailable as error:
-            raise Unavailable(f"cannot ask the managers for image {image}: {error}") from error
         log.info("pulling image from the managers", image=image)
         try:
             await self.pulls.pull(name, self.pushed.login, image=image)
@@ -252,7 +249,7 @@ def has_same_registry(task: Task, step: Task) -> bool:
 
     The login of the service is for that registry, and no other one gets it.
     """
-    own, other = (one.spec.container_spec or ContainerSpec() for one in (task, step))
+    own, other = (one.spec.container for one in (task, step))
     return registry_host(own.image) == registry_host(other.image)
 
 

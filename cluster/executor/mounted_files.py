@@ -67,9 +67,7 @@ def mounted_files(task: Task, node: NodeDescription, source: TaskSource) -> tupl
         Unavailable: one of them has not arrived yet; retry.
         ClusterError: the files cannot be made; the message says why, without their content.
     """
-    spec = task.spec.container_spec
-    if spec is None:
-        return ()
+    spec = task.spec.container
     data, functions = TemplateContext(task, node).data, _functions(spec, source)
 
     def content(file: SecretSpec | ConfigSpec, place: str) -> bytes:

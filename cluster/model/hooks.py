@@ -123,7 +123,7 @@ def step_spec(spec: TaskSpec, step: PreStartStep) -> TaskSpec:
         InvalidArgument: the settings are invalid.
     """
     _check_members("template", step.template, _TEMPLATE)
-    container = spec.container_spec or ContainerSpec()
+    container = spec.container
     changes: Mapping[str, Any] = step.template.get("ContainerSpec") or {}
     for name in _OF_THE_SERVICE:
         if name in changes:

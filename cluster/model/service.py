@@ -120,6 +120,17 @@ class TaskSpec(SpecStruct, frozen=True, kw_only=True, gc=False):
     runtime: str = ""
     extensions: TaskExtensions | None = msgspec.field(default=None, name=EXTENSIONS_MEMBER)
 
+    @property
+    def container(self) -> ContainerSpec:
+        """The spec of its container, an empty one if it has none."""
+        return self.container_spec or ContainerSpec()
+
+    @property
+    def stop_grace_ns(self) -> int:
+        """How long its container may take to stop."""
+        grace_ns = self.container.stop_grace_period
+        return DEFAULT_STOP_GRACE_PERIOD_NS if grace_ns is None else grace_ns
+
 
 class ReplicatedMode(SpecStruct, frozen=True, kw_only=True, gc=False):
     """A number of equal tasks; absent means 1."""
@@ -193,6 +204,11 @@ class ServiceSpec(SpecStruct, frozen=True, kw_only=True, gc=False):
         """Whether it has no replicas, or ``stack stop`` keeps it away from all nodes."""
         placement = self.task_template.placement or Placement()
         return not self.replicas or STOPPED_CONSTRAINT in placement.constraints
+
+    @property
+    def ports(self) -> tuple[PortConfig, ...]:
+        """The ports that it asks for."""
+        return self.endpoint_spec.ports if self.endpoint_spec else ()
 
     @property
     def mode_name(self) -> ModeName:

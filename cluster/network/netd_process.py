@@ -326,10 +326,8 @@ def _with_names(counters: NodeCounters, counted: Mapping[str, NameCounts]) -> No
 
 
 def _decoded(request: Request, kind: type[T], what: str) -> T:
-    try:
+    with InvalidArgument.wraps(f"{what}", msgspec.DecodeError):
         return msgspec.json.decode(request.body, type=kind)
-    except msgspec.DecodeError as error:
-        raise InvalidArgument(f"{what}: {error}") from None
 
 
 def _json(value: Any, status: int = 200) -> Response:

@@ -31,7 +31,7 @@ from cluster.locality.task_places import TaskPlaces
 from cluster.model.hooks import PRE_STOP_TIMEOUT_NS, extensions_of
 from cluster.model.ids import NewId, NodeId, TaskId
 from cluster.model.meta import Meta
-from cluster.model.service import DEFAULT_STOP_GRACE_PERIOD_NS, Service
+from cluster.model.service import Service
 from cluster.model.task import Task, TaskStatus
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp, after
@@ -311,10 +311,7 @@ class SlotReconciler:
 
 def stop_deadline(task: Task, stopped_at: Timestamp) -> Timestamp:
     """Return until when others wait for the end of a task that was told to stop."""
-    container = task.spec.container_spec
-    grace_ns = container.stop_grace_period if container else None
-    if grace_ns is None:
-        grace_ns = DEFAULT_STOP_GRACE_PERIOD_NS
+    grace_ns = task.spec.stop_grace_ns
     if extensions_of(task.spec).pre_stop:
         grace_ns += PRE_STOP_TIMEOUT_NS
     return after(stopped_at, grace_ns + STOP_TIMEOUT_NS)

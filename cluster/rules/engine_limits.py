@@ -60,8 +60,7 @@ _LOG_OPTIONS: Final = (
 
 def engine_problems(template: TaskSpec) -> Iterator[Problem]:
     """Yield what keeps every task of a template from starting; it has its `extensions`."""
-    container = template.container_spec
-    assert container is not None
+    container = template.container
     assert template.extensions is not None
     settings = template.extensions.container
     limits = template.resources.limits if template.resources is not None else None

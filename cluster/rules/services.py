@@ -145,7 +145,7 @@ def _problems(spec: ServiceSpec, former: ServiceSpec | None) -> Iterator[Problem
 
 def _of_size(spec: ServiceSpec, former: ServiceSpec | None) -> Iterator[Problem]:
     size = len(msgspec.json.encode(spec))
-    ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else ()
+    ports = spec.ports
     most = _MAX_SIZE_BYTES + _PORT_BYTES * len(ports)
     if size > most and (former is None or size > len(msgspec.json.encode(former))):
         yield unplaced(
@@ -472,7 +472,7 @@ def _of_step(place: str, step: PreStartStep, template: TaskSpec) -> Iterator[Pro
         container_problems(own.container_spec),
         resource_problems(own.resources),
         engine_problems(whole),
-        project_problems(step.container, whole.container_spec or ContainerSpec()),
+        project_problems(step.container, whole.container),
     ):
         yield from (problem.below(place) for problem in problems)
 

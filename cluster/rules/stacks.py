@@ -85,7 +85,7 @@ def _of_ports(services: Mapping[int, ServiceSpec]) -> Found:
     """Check that a port in mode ingress belongs to one service."""
     owners: dict[tuple[int, str | None], tuple[str, bool]] = {}
     for number, spec in services.items():
-        for index, port in enumerate(spec.endpoint_spec.ports if spec.endpoint_spec else ()):
+        for index, port in enumerate(spec.ports):
             is_on_all = port.publish_mode != "host"
             key = (port.published_port, port.protocol)
             owner, owner_is_on_all = owners.setdefault(key, (spec.name, is_on_all))

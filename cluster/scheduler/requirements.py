@@ -15,6 +15,7 @@ from cluster.model.placement import Placement, Platform
 from cluster.model.resources import Resources
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.task import Task
+from cluster.model.volume_mounts import mounts_of
 from cluster.store.proxy import proxy_service
 from cluster.store.state import ClusterState
 
@@ -127,8 +128,7 @@ def _plugins(task: Task, state: ClusterState) -> tuple[Plugin, ...]:
     """Return the drivers that the engine must have."""
     plugins: list[Plugin] = []
     spec = task.spec
-    container = spec.container_spec
-    for mount in container.mounts if container else ():
+    for mount in mounts_of(spec):
         driver = mount.volume_options.driver_config if mount.volume_options else None
         if mount.type == "volume" and driver is not None and driver.name not in {"", "local"}:
             plugins.append(("Volume", driver.name))

@@ -247,7 +247,8 @@ class _Pass:
         others = self._state.tasks_of_service(tasks[0].service_id)
         ran = [one for one in others if one.running_since or one.status.container is not None]
         had = {one.slot for one in ran}
-        nodes = full & {one.node_id for one in ran if _image(one) == _image(tasks[0])}
+        image = tasks[0].spec.container.image
+        nodes = full & {one.node_id for one in ran if one.spec.container.image == image}
         return [t for t in tasks if t.slot not in had or not self._assign_among(t, nodes, pipeline)]
 
     def _assign_to_data(self, group: list[Task], pipeline: Pipeline) -> None:
@@ -372,10 +373,6 @@ class _Pass:
             for task in tasks
             if task.status.error != reason
         )
-
-
-def _image(task: Task) -> str:
-    return task.spec.container_spec.image if task.spec.container_spec is not None else ""
 
 
 def _with_allowance(pipeline: Pipeline, task: Task, replaced: list[Task]) -> Accepts:

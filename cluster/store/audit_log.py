@@ -247,8 +247,6 @@ def _changes_of(change: Change, before: ClusterState) -> Iterator[AuditedChange]
             note = "" if deed == "removed" else scope
             done: Deed = "rotated" if deed == "updated" else deed
             yield AuditedChange(deed=done, kind="token", name=item.name, note=printable(note))
-        case _:
-            return
 
 
 def _of_service(deed: Deed, service: Service, former: Service | None) -> AuditedChange:

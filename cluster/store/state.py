@@ -16,7 +16,6 @@ from cluster.model.address_family import family_of
 from cluster.model.attachment import Attachment
 from cluster.model.audit import AuditEntry
 from cluster.model.cluster import Cluster
-from cluster.model.container import ContainerSpec
 from cluster.model.endpoint import PortConfig
 from cluster.model.ids import ConfigId, NetworkId, NodeId, SecretId, ServiceId, TaskId
 from cluster.model.network import Network
@@ -75,15 +74,6 @@ def _task_keys_by_network(task: Task) -> tuple[str, ...]:
     return _distinct((*(one.network_id for one in task.networks), *addresses))
 
 
-def _service_keys_by_host_port(service: Service) -> tuple[str, ...]:
-    spec = service.spec.endpoint_spec
-    return tuple(
-        port_key(port)
-        for port in (spec.ports if spec else ())
-        if port.publish_mode == "host" and port.published_port
-    )
-
-
 def port_key(port: PortConfig) -> str:
     """Return the key of a published port in the indexes `port` (on all nodes) and `host port`."""
     return f"{port.published_port}/{port.protocol or 'tcp'}"
@@ -91,10 +81,7 @@ def port_key(port: PortConfig) -> str:
 
 def awaited_ports(service: Service) -> set[str]:
     """Return the keys of the ingress ports that a service names, and has not got."""
-    spec = service.spec.endpoint_spec
-    named = (
-        p for p in (spec.ports if spec else ()) if p.published_port and p.publish_mode != "host"
-    )
+    named = (p for p in service.spec.ports if p.published_port and p.publish_mode != "host")
     return {port_key(port) for port in named} - {port_key(port) for port in service.endpoint.ports}
 
 
@@ -110,10 +97,6 @@ def _name_keys(item: Service | Network | Secret | Config) -> tuple[str, ...]:
 
 def _distinct(keys: Iterable[str]) -> tuple[str, ...]:
     return tuple(sorted(set(keys)))
-
-
-def _container(service: Service) -> ContainerSpec:
-    return service.spec.task_template.container_spec or ContainerSpec()
 
 
 class ClusterState(ObjectStruct, frozen=True, kw_only=True, gc=False, eq=False):
@@ -165,9 +148,17 @@ class ClusterState(ObjectStruct, frozen=True, kw_only=True, gc=False, eq=False):
                 (stack_of(service.spec.labels),) if awaited_ports(service) else ()
             ),
             "global": lambda service: ("",) if service.spec.is_global else (),
-            "host port": _service_keys_by_host_port,
-            "secret": lambda service: _distinct(r.secret_id for r in _container(service).secrets),
-            "config": lambda service: _distinct(r.config_id for r in _container(service).configs),
+            "host port": lambda service: tuple(
+                port_key(p)
+                for p in service.spec.ports
+                if p.publish_mode == "host" and p.published_port
+            ),
+            "secret": lambda s: _distinct(
+                r.secret_id for r in s.spec.task_template.container.secrets
+            ),
+            "config": lambda s: _distinct(
+                r.config_id for r in s.spec.task_template.container.configs
+            ),
             "domain": lambda service: _distinct(r.name for r in routes_of(service.spec.labels)),
             "route": lambda service: _distinct(r.address for r in routes_of(service.spec.labels)),
             "swarm-cronjob": lambda service: ("",) if is_swarm_cronjob(service.spec) else (),

@@ -1,7 +1,7 @@
 """Converts changes of the cluster's objects to events, which `event_stream` sends."""
 
 from collections.abc import Mapping
-from typing import Any, Final, Literal
+from typing import Any, Final
 
 import msgspec
 
@@ -12,11 +12,12 @@ from cluster.model.node import Node
 from cluster.model.service import Service
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.store.change import Change, Created, Deleted, StoredObject
+from cluster.store.change import Change, Created, Deleted, StoredObject, Updated
 from cluster.store.state import ClusterState
 
 _TYPES: Final = ("network", "node", "service", "secret", "config")
 
+_ACTIONS: Final = {Created: "create", Updated: "update", Deleted: "remove"}
 _NAMED_BY_ANY: Final = ("daemon", "container", "plugin", "volume", *_TYPES)
 """Filters that the engine compares with ID and name of whatever an event is about."""
 
@@ -27,7 +28,7 @@ class ClusterEvent(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """An event about an object of the cluster."""
 
     type: str
-    action: Literal["create", "update", "remove"]
+    action: str
     actor_id: str
     attributes: Mapping[str, str]
     at: Timestamp
@@ -67,14 +68,11 @@ def event_of(change: Change, before: StoredObject | None, now: Timestamp) -> Clu
     if kind not in _TYPES:
         return None
     attributes = {"name": _name(item)}
-    action: Literal["create", "update", "remove"] = "update"
-    if isinstance(change, Created | Deleted):
-        action = "create" if isinstance(change, Created) else "remove"
-    else:
+    if isinstance(change, Updated):
         attributes |= _differences(before, item)
     return ClusterEvent(
         type=kind,
-        action=action,
+        action=_ACTIONS[type(change)],
         actor_id=item.id,
         attributes=attributes,
         at=now if isinstance(change, Deleted) else item.meta.updated_at,

@@ -122,8 +122,7 @@ def _changed_variables(
 
 
 def _variables(spec: ServiceSpec) -> dict[str, str]:
-    container = spec.task_template.container_spec
-    return dict(one.partition("=")[::2] for one in container.env) if container else {}
+    return dict(one.partition("=")[::2] for one in spec.task_template.container.env)
 
 
 def _rollout_json(rollout: Rollout) -> dict[str, Any]:

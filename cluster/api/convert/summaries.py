@@ -11,7 +11,6 @@ import msgspec
 from cluster.api.convert.nodes import node_json
 from cluster.api.convert.objects import rfc3339
 from cluster.api.convert.services import service_json
-from cluster.model.container import ContainerSpec
 from cluster.model.endpoint import EndpointSpec
 from cluster.model.manager_lag import ManagerLag
 from cluster.model.node import Node
@@ -53,14 +52,14 @@ def service_overview_json(service: Service, state: ClusterState) -> dict[str, An
         if one := limits.get(numbers if numbers in named else (target, 0, protocol)):  # 0: any
             port.update(kept(HostIPs=one.addresses, Allow=one.allow))
     stack, template = stack_of(service.spec.labels), service.spec.task_template
-    container = template.container_spec or ContainerSpec()
+    container = template.container
     shown["Spec"] = {
         "Name": service.spec.name,
         "Labels": {NAMESPACE_LABEL: stack} if stack else {},
         "Mode": msgspec.to_builtins(service.spec.mode),
         "TaskTemplate": {
             "ContainerSpec": {
-                **_image(service),
+                "Image": container.image,
                 "Secrets": [{"SecretID": one.secret_id} for one in container.secrets],
                 "Configs": [{"ConfigID": one.config_id} for one in container.configs],
             },
@@ -94,10 +93,5 @@ def task_overview_json(task: Task) -> dict[str, Any]:
         "CreatedAt": rfc3339(task.meta.created_at),
         "Status": shown,
         "DesiredState": task.desired_state.spelled,
-        "Spec": {"ContainerSpec": _image(task)},
+        "Spec": {"ContainerSpec": {"Image": task.spec.container.image}},
     }
-
-
-def _image(one: Service | Task) -> dict[str, str]:
-    template = one.spec if isinstance(one, Task) else one.spec.task_template
-    return {"Image": template.container_spec.image if template.container_spec else ""}

@@ -31,21 +31,16 @@ def task_json(task: Task, state: ClusterState, *, with_swap: bool = False) -> di
     shown["ServiceID"] = task.service_id
     if task.one_off:
         shown["Name"] = task.name
-    if task.slot:
-        shown["Slot"] = task.slot
-    if task.node_id:
-        shown["NodeID"] = task.node_id
+    shown |= kept(Slot=task.slot, NodeID=task.node_id)
     shown["Status"] = _status(_with_container(task.status))
     shown["DesiredState"] = task.desired_state.spelled
-    if task.assigned_generic_resources:
-        shown["GenericResources"] = msgspec.to_builtins(task.assigned_generic_resources)
+    shown |= kept(GenericResources=msgspec.to_builtins(task.assigned_generic_resources))
     attachments = [
         attachment_json(network, attachment, named_by(task.spec, network.spec.name))
         for attachment in task.networks
         if (network := state.network(attachment.network_id)) is not None
     ]
-    if attachments:
-        shown["NetworksAttachments"] = attachments
+    shown |= kept(NetworksAttachments=attachments)
     if task.is_of_job:
         shown["JobIteration"] = kept(Index=task.job_iteration)
     return shown
@@ -99,16 +94,8 @@ def attachment_desired_state(place: Attachment) -> TaskState:
 
 
 def _status(status: TaskStatus) -> dict[str, Any]:
-    shown: dict[str, Any] = {
-        "Timestamp": rfc3339(status.timestamp),
-        "State": status.state.spelled,
-    }
-    if status.message:
-        shown["Message"] = status.message
-    if status.error:
-        shown["Err"] = status.error
-    if status.warnings:
-        shown["Warnings"] = list(status.warnings)
+    shown: dict[str, Any] = {"Timestamp": rfc3339(status.timestamp), "State": status.state.spelled}
+    shown |= kept(Message=status.message, Err=status.error, Warnings=list(status.warnings))
     if status.container is not None:
         shown["ContainerStatus"] = {
             "ContainerID": status.container.container_id,

@@ -9,7 +9,7 @@ The ID of a command that was begun with ``exec`` ends with its node, so that any
 
 import asyncio
 from contextlib import nullcontext, suppress
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 from urllib.parse import quote
 
 import msgspec
@@ -19,8 +19,9 @@ from msgspec.structs import replace
 from cluster.api.client_connection import engine_error, upgrade_of
 from cluster.api.context import RequestContext
 from cluster.api.engine_relay import EngineRelay
-from cluster.api.error_response import JSON
+from cluster.api.error_response import JSON, raw_json_response
 from cluster.api.passthrough import pass_through
+from cluster.api.payloads.decoding import members_in
 from cluster.api.remote_relay import RemoteRelay, StreamNotices
 from cluster.api.request import ApiRequest
 from cluster.api.routing import NOT_AUDITED, Handler, Routes
@@ -39,13 +40,12 @@ from cluster.model.container_request import (
 )
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
+from cluster.model.spec_struct import Json
 from cluster.model.stack import stack_of
 from cluster.model.task import Task
 from cluster.rpc.running_request import RunningRequest
 from cluster.store.audit_log import may_record_container
 from cluster.store.state import ClusterState
-
-Json = dict[str, Any]
 
 ROUTES = Routes()
 
@@ -115,7 +115,9 @@ async def handle_container(api: RequestContext, request: ApiRequest) -> web.Stre
     sent = _request(request, action, container_id=target.container_id)
     if (request.method, action) == ("PUT", "archive"):
         sent = replace(sent, has_stream=True)
-    return await _on_node(api, request, target.node, sent, has_terminal=_has_terminal(target.task))
+    return await _on_node(
+        api, request, target.node, sent, has_terminal=target.task.spec.container.tty
+    )
 
 
 @_checking_token
@@ -137,28 +139,20 @@ async def handle_exec(api: RequestContext, request: ApiRequest) -> web.StreamRes
         await _check_exec(api, request, node, exec_id)
     body = await request.body()
     sent = replace(_request(request, action, exec_id=exec_id), body=body)
-    return await _on_node(api, request, node, sent, has_terminal=bool(_members_of(body).get("Tty")))
+    return await _on_node(api, request, node, sent, has_terminal=bool(members_in(body).get("Tty")))
 
 
 UPGRADING: Final = (handle_container, handle_exec)
 """The handlers that take connections over after an upgrade."""
 
-for _method, _action in ACTIONS:
-    ROUTES.add(
-        _method,
-        f"/containers/{{id}}/{_action}",
-        owner="node",
-        audit=_AUDITED.get(_action, None if _method == "GET" else NOT_AUDITED),
-        tokens="here",
-    )(handle_container)
-for _method, _action in EXEC_ACTIONS:
-    ROUTES.add(
-        _method,
-        f"/exec/{{id}}/{_action}",
-        owner="node",
-        audit=None if _method == "GET" else NOT_AUDITED,
-        tokens="here",
-    )(handle_exec)
+for _kind, _actions, _handler, _names in (
+    ("containers", ACTIONS, handle_container, _AUDITED),
+    ("exec", EXEC_ACTIONS, handle_exec, {}),
+):
+    for _method, _action in _actions:
+        _audit = _names.get(_action, None if _method == "GET" else NOT_AUDITED)
+        _pattern = f"/{_kind}/{{id}}/{_action}"
+        ROUTES.add(_method, _pattern, owner="node", audit=_audit, tokens="here")(_handler)
 
 
 # -- which container -------------------------------------------------------------------------
@@ -240,18 +234,6 @@ def _state(api: RequestContext) -> ClusterState | None:
         return None
 
 
-def _has_terminal(task: Task) -> bool:
-    return task.spec.container_spec is not None and task.spec.container_spec.tty
-
-
-def _members_of(body: bytes) -> Json:
-    """Return the members of a request, none for an invalid one: the engine reports that."""
-    try:
-        return msgspec.json.decode(body, type=Json)
-    except (msgspec.DecodeError, RecursionError):
-        return {}
-
-
 # -- who may ---------------------------------------------------------------------------------
 
 
@@ -279,10 +261,8 @@ def _check_command(api: RequestContext, body: bytes) -> None:
     token = api.caller.token
     if token is None or "privileged" in token.allowed:
         return
-    try:
+    with InvalidArgument.wraps("invalid JSON", msgspec.DecodeError, RecursionError):
         command = msgspec.json.decode(body, type=Json)
-    except (msgspec.DecodeError, RecursionError) as error:
-        raise InvalidArgument(f"invalid JSON: {error}") from None
     if is_privileged(command):
         way_out = "leave out --privileged, or use a token with --allow privileged"
         raise denied(token, "run a privileged command", way_out)
@@ -317,16 +297,12 @@ async def _record(api: RequestContext, action: str, target: _Target, detail: str
     state = api.node.replica().view()
     if not may_record_container(state, api.author, word, change, api.clock.now()):
         return
-    try:
-        stack = stack_of(target.task.service_labels)
-        await api.node.containers().record(api.author, word, stack, change)
-    except ClusterError as error:
-        log.warning("cannot write the audit log", action=word, error=str(error))
+    await api.record_on_leader(word, stack_of(target.task.service_labels), change)
 
 
 def _command_name(body: bytes) -> str:
     """Return the name of the program that ``exec`` starts; its arguments may be secrets."""
-    command = _members_of(body).get("Cmd")
+    command = members_in(body).get("Cmd")
     words = str(command[0]).split() if isinstance(command, list) and command else []
     return words[0] if words and "=" not in words[0] else "a command"
 
@@ -406,7 +382,7 @@ async def _create_exec(
     if status == _CREATED:
         created = msgspec.json.decode(content, type=Json)
         content = msgspec.json.encode({**created, "Id": exec_id_on(node_id, created["Id"])})
-    return web.Response(status=status, body=content, headers={"Content-Type": JSON})
+    return raw_json_response(content, status=status)
 
 
 async def _on_node(
@@ -429,10 +405,8 @@ async def _on_node(
                 await relay.run(remote, head, upgrade.protocol)
                 return web.Response()
             response = web.StreamResponse(status=head.status, reason=head.reason or None)
-            for name, value in head.headers:
-                response.headers[name] = value
-            request.add_headers(response)
-            await response.prepare(request.http)
+            response.headers.update(dict(head.headers))
+            await request.start(response)
             await _return_data(remote, request, response, notices)
             return response
 
@@ -469,5 +443,4 @@ async def _feed(remote: RunningRequest, request: ApiRequest) -> None:
     except ClusterError:
         pass  # the response says why
     except Exception:  # noqa: BLE001 - the HTTP library's, for a client that has gone or sends garbage
-        if request.http.transport is not None:
-            request.http.transport.abort()  # ends the request, whose data is incomplete
+        request.abort()  # ends the request, whose data is incomplete

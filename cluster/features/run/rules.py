@@ -14,7 +14,7 @@ from cluster.commands.stacks import Deployment, create_objects, with_file_ids
 from cluster.commands.token_scope import registry_of
 from cluster.errors import ClusterError
 from cluster.locality.storage import uses_of
-from cluster.model.container import ContainerSpec, HealthCheck
+from cluster.model.container import HealthCheck
 from cluster.model.ids import NewId, ServiceId, TaskId
 from cluster.model.meta import Meta
 from cluster.model.placement import Placement
@@ -98,7 +98,7 @@ def end_runs(tx: Transaction, task_ids: Iterable[str]) -> None:
 def _for_one_run(spec: ServiceSpec, service_id: str) -> ServiceSpec:
     """Drop what attracts requests, what only one task can have, and what repeats or ends a task."""
     template, extensions = spec.task_template, decode_extensions(spec.labels)
-    container = template.container_spec or ContainerSpec()
+    container = template.container
     labels = {k: v for k, v in (container.labels or {}).items() if not k.startswith(_PROXY_LABELS)}
     mounts = tuple(
         replace(m, source=m.source.replace(".Service.ID", f'"{service_id}"'))

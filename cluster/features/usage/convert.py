@@ -58,11 +58,10 @@ def _labels(task: Task, container_id: str) -> tuple[str, ...]:
     Dashboards select containers by ``id=~"/docker/.*"`` and the host by ``id="/"``, so IDs have
     this form, whatever the kernel calls the control groups here.
     """
-    container = task.spec.container_spec
     return (
         f"/docker/{container_id}",
         task.container_name,
-        container.image if container is not None else "",
+        task.spec.container.image,
         task.node_id,
         task.service_id,
         task.service_name,

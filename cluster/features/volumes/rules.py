@@ -18,7 +18,7 @@ from cluster.locality.storage import Storage, storage_map, uses_of
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.node_step import check_release
-from cluster.model.service import DEFAULT_STOP_GRACE_PERIOD_NS, Service
+from cluster.model.service import Service
 from cluster.model.spec_struct import Labels
 from cluster.model.task import Task
 from cluster.model.units import SECOND_NS, Timestamp
@@ -258,7 +258,7 @@ def check_mirror(node: Node, source: Measures, otherwise: str) -> None:
 def users_on(state: ClusterState, name: str, node_id: NodeId) -> Sequence[User]:
     """Return the tasks on a node that use a volume and have not ended."""
     return [
-        User(task.name, _grace_s(task))
+        User(task.name, task.spec.stop_grace_ns / SECOND_NS)
         for task in state.tasks.find("load", carried_key(node_id))
         if any(volume.name == name for volume in volumes_of(task))
     ]
@@ -391,9 +391,3 @@ def _other_data(state: ClusterState, node: Node, name: str) -> str:
         f"it has a volume {name} with data of its own, which may be nowhere else: choose another"
         f" node, or give that data up with `stack volume rm --node {quote(node.shown_name)} {name}`"
     )
-
-
-def _grace_s(task: Task) -> float:
-    container = task.spec.container_spec
-    grace_ns = container.stop_grace_period if container is not None else None
-    return (DEFAULT_STOP_GRACE_PERIOD_NS if grace_ns is None else grace_ns) / SECOND_NS

@@ -34,7 +34,6 @@ from cluster.features.volumes.paths import next_task
 from cluster.locality.places import suits
 from cluster.locality.storage import storage_map
 from cluster.log import log
-from cluster.model.container import ContainerSpec
 from cluster.model.hooks import has_project_files
 from cluster.model.ids import ConfigId, NewId, SecretId
 from cluster.model.node import Node
@@ -204,7 +203,7 @@ def _slots(state: ClusterState, group: Group) -> Iterator[tuple[Service, int]]:
 def _order(
     state: ClusterState, group: Group, chosen: BackupSet, service: Service, slot: int, task_id: str
 ) -> RestoreTestOrder:
-    container = service.spec.task_template.container_spec or ContainerSpec()
+    container = service.spec.task_template.container
     secrets = [state.secrets.get(SecretId(one.secret_id)) for one in container.secrets]
     configs = [state.configs.get(ConfigId(one.config_id)) for one in container.configs]
     if not all((*secrets, *configs)):

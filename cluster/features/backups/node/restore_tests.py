@@ -100,11 +100,9 @@ class RestoreTests:
         except Unavailable:
             raise
         except ClusterError as error:
-            spec = task.spec.container_spec
             contents = (secret.data for secret in order.secrets.values())
-            return RestoreTestResult(
-                error=without_secrets(str(error), spec.env if spec else (), contents)
-            )
+            text = without_secrets(str(error), task.spec.container.env, contents)
+            return RestoreTestResult(error=text)
         finally:
             self.running.discard(task.id)
             with contextlib.suppress(ClusterError):  # then it is a leftover
@@ -208,8 +206,7 @@ class _OrderSource(NamedTuple):
 
 def _isolated(task: Task) -> Task:
     """Return a task that reaches neither a network, nor the node, nor data of its service."""
-    container, extensions = task.spec.container_spec, extensions_of(task.spec)
-    assert container is not None
+    container, extensions = task.spec.container, extensions_of(task.spec)
     filled = {one.volume for one in extensions.container.volume_fills}
     hostname = container.hostname or task.id
     own_names = {task.service_name, *(alias for one in task.spec.networks for alias in one.aliases)}

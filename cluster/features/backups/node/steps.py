@@ -33,7 +33,7 @@ from cluster.features.volumes.node.pending_dumps import check_restored
 from cluster.features.volumes.node.programs import Send, check_rsync, push, take
 from cluster.features.volumes.node.steps import VolumeSteps
 from cluster.model.volume import DUMP_FILE, FrozenVolume
-from cluster.task_group import run_beside
+from cluster.task_group import run_beside, unavailable_after
 from stack.engine_api.well_known import TASK_ID_LABEL
 from stack.engine_api.wording import format_size
 
@@ -135,19 +135,17 @@ class BackupSteps:
         files.parent.mkdir(mode=0o700, exist_ok=True)
         files.mkdir(exist_ok=True)
         payload = {"AttachStdout": True, "AttachStderr": True, "Cmd": list(step.command)}
-        try:
-            async with asyncio.timeout(DUMP_SILENT_S) as limit:
-                with (files / DUMP_FILE).open("wb") as file:
+        late = f"the dump has written nothing for {DUMP_SILENT_S:.0f} s"
+        async with unavailable_after(DUMP_SILENT_S, late) as limit:
+            with (files / DUMP_FILE).open("wb") as file:
 
-                    async def write(data: bytes) -> None:
-                        await in_thread(file.write, data)
-                        limit.reschedule(loop.time() + DUMP_SILENT_S)
+                async def write(data: bytes) -> None:
+                    await in_thread(file.write, data)
+                    limit.reschedule(loop.time() + DUMP_SILENT_S)
 
-                    work = self._engine.execute(found[0]["Id"], payload, write=write)
-                    status, said = await run_beside(work, watch_room(files, step.volume))
-                    size = file.tell()
-        except TimeoutError:
-            raise Unavailable(f"the dump has written nothing for {DUMP_SILENT_S:.0f} s") from None
+                work = self._engine.execute(found[0]["Id"], payload, write=write)
+                status, said = await run_beside(work, watch_room(files, step.volume))
+                size = file.tell()
         if status or not size:
             how = f"ended with status {status}" if status else "wrote nothing to its output"
             why = why_failed(step.command, status, said)
