@@ -28,13 +28,8 @@ from cluster.model.service import Service, ServiceSpec, UpdateStatus
 from cluster.model.stack import stack_of
 from cluster.model.task import Stay
 from cluster.model.task_state import TaskState
+from cluster.orchestrator import update_failures
 from cluster.orchestrator.dependencies import dependents_among
-from cluster.orchestrator.update_failures import (
-    is_in_progress,
-    is_rollback,
-    monitor_ns,
-    policy_in_force,
-)
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.rollout_rules import REQUESTED_ROLLBACK
@@ -140,7 +135,7 @@ def update_service(
     # An unchanged spec changes only the version: deploying a file twice keeps the previous spec.
     if spec != service.spec:
         service = with_ports(tx.state, with_next_spec(tx, service, spec), released, outgoing)
-    elif not is_in_progress(service.update_status):
+    elif not update_failures.is_in_progress(service.update_status):
         # `docker service update NAME` resumes a paused update. The client waits for the tasks only
         # if it does not read the status of a finished update.
         service = replace(service, update_status=None)
@@ -277,12 +272,12 @@ def _is_intermediate(tx: Transaction, service: Service) -> bool:
     A spec has held when one of its tasks completed, or ran for the monitor period.
     """
     previous = service.previous_spec
-    if previous is None or is_rollback(service.update_status):
+    if previous is None or update_failures.is_rollback(service.update_status):
         return False
     nameless = [with_references(one, lambda *_: ("", "")) for one in (previous, service.spec)]
     if nameless[0] != nameless[1]:
         return False
-    monitor_start = tx.now - monitor_ns(policy_in_force(service))
+    monitor_start = tx.now - update_failures.monitor_ns(update_failures.policy_in_force(service))
     tasks = tx.state.tasks_of_service(service.id)
     return bool(tasks) and not any(
         task.spec_version == service.spec_version

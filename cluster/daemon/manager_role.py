@@ -52,7 +52,7 @@ from cluster.replication.peers import RaftPeers
 from cluster.replication.replicated_store import ReplicatedStore
 from cluster.replication.role_changes import quorum_refusal
 from cluster.replication.role_manager import RoleManager, group_of
-from cluster.rpc import methods
+from cluster.rpc import methods, settings
 from cluster.rpc.authorization import check_membership, is_manager
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.cluster_clock import ClusterClock
@@ -63,14 +63,6 @@ from cluster.rpc.messages import Empty, ForwardPart, ForwardRequest
 from cluster.rpc.methods import Method
 from cluster.rpc.multiplexer import ConnectionHandler, open_multiplexer
 from cluster.rpc.server import RpcServer
-from cluster.rpc.settings import (
-    HEARTBEAT_SERVER_NAME,
-    JOIN_SERVER_NAME,
-    MANAGER_OPTIONS,
-    RAFT_OPTIONS,
-    URGENT_SERVER_NAME,
-    Options,
-)
 from cluster.store.change import Deleted
 from cluster.store.state import ClusterState
 from cluster.task_group import TaskGroup, run_beside
@@ -112,7 +104,7 @@ class ManagerRole:
         self._own_addr = membership.manager_addr
         raft_id = membership.raft_id or FIRST_RAFT_ID
         self.rivals = Rivals(membership.node_id, lambda: self.store.view(), clock)  # noqa: PLW0108 - made below
-        connect = partial(self.connect, options=RAFT_OPTIONS)
+        connect = partial(self.connect, options=settings.RAFT_OPTIONS)
         self._peers = RaftPeers(
             raft_id, self._own_addr, self, connect, on_superseded, self.rivals.contested_by
         )
@@ -218,7 +210,9 @@ class ManagerRole:
         found = (node.manager_status for node in self.store.view().nodes.find("manager", ""))
         return [one.addr for one in found if one is not None and one.addr != self._own_addr]
 
-    def connect(self, addr: str, options: Options = MANAGER_OPTIONS) -> NodeChannel:
+    def connect(
+        self, addr: str, options: settings.Options = settings.MANAGER_OPTIONS
+    ) -> NodeChannel:
         """Make a connection to another manager as this node."""
         return NodeChannel(addr, self._credentials, options=options, clock=self._host_clock)
 
@@ -437,9 +431,9 @@ class ManagerRole:
     async def _serve(self) -> None:
         host, port = self._listen
         routes: dict[str, ConnectionHandler] = {
-            URGENT_SERVER_NAME: partial(self.server.serve_connection, is_urgent=True),
-            JOIN_SERVER_NAME: self._join_server.serve_connection,
-            HEARTBEAT_SERVER_NAME: self._heartbeat_server.serve_connection,
+            settings.URGENT_SERVER_NAME: partial(self.server.serve_connection, is_urgent=True),
+            settings.JOIN_SERVER_NAME: self._join_server.serve_connection,
+            settings.HEARTBEAT_SERVER_NAME: self._heartbeat_server.serve_connection,
         }
         async with (
             TaskGroup(is_vital=True) as group,

@@ -9,24 +9,16 @@ from typing import Any, Final
 
 import msgspec
 
-from cluster.errors import (
-    ClusterError,
-    FailedPrecondition,
-    InvalidArgument,
-    NotFound,
-    PermissionDenied,
-    Unavailable,
-    Unimplemented,
-)
+from cluster import errors
 
-_KINDS: Final[Mapping[int, type[ClusterError]]] = {
-    400: InvalidArgument,
-    401: PermissionDenied,
-    403: PermissionDenied,
-    404: NotFound,
-    409: FailedPrecondition,
-    501: Unimplemented,
-    503: Unavailable,
+_KINDS: Final[Mapping[int, type[errors.ClusterError]]] = {
+    400: errors.InvalidArgument,
+    401: errors.PermissionDenied,
+    403: errors.PermissionDenied,
+    404: errors.NotFound,
+    409: errors.FailedPrecondition,
+    501: errors.Unimplemented,
+    503: errors.Unavailable,
 }
 _SIGNS_OF_A_RESTART: Final = (  # of the engine or of its containerd: the request is not at fault
     "containerd.sock",
@@ -38,24 +30,24 @@ _SIGNS_OF_A_RESTART: Final = (  # of the engine or of its containerd: the reques
 )
 
 
-class EngineFailure(ClusterError):
+class EngineFailure(errors.ClusterError):
     """The engine could not carry out a request, and would fail again if it were repeated."""
 
 
-def response_error(status: int, body: bytes) -> ClusterError:
+def response_error(status: int, body: bytes) -> errors.ClusterError:
     """Return the error for a response with a status of 400 or higher."""
     message = response_message(status, body)
     if status == 500 and any(sign in message for sign in _SIGNS_OF_A_RESTART):
-        return Unavailable(message)
+        return errors.Unavailable(message)
     return _KINDS.get(status, EngineFailure)(message)
 
 
-def unreachable(socket: str, error: BaseException) -> Unavailable:
+def unreachable(socket: str, error: BaseException) -> errors.Unavailable:
     """Return the error for an engine that cannot be reached or closes the connection."""
     reason = (error.strerror if isinstance(error, OSError) else "") or str(error)
     if isinstance(error, TimeoutError):
         reason = "it does not respond in time"
-    return Unavailable(
+    return errors.Unavailable(
         f"cannot reach the local Docker Engine at {socket}: {reason or type(error).__name__}; "
         "is dockerd running?"
     )

@@ -33,13 +33,8 @@ from cluster.model.spec_struct import Json, kept
 from cluster.model.task import Task
 from cluster.model.timetable import schedule_of
 from cluster.model.units import SECOND_NS
+from stack.engine_api import well_known
 from stack.engine_api.backup_policy import without_policy
-from stack.engine_api.well_known import (
-    NODE_ID_LABEL,
-    PREDEFINED_NETWORKS,
-    SERVICE_ID_LABEL,
-    TASK_ID_LABEL,
-)
 
 CLUSTER_LABEL: Final = "com.stackyard.cluster"
 HAS_SUBPATHS: Final = ApiVersion(1, 45)
@@ -135,11 +130,11 @@ def _needs_newer_api(spec: ContainerSpec, filled: set[str]) -> Iterable[tuple[st
 def _labels(task: Task, spec: ContainerSpec, cluster_id: ClusterId) -> Mapping[str, str]:
     return {
         **(spec.labels or {}),
-        NODE_ID_LABEL: task.node_id,
-        SERVICE_ID_LABEL: task.service_id,
+        well_known.NODE_ID_LABEL: task.node_id,
+        well_known.SERVICE_ID_LABEL: task.service_id,
         "com.docker.swarm.service.name": task.service_name,
         "com.docker.swarm.task": "",
-        TASK_ID_LABEL: task.id,
+        well_known.TASK_ID_LABEL: task.id,
         "com.docker.swarm.task.name": task.container_name,
         CLUSTER_LABEL: cluster_id,
     }
@@ -184,7 +179,7 @@ def _host_config(task: Task, spec: ContainerSpec, templates: TemplateContext) ->
 def _network_mode(task: Task) -> str:
     """Return the predefined network that the task names, otherwise the default bridge."""
     targets = (network.target for network in task.spec.networks)
-    return next((one for one in targets if one in PREDEFINED_NETWORKS), "bridge")
+    return next((one for one in targets if one in well_known.PREDEFINED_NETWORKS), "bridge")
 
 
 def driver_options(task: Task, target: str) -> Json:

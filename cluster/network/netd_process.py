@@ -326,7 +326,7 @@ def _with_names(counters: NodeCounters, counted: Mapping[str, NameCounts]) -> No
 
 
 def _decoded(request: Request, kind: type[T], what: str) -> T:
-    with InvalidArgument.wraps(f"{what}", msgspec.DecodeError):
+    with InvalidArgument.wraps(what, msgspec.DecodeError):
         return msgspec.json.decode(request.body, type=kind)
 
 

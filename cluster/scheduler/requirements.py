@@ -1,13 +1,7 @@
 """Collects what a group of tasks requires of a node."""
 
+from cluster.model import generic_resources
 from cluster.model.constraint import Constraint, parse
-from cluster.model.generic_resources import (
-    NO_GENERIC,
-    GenericAmounts,
-    amounts_of,
-    claims_of,
-    shared_kinds_of,
-)
 from cluster.model.hooks import has_hooks, has_project_files
 from cluster.model.ids import NetworkId, ServiceId
 from cluster.model.ipv6 import has_ipv6
@@ -57,8 +51,8 @@ class Requirements(ObjectStruct, frozen=True, kw_only=True, gc=False):
     spec_version: int
     cpu_nano: int = 0
     memory_bytes: int = 0
-    generic: GenericAmounts = NO_GENERIC  # with `devices`
-    devices: GenericAmounts = NO_GENERIC  # from device requests
+    generic: generic_resources.GenericAmounts = generic_resources.NO_GENERIC  # with `devices`
+    devices: generic_resources.GenericAmounts = generic_resources.NO_GENERIC  # from device requests
     shared_devices: tuple[str, ...] = ()  # kinds of which the node must have at least one
     ports: tuple[Port, ...] = ()
     node: NodeRequirements = NodeRequirements()
@@ -75,16 +69,16 @@ def requirements_of(task: Task, state: ClusterState) -> Requirements:
     """
     placement = task.spec.placement or Placement()
     reserved = reservations_of(task)
-    claims = tuple(claims_of(task.spec))
+    claims = tuple(generic_resources.claims_of(task.spec))
     networks = [found for one in task.networks if (found := state.network(one.network_id))]
     return Requirements(
         service_id=task.service_id,
         spec_version=task.spec_version,
         cpu_nano=reserved.nano_cpus,
         memory_bytes=reserved.memory_bytes,
-        generic=amounts_of((*reserved.generic_resources, *claims)),
-        devices=amounts_of(claims),
-        shared_devices=shared_kinds_of(task.spec),
+        generic=generic_resources.amounts_of((*reserved.generic_resources, *claims)),
+        devices=generic_resources.amounts_of(claims),
+        shared_devices=generic_resources.shared_kinds_of(task.spec),
         ports=host_ports(task),
         node=NodeRequirements(
             constraints=placement.constraints,

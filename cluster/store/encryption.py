@@ -8,14 +8,7 @@ from collections.abc import Container, Iterable, Iterator
 from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition
-from cluster.model.encryption import (
-    GET_WIREGUARD,
-    NO_WIREGUARD,
-    WireGuardInfo,
-    encryption_port,
-    encrypts_all,
-    key_bytes,
-)
+from cluster.model import encryption
 from cluster.model.endpoint import PortConfig
 from cluster.model.ipv6 import has_ipv6
 from cluster.model.network import ENCRYPTION_OPTION, Network
@@ -55,7 +48,7 @@ def refuse_old_manager(state: ClusterState, name: str) -> None:
     Raises:
         FailedPrecondition: it encrypts all networks, or has one with IPv6.
     """
-    if state.cluster is not None and encrypts_all(state.cluster.spec.labels):
+    if state.cluster is not None and encryption.encrypts_all(state.cluster.spec.labels):
         raise FailedPrecondition(
             f"{name} has a release without encryption, and would create plain networks as the"
             " leader of this cluster, which encrypts all: upgrade stackd there first"
@@ -73,7 +66,7 @@ def tunnel_ports(state: ClusterState) -> dict[int, str]:
     labels = cluster.spec.labels if cluster is not None else {}
     found = {cluster.data_port if cluster is not None else DEFAULT_DATA_PORT: "plain networks"}
     if ENCRYPTION_PORT_LABEL in labels or any(one.is_encrypted for one in state.networks):
-        found[encryption_port(labels)] = "encrypted networks"
+        found[encryption.encryption_port(labels)] = "encrypted networks"
     return found
 
 
@@ -113,15 +106,15 @@ def with_own_key(description: NodeDescription, node: Node, state: ClusterState) 
 
     With another node's key it would take that node's place in WireGuard, and cut it off.
     """
-    new = _keys(description.wireguard or WireGuardInfo()) - _keys(node.wireguard)
-    if all(key_bytes(key) and not state.nodes.count("key", key) for key in new):
+    new = _keys(description.wireguard or encryption.WireGuardInfo()) - _keys(node.wireguard)
+    if all(encryption.key_bytes(key) and not state.nodes.count("key", key) for key in new):
         return description
     return replace(description, wireguard=None)
 
 
 def why_plain(network: Network, state: ClusterState) -> tuple[str, str] | None:
     """Return finding and remedy if a network should be encrypted and is not."""
-    is_default = state.cluster is not None and encrypts_all(state.cluster.spec.labels)
+    is_default = state.cluster is not None and encryption.encrypts_all(state.cluster.spec.labels)
     is_wanted = is_default or ENCRYPTION_OPTION in (network.spec.options or {})
     if network.is_encrypted or network.allocation is None or not is_wanted:
         return None
@@ -136,8 +129,8 @@ def why_excluded(node: Node) -> tuple[str, str] | None:
         return None
     if description.wireguard is None:
         return "has a release without encryption", "upgrade stackd and stack-netd there"
-    return NO_WIREGUARD, GET_WIREGUARD
+    return encryption.NO_WIREGUARD, encryption.GET_WIREGUARD
 
 
-def _keys(info: WireGuardInfo) -> set[str]:
+def _keys(info: encryption.WireGuardInfo) -> set[str]:
     return {info.public_key, info.next_public_key} - {""}

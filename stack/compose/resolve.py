@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from stack.compose import variables
 from stack.compose.casts import cast
 from stack.compose.consistency import check_objects, check_services
 from stack.compose.env_file import read_env_text
@@ -34,13 +35,6 @@ from stack.compose.source import MAX_FILE_BYTES, Source
 from stack.compose.structure import check_required, check_structure
 from stack.compose.text_encoding import decode_text
 from stack.compose.tree import RESET, Mapping, Mark, Node, Notice, Scalar, Sequence, fail, kind_of
-from stack.compose.variables import (
-    check_encoding,
-    fill_from_environment,
-    is_utf8,
-    read_env_files,
-    read_label_files,
-)
 from stack.compose.yaml_reader import read_yaml
 from stack.errors import ComposeError, StackError, UsageError
 
@@ -105,8 +99,8 @@ def resolve(source: Source, options: Options = Options()) -> Resolved:  # noqa: 
         check_services(active, whole.entries_at("services"))
         if options.reads_env_files:
             active = _with_env_and_label_files(active, environment, source, loader.warn)
-    if not all(is_utf8(value) for value in (source.directory, *environment.values())):
-        check_encoding(active, "")
+    if not all(variables.is_utf8(value) for value in (source.directory, *environment.values())):
+        variables.check_encoding(active, "")
     return Resolved(
         name=name,
         root=active,
@@ -163,8 +157,8 @@ def _with_env_and_label_files(
             filled = steps.map_list(lambda index, one: service(f"{path}.pre_start[{index}]", one))
             node = node.with_values({"pre_start": filled})
         if "env_file" in node.entries:
-            node = read_env_files(node, path, environment.get, read, warn)
-        return read_label_files(node, path, environment.get, read, warn)
+            node = variables.read_env_files(node, path, environment.get, read, warn)
+        return variables.read_label_files(node, path, environment.get, read, warn)
 
     return root.change_services(lambda name, one: service(f"services.{name}", one))
 
@@ -241,7 +235,9 @@ class _ProjectLoader:
         if self._interpolates:
             check_objects(root)
         root = resolve_paths(root, BaseDirectory(directory, self._source.home))
-        return fill_from_environment(root, environment.get) if self._interpolates else root
+        return (
+            variables.fill_from_environment(root, environment.get) if self._interpolates else root
+        )
 
     def _prepare(self, document: Mapping, environment: dict[str, str], *bases: Node) -> Mapping:
         """Bring a document into canonical form; it will be merged over `bases`."""

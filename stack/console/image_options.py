@@ -13,20 +13,7 @@ import msgspec
 from stack.console.option_groups import option_group
 from stack.console.project import report
 from stack.console.terminal import say
-from stack.deploy.image_digests import (
-    Distribution,
-    Lookup,
-    Resolved,
-    ResolveImage,
-    Unbuilt,
-    buildable_images,
-    engine_lookup,
-    image_of,
-    new_origins,
-    pusher_lookup,
-    registry_lookup,
-    resolve_images,
-)
+from stack.deploy import image_digests
 from stack.deploy.plan import ObservedStack
 from stack.deploy.step_images import observed_steps, step_specs, with_step_images
 from stack.engine.client import EngineClient
@@ -40,7 +27,7 @@ from stack.translate.stack_spec import StackSpec
 class ImageOptions(msgspec.Struct, frozen=True):
     """The values of the options."""
 
-    resolve: ResolveImage
+    resolve: image_digests.ResolveImage
     with_login: bool
     strict: bool = False  # an unreachable registry is an error
     is_preview: bool = False  # an image that is not built yet is no error
@@ -51,7 +38,7 @@ class ImageOptions(msgspec.Struct, frozen=True):
         if not self.with_login:
             return {}
         known = RegistryLogins(os.environ, lambda text: report([text], strict=False))
-        found = {spec["Name"]: known.encoded(image_of(spec)) for spec in services}
+        found = {spec["Name"]: known.encoded(image_digests.image_of(spec)) for spec in services}
         return {name: login for name, login in found.items() if login}
 
     def of_one(self, client: EngineClient, spec: Json, *, is_new: bool) -> tuple[Json, str]:
@@ -59,15 +46,17 @@ class ImageOptions(msgspec.Struct, frozen=True):
         named = {**spec, "Name": spec.get("Name", "")}
         logins = self.logins([named])
         stack = (spec.get("Labels") or {}).get(NAMESPACE_LABEL, "")
-        lookup = registry_lookup(client, stack)
+        lookup = image_digests.registry_lookup(client, stack)
         nothing = ObservedStack(services={}, network_ids={})
         resolve = self.resolve if is_new else "never"
-        resolved = resolve_images([named], nothing, resolve, logins, lookup, engine_lookup(client))
+        resolved = image_digests.resolve_images(
+            [named], nothing, resolve, logins, lookup, image_digests.engine_lookup(client)
+        )
         self.report(resolved, ())
         (pinned,) = resolved.services
         return pinned, logins.get(named["Name"], "")
 
-    def report(self, resolved: Resolved, printed: Collection[str]) -> None:
+    def report(self, resolved: image_digests.Resolved, printed: Collection[str]) -> None:
         """Print the warnings that are not in `printed`.
 
         Raises:
@@ -81,7 +70,7 @@ class ImageOptions(msgspec.Struct, frozen=True):
             raise StackError("\n".join(refused))
 
 
-Supply = Callable[[Mapping[str, Unbuilt]], Mapping[str, Distribution]]
+Supply = Callable[[Mapping[str, image_digests.Unbuilt]], Mapping[str, image_digests.Distribution]]
 
 
 class StackPinning:
@@ -92,19 +81,19 @@ class StackPinning:
     ) -> None:
         """Call `supply` once, with the images that the project can build and the cluster lacks."""
         self._supply = supply
-        self._supplied: Mapping[str, Distribution] = {}
+        self._supplied: Mapping[str, image_digests.Distribution] = {}
         self.logins = choice.logins
         self._choice = choice
         self._client = client
-        self._lookup: Lookup | None = None
-        self._local = engine_lookup(client)
-        self._who = pusher_lookup(client)
+        self._lookup: image_digests.Lookup | None = None
+        self._local = image_digests.engine_lookup(client)
+        self._who = image_digests.pusher_lookup(client)
         self._printed: set[str] = set()
 
     def refresh(self) -> None:
         """Clear the cached digests, as tags may have moved."""
         self._lookup = None
-        self._local = engine_lookup(self._client)
+        self._local = image_digests.engine_lookup(self._client)
 
     def pinned(self, wanted: StackSpec, observed: ObservedStack) -> StackSpec:
         """Return the stack with pinned images, and say which come from elsewhere than before.
@@ -121,19 +110,19 @@ class StackPinning:
 
             wanted = pin_images(wanted, self._supplied)
         if self._lookup is None:
-            self._lookup = cache(registry_lookup(self._client, wanted.name))
+            self._lookup = cache(image_digests.registry_lookup(self._client, wanted.name))
         steps = tuple(step for spec in wanted.services for step in step_specs(spec))
         specs = (*wanted.services, *steps)
         known = {**observed.services, **observed_steps(observed.services.values())}
         with_steps = msgspec.structs.replace(observed, services=known)
-        resolved = resolve_images(
+        resolved = image_digests.resolve_images(
             specs,
             with_steps,
             choice.resolve,
             choice.logins(specs),
             self._lookup,
             self._local,
-            buildable_images(wanted),
+            image_digests.buildable_images(wanted),
         )
         if resolved.unbuilt and self._supply is not None and not resolved.refused:
             self._supplied, self._supply = self._supply(resolved.unbuilt), None
@@ -142,7 +131,9 @@ class StackPinning:
             self._announce(resolved.unbuilt)
         choice.report(resolved, self._printed)
         self._printed.update(resolved.warnings)
-        for line in new_origins(wanted.name, specs, resolved.services, with_steps, self._who):
+        for line in image_digests.new_origins(
+            wanted.name, specs, resolved.services, with_steps, self._who
+        ):
             if line not in self._printed:
                 say(line, err=True)
                 self._printed.add(line)
@@ -152,7 +143,7 @@ class StackPinning:
             wanted, services=tuple(with_step_images(spec, steps) for spec in services)
         )
 
-    def _announce(self, unbuilt: Mapping[str, Unbuilt]) -> None:
+    def _announce(self, unbuilt: Mapping[str, image_digests.Unbuilt]) -> None:
         """Say which images a deployment would build, or why it could not."""
         for image, one in unbuilt.items():
             from stack.deploy.build import why_not_built  # most projects lack no image

@@ -14,15 +14,7 @@ from stack.deploy.progress import Progress, has_ended, progress_of, update_id, u
 from stack.deploy.schedule_status import is_scheduled
 from stack.engine.client import EngineClient, Filters
 from stack.engine.payloads import Task
-from stack.engine_api.rollout_rules import (
-    STEADY_AFTER_FAILURE_S,
-    UPDATING,
-    Failure,
-    ServiceFacts,
-    find_failure,
-    required_steady_s,
-    time_out,
-)
+from stack.engine_api import rollout_rules
 from stack.engine_api.timestamps import unix_time
 from stack.errors import NotConverged, RolledBack, StackError, TimedOut, Unschedulable
 from stack.translate.object_names import stack_label
@@ -43,7 +35,9 @@ def list_ended(
     """
     services, tasks = _filters(stack, service_ids)
     ended = [task["ID"] for task in client.tasks(tasks) if has_ended(task)]
-    settled = (one for one in client.services(services) if update_state(one) not in UPDATING)
+    settled = (
+        one for one in client.services(services) if update_state(one) not in rollout_rules.UPDATING
+    )
     return frozenset((*ended, *map(update_id, settled)))
 
 
@@ -178,7 +172,7 @@ class _Watch:
             return self._is_steady(services, now, server_time_s)
         self._steady_since = None
         for service in services:
-            failure = find_failure(self._timed(service.facts, now))
+            failure = rollout_rules.find_failure(self._timed(service.facts, now))
             if failure is not None:
                 raise _error(service, failure)
         return False
@@ -187,11 +181,11 @@ class _Watch:
         """Return the error that names the services that are not done."""
         left = [service for service in self._last if not service.facts.is_done]
         lines = [_stopped_line(service) or service.line for service in left]
-        failure = time_out([service.facts for service in left], timeout_s, lines)
+        failure = rollout_rules.time_out([service.facts for service in left], timeout_s, lines)
         kind = Unschedulable if left and failure.kind == "unschedulable" else TimedOut
         return kind(failure.reason, tuple(one for each in left for one in each.culprits[-1:]))
 
-    def _timed(self, service: ServiceFacts, now: float) -> ServiceFacts:
+    def _timed(self, service: rollout_rules.ServiceFacts, now: float) -> rollout_rules.ServiceFacts:
         """Add for how long a service has found no node."""
         if not service.is_unplaced:
             self._unplaced_since.pop(service.name, None)
@@ -206,12 +200,12 @@ class _Watch:
         failed = [task.id for service in facts for task in service.failed]
         if self._steady_since is None or failed != self._failed:
             self._steady_since, self._failed = now, failed
-        if now - self._steady_since < required_steady_s(self._stable_s, facts):
+        if now - self._steady_since < rollout_rules.required_steady_s(self._stable_s, facts):
             return False
         since = [service.running_since for service in services if service.facts.has_failed_before]
-        is_long_enough = now - self._steady_since >= STEADY_AFTER_FAILURE_S
+        is_long_enough = now - self._steady_since >= rollout_rules.STEADY_AFTER_FAILURE_S
         return is_long_enough or all(
-            _age_s(one, server_time_s()) >= STEADY_AFTER_FAILURE_S for one in since
+            _age_s(one, server_time_s()) >= rollout_rules.STEADY_AFTER_FAILURE_S for one in since
         )
 
 
@@ -226,7 +220,7 @@ def _stopped_line(service: Progress) -> str:
     return ": ".join([service.facts.stopped, *errors]) if service.facts.stopped else ""
 
 
-def _error(service: Progress, failure: Failure) -> NotConverged:
+def _error(service: Progress, failure: rollout_rules.Failure) -> NotConverged:
     failed = tuple(task for task in service.culprits if task.task_id == failure.task_id)
     failed = failed or service.culprits[-1:]  # a pending task has no details of its own
     if failure.kind == "unschedulable":

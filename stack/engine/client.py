@@ -16,12 +16,7 @@ from urllib.parse import quote
 from stack.engine.connection import Connection
 from stack.engine.containers import Containers
 from stack.engine.payloads import FileKind, Json, Named, Network, Node, Service, Task
-from stack.engine_api.well_known import (
-    LEASE_HEADER,
-    PAGE_HEADER,
-    REGISTRY_AUTH_HEADER,
-    RESTORE_HEADER,
-)
+from stack.engine_api import well_known
 from stack.errors import EngineError, NotFound, OutOfSequence
 
 if TYPE_CHECKING:
@@ -40,7 +35,7 @@ class EngineClient(Connection):
 
     def use_lease(self, token: str) -> None:
         """Attach the lease header to every request; "" removes it."""
-        self.default_headers = {LEASE_HEADER: token} if token else {}
+        self.default_headers = {well_known.LEASE_HEADER: token} if token else {}
 
     @property
     def containers(self) -> Containers:
@@ -318,7 +313,7 @@ class EngineClient(Connection):
 
     def dashboard_session(self) -> Json:
         """Return who uses the dashboard with this client's rights."""
-        return self.request("GET", "/ui/session", headers={PAGE_HEADER: "1"})
+        return self.request("GET", "/ui/session", headers={well_known.PAGE_HEADER: "1"})
 
     # nodes
 
@@ -469,7 +464,7 @@ class EngineClient(Connection):
     def restore(self, content: bytes, request: Json) -> str:
         """Restore a backup, with the connected node as manager; returns its node ID."""
         header = base64.urlsafe_b64encode(json.dumps(request).encode()).decode()
-        headers = {RESTORE_HEADER: header}
+        headers = {well_known.RESTORE_HEADER: header}
         return self.request("POST", "/stackyard/restore", body=content, headers=headers)
 
     def unlock_key(self) -> str:
@@ -506,7 +501,7 @@ def _filters(filters: Filters | None) -> dict[str, dict[str, bool]] | None:
 
 
 def _login_header(login: str) -> dict[str, str]:
-    return {REGISTRY_AUTH_HEADER: login} if login else {}
+    return {well_known.REGISTRY_AUTH_HEADER: login} if login else {}
 
 
 def _warnings(response: Any) -> list[str]:

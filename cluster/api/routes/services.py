@@ -17,17 +17,10 @@ from cluster.api.payloads.swap import SWAP_SINCE
 from cluster.api.query import object_version, strict_flag, wants_rollback
 from cluster.api.request import ApiRequest
 from cluster.api.routing import Routes
+from cluster.commands import services
 from cluster.commands.image_scope import pinned
 from cluster.commands.lookup import find_service
 from cluster.commands.service_validation import validate_service_spec
-from cluster.commands.services import (
-    Accepted,
-    Credentials,
-    create_service,
-    remove_service,
-    roll_back_service,
-    update_service,
-)
 from cluster.engine.api_version import ApiVersion
 from cluster.errors import InvalidArgument
 from cluster.model.logs import LogSelection
@@ -80,7 +73,7 @@ async def make_service(api: RequestContext, request: ApiRequest) -> web.StreamRe
     auth = _credentials(request).given
     named = api.node.manager().pushed_images
     accepted = await store.update(
-        lambda tx: create_service(
+        lambda tx: services.create_service(
             tx, pinned(tx.state, named, spec, api.caller.token), api.new_id, auth
         )
     )
@@ -105,7 +98,7 @@ async def change_service(api: RequestContext, request: ApiRequest) -> web.Stream
 async def delete_service(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Remove a service and its tasks."""
     service_text = request.parameter("id")
-    await api.leased_store(request).update(lambda tx: remove_service(tx, service_text))
+    await api.leased_store(request).update(lambda tx: services.remove_service(tx, service_text))
     return empty_response()
 
 
@@ -143,7 +136,7 @@ def _fits(service: Service, filters: Filters) -> bool:
 
 async def _requested_change(
     api: RequestContext, request: ApiRequest, version: int
-) -> Callable[[Transaction], Accepted]:
+) -> Callable[[Transaction], services.Accepted]:
     service_text = request.parameter("id")
     rolls_back = wants_rollback(request.query)
     if api.caller.is_dashboard and not rolls_back:
@@ -158,18 +151,18 @@ async def _requested_change(
             f"unsupported registryAuthFrom value {auth_from}; expected spec or previous-spec"
         )
     if rolls_back:
-        return lambda tx: roll_back_service(tx, service_text, version)
+        return lambda tx: services.roll_back_service(tx, service_text, version)
     spec = await _requested_spec(request)
     credentials = _credentials(request, from_previous_spec=auth_from == "previous-spec")
     named = api.node.manager().pushed_images
 
-    def change(tx: Transaction) -> Accepted:
+    def change(tx: Transaction) -> services.Accepted:
         former = find_service(tx.state, service_text).spec
         # who changes nothing deploys once more, and wants the image that the tag stands for now
         is_same = validate_service_spec(tx.state, spec, former) == former
         token = api.caller.token
         wanted = pinned(tx.state, named, spec, token, None if is_same else former)
-        return update_service(tx, service_text, version, wanted, credentials)
+        return services.update_service(tx, service_text, version, wanted, credentials)
 
     return change
 
@@ -179,9 +172,9 @@ async def _requested_spec(request: ApiRequest) -> ServiceSpec:
     return without_newer_members(spec, request.members_version)
 
 
-def _credentials(request: ApiRequest, *, from_previous_spec: bool = False) -> Credentials:
+def _credentials(request: ApiRequest, *, from_previous_spec: bool = False) -> services.Credentials:
     """Return a request's registry credentials; an empty object removes those of the service."""
     encoded = request.http.headers.get(REGISTRY_AUTH_HEADER, "")
     if not encoded:
-        return Credentials(from_previous_spec=from_previous_spec)
-    return Credentials(given=decode_login(encoded), is_given=True)
+        return services.Credentials(from_previous_spec=from_previous_spec)
+    return services.Credentials(given=decode_login(encoded), is_given=True)

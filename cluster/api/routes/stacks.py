@@ -7,13 +7,8 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from cluster.api.context import RequestContext
+from cluster.api.convert import stacks
 from cluster.api.convert.objects import rfc3339
-from cluster.api.convert.stacks import (
-    compared_with_present,
-    full_revision_json,
-    revision_json,
-    stack_json,
-)
 from cluster.api.error_response import empty_response, json_response
 from cluster.api.log_stream import stream_logs
 from cluster.api.payloads.decoding import decode_body
@@ -64,7 +59,7 @@ async def list_stacks(api: RequestContext, request: ApiRequest) -> web.StreamRes
         name = stack_of(service.spec.labels)
         if name:
             services.setdefault(name, []).append(service.spec.name)
-    return json_response([stack_json(state, n, services[n], now) for n in sorted(services)])
+    return json_response([stacks.stack_json(state, n, services[n], now) for n in sorted(services)])
 
 
 @ROUTES.add("GET", "/stacks/{name}", tokens="stack", dashboard="look")
@@ -81,7 +76,7 @@ async def inspect_stack(api: RequestContext, request: ApiRequest) -> web.StreamR
     services = [service.spec.name for service in services_of_stack(state, name)]
     if not services and state.stack_by_name(name) is None:
         raise NotFound(f"stack {name} not found")
-    return json_response(stack_json(state, name, services, api.clock.now()))
+    return json_response(stacks.stack_json(state, name, services, api.clock.now()))
 
 
 @ROUTES.add("GET", "/stacks/{name}/logs", tokens="stack", dashboard="look", is_plain=True)
@@ -100,7 +95,7 @@ async def stack_history(api: RequestContext, request: ApiRequest) -> web.StreamR
     revisions = known_revisions(state, name)
     if not revisions and not has_services(state, name):
         raise NotFound(f"stack {name} not found")
-    return json_response([revision_json(state, one) for one in reversed(revisions)])
+    return json_response([stacks.revision_json(state, one) for one in reversed(revisions)])
 
 
 @ROUTES.add("GET", "/stacks/{name}/revisions/{number}", tokens="stack", dashboard="look")
@@ -110,7 +105,7 @@ async def inspect_revision(api: RequestContext, request: ApiRequest) -> web.Stre
     number = read_number("revision", request.parameter("number"), "a number from 1", low=1)
     revision = find_revision(state, request.parameter("name"), number)
     is_compared = strict_flag(request.query, "present")
-    shown = compared_with_present if is_compared else full_revision_json
+    shown = stacks.compared_with_present if is_compared else stacks.full_revision_json
     return json_response(shown(state, revision))
 
 

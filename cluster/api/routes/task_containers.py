@@ -29,15 +29,8 @@ from cluster.commands.task_containers import FoundContainer, find_by_id, find_co
 from cluster.commands.token_scope import check_service, denied
 from cluster.errors import ClusterError, InvalidArgument, NotFound, PermissionDenied, Unavailable
 from cluster.log import log
+from cluster.model import container_request
 from cluster.model.audit import AuditedChange
-from cluster.model.container_request import (
-    ACTIONS,
-    EXEC_ACTIONS,
-    ContainerRequest,
-    exec_id_on,
-    is_privileged,
-    split_exec_id,
-)
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.spec_struct import Json
@@ -124,7 +117,7 @@ async def handle_container(api: RequestContext, request: ApiRequest) -> web.Stre
 async def handle_exec(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Carry out a request for a command that was begun with ``exec``."""
     action = request.path.split("/", 3)[3]
-    exec_id, node_id = split_exec_id(request.parameter("id"))
+    exec_id, node_id = container_request.split_exec_id(request.parameter("id"))
     state = None if node_id is None else _state(api)
     if api.is_limited and state is None:
         raise NotFound(f"No such exec instance: {exec_id}")
@@ -146,8 +139,8 @@ UPGRADING: Final = (handle_container, handle_exec)
 """The handlers that take connections over after an upgrade."""
 
 for _kind, _actions, _handler, _names in (
-    ("containers", ACTIONS, handle_container, _AUDITED),
-    ("exec", EXEC_ACTIONS, handle_exec, {}),
+    ("containers", container_request.ACTIONS, handle_container, _AUDITED),
+    ("exec", container_request.EXEC_ACTIONS, handle_exec, {}),
 ):
     for _method, _action in _actions:
         _audit = _names.get(_action, None if _method == "GET" else NOT_AUDITED)
@@ -263,14 +256,14 @@ def _check_command(api: RequestContext, body: bytes) -> None:
         return
     with InvalidArgument.wraps("invalid JSON", msgspec.DecodeError, RecursionError):
         command = msgspec.json.decode(body, type=Json)
-    if is_privileged(command):
+    if container_request.is_privileged(command):
         way_out = "leave out --privileged, or use a token with --allow privileged"
         raise denied(token, "run a privileged command", way_out)
 
 
 async def _check_exec(api: RequestContext, request: ApiRequest, node: Node, exec_id: str) -> None:
     """Check that a command runs in a container that the caller's deploy token covers."""
-    asked = ContainerRequest(
+    asked = container_request.ContainerRequest(
         method="GET", action="json", exec_id=exec_id, version=str(request.named_version or "")
     )
     async with api.node.containers().open(node, asked) as remote:
@@ -344,10 +337,10 @@ def _target_of(request: ApiRequest, path: str) -> str:
 
 def _request(
     request: ApiRequest, action: str, *, container_id: str = "", exec_id: str = ""
-) -> ContainerRequest:
+) -> container_request.ContainerRequest:
     upgrade = upgrade_of(request.http)
     names = {"content-type", "accept", "origin"}
-    return ContainerRequest(
+    return container_request.ContainerRequest(
         method=request.method,
         action=action,
         container_id=container_id,
@@ -381,7 +374,9 @@ async def _create_exec(
             content = await remote.result()
     if status == _CREATED:
         created = msgspec.json.decode(content, type=Json)
-        content = msgspec.json.encode({**created, "Id": exec_id_on(node_id, created["Id"])})
+        content = msgspec.json.encode(
+            {**created, "Id": container_request.exec_id_on(node_id, created["Id"])}
+        )
     return raw_json_response(content, status=status)
 
 
@@ -389,7 +384,7 @@ async def _on_node(
     api: RequestContext,
     request: ApiRequest,
     node: Node,
-    sent: ContainerRequest,
+    sent: container_request.ContainerRequest,
     *,
     has_terminal: bool,
 ) -> web.StreamResponse:

@@ -14,16 +14,7 @@ from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Node, node_name
 from stack.errors import StackError, UsageError
-from stack.features.backups.offsite import (
-    FORMER_OPTIONS,
-    PASSPHRASE_VARIABLE,
-    credential_options,
-    destination_of,
-    passphrase_option,
-    restore_cluster,
-    snapshot_option,
-    wait_for_volumes,
-)
+from stack.features.backups import offsite
 
 _AFTERWARDS = """
 Volumes may have moved since the backup, so their services may wait until all its nodes are back or
@@ -43,7 +34,7 @@ def cluster() -> None:
 
 @cluster.command("create")
 @click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
-@passphrase_option
+@offsite.passphrase_option
 @click.option("--force", is_flag=True, help="Overwrite an existing file.")
 @pass_client
 def create(client: EngineClient, file: Path, *, passphrase_file: Path | None, force: bool) -> None:
@@ -63,7 +54,7 @@ def write_backup(
     client: EngineClient, file: Path, passphrase_file: Path | None, prompt: str
 ) -> None:
     """Ask for a passphrase unless one is given, and back the cluster up to a file."""
-    passphrase = read_secret(passphrase_file, PASSPHRASE_VARIABLE, prompt, twice=True)
+    passphrase = read_secret(passphrase_file, offsite.PASSPHRASE_VARIABLE, prompt, twice=True)
     content = client.backup(passphrase)
     try:
         with whole_file(str(file)) as output:
@@ -73,7 +64,7 @@ def write_backup(
     say(f"{file}: {len(content)} bytes. It cannot be restored without the passphrase.")
 
 
-@cluster.command("restore", context_settings=FORMER_OPTIONS)
+@cluster.command("restore", context_settings=offsite.FORMER_OPTIONS)
 @click.argument(
     "file", required=False, type=click.Path(exists=True, dir_okay=False, path_type=Path)
 )
@@ -84,9 +75,9 @@ def write_backup(
     metavar="DESTINATION",
     help="Restore from this off-site destination instead of FILE, with images and volumes.",
 )
-@passphrase_option
-@credential_options
-@snapshot_option
+@offsite.passphrase_option
+@offsite.credential_options
+@offsite.snapshot_option
 @click.option(
     "--keep-root",
     is_flag=True,
@@ -115,16 +106,16 @@ def restore(
     if (file is None) != bool(source) or (file and (snapshot or any(credentials.values()))):
         raise UsageError("name either a FILE, or a destination with --from and its options")
     client.is_pinned = True
-    passphrase = read_secret(passphrase_file, PASSPHRASE_VARIABLE, "Passphrase")
+    passphrase = read_secret(passphrase_file, offsite.PASSPHRASE_VARIABLE, "Passphrase")
     request: Json = {"Passphrase": passphrase, **node}
     if not node["DataPathAddr"]:
         del request["DataPathAddr"]  # unknown to earlier releases
     if keep_root:
         request["KeepRoot"] = True
     if source:
-        request["Source"] = destination_of(source, passphrase, credentials)
+        request["Source"] = offsite.destination_of(source, passphrase, credentials)
         request["Generation"] = snapshot
-        node_id = restore_cluster(client, request)
+        node_id = offsite.restore_cluster(client, request)
     else:
         with open_file(str(file)) as backup:
             node_id = client.restore(backup.read(), request)
@@ -137,7 +128,7 @@ def restore(
     follow_restore(client, nodes)
     print_address_warnings(node, client.info())
     if source:
-        wait_for_volumes(client)
+        offsite.wait_for_volumes(client)
 
 
 def _print_restored_access(client: EngineClient, nodes: list[Node]) -> None:

@@ -8,13 +8,7 @@ import click
 
 from stack.console.command_context import pass_client, print_warnings
 from stack.console.confirmation import confirm, yes_option
-from stack.console.output.tables import (
-    Listing,
-    label_list,
-    list_options,
-    object_format_option,
-    show_objects,
-)
+from stack.console.output import tables
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
@@ -47,9 +41,9 @@ def volume() -> None:
 @volume.command("ls")
 @click.option("-s", "--size", is_flag=True, help="Show sizes, which takes a while.")
 @node_option
-@list_options
+@tables.list_options
 @pass_client
-def ls(client: EngineClient, *, size: bool, node: str, listing: Listing) -> None:
+def ls(client: EngineClient, *, size: bool, node: str, listing: tables.Listing) -> None:
     """List the named volumes of all nodes.
 
     STATE is 'data' where a service has its data, 'begins empty' where its next task makes the
@@ -87,7 +81,7 @@ def _row(one: Json) -> Json:
         "State": _state(one),
         "Services": ", ".join(one["Services"]),
         "Size": size_text(one.get("Size")),
-        "Labels": label_list(one.get("Labels")),
+        "Labels": tables.label_list(one.get("Labels")),
     }
 
 
@@ -109,12 +103,12 @@ def _state(one: Json) -> str:
 
 @volume.command("inspect")
 @click.argument("names", nargs=-1, required=True, metavar="VOLUME...")
-@object_format_option
+@tables.object_format_option
 @pass_client
 def inspect(client: EngineClient, names: tuple[str, ...], *, form: str) -> None:
     """Show volumes as JSON, one object for each node that has one, with their sizes."""
     found = [one for name in names for one in _find(client, name, sizes=True)]
-    show_objects(
+    tables.show_objects(
         found, form, may_lack=("Proof", "Driver", "Size", "Hold", "CreatedAt", "Labels", "Options")
     )
 

@@ -15,12 +15,7 @@ from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import RUN_AGAIN, FailedPrecondition, Unavailable
 from cluster.features.backups import steps
 from cluster.features.backups.leader.runs import BackupRuns
-from cluster.features.backups.rules.groups import (
-    BackupSet,
-    desired_backups,
-    restoring_service,
-    sets_with_id,
-)
+from cluster.features.backups.rules import groups
 from cluster.features.backups.rules.lost_volumes import lost_with, users_of
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S, pipe
 from cluster.features.volumes.leader.transfers import Report, VolumeTransfers
@@ -57,7 +52,7 @@ class BackupRestores(msgspec.Struct, frozen=True):
             volume, transfer_id = into.volume, into.transfer_id
             backup = chosen.backups[chosen.names.index(volume)]
             report(f"copying and checking the backup of {volume} from {chosen.node.shown_name}")
-            service = restoring_service(self.store.view(), volume)
+            service = groups.restoring_service(self.store.view(), volume)
             kind: type[steps.RestoreBackup | steps.CheckRestored] = steps.RestoreBackup
             if chosen.node.id != home.id:
                 kind = steps.CheckRestored
@@ -91,7 +86,7 @@ class BackupRestores(msgspec.Struct, frozen=True):
         idle_looks = 0
         while idle_looks < _IDLE_LOOKS:
             state = self.store.view()
-            reader, users = restoring_service(state, name), users_of(state, home, [name])
+            reader, users = groups.restoring_service(state, name), users_of(state, home, [name])
             tasks = [one for one in users if one.id not in ended and one.service_name == reader]
             tasks = [one for one in tasks if not one.one_off]
             if any(task.running_since for task in tasks):
@@ -116,7 +111,7 @@ def node_with_data(state: ClusterState, name: str) -> Node | None:
 
 def plan_restore(
     state: ClusterState, name: str, backup_id: str, node: Node | None
-) -> tuple[BackupSet, Node, list[str]]:
+) -> tuple[groups.BackupSet, Node, list[str]]:
     """Return the backups to restore, the node of the volumes, and what a user must know.
 
     Raises:
@@ -124,11 +119,11 @@ def plan_restore(
     """
     if (home := node_with_data(state, name)) is None:
         raise Unavailable(f"volume {name} was lost meanwhile", RUN_AGAIN)
-    found = sets_with_id(state, lost_with(state, name), name, backup_id, node)
+    found = groups.sets_with_id(state, lost_with(state, name), name, backup_id, node)
     chosen = min(found, key=lambda one: (bool(_obstacle(one, home)), one.node.id != home.id))
     if obstacle := _obstacle(chosen, home):
         raise FailedPrecondition(f"backup {backup_id} of volume {name} {obstacle}")
-    desired = desired_backups(state)
+    desired = groups.desired_backups(state)
     for one in chosen.backups:
         check_free(state, one.volume)
         check_certain(state, one.volume)
@@ -148,7 +143,7 @@ def plan_restore(
     return chosen, home, said + [f"Volume {one} has no backup of then, and stays." for one in rest]
 
 
-def _obstacle(backups: BackupSet, home: Node) -> str:
+def _obstacle(backups: groups.BackupSet, home: Node) -> str:
     there = backups.node.shown_name
     if any(one.is_damaged for one in backups.backups):
         return f"on {there} is damaged: choose another one in `stack backup ls`"

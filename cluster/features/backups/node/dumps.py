@@ -14,13 +14,7 @@ from cluster.engine.engine import Engine
 from cluster.errors import FailedPrecondition, NotFound, Unavailable
 from cluster.executor.hooks import exec_payload, shown_lines
 from cluster.features.backups.node.server_start import wait_for_server
-from cluster.features.volumes.node.files import (
-    chunks_of,
-    empty_directory,
-    in_thread,
-    remove_tree,
-    write_out,
-)
+from cluster.features.volumes.node import files
 from cluster.features.volumes.node.pending_dumps import staged_dump
 from cluster.locality.policies import policies_of
 from cluster.model.hooks import HookResult
@@ -77,7 +71,7 @@ async def prepare_restore(engine: Engine, task: Task) -> None:
         if (directory / _BEGUN).exists():
             if await engine.list_containers({"volume": [name], "status": ["running", "paused"]}):
                 raise Unavailable(f"waiting: a container has volume {name}, which is to be emptied")
-            await in_thread(_undo, root, directory)
+            await files.in_thread(_undo, root, directory)
 
 
 async def has_dump(engine: Engine, task: Task) -> bool:
@@ -96,12 +90,12 @@ async def restore(engine: Engine, task: Task, container_id: str) -> HookResult:
         if (directory / _BEGUN).exists():
             raise FailedPrecondition("it was interrupted, and the next task begins anew")
         (directory / _BEGUN).touch()
-        await in_thread(write_out, directory)
+        await files.in_thread(files.write_out, directory)
         with (directory / DUMP_FILE).open("rb") as dump:
             code, said = await read_dump(engine, container_id, commands[name], dump)
         if code:
             return code, said
-        await in_thread(_finish, root, directory)
+        await files.in_thread(_finish, root, directory)
     return 0, ""
 
 
@@ -111,7 +105,7 @@ async def read_dump(
     """Give a dump to the `restore` command, once the server in the container is ready."""
     await wait_for_server(engine, container)
     payload = exec_payload(Hook(command=command))
-    code, output = await engine.execute(container, payload, chunks_of(dump))
+    code, output = await engine.execute(container, payload, files.chunks_of(dump))
     return code, why_failed(command, code, output)
 
 
@@ -138,13 +132,13 @@ async def _waiting(engine: Engine, task: Task) -> AsyncIterator[tuple[str, Path,
 
 
 def _undo(root: Path, directory: Path) -> None:
-    empty_directory(root)
-    write_out(root)
+    files.empty_directory(root)
+    files.write_out(root)
     (directory / _BEGUN).unlink()
 
 
 def _finish(root: Path, directory: Path) -> None:
-    write_out(root)
+    files.write_out(root)
     (directory / DUMP_FILE).unlink()
-    remove_tree(directory)
-    write_out(root)
+    files.remove_tree(directory)
+    files.write_out(root)

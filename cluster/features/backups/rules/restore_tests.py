@@ -8,14 +8,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from cluster.features.backups.rules.groups import (
-    BackupSet,
-    DesiredBackup,
-    Group,
-    desired_backups,
-    groups_of,
-    is_current,
-)
+from cluster.features.backups.rules import groups
 from cluster.locality.homes import homes_of, set_home
 from cluster.model.cron import next_time, schedule_problem, time_text
 from cluster.model.diagnosis import Finding, Severity, finding
@@ -42,23 +35,23 @@ def due_restore_tests(
     """
     return [
         name
-        for group in groups_of(state)
+        for group in groups.groups_of(state)
         for name in [n for n in group.names if _is_due(state, group, n, now)][:1]
         if name not in ended_s or now_s - ended_s[name] >= RETRY_S
     ]
 
 
-def time_limit_s(tested: BackupSet) -> float:
+def time_limit_s(tested: groups.BackupSet) -> float:
     """Return how long a node may take to pull, clone, start and restore: one to six hours."""
     return min(3600 + sum(one.size_bytes for one in tested.backups) / 100_000, 6 * 3600)
 
 
-def _is_due(state: ClusterState, group: Group, name: str, now: Timestamp) -> bool:
+def _is_due(state: ClusterState, group: groups.Group, name: str, now: Timestamp) -> bool:
     return 0 < next_restore_test(state, name, group.members[name], now) <= now
 
 
 def next_restore_test(
-    state: ClusterState, name: str, desired: DesiredBackup, now: Timestamp
+    state: ClusterState, name: str, desired: groups.DesiredBackup, now: Timestamp
 ) -> Timestamp:
     """Return when the backups of a volume are or were to be verified; 0 if it has had none."""
     home, times = homes_of(state).get(name), desired.policy.verify_at
@@ -77,7 +70,7 @@ def note_restore_test(tx: Transaction, backups: Iterable[VolumeBackup], test: Re
     error = " ".join(test.error.split())[:_MOST_CHARACTERS]
     for backup in backups:
         home = homes_of(tx.state).get(backup.volume)
-        if home is not None and is_current(backup, home):
+        if home is not None and groups.is_current(backup, home):
             before = home.restore_test or RestoreTest()
             result = replace(before, error=error) if error else replace(test, worked_at=tx.now)
             set_home(tx, backup.volume, replace(home, restore_test=replace(result, at=tx.now)))
@@ -87,7 +80,7 @@ def restore_test_findings(
     state: ClusterState, now: Timestamp, delay_of: Callable[[str], str]
 ) -> Iterator[Finding]:
     """Yield the volumes whose last restore test has failed, or whose next one is overdue."""
-    for name, desired in desired_backups(state).items():
+    for name, desired in groups.desired_backups(state).items():
         home, due = homes_of(state).get(name), next_restore_test(state, name, desired, now)
         severity: Severity = "error"
         if home is not None and home.restore_test is not None and home.restore_test.error:
