@@ -225,8 +225,6 @@ class TaskRunner:
                     await self._controller.stop_steps()
                 case Step.REMOVE:
                     await self._controller.remove()
-                case _:
-                    pass
         except ClusterError as error:
             return error
         return None

@@ -265,8 +265,7 @@ class ContainerMonitor:
             self._put(task_id, replace(container, health=health))
 
     def _mark_removed(self, task_id: TaskId) -> None:
-        container = self._containers.get(task_id)
-        if container is not None:
+        if (container := self._containers.get(task_id)) is not None:
             self._put(task_id, replace(container, phase="removed", pid=0, ports=()))
 
     def _put(self, task_id: TaskId, container: ObservedContainer) -> None:
@@ -281,8 +280,7 @@ class ContainerMonitor:
         self._changes[task_id] = next(self._numbers)
 
     def _notify(self, task_id: TaskId) -> None:
-        listener = self._listeners.get(task_id)
-        if listener is not None:
+        if (listener := self._listeners.get(task_id)) is not None:
             listener()
 
 

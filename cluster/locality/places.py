@@ -127,8 +127,7 @@ class VolumePlaces:
     def _place_of_volume(self, name: str, task: Task) -> Place:
         if doubt := doubt_about(self._state, name):
             return doubt
-        home = self._homes.get(name)
-        if home is not None:
+        if (home := self._homes.get(name)) is not None:
             return self._on_home(name, home, task)
         for left in self._state.cluster.left_volumes if self._state.cluster else ():
             there = (n for n in self._nodes_with(name) if n.shown_name == left.node_name)

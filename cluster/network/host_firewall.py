@@ -113,8 +113,7 @@ class HostFirewall:
 
     def verify(self) -> None:
         """Restore rules that were flushed, and accept published ports in the engine's chain."""
-        chain = forward_chain()
-        if chain is not None:
+        if (chain := forward_chain()) is not None:
             if self._has_set_policy and not chain.has_own_chain:
                 self._set_drop_policy()
             self._has_set_policy = self._has_set_policy or chain.has_own_chain

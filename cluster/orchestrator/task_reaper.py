@@ -192,8 +192,7 @@ class _Reaping:
         if latest is None or limit < 0:
             return
         keep = {t.id for t in slot.tasks[-max(limit, 1) :]}
-        max_attempts = policy_of(latest).max_attempts
-        if max_attempts:
+        if max_attempts := policy_of(latest).max_attempts:
             attempts = [t.id for t in slot.tasks if is_attempt(t)]
             keep.update(attempts[-(max_attempts + 1) :])
         keep.update(

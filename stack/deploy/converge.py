@@ -172,8 +172,7 @@ class _Watch:
             return self._is_steady(services, now, server_time_s)
         self._steady_since = None
         for service in services:
-            failure = rollout_rules.find_failure(self._timed(service.facts, now))
-            if failure is not None:
+            if (failure := rollout_rules.find_failure(self._timed(service.facts, now))) is not None:
                 raise _error(service, failure)
         return False
 

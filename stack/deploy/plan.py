@@ -338,8 +338,7 @@ def comparable(spec: Json, names: Mapping[str, str]) -> object:
             spec[name]["FailureAction"] = spec[name].get("FailureAction") or "pause"
             spec[name]["Order"] = spec[name].get("Order") or "stop-first"
             spec[name]["Delay"] = spec[name].get("Delay") or 0
-    policy = template.get("RestartPolicy")
-    if policy:
+    if policy := template.get("RestartPolicy"):
         policy["Condition"] = policy.get("Condition") or "any"
     endpoint = spec.get("EndpointSpec") or {}
     endpoint["Mode"] = endpoint.get("Mode") or "vip"

@@ -246,8 +246,7 @@ class _Handler(BaseHTTPRequestHandler):
         word = parse_qs(address.query).get("key", [""])[0] if address.path == "/ui/" else ""
         if word and self.command == "GET" and self.server.admits(word):
             return self._let_in()
-        problem = self._problem()
-        if problem is not None:
+        if (problem := self._problem()) is not None:
             return self._refuse(*problem)
         if address.path == "/":
             return self._send(HTTPStatus.FOUND, {"Location": "/ui/"}, b"")

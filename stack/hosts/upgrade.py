@@ -117,8 +117,7 @@ class Upgrade:
             group = self._next_step()
             for one in group:
                 self._hosts[one.id].host.say(f"restarting the {one.role} {one.name}")
-            failed = self._each(group, self._restart)
-            if failed:
+            if failed := self._each(group, self._restart):
                 before = self._hosts[failed[0].id].programs
                 back = f". 'sudo {before}/stackd install' on {failed[0].name} puts back what it ran"
                 is_same = before == f"{self._directories[failed[0].id]}/bin"

@@ -195,8 +195,7 @@ def _endpoint(service: Service, state: ClusterState) -> dict[str, Any]:
 
 def _insert_defaults(spec: dict[str, Any]) -> None:
     template = spec["TaskTemplate"]
-    container = template.get("ContainerSpec")
-    if container is not None:
+    if (container := template.get("ContainerSpec")) is not None:
         container.setdefault("StopGracePeriod", DEFAULT_STOP_GRACE_PERIOD_NS)
         container.setdefault("DNSConfig", {})
     for name in ("Resources", "Placement"):

@@ -56,8 +56,7 @@ async def list_stacks(api: RequestContext, request: ApiRequest) -> web.StreamRes
     state, now = api.state, api.clock.now()
     services: dict[str, list[str]] = {}
     for service in state.services:
-        name = stack_of(service.spec.labels)
-        if name:
+        if name := stack_of(service.spec.labels):
             services.setdefault(name, []).append(service.spec.name)
     return json_response([stacks.stack_json(state, n, services[n], now) for n in sorted(services)])
 
