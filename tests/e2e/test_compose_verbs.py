@@ -28,7 +28,7 @@ volumes: {data: }
 """
 README = (
     ("up -d", 0, None),
-    ("exec -T web migrate", 0, "migrated\n"),
+    ("run --rm web migrate", 0, "migrated\n"),
     ("exec -T web sh -c 'echo $GREETING; exit 7'", 7, "hello\n"),
     ("logs -f", 130, "serving"),
     ("restart web", 0, None),
