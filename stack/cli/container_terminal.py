@@ -1,95 +1,110 @@
 """Connects the terminal, or standard input and output, to a command in a container."""
 
 import os
+import select
 import signal
 import sys
 import termios
 import time
 import tty
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
-from types import FrameType
-from typing import Final
+from collections.abc import Callable
+from contextlib import ExitStack, closing
+from itertools import count
+from typing import Final, NamedTuple
 
 from click.exceptions import Exit
 
 from stack.console.terminal import size
+from stack.engine.containers import Containers
 from stack.engine.dial import write_all
 from stack.engine.payloads import Json
-from stack.engine.raw_stream import RawStream, wait_for_any
-from stack.engine_api.log_frames import STDERR, split_frames
-from stack.errors import EngineError, UsageError
+from stack.engine.raw_stream import RawStream
+from stack.engine_api.log_frames import STDERR, STDOUT, split_frames
+from stack.errors import UsageError
 
 _CHUNK_BYTES: Final = 64 * 1024
 _MAX_WAITING_BYTES: Final = 256 * 1024
+_PASSED: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 _END_S: Final = 2.0
 _END_POLL_S: Final = 0.05
 
 DEFAULT_KEYS: Final = "ctrl-p,ctrl-q"
 _WITH_CONTROL: Final = "abcdefghijklmnopqrstuvwxyz@[\\]^_"
 
-Resize = Callable[[int, int], None]
-"""Sets columns and lines of the terminal in the container."""
 
+class Session(NamedTuple):
+    """How this process is connected to a command."""
 
-def converse(
-    stream: RawStream,
-    early: bytes,
-    *,
-    has_input: bool,
-    has_terminal: bool,
-    resize: Resize,
-    detach_keys: str = "",
-) -> bool:
-    """Copy in both directions until the output ends; return False if the user has left before.
+    containers: Containers
+    place: str  # "exec/ID" or "containers/ID"
+    has_terminal: bool  # then the command's output has no frames
+    has_input: bool = True  # standard input goes to the command
+    passes_signals: bool = False  # except the third Ctrl-C
+    detach_keys: str = ""  # with which users of a terminal leave the command alone
 
-    Args:
-        stream: the connection to the command; it is closed in the end.
-        early: output that has arrived already.
-        has_input: whether standard input goes to the command.
-        has_terminal: whether the command has a terminal, whose output has no frames.
-        resize: called with the size of the local terminal, first and whenever it changes, if the
-            command has one.
-        detach_keys: with which users of a terminal leave the command alone, as in Docker's client.
+    def converse(self, stream: RawStream, early: bytes) -> bool:
+        """Copy in both directions until the output ends; return False if the user has left before.
 
-    Raises:
-        UsageError: invalid keys.
-    """
-    keys = DetachKeys(detach_keys or DEFAULT_KEYS)
-    stream.begin()
-    write = _printer(has_frames=not has_terminal)
-    is_raw = has_input and has_terminal and sys.stdin.isatty()
-    try:
-        watched = _watched_size(resize if has_terminal else None)
-        with _raw_terminal(is_wanted=is_raw), watched as (changes, changed):
+        `early` is output that has arrived already. The stream is closed in the end.
+        """
+        keys, stdin = DetachKeys(self.detach_keys or DEFAULT_KEYS), sys.stdin.fileno()
+        is_raw = self.has_input and self.has_terminal and sys.stdin.isatty()
+        with closing(stream), ExitStack() as undo:
+            resized = self._take_over(undo, is_raw=is_raw)
+            stream.begin()
             # TLS may have decrypted more than the head, and the socket would not tell.
-            write(early + (stream.read() or b""))
-            sources = [changes, *([sys.stdin.fileno()] if has_input else [])]
+            rest = self._print(early + (stream.read() or b""))
+            sources = [resized, stream.fileno(), *[stdin] * self.has_input]
             while True:
                 # Input that the command does not take waits in its pipe, not here.
-                listened = sources if stream.waiting < _MAX_WAITING_BYTES else [changes]
-                has_output, ready = wait_for_any(stream, listened)
-                if has_output:
-                    data = stream.read()
-                    if data == b"":
+                listened = sources if stream.waiting < _MAX_WAITING_BYTES else sources[:2]
+                ready, _, _ = select.select(listened, [stream] if stream.waiting else [], [])
+                if stream.fileno() in ready:
+                    if (data := stream.read()) == b"":
                         return True
-                    write(data or b"")
-                if changes in ready:
-                    changed()
-                if has_input and sys.stdin.fileno() in ready:
-                    typed = os.read(sys.stdin.fileno(), _CHUNK_BYTES)
-                    if typed:
-                        passed = keys.passed(typed) if is_raw else typed
-                        if passed is None:
-                            return False
-                        stream.write(passed)
-                        stream.flush()
-                    else:
-                        stream.end()
-                        sources = [changes]
-                        has_input = False
-    finally:
-        stream.close()
+                    rest = self._print(rest + (data or b""))
+                if resized in ready and os.read(resized, _CHUNK_BYTES) and self.has_terminal:
+                    self.containers.tell(self.place, "resize", dict(zip("wh", size(), strict=True)))
+                if stdin in ready and (typed := os.read(stdin, _CHUNK_BYTES)):
+                    if (passed := keys.passed(typed) if is_raw else typed) is None:
+                        return False
+                    stream.write(passed)
+                elif stdin in ready:
+                    stream.end()
+                    sources.remove(stdin)
+                stream.flush()
+
+    def _take_over(self, undo: ExitStack, *, is_raw: bool) -> int:
+        """Take terminal and signals; return a pipe that is readable now and after each resize."""
+        reading, writing = os.pipe()
+        undo.callback(os.close, reading)
+        undo.callback(os.close, writing)
+        os.write(writing, b"x")
+        interrupts = count(1)
+
+        def handle(number: int, _frame: object) -> None:
+            if number == signal.SIGWINCH:
+                os.write(writing, b"x")
+            elif not self.passes_signals or (number == signal.SIGINT and next(interrupts) == 3):
+                raise Exit(128 + number)  # which restores the terminal
+            else:
+                self.containers.tell(self.place, "kill", {"signal": signal.Signals(number).name})
+
+        kinds = _PASSED if self.passes_signals else (signal.SIGTERM,) * is_raw
+        for kind in (signal.SIGWINCH, *kinds):
+            undo.callback(signal.signal, kind, signal.signal(kind, handle))
+        if is_raw:  # every key goes to the command, Ctrl-C as well
+            before = termios.tcgetattr(sys.stdin)
+            undo.callback(termios.tcsetattr, sys.stdin, termios.TCSADRAIN, before)
+            tty.setraw(sys.stdin)
+        return reading
+
+    def _print(self, data: bytes) -> bytes:
+        """Print output at once, and return what belongs to an incomplete frame."""
+        frames, rest = ([(STDOUT, data)], b"") if self.has_terminal else split_frames(data)
+        for number, content in frames:
+            write_all((sys.stderr if number == STDERR else sys.stdout).fileno(), content)
+        return rest
 
 
 def exit_code(read_state: Callable[[], Json]) -> int | None:
@@ -115,25 +130,19 @@ class DetachKeys:
             UsageError: there is no such key.
         """
         self._sequence = b"".join(_key(name) for name in names.split(","))
-        self._typed = 0  # how many of them were typed last
+        self._held = b""  # those of them that were typed last
 
     def passed(self, typed: bytes) -> bytes | None:
         """Return what the command gets, None once all keys were typed.
 
         The first keys wait for the next ones, which show whether they are meant.
         """
-        passed = bytearray()
-        for number in typed:
-            if number != self._sequence[self._typed]:
-                passed += self._sequence[: self._typed]
-                self._typed = 0
-            if number == self._sequence[self._typed]:
-                self._typed += 1
-                if self._typed == len(self._sequence):
-                    return None
-            else:
-                passed.append(number)
-        return bytes(passed)
+        typed = self._held + typed
+        if self._sequence in typed:
+            return None
+        begun = max(n for n in range(len(self._sequence)) if typed.endswith(self._sequence[:n]))
+        self._held = self._sequence[:begun]
+        return typed.removesuffix(self._held)
 
 
 def _key(name: str) -> bytes:
@@ -143,67 +152,3 @@ def _key(name: str) -> bytes:
     if control and len(letter) == 1 and letter in _WITH_CONTROL:
         return bytes([ord(letter.upper()) & 0x1F])
     raise UsageError(f"--detach-keys: {name!r} is no key: write such as ctrl-p,ctrl-q")
-
-
-def _printer(*, has_frames: bool) -> Callable[[bytes], None]:
-    """Return a function that prints what a command has printed, at once."""
-    rest = b""
-
-    def write(data: bytes) -> None:
-        nonlocal rest
-        if not has_frames:
-            write_all(sys.stdout.fileno(), data)
-            return
-        frames, rest = split_frames(rest + data)
-        for number, content in frames:
-            write_all((sys.stderr if number == STDERR else sys.stdout).fileno(), content)
-
-    return write
-
-
-@contextmanager
-def _raw_terminal(*, is_wanted: bool) -> Iterator[None]:
-    """Let every key through to the command, Ctrl-C as well."""
-    if not is_wanted:
-        yield
-        return
-
-    def end(number: int, _frame: FrameType | None) -> None:
-        raise Exit(128 + number)  # the terminal must not stay as it is
-
-    descriptor = sys.stdin.fileno()
-    before = termios.tcgetattr(descriptor)
-    previous = signal.signal(signal.SIGTERM, end)
-    try:
-        tty.setraw(descriptor)
-        yield
-    finally:
-        termios.tcsetattr(descriptor, termios.TCSADRAIN, before)
-        signal.signal(signal.SIGTERM, previous)
-
-
-@contextmanager
-def _watched_size(resize: Resize | None) -> Iterator[tuple[int, Callable[[], None]]]:
-    """Set the size now, and yield what can be read after each change, and what to call then."""
-    reading, writing = os.pipe()
-
-    def note(_signal: int, _frame: FrameType | None) -> None:
-        os.write(writing, b"x")
-
-    def changed() -> None:
-        os.read(reading, _CHUNK_BYTES)
-        update()
-
-    def update() -> None:
-        if resize is not None:
-            with suppress(EngineError):  # the command has just ended
-                resize(*size())
-
-    previous = signal.signal(signal.SIGWINCH, note)
-    try:
-        update()
-        yield reading, changed
-    finally:
-        signal.signal(signal.SIGWINCH, previous)
-        os.close(reading)
-        os.close(writing)

@@ -1,35 +1,26 @@
 """``stack exec`` and ``stack attach``: connect to a process in a task, on whatever node it is."""
 
 import os
-import signal
 import sys
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
 from functools import partial
-from itertools import count
-from types import FrameType
 from typing import TypeVar
 
 import click
 import msgspec
 
-from stack.cli.container_terminal import converse, exit_code
+from stack.cli.container_terminal import Session, exit_code
 from stack.cli.task_target import find_target, reaching
 from stack.console.command_context import pass_client
-from stack.console.option_groups import Decorator, option_group, repeated_option, text_option
+from stack.console.option_groups import option_group, repeated_option, text_option
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
-from stack.engine.containers import Containers
 from stack.engine.payloads import Json
 from stack.errors import EngineError, StackError, UsageError
 
 T = TypeVar("T")
-
-
-def _detach_keys_option(what: str) -> Decorator:
-    text = f"Keys that leave the {what} alone, such as ctrl-p,ctrl-q."
-    return text_option("--detach-keys KEYS", text)
+_keys_option = text_option("--detach-keys KEYS", "Keys that detach, such as ctrl-p,ctrl-q.")
 
 
 class Process(msgspec.Struct, frozen=True):
@@ -78,7 +69,7 @@ process_options = option_group(
 @click.argument("command", nargs=-1, required=True, metavar="COMMAND [ARG]...")
 @process_options
 @click.option("--privileged", is_flag=True, help="Give the command extended privileges.")
-@_detach_keys_option("command")
+@_keys_option
 @pass_client
 def exec_(
     client: EngineClient,
@@ -110,14 +101,9 @@ def exec_(
     if process.detach:
         _unpaused(found.name, lambda: containers.start_command_detached(exec_id))
         return 0
-    is_over = converse(
-        *_unpaused(found.name, lambda: containers.start_command(exec_id, tty=process.has_terminal)),
-        has_input=True,
-        has_terminal=process.has_terminal,
-        resize=partial(containers.resize, f"exec/{exec_id}"),
-        detach_keys=detach_keys,
-    )
-    if not is_over:
+    session = Session(containers, f"exec/{exec_id}", process.has_terminal, detach_keys=detach_keys)
+    start = partial(containers.start_command, exec_id, tty=process.has_terminal)
+    if not session.converse(*_unpaused(found.name, start)):
         say("\nthe command goes on without this terminal", err=True)
         return 0
     return exit_code(lambda: containers.command(exec_id)) or 0
@@ -146,7 +132,7 @@ def _unpaused(name: str, request: Callable[[], T]) -> T:
     show_default=True,
     help="Pass Ctrl-C and other signals on to the process, if it has no terminal.",
 )
-@_detach_keys_option("task")
+@_keys_option
 @pass_client
 def attach(
     client: EngineClient, target: str, *, no_stdin: bool, sig_proxy: bool, detach_keys: str
@@ -162,36 +148,9 @@ def attach(
         config = containers.inspect(container)["Config"]
     has_terminal = bool(config["Tty"])
     has_input = bool(config["OpenStdin"]) and not no_stdin
-    attached = containers.attach(container, detach_keys, has_input=has_input)
-    with passed_signals(containers, container, is_wanted=sig_proxy and not has_terminal):
-        is_over = converse(
-            *attached,
-            has_input=has_input,
-            has_terminal=has_terminal,
-            resize=partial(containers.resize, f"containers/{container}"),
-            detach_keys=detach_keys,
-        )
-    if not is_over:
+    place, passes_signals = f"containers/{container}", sig_proxy and not has_terminal
+    session = Session(containers, place, has_terminal, has_input, passes_signals, detach_keys)
+    if not session.converse(*containers.attach(container, detach_keys, has_input=has_input)):
         say("\nthe task goes on without this terminal", err=True)
         return 0
     return exit_code(lambda: containers.inspect(container)["State"]) or 0
-
-
-@contextmanager
-def passed_signals(containers: Containers, container: str, *, is_wanted: bool) -> Iterator[None]:
-    """Send signals that this process gets to the container; the third Ctrl-C is for this one."""
-    interrupts = count(1)
-
-    def send(number: int, _frame: FrameType | None) -> None:
-        if number == signal.SIGINT and next(interrupts) == 3:
-            raise KeyboardInterrupt
-        with suppress(StackError):  # it has ended
-            containers.kill(container, signal.Signals(number).name)
-
-    kinds = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP) if is_wanted else ()
-    previous = {kind: signal.signal(kind, send) for kind in kinds}
-    try:
-        yield
-    finally:
-        for kind, before in previous.items():
-            signal.signal(kind, before)

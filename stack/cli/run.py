@@ -7,13 +7,12 @@ import shlex
 import threading
 import time
 from contextlib import suppress
-from functools import partial
 from typing import Any
 
 import click
 
-from stack.cli.container_terminal import converse, exit_code
-from stack.cli.exec import Process, passed_signals, process_options
+from stack.cli.container_terminal import Session, exit_code
+from stack.cli.exec import Process, process_options
 from stack.cli.run_settings import run_request
 from stack.console.command_context import if_unsupported, pairs, pass_client, print_warnings
 from stack.console.option_groups import repeated_option
@@ -88,11 +87,9 @@ def _attend(client: EngineClient, path: str, task: Json, *, has_terminal: bool) 
     container, containers = task["Status"]["ContainerStatus"]["ContainerID"], client.containers
     attached = containers.attach(container, has_input=True)
     _wait(client, path, "running")
-    client.close()  # the server would close it during a long command, and a signal would be lost
-    resize = partial(containers.resize, f"containers/{container}")
-    with passed_signals(containers, container, is_wanted=True):
-        if not converse(*attached, has_input=True, has_terminal=has_terminal, resize=resize):
-            raise KeyboardInterrupt
+    session = Session(containers, f"containers/{container}", has_terminal, passes_signals=True)
+    if not session.converse(*attached):
+        raise KeyboardInterrupt
     with suppress(StackError):
         if (code := exit_code(lambda: containers.inspect(container)["State"])) is not None:
             return code

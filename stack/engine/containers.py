@@ -5,12 +5,13 @@ from __future__ import annotations
 import base64
 import json
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 from urllib.parse import quote
 
 from stack.engine.connection import Connection
 from stack.engine.payloads import Json
-from stack.errors import EngineError, EngineUnreachable
+from stack.errors import EngineError, EngineUnreachable, StackError
 
 if TYPE_CHECKING:
     from stack.engine.raw_stream import RawStream
@@ -68,13 +69,10 @@ class Containers:
         response, stream = self._connection.begin("POST", path, query, upgrade="tcp")
         return stream, response.early_data()
 
-    def resize(self, place: str, columns: int, lines: int) -> None:
-        """Set the size of a terminal; `place` is "exec/ID" or "containers/ID"."""
-        self._connection.request("POST", f"/{place}/resize", {"h": lines, "w": columns})
-
-    def kill(self, container: str, signal: str) -> None:
-        """Send a signal to a container."""
-        self._connection.request("POST", _path(container, "kill"), {"signal": signal})
+    def tell(self, place: str, action: str, query: Json) -> None:
+        """Send "resize" or "kill" to "exec/ID" or "containers/ID", which may just have ended."""
+        with suppress(StackError), self._connection.another() as fresh:  # ours may be long idle
+            fresh.request("POST", f"/{place}/{action}", query)
 
     def stat(self, container: str, path: str) -> PathStat:
         """Return what a path in a container is.

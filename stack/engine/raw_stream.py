@@ -4,7 +4,6 @@ Each direction ends by itself, also over TLS: there the end of the input is a cl
 which output still comes. `ssl.SSLSocket` cannot do that, so TLS runs on buffers in memory.
 """
 
-import select
 import socket
 import ssl
 from contextlib import suppress
@@ -170,16 +169,3 @@ def open_stream(endpoint: Endpoint) -> RawStream:
     except BaseException:
         opened.close()
         raise
-
-
-def wait_for_any(stream: RawStream, sources: list[int]) -> tuple[bool, list[int]]:
-    """Wait until the connection has data or takes some, or one of `sources` has some.
-
-    Returns:
-        Whether the connection has data, and the file descriptors of `sources` that have some.
-    """
-    writing = [stream.fileno()] if stream.waiting else []
-    readable, writable, _ = select.select([*sources, stream.fileno()], writing, [])
-    if writable:
-        stream.flush()
-    return stream.fileno() in readable, [one for one in readable if one != stream.fileno()]
