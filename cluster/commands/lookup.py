@@ -45,7 +45,7 @@ def find_node(state: ClusterState, text: str) -> Node:
 def find_task(state: ClusterState, text: str) -> Task:
     """Return the task with this ID, name or ID prefix."""
     # Tasks have no index by name: search all only for a text that cannot be an ID.
-    named = [t for t in state.tasks if t.name == text] if "." in text else []
+    named = [t for t in state.tasks if t.name == text] if "." in text or "-" in text else []
     return _find(state.tasks, text, named, "task")
 
 

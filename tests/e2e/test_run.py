@@ -68,6 +68,7 @@ def shell(hosts: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
     yield shell
     name = shell("run", "-d", "db")[0].strip()
     assert name in shell("ps", "once")[0]
+    shell("logs", name)
     shell("down", "-v", "--yes")
     wait_for("the detached run to go with its stack", shell.has_nothing_left)
 
