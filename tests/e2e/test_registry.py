@@ -102,6 +102,25 @@ def test_nodes_pull_with_the_credentials_of_the_service(
     cluster.wait_running("web", 3, without=before)
 
 
+def test_the_doctor_finds_an_expired_login_until_the_next_deployment(
+    cluster: Cluster, registry: Registry
+) -> None:
+    def refused() -> list[str]:
+        found = json.loads(cluster.stack("cluster", "doctor", "--json", code=None).stdout)
+        return [one["Text"] for one in found if one["Check"] == "logins"]
+
+    services = {"web": {**lean(replicas=0), "image": image(registry)}}
+    file = cluster.compose_file({"services": services})
+    deploy = ("deploy", "-c", file, "--detach", "--with-registry-auth", "shop")
+    cluster.stack(*deploy, env={"DOCKER_CONFIG": cluster.docker_config})
+    registry.change_password()
+    assert refused() == [f"service shop_web: {registry.address} refuses the login for its image"]
+    login = ("login", "--username", USER, "--password-stdin", registry.address)
+    cluster.docker(*login, stdin=registry.password)
+    cluster.stack(*deploy, env={"DOCKER_CONFIG": cluster.docker_config})
+    assert refused() == []
+
+
 def test_a_forced_update_pulls_the_current_image_of_a_tag(
     cluster: Cluster, registry: Registry
 ) -> None:

@@ -1,0 +1,40 @@
+"""The doctor finds certificates of domains before they expire."""
+
+import json
+import time
+
+import msgspec
+import pytest
+
+from cluster.features.proxy.feature import PROXY
+from cluster.model.meta import Meta
+from cluster.model.secrets_configs import Secret, SecretSpec
+from cluster.model.units import SECOND_NS
+from cluster.store.proxy import SECRET_PREFIX
+from stack.engine_api.proxy import SERVICE, STACK
+from stack.engine_api.well_known import EXTENSION_LABEL
+from tests.support.builders import make_service, make_state
+from tools.lab.host import run
+
+ROUTES = json.dumps({"http": [{"name": "a.test", "port": 80}]})
+WEB = make_service("web", labels={EXTENSION_LABEL: ROUTES})
+CADDY = make_service(SERVICE, labels={"com.docker.stack.namespace": STACK})
+
+
+@pytest.mark.parametrize(("day", "found"), [(47, []), (49, ["warning"]), (65, ["error"])])
+def test_a_certificate_is_found_in_the_last_quarter_of_its_lifetime(day, found, tmp_path) -> None:
+    pem = run(
+        "openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-days", "64", "-subj", "/CN=a",
+        "-keyout", str(tmp_path / "key"), "-addext", "subjectAltName=DNS:a.test",
+    ).stdout  # fmt: skip
+    data = msgspec.msgpack.encode({"certificates/ca/a.test/a.test.crt": pem.encode()})
+    stored = Secret(id="s", meta=Meta(), spec=SecretSpec(name=f"{SECRET_PREFIX}1", data=data))
+    now = time.time_ns() + day * 86_400 * SECOND_NS
+    assert [one.severity for one in PROXY.findings(make_state(WEB, CADDY, stored), now)] == found
+    assert not list(PROXY.findings(make_state(CADDY, stored), now)), "no service has the domain"
+
+
+def test_a_domain_without_a_certificate_is_found_if_the_proxy_is_deployed() -> None:
+    [found] = PROXY.findings(make_state(WEB, CADDY), 0)
+    assert (found.severity, found.text) == ("warning", "domain a.test has no certificate yet")
+    assert not list(PROXY.findings(make_state(WEB), 0))
