@@ -89,9 +89,7 @@ async def _check(node: Node, connect: Callable[[str], NodeChannel]) -> str:
 
 def manager_error(node_id: NodeId, name: str, text: str, remedy: str) -> Finding:
     """Return a problem of a manager, which need not be in the cluster's state."""
-    return Finding(
-        severity="error", check="managers", node_id=node_id, node=name, text=text, remedy=remedy
-    )
+    return Finding("error", "managers", node_id, name, text, remedy)
 
 
 async def check_majority_lost(

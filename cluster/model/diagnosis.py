@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from typing import Final, Literal
+from typing import Literal
 
 from cluster.model.ids import NodeId
 from cluster.model.network_view import DEFAULT_DATA_PORT, PeerNode
@@ -20,16 +20,8 @@ from cluster.model.volume import VolumeHome
 Severity = Literal["error", "warning", "note"]
 _Place = Node | VolumeHome | None
 
-FIREWALL_OPEN: Final = "open"
-"""The host forwards all packets, and is not configured as a router."""
-FIREWALL_MISSING: Final = "missing"
-"""The same, with an engine that needs an open FORWARD chain in iptables."""
-FIREWALL_CLOSED: Final = "closed"
-"""iptables drops packets that the engine accepts in nftables."""
-FIREWALL_FLUSHED: Final = "flushed"
-"""iptables drops all forwarded packets: the engine's rules are gone."""
-FIREWALL_STRICT: Final = "strict"
-"""firewalld drops ports that it has not opened itself."""
+FirewallProblem = Literal["open", "missing", "closed", "flushed", "strict"]
+"""What a node finds in its firewall; the doctor's `FIREWALLS` describes each."""
 
 
 class OpenPort(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -91,7 +83,7 @@ class NetworkDiagnosis(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The report of a node's network process.
 
     `mtu` is that of the tunnels, in bytes. `ports` lists published ports that the process cannot
-    serve, `firewall` probable problems, by the constants above.
+    serve, `firewall` probable problems, each a `FirewallProblem`.
     """
 
     mtu: int = 0

@@ -11,7 +11,7 @@ from typing import Final
 
 import msgspec
 
-from cluster.model import diagnosis
+from cluster.model.diagnosis import FirewallProblem
 from cluster.network.host_firewall import FORWARDING, ForwardChain, forward_chain
 from cluster.network.nftables import Nftables, RulesError
 
@@ -64,18 +64,18 @@ def is_router(root: Path) -> bool:
     return any(_ROUTER.search(path.read_text(errors="replace")) for path in files)
 
 
-def findings(host: HostRules) -> Iterator[str]:
+def findings(host: HostRules) -> Iterator[FirewallProblem]:
     """Yield the likely problems, by their names in `cluster.model.diagnosis`."""
     chain = host.chain or ForwardChain()
     is_closed = chain.drops or bool(host.firewalld) or bool(_DROPPING.search(host.chains))
     if host.forwards and not host.is_router and not is_closed:
-        yield diagnosis.FIREWALL_OPEN if chain.has_engine_rules else diagnosis.FIREWALL_MISSING
+        yield "open" if chain.has_engine_rules else "missing"
     if host.backend.startswith("nftables") and chain.drops and not chain.has_own_chain:
-        yield diagnosis.FIREWALL_CLOSED
+        yield "closed"
     elif chain.is_flushed:
-        yield diagnosis.FIREWALL_FLUSHED
+        yield "flushed"
     if _STRICT in host.firewalld:
-        yield diagnosis.FIREWALL_STRICT
+        yield "strict"
 
 
 def _listed(rules: Nftables, command: str) -> str:

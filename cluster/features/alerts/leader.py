@@ -14,6 +14,7 @@ from cluster.clock import Clock
 from cluster.errors import ClusterError
 from cluster.features.alerts import rules
 from cluster.features.interface import Monitor
+from cluster.log import log
 from cluster.model.cluster import AlertReceiver
 from cluster.model.diagnosis import Finding
 from cluster.store.transaction import ClusterStore
@@ -40,7 +41,11 @@ class Alerter:
             receivers = cluster.receivers if (cluster := self._store.view().cluster) else {}
             self._due_at_s = {name: self._due_at_s.get(name, {}) for name in receivers}
             is_needed = any(one.kind == "webhook" for one in receivers.values())
-            found = await self._monitor() if is_needed else ()
+            try:
+                found = await self._monitor() if is_needed else ()
+            except Exception:
+                log.exception("cannot check the cluster for alerts")
+                continue
             async with TaskGroup() as group:
                 for name, one in receivers.items():
                     group.create_task(self._serve(name, one, found))

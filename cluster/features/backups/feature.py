@@ -6,7 +6,7 @@ from functools import partial
 from typing import Final
 
 from cluster.features.backups import convert
-from cluster.features.backups.findings import backup_findings, volume_findings
+from cluster.features.backups.findings import backup_findings, restored_findings, volume_findings
 from cluster.features.backups.leader.control import BackupControl
 from cluster.features.backups.leader.offsite import OffsiteBackups
 from cluster.features.backups.leader.relay import SCRATCH
@@ -15,7 +15,6 @@ from cluster.features.backups.node.fences import ASK_TIMEOUT_S
 from cluster.features.backups.node.hooks import BackupHooks
 from cluster.features.backups.node.restore_tests import RestoreTests
 from cluster.features.backups.node.steps import BackupSteps
-from cluster.features.backups.restored_findings import restored_findings
 from cluster.features.backups.routes import offsite, on_nodes
 from cluster.features.backups.rules.groups import check_backups, with_backups
 from cluster.features.backups.rules.lost_volumes import offer_for

@@ -1,4 +1,4 @@
-"""Finds lost volumes, and backups that are too old, missing or left over, for the doctor; pure."""
+"""Finds lost volumes, old or missing backups, and what a restore leaves to the user; pure."""
 
 from collections import defaultdict
 from collections.abc import Callable, Iterator
@@ -16,15 +16,18 @@ from cluster.features.backups.rules.offsite_health import LATE, offsite_statuses
 from cluster.features.backups.rules.plans import lack_of_nodes, targets
 from cluster.features.backups.rules.retention import has_shrunk, room_warnings, shrink_warning
 from cluster.locality.homes import homes_of, left_volumes
-from cluster.locality.restored import doubt_about
+from cluster.locality.restored import doubt_about, unreported_nodes, way_to_reports
 from cluster.locality.storage import Storage, storage_map
 from cluster.model.diagnosis import Finding, Severity, finding
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
+from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.model.volume import LINK_PORT, VolumeBackup
 from cluster.model.volume_mounts import volumes_of_service
 from cluster.model.volume_recovery import ASIDE_LABEL
+from cluster.orchestrator.outdated_tasks import present_tasks
+from cluster.orchestrator.restart_policy import ended_by_itself, policy_of
 from cluster.store.state import ClusterState
 from stack.engine_api.wording import name_some
 
@@ -154,3 +157,33 @@ def _left_findings(state: ClusterState) -> Iterator[Finding]:
                 )
                 remedy = f"save what you need of it, then: stack volume rm {name}"
                 yield finding("warning", "volumes", node, text, remedy)
+
+
+def restored_findings(state: ClusterState) -> Iterator[Finding]:
+    """Yield the volumes that are in doubt, and the one-shot services that were interrupted."""
+    missing = [node for node in unreported_nodes(state) if node.status.state == "down"]
+    for name in (name for group in storage_map(state).groups for name in group.volumes):
+        if (doubt := doubt_about(state, name)) and not doubt.is_brief:
+            text, _, remedy = doubt.refusal.partition(": ")
+            yield finding("error", "volumes", None, text, remedy)
+    if missing and storage_map(state).groups:
+        text = "no service starts on a new volume until all nodes of the backup have reported"
+        yield finding("warning", "volumes", None, text, way_to_reports(state, missing))
+    yield from _interrupted(state)
+
+
+def _interrupted(state: ClusterState) -> Iterator[Finding]:
+    """Yield the services without restarts whose last task was lost; it may have done its work."""
+    for service in state.services:
+        tasks = [] if service.spec.is_job or service.timetable else present_tasks(state, service)
+        last = max(tasks, key=lambda task: task.meta.created_at, default=None)
+        if last is None or policy_of(last).condition != "none" or ended_by_itself(last):
+            continue
+        if last.desired_state is TaskState.SHUTDOWN and not any(one.is_active for one in tasks):
+            name = service.spec.name
+            text = (
+                f"service {name} was interrupted by a restore or the loss of its node, and its"
+                " restart policy lets it run only once: services that wait for it do not start"
+            )
+            remedy = f"to run it again: stack service update --force {name}"
+            yield finding("warning", "services", None, text, remedy)

@@ -15,19 +15,13 @@ from msgspec.structs import replace
 from cluster.dispatcher import node_status
 from cluster.dispatcher.network_views import mtu_of, peer_of, tunnel_ports
 from cluster.dispatcher.node_queries import Response
-from cluster.features.doctor.findings.encryption import encryption_findings
+from cluster.features.doctor.findings import exposure
 from cluster.features.doctor.findings.limits import limit_findings
-from cluster.features.doctor.findings.open_ports import firewall_findings, open_ports
 from cluster.features.doctor.findings.services import service_findings
 from cluster.features.doctor.findings.storage import storage_findings
 from cluster.locality.restored import way_to_reports
 from cluster.model.address_family import ONE_FAMILY, family_of
 from cluster.model.diagnosis import (
-    FIREWALL_CLOSED,
-    FIREWALL_FLUSHED,
-    FIREWALL_MISSING,
-    FIREWALL_OPEN,
-    FIREWALL_STRICT,
     DiagnosisOrder,
     Finding,
     NetworkDiagnosis,
@@ -61,23 +55,23 @@ RENEWAL_OVERDUE: Final = 0.1
 """A certificate is overdue when less than this part of its lifetime is left."""
 
 FIREWALLS: Final = {
-    FIREWALL_OPEN: (
+    "open": (
         "forwards packets from its neighbours, also to unpublished ports of containers",
         "iptables -P FORWARD DROP; on a router, net.ipv4.ip_forward=1 in /etc/sysctl.d",
     ),
-    FIREWALL_MISSING: (
+    "missing": (
         "forwards packets from its neighbours, as its engine has no iptables rules",
         "drop them with your own firewall, then set net.ipv4.ip_forward=1 in /etc/sysctl.d",
     ),
-    FIREWALL_CLOSED: (
+    "closed": (
         "drops packets in iptables that its engine accepts in nftables: ports may not respond",
         "iptables -P FORWARD ACCEPT, or restart the host",
     ),
-    FIREWALL_FLUSHED: (
+    "flushed": (
         "has lost its engine's iptables rules, as when firewalld starts: ports do not respond",
         "restart the Docker Engine there",
     ),
-    FIREWALL_STRICT: (
+    "strict": (
         "runs firewalld, which drops packets to published ports",
         "StrictForwardPorts=no in /etc/firewalld/firewalld.conf, then firewall-cmd --reload",
     ),
@@ -91,22 +85,16 @@ _Tested = tuple[Node, NetworkDiagnosis]
 def orders_for(state: ClusterState, order_id: str) -> dict[NodeId, DiagnosisOrder]:
     """Return what each node is to check; it probes those of its neighbours that are ready."""
     ring = _ring(state)
-    ready = {
-        one.network_index: PeerNode(
-            index=one.network_index, address=one.status.addr, node_id=one.id
-        )
-        for one in state.nodes
-        if one.status.state == "ready"
-    }
+    nodes = (node for node in state.nodes if node.status.state == "ready")
+    peers = (PeerNode(index=n.network_index, address=n.status.addr, node_id=n.id) for n in nodes)
+    ready = {peer.index: peer for peer in peers}
     common = DiagnosisOrder(
         id=order_id,
-        managers=tuple(
-            sorted(node.manager_status.addr for node in state.nodes if node.manager_status)
-        ),
+        managers=tuple(sorted(n.manager_status.addr for n in state.nodes if n.manager_status)),
         data_port=tunnel_ports(state)[0],
         mtu=max((mtu_of(one) for one in state.networks if not one.is_encrypted), default=0),
     )
-    ports = open_ports(state)
+    ports = exposure.open_ports(state)
     has_encryption = any(network.is_encrypted for network in state.networks)
     return {
         node.id: replace(
@@ -151,9 +139,9 @@ def findings(
     found += service_findings(state, now)
     found += storage_findings(state)
     found += limit_findings(state, responses)
-    found += encryption_findings(state)
-    networks = {node_id: one.content.network for node_id, one in responses.items()}
-    found += firewall_findings(state, {key: one.bypassed for key, one in networks.items() if one})
+    found += exposure.encryption_findings(state)
+    bypassed = {key: n.bypassed for key, one in responses.items() if (n := one.content.network)}
+    found += exposure.firewall_findings(state, bypassed)
     found += dict.fromkeys(_between(state, responses))
     found.sort(key=lambda f: (f.severity == "note", f.severity, f.check, f.node, f.text))
     return tuple(sorted(found, key=lambda f: (*_CAUSES, f.check).index(f.check)))
@@ -173,8 +161,7 @@ def clock_offset_s(response: Response[NodeDiagnosis]) -> tuple[float, float]:
 def _lagging_managers(state: ClusterState, lagging: Sequence[ManagerLag]) -> Iterator[Finding]:
     by_raft_id = {n.manager_status.raft_id: n for n in state.nodes if n.manager_status}
     for lag in lagging:
-        node = by_raft_id.get(lag.raft_id)
-        if node is not None:
+        if node := by_raft_id.get(lag.raft_id):
             remedy = "check its disk and network; stop no other manager until it has caught up"
             yield finding("error", "managers", node, f"is {lag}", remedy, "lag")
 
@@ -199,7 +186,12 @@ def _of_node(
         return
     yield from _certificate(node, state, now)
     response = responses.get(node.id) if responses else None
-    yield from _disks(node, response.content.full_disks if response else {})
+    free_bytes = response.content.full_disks if response else {}
+    for directory in sorted({*free_bytes, *node.full_disks}):
+        free = free_bytes.get(directory)
+        amount = "" if free is None else f": {free // 1_000_000} MB are free"
+        text = f"the disk of {directory} is nearly full{amount}; it gets no new tasks or images"
+        yield finding("error", "disk", node, text, FREE_SPACE)
     if response is not None:
         yield from _of_ready_node(node, response, state)
     elif responses is not None:
@@ -214,11 +206,8 @@ def _of_ready_node(
         yield finding("warning", "nodes", node, node.status.message, remedy)
     diagnosis = response.content
     yield from _engine(node, diagnosis)
-    down = {  # they have a finding of their own, and no port of this node is the cause
-        one.manager_status.addr
-        for one in state.nodes.find("manager", "")
-        if one.manager_status is not None and one.status.state == "down"
-    }
+    voters = state.nodes.find("manager", "")  # those that are down have a finding of their own
+    down = {n.manager_status.addr for n in voters if n.manager_status and n.status.state == "down"}
     for addr, error in sorted(diagnosis.managers.items()):
         if error and addr not in down:
             text = f"cannot connect to the manager at {addr}: {error}"
@@ -302,14 +291,6 @@ def _engine(node: Node, diagnosis: NodeDiagnosis) -> Iterator[Finding]:
         yield finding("error", "volumes", node, text, remedy)
 
 
-def _disks(node: Node, free_bytes: Mapping[str, int]) -> Iterator[Finding]:
-    for directory in sorted({*free_bytes, *node.full_disks}):
-        free = free_bytes.get(directory)
-        amount = "" if free is None else f": {free // 1_000_000} MB are free"
-        text = f"the disk of {directory} is nearly full{amount}; it gets no new tasks or images"
-        yield finding("error", "disk", node, text, FREE_SPACE)
-
-
 def _few_managers(state: ClusterState) -> Iterator[Finding]:
     members = [node for node in state.nodes if not node.status.has_left]
     workers = [node for node in members if node.spec.role != "manager"]
@@ -324,11 +305,8 @@ def _versions(state: ClusterState) -> Iterator[Finding]:
     """Name the nodes whose stackd is of another release than on most nodes."""
     ready = [node for node in state.nodes if node.status.state == "ready"]
     known = Counter(node.stackd_version for node in ready if node.stackd_version)
-    if not known:
-        return
-    [(usual, _)] = known.most_common(1)
-    for node in ready:
-        if node.stackd_version != usual:
+    for usual, _ in known.most_common(1):
+        for node in (one for one in ready if one.stackd_version != usual):
             text = f"runs stackd {node.stackd_version or 'of an older release'}, others {usual}"
             remedy = "finish the upgrade: install the same release on all nodes"
             yield finding("warning", "versions", node, text, remedy)
@@ -350,9 +328,7 @@ def _internal_names(node: Node, state: ClusterState) -> Iterator[Finding]:
     internal = sorted(n.spec.name for n in state.networks if n.spec.internal)
     if internal and keeps_internal_names(version):
         text = f"has Docker Engine {version}: tasks only in {internal[0]} cannot resolve names"
-        remedy = (
-            "install Docker Engine 26.1.3 or newer, or add a second, non-internal network to them"
-        )
+        remedy = "install Docker Engine 26.1.3 or newer, or add a non-internal network to them"
         yield finding("error", "networks", node, text, remedy)
 
 

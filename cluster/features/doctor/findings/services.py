@@ -4,6 +4,7 @@
 deployments (`cluster.orchestrator.rollout_outcome`), as if it had been deployed ten minutes ago.
 """
 
+import re
 from collections.abc import Iterator, Sequence
 from typing import Final
 
@@ -31,17 +32,12 @@ MINUTES: Final = 10
 """Failures of tasks that run again count for so long."""
 
 _ENDS: Final = frozenset({TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED})
+_HAS_REMEDY: Final = re.compile(
+    "`stack (volume|backup|node rm) |--with-registry-auth|pull_policy is never|no room for image"
+    "|keeps the options|still writes to volume|bind source path does not exist"
+    "|network of that name already"
+)
 _REMEDIES: Final = (
-    ("no room for image", ""),  # the error has the remedy
-    ("keeps the options", ""),
-    ("still writes to volume", ""),
-    ("--with-registry-auth", ""),
-    ("pull_policy is never", ""),
-    ("network of that name already", ""),
-    ("bind source path does not exist", ""),
-    ("`stack volume ", ""),
-    ("`stack backup ", ""),
-    ("`stack node rm ", ""),
     ("disk nearly full", FREE_SPACE),
     ("no suitable node", "bring nodes back, add some, or change its placement and reservations"),
     ("no space left on device", FREE_SPACE),
@@ -61,10 +57,9 @@ def service_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
         tasks = state.tasks.each("service", service.id)
         if not is_paused and not any(t.status.error or t.status.state in _ENDS for t in tasks):
             continue  # alerts ask often, and the facts of many tasks take long
-        facts = service_facts(state, service, recent, now)._replace(
-            update=update.state if update is not None and is_paused else "",
-            update_message=update.message if update is not None and is_paused else "",
-        )
+        facts = service_facts(state, service, recent, now)._replace(update="", update_message="")
+        if update is not None and is_paused:
+            facts = facts._replace(update=update.state, update_message=update.message)
         if facts.stopped:
             remedy = f"stack service rollback {facts.name}"
             if stack := stack_of(service.spec.labels):  # its previous spec may have failed too
@@ -76,7 +71,7 @@ def service_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
             yield from _not_running(state, facts)
         elif facts.crashes >= MOST_CRASHES:
             text = f"a task has failed {facts.crashes} times within {MINUTES} minutes"
-            text += _reason(facts.failed)
+            text += f": {facts.failed[-1].error or facts.failed[-1].message}"
             yield _finding(state, facts, "warning", text, _remedy(facts, text), facts.failed)
 
 
@@ -86,7 +81,8 @@ def _not_running(state: ClusterState, facts: ServiceFacts) -> Iterator[Finding]:
     culprits = facts.recoverable or facts.hopeless or facts.failed or facts.unplaced or with_error
     if not culprits:  # it is starting
         return
-    text = f"{facts.filled} of {facts.wanted or 0} tasks run{_reason(culprits)}"
+    last = culprits[-1]
+    text = f"{facts.filled} of {facts.wanted or 0} tasks run: {last.error or last.message}"
     holds = (f"volume {name} {h.hold.reason}" for name, h in homes_of(state).items() if h.hold)
     severity: Severity = "note" if any(hold in text for hold in holds) else "error"  # as in a drain
     yield _finding(state, facts, severity, text, _remedy(facts, text), culprits)
@@ -98,15 +94,11 @@ def _is_starting(task: TaskFacts) -> bool:
     return task.is_present and task.is_wanted and task.is_new and is_free_of_errors
 
 
-def _reason(culprits: Sequence[TaskFacts]) -> str:
-    last = culprits[-1]
-    return f": {last.error or last.message}"
-
-
 def _remedy(facts: ServiceFacts, text: str) -> str:
     if "unhealthy container" in text or NOT_HEALTHY_YET in text:  # logs lack the check's output
         return "fix what its health check reports, or the check, and deploy again"
-    return next((remedy for sign, remedy in _REMEDIES if sign in text), f"stack logs {facts.name}")
+    known = (remedy for sign, remedy in _REMEDIES if sign in text)
+    return "" if _HAS_REMEDY.search(text) else next(known, f"stack logs {facts.name}")
 
 
 def _finding(

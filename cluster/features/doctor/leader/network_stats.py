@@ -9,12 +9,7 @@ from typing import Final
 from cluster.dispatcher.node_queries import Response, why_missing
 from cluster.model.ids import NodeId
 from cluster.model.network import Network
-from cluster.model.network_counters import (
-    CountedOnNode,
-    CountersReport,
-    NetworkCount,
-    Uncounted,
-)
+from cluster.model.network_counters import CountedOnNode, CountersReport, NetworkCount, Uncounted
 from cluster.model.node import Node
 from cluster.store.state import ClusterState
 
@@ -33,9 +28,7 @@ def members_of(network: Network, state: ClusterState) -> list[Node]:
 
 
 def summary(
-    network: Network,
-    members: list[Node],
-    responses: Mapping[NodeId, Response[CountersReport]],
+    network: Network, members: list[Node], responses: Mapping[NodeId, Response[CountersReport]]
 ) -> NetworkCount:
     """Combine the responses of a network's members, sorted by hostname."""
     nodes: list[CountedOnNode] = []

@@ -1,9 +1,11 @@
 """Runs the doctor's checks on this node, and reads the traffic counters of its networks."""
 
 import asyncio
+import contextlib
+import re
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from msgspec.structs import replace
 
@@ -13,20 +15,21 @@ from cluster.engine.engine import Engine
 from cluster.engine.network_process import NetworkProcessClient
 from cluster.errors import ClusterError
 from cluster.executor.disks import engine_directories, measure, nearly_full
-from cluster.features.doctor.node.task_limits import task_limits
 from cluster.features.interface import NodeContext
-from cluster.model.diagnosis import DiagnosisOrder, NetworkDiagnosis, NodeDiagnosis
+from cluster.model.diagnosis import DiagnosisOrder, NetworkDiagnosis, NodeDiagnosis, TaskLimits
 from cluster.model.network_counters import CountersOrder, CountersReport
 from cluster.task_group import TaskGroup
+from stack.engine_api.well_known import SERVICE_ID_LABEL
 
+T = TypeVar("T")
 COUNTERS_TIMEOUT_S: Final = 8.0
 """Less than the leader waits, so that it gets the reason for missing counters."""
 
 ENGINE_TIMEOUT_S: Final = 5.0
 NETWORKS_TIMEOUT_S: Final = 15.0
 """Less than the leader waits: stack-netd hangs with the engine, and the report says why."""
-
-T = TypeVar("T")
+LIMITS_TIMEOUT_S: Final = 4.0
+"""The other checks take as long; a node with very many tasks reports on some of them."""
 
 
 class NodeChecks:
@@ -112,3 +115,29 @@ async def read_counters(
         return CountersReport(error=error)
     networks = tuple(one for one in counters.networks if one.id == order.network_id)
     return CountersReport(counters=replace(counters, networks=networks))
+
+
+async def task_limits(engine: Engine) -> dict[str, TaskLimits]:
+    """Return by the ID of a service the limits of its running task with the largest log."""
+    found: dict[str, TaskLimits] = {}
+    with contextlib.suppress(ClusterError, TimeoutError):  # another check names the engine
+        async with asyncio.timeout(LIMITS_TIMEOUT_S):
+            filters = {"label": [SERVICE_ID_LABEL], "status": ["running"]}
+            for one in await engine.list_containers(filters):
+                with contextlib.suppress(ClusterError, OSError):  # it has ended meanwhile
+                    limits = await asyncio.to_thread(_limits, await engine.inspect(one["Id"]))
+                    service = one["Labels"][SERVICE_ID_LABEL]
+                    if limits.log_bytes >= found.get(service, limits).log_bytes:
+                        found[service] = limits
+    return found
+
+
+def _limits(container: dict[str, Any]) -> TaskLimits:
+    log = container["HostConfig"].get("LogConfig") or {}
+    is_endless = log.get("Type") == "json-file" and "max-size" not in (log.get("Config") or {})
+    text = Path(f"/proc/{container['State']['Pid']}/limits").read_text()
+    files = re.search(r"^Max open files +\d+ +(\d+)", text, re.MULTILINE)  # programs move the soft
+    return TaskLimits(
+        log_bytes=Path(container["LogPath"]).stat().st_size if is_endless else 0,
+        open_files=int(files[1]) if files else 0,
+    )

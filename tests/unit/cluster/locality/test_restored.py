@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from cluster.commands.lookup import find_node
 from cluster.commands.nodes import remove_node
 from cluster.errors import FailedPrecondition
-from cluster.features.backups.restored_findings import restored_findings
+from cluster.features.backups.findings import restored_findings
 from cluster.features.backups.rules import failover
 from cluster.features.volumes.convert import volumes_json
 from cluster.locality.homes import forget_home, homes_of, report_volumes, use_volume

@@ -7,13 +7,6 @@ from typing import Any
 
 import pytest
 
-from cluster.model.diagnosis import (
-    FIREWALL_CLOSED,
-    FIREWALL_FLUSHED,
-    FIREWALL_MISSING,
-    FIREWALL_OPEN,
-    FIREWALL_STRICT,
-)
 from cluster.network.firewall_check import HostRules, findings, is_router
 from cluster.network.host_firewall import ForwardChain
 
@@ -36,19 +29,19 @@ STRICT = "ct state { established, related } accept\nct status dnat jump filter_F
     ("host", "wanted"),
     [
         ({"chain": CLOSED}, ()),
-        ({"chain": OPEN}, (FIREWALL_OPEN,)),
+        ({"chain": OPEN}, ("open",)),
         ({"chain": OPEN, "is_router": True}, ()),
         ({"chain": OPEN, "forwards": False}, ()),
         ({"chain": OPEN, "chains": OWN_RULES}, ()),
-        ({"chain": OPEN, "chains": OWN_RULES.replace("drop", "accept")}, (FIREWALL_OPEN,)),
+        ({"chain": OPEN, "chains": OWN_RULES.replace("drop", "accept")}, ("open",)),
         ({"chain": OPEN, "firewalld": LOOSE}, ()),
-        ({"chain": CLOSED, "firewalld": STRICT}, (FIREWALL_STRICT,)),
-        ({"chain": ForwardChain()}, (FIREWALL_MISSING,)),
-        ({"chain": None, "backend": "nftables"}, (FIREWALL_MISSING,)),
+        ({"chain": CLOSED, "firewalld": STRICT}, ("strict",)),
+        ({"chain": ForwardChain()}, ("missing",)),
+        ({"chain": None, "backend": "nftables"}, ("missing",)),
         ({"chain": LEFT_CLOSED}, ()),  # the policy of a host with rules of its own
-        ({"chain": LEFT_CLOSED, "backend": "nftables"}, (FIREWALL_CLOSED,)),
-        ({"chain": LEFT_CLOSED, "backend": "nftables+firewalld"}, (FIREWALL_CLOSED,)),
-        ({"chain": ForwardChain(drops=True, is_flushed=True)}, (FIREWALL_FLUSHED,)),
+        ({"chain": LEFT_CLOSED, "backend": "nftables"}, ("closed",)),
+        ({"chain": LEFT_CLOSED, "backend": "nftables+firewalld"}, ("closed",)),
+        ({"chain": ForwardChain(drops=True, is_flushed=True)}, ("flushed",)),
         ({"chain": TO_BE_OPENED, "backend": "nftables"}, ()),
     ],
 )

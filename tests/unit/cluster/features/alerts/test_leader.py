@@ -190,6 +190,16 @@ async def test_heartbeats_come_each_minute_and_cost_no_check_and_no_write(world)
     assert (world.checks, world.queries, world.store.view().revision) == (0, 0, revision)
 
 
+@in_virtual_time
+async def test_a_check_that_raises_does_not_end_the_leader(world):
+    world.further = None
+    async with world.term():
+        world.store.put(make_node("h1", state="down"))
+        assert await world.within(100) == []
+        world.further = []
+        assert await world.within(100) == [(["[h1] is down"], [])]
+
+
 def test_the_periodic_check_spends_a_few_lines_on_a_healthy_task():
     def lines(count):
         web = make_service("web", replicas=count)

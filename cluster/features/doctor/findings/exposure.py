@@ -1,24 +1,28 @@
-"""Lists the ports that are open to everybody, and names those that bypass a host's firewall; pure.
+"""Finds what outsiders can reach: ports that bypass a firewall, and plain networks; pure.
 
 `diagnosis` puts the ports into its orders. Each node compares them with its firewall
 (`cluster.network.firewall_bypass`).
 """
 
 from collections.abc import Iterator, Mapping
+from ipaddress import ip_address
 from typing import Final
 
 from cluster.dispatcher.network_views import published_ports
-from cluster.model.diagnosis import BypassedFirewall, Finding, OpenPort, finding
+from cluster.model.diagnosis import BypassedFirewall, Finding, OpenPort, Severity, finding
 from cluster.model.ids import NodeId, ServiceId
 from cluster.model.service import numbers_of
+from cluster.store.encryption import why_excluded, why_plain
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import port_settings_of
+from stack.engine_api.wording import name_some
 
 _OPENING: Final = {
     "ufw": "ufw allow {}",
     "firewalld": "firewall-cmd --permanent --add-port {}; firewall-cmd --reload",
 }
 _NAMED_NODES: Final = 3
+_ENCRYPT = "create them again with the option 'encrypted': see docs/operations/networking.md"
 
 
 def open_ports(state: ClusterState) -> dict[NodeId, dict[OpenPort, ServiceId]]:
@@ -49,9 +53,7 @@ def firewall_findings(
     for (name, port, firewall), families in found.items():
         nodes = (node for node in state.nodes if node.id in families)
         first, *others = sorted(nodes, key=lambda node: (node.shown_name, node.id))
-        also = ", ".join(other.shown_name for other in others[:_NAMED_NODES])
-        if len(others) > _NAMED_NODES:
-            also += f" and {len(others) - _NAMED_NODES} more"
+        also = name_some((other.shown_name for other in others), _NAMED_NODES)
         over = " and ".join(sorted(set().union(*families.values())))
         opening = _OPENING.get(firewall, "open {} in the firewall").format(port)
         text = f"port {port} of {name} is open to everybody over {over}, although {firewall}"
@@ -76,3 +78,22 @@ def _in_host_mode(state: ClusterState, node_id: NodeId) -> Iterator[tuple[OpenPo
                     protocol=protocol, port=number, addresses=addresses, is_routed=is_routed
                 )
                 yield one, task.service_id
+
+
+def encryption_findings(state: ClusterState) -> Iterator[Finding]:
+    """Yield the findings; a node that cannot encrypt is an error if published ports need that."""
+    for network in state.networks:
+        if found := why_plain(network, state):
+            yield finding("warning", "encryption", None, *found)
+    plain = [n.spec.name for n in state.networks if not (n.is_encrypted or why_plain(n, state))]
+    addresses = (ip_address(node.status.addr) for node in state.nodes if node.status.addr)
+    if plain and len(state.nodes) > 1 and any(one.is_global for one in addresses):
+        text = f"networks are not encrypted between public addresses: {name_some(sorted(plain), 5)}"
+        yield finding("warning", "encryption", None, text, _ENCRYPT)
+    encrypted = [network for network in state.networks if network.is_encrypted]
+    has_ingress = any(network.spec.ingress for network in encrypted)
+    lacks = "gets no tasks of encrypted networks" + (", and publishes no ports" * has_ingress)
+    for node in state.nodes if encrypted else ():
+        if node.status.state == "ready" and (found := why_excluded(node)):
+            severity: Severity = "error" if has_ingress else "warning"
+            yield finding(severity, "encryption", node, f"{found[0]}: it {lacks}", found[1])
