@@ -79,7 +79,7 @@ async def send(receiver: AlertReceiver, message: dict[str, Any]) -> str:
     try:
         async with (
             asyncio.timeout(TIMEOUT_S),
-            aiohttp.ClientSession(headers=_NTFY_HEADERS, trust_env=True) as session,
+            aiohttp.ClientSession(headers=body and _NTFY_HEADERS, trust_env=True) as session,
             session.request(method, receiver.url, json=body, allow_redirects=False) as response,
         ):
             return "" if response.status < 300 else f"it responded with status {response.status}"

@@ -18,6 +18,7 @@ async def hook():
 
     async def handle(request):
         seen.requests.append((request.method, await request.text()))
+        assert ("X-Template" in request.headers) == request.body_exists, "or ntfy refuses it"
         if seen.status == "garbage":
             request.transport.write(b"garbage\r\n\r\n")
         if isinstance(seen.status, str):
