@@ -264,6 +264,8 @@ class NodeNetworks:
         if self.is_available():
             await self._process.put_view(NodeView(own_index=0, own_address=""))
             await self._remove_unused(lambda _: False)
+            # Again, since endpoints that the engine has lost kept the rules until now.
+            await self._process.put_view(NodeView(own_index=0, own_address=""))
 
     async def acknowledge(self, send: Acknowledge) -> None:
         """Acknowledge every applied view to the manager while a session lasts.

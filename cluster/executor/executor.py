@@ -229,6 +229,7 @@ async def remove_cluster(
         if network_process.is_available():
             await network_process.put_view(NodeView(own_index=0, own_address=""))
             await networks.remove_unused(lambda _: False)
+            await network_process.put_view(NodeView(own_index=0, own_address=""))  # as agents do
 
 
 async def follow_settings(engine: Engine, on_change: Callable[[], None]) -> NoReturn:

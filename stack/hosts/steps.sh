@@ -259,7 +259,7 @@ uninstall() {
     close_firewall
     rm -rf $SUDOERS $SUDOERS.demoted /opt/.stackyard-new.*
     for directory in /opt/stackyard-*; do [ ! -e "$directory/release.json" ] || rm -rf "$directory"; done
-    rmdir /run/netns 2>/dev/null || true
+    find /run/netns /run/wireguard /run/stackyard -xdev -type d -empty -delete 2>/dev/null || true
     # Files are looked at too, as the engine may not answer.
     if { [ -e $RECORD/engine ] || grep -qsx docker.io $RECORD/packages; } && {
         docker ps -aq || true

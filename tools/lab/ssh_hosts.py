@@ -79,7 +79,7 @@ touch /etc/lab-host
 
 _STATE = r"""
 /lab-nft -s list ruleset | sed 's/^/rule /'
-ip -o link | awk '{ print "link", $2 }'
+ip -o link | awk '{ sub(/@.*/, "", $2); print "link", $2 }'
 ip netns | sed 's/^/namespace /'
 { ip route show table all; ip rule; } | sed 's/^/route /'
 sysctl net 2>/dev/null | grep -v nf_conntrack_count | sed 's/^/sysctl /'
