@@ -45,6 +45,7 @@ def plan_first_task(
     superseded = Slot(0, filter(is_first_task, former))
     ids |= {task.id for task in superseded.stored}
     others = plan_running_spec(state, stored, plan, now, new_id, ids)
+    former += (task for task in others.create if isinstance(task, Task))
     old = sorted({task.place for task in former if task.is_wanted and task.id not in ids}, key=str)
 
     slots = group(attempts)
