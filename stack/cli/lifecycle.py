@@ -1,5 +1,6 @@
 """``stack stop``, ``start`` and ``restart``: apply `stack.deploy.stopping` in order, and wait."""
 
+import re
 from collections.abc import Callable, Sequence
 from copy import deepcopy
 
@@ -21,19 +22,23 @@ from stack.deploy.stopping import restart_spec, start_spec, stop_spec
 from stack.engine.client import EngineClient, repeated_if_changed
 from stack.engine.payloads import Json
 from stack.engine_api.extensions import dependencies_of
-from stack.errors import StackError, TimedOut
+from stack.errors import EngineError, StackError, TimedOut
 from stack.translate.object_names import stack_label
 
 services_argument = click.argument("names", nargs=-1, metavar="[SERVICE]...")
+renew_option = click.option(
+    "-V", "--renew-anon-volumes", "renew", is_flag=True, help="Discard data in anonymous volumes."
+)
 
 
 @click.command()
 @services_argument
 @seconds_option("--timeout", "timeout_s", default=300.0, text="How long to wait for the tasks.")
+@renew_option
 @pass_client
-def stop(client: EngineClient, names: tuple[str, ...], *, timeout_s: float) -> None:
+def stop(client: EngineClient, names: tuple[str, ...], *, timeout_s: float, renew: bool) -> None:
     """Stop services of the project, dependents first. Their replicas are remembered."""
-    specs, stopping = _chosen(client, names), dict[str, Json]()
+    specs, stopping = _chosen(client, names, keeps_data=not renew), dict[str, Json]()
     late = TimedOut(f"tasks have not stopped after {timeout_s:g} s: see 'stack ps'")
 
     def advance() -> bool:
@@ -63,20 +68,42 @@ def start(client: EngineClient, names: tuple[str, ...], *, waiting: WaitOptions)
 @click.command()
 @services_argument
 @wait_time_options
+@renew_option
 @pass_client
-def restart(client: EngineClient, names: tuple[str, ...], *, waiting: WaitOptions) -> None:
+def restart(client: EngineClient, names: list[str], *, waiting: WaitOptions, renew: bool) -> None:
     """Restart services of the project in a rolling update. Changed files need 'stack up'."""
-    _roll(client, _chosen(client, names), restart_spec, waiting)
+    _roll(client, _chosen(client, names, keeps_data=not renew), restart_spec, waiting)
 
 
-def _chosen(client: EngineClient, names: Sequence[str]) -> list[Json]:
+def _chosen(client: EngineClient, names: Sequence[str], *, keeps_data: bool = False) -> list[Json]:
     """Return the specs of the named services, or of all in the project; dependencies first."""
     found = [find_service(client, name) for name in names]
     if not found:
         stack = stack_here("name a stack with 'stack -p STACK'")
         if not (found := client.services({"label": stack_label(stack)})):
             raise StackError(f"nothing found in stack: {stack}; 'stack up -d' deploys it")
+    for one in found if keeps_data else ():
+        if paths := ", ".join(_anonymous_volumes(client, name := one["Spec"]["Name"])):
+            raise StackError(
+                f"{name} would lose its anonymous volume at {paths}, so nothing was stopped: save"
+                " the data with 'stack cp' and mount a named volume there, or add -V to discard it"
+            )
     return in_order(one["Spec"] for one in found)
+
+
+def _anonymous_volumes(client: EngineClient, name: str) -> list[str]:
+    """Return their paths in a running task; only a container shows those of its image."""
+    for task in client.tasks({"service": name, "desired-state": "running"}):
+        container = (task["Status"].get("ContainerStatus") or {}).get("ContainerID")
+        if container and not has_ended(task):
+            try:
+                mounts = client.containers.inspect(container).get("Mounts") or ()
+            except EngineError as error:
+                print_warnings([f"if {name} has anonymous volumes, their data is lost: {error}"])
+                break
+            unnamed = (one for one in mounts if re.fullmatch("[0-9a-f]{64}", one.get("Name", "")))
+            return [one["Destination"] for one in unnamed if one["RW"]]
+    return []
 
 
 def _has_tasks(client: EngineClient, name: str) -> bool:

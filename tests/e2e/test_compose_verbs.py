@@ -116,7 +116,7 @@ def test_services_of_all_modes_stop_after_their_dependents_and_start_again(
 def test_down_asks_before_it_removes_volumes_and_keeps_other_data(
     cluster: Cluster, tmp_path: Path
 ) -> None:
-    mounts = ["data:/a", "kept:/b", "slot:/c", "./files:/d"]
+    mounts = ["data:/a", "kept:/b", "slot:/c", "./files:/d", "/unnamed"]
     volumes: dict[str, Any] = {"data": {}, "kept": {}, "slot": {"name": "shop_s{{.Task.Slot}}"}}
     content = {
         "name": "shop",
@@ -126,6 +126,11 @@ def test_down_asks_before_it_removes_volumes_and_keeps_other_data(
     file = tmp_path / "compose.yml"
     file.write_text(json.dumps(content))
     cluster.stack("-f", str(file), "up", "-d", "--stable", "0", "db")
+    before = cluster.container_ids("shop_db")
+    for verb in ("stop", "restart"):
+        assert "volume at /unnamed, so" in cluster.stack("-p", "shop", verb, code=1).stderr
+    assert cluster.container_ids("shop_db") == before
+    cluster.stack("-p", "shop", "restart", "-V", "--stable", "0")
 
     def names() -> set[str]:
         return {one["Name"] for one in cluster.api("GET", "/stackyard/volumes")["Volumes"]}
