@@ -114,6 +114,8 @@ def _concerns_others(state: ClusterState, service: Service, task: Task | None) -
         return True
     if task is None:
         return is_in_progress(service.update_status)
+    if may_wait and task.is_serving and task.spec_version != service.spec_version:
+        return True  # it has come back with its node, which may end the wait
     if any(not extensions_of(task.spec).pre_start[n].per_replica for n in task.steps):
         return True
     if is_in_progress(service.update_status):
