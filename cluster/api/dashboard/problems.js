@@ -5,7 +5,6 @@ import { taskName } from "./shape.js";
 
 const LATELY_MS = 60 * 60 * 1000;
 const RECOVERED_MS = 5 * 60 * 1000; // a service that has not failed for so long is well again
-const RENEW_OWN_MS = 14 * 24 * 3600 * 1000;
 
 // → [{id, kind: "bad" | "warn" | "busy", title, href, what, why, where, at, times, service?, task?}]
 //   what: in a few words; why: the error in full; where: the node's name; times: how often it failed;
@@ -57,9 +56,8 @@ export function domainTrouble(route, domains, now = serverTime()) {
     return trouble("bad", "reverse proxy is not running", domains.isDeployed ? "stack ps stackyard-entry" : "stack proxy up");
   if (route.IsShadowed) return trouble("warn", "served by another service", "stack proxy status");
   if (!route.Certificate) return trouble("warn", "no certificate yet", "stack proxy status");
-  const { IsOwn: isOwn } = route.Certificate;
   if (route.expiresAt < now) return trouble("bad", "certificate has expired", "stack proxy status");
-  return isOwn && route.expiresAt < now + RENEW_OWN_MS ? trouble("warn", "certificate expires soon", "stack proxy status") : null;
+  return route.Certificate.RenewBy * 1000 < now ? trouble("warn", "certificate expires soon", "stack proxy status") : null;
 }
 
 function backupProblem({ Name, Trouble, Error, Kept }) {

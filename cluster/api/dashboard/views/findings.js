@@ -61,4 +61,4 @@ export function Findings({ findings, at, good }) {
   </${Card}>`;
 }
 
-const rank = ({ Severity }) => (Severity === "error" ? 0 : 1);
+const rank = ({ Severity }) => ["error", "warning", "note"].indexOf(Severity);

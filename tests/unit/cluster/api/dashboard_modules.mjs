@@ -320,8 +320,9 @@ test("sizes are those of the command line", () => {
 });
 
 test("a domain without a good certificate or without the proxy needs attention", () => {
-  const route = (Name, days, IsOwn, Path = "") => ({ Name, Path, Certificate: days && { Expires: NOW / 1000 + days * 86_400, IsOwn } });
-  const Routes = [route("renewed", 1), route("old", -1), route("old", -1, false, "/a"), route("own", 3, true), route("long", 60, true), route("new")];
+  const inDays = (days) => NOW / 1000 + days * 86_400;
+  const route = (Name, days, Path = "") => ({ Name, Path, Certificate: days && { Expires: inDays(days), RenewBy: inDays(days - 14) } });
+  const Routes = [route("old", -1), route("old", -1, "/a"), route("own", 3), route("long", 60), route("new")];
   const said = (Nodes) =>
     findProblems({ nodes: [], services: [], tasks: [], domains: domainsOf({ Routes, Nodes }) }, NOW).map(({ title, what }) => `${title}: ${what}`);
   assert.deepEqual(said(["h1"]), ["old: certificate has expired", "own: certificate expires soon", "new: no certificate yet"]);
