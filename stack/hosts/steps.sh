@@ -8,6 +8,7 @@ SOCKET=/run/stackyard/stackd.sock
 ENGINE_DATA=/var/lib/docker
 FORWARDING=/proc/sys/net/ipv4/ip_forward
 REDIRECTS=/proc/sys/net/ipv4/conf/all/accept_redirects # the kernel sets it with the former
+CLOSE_WAIT=/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_close_wait # stack-netd raises it
 export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
 
 # Prints what the node says of its cluster, as JSON; nothing without stackd.
@@ -199,6 +200,7 @@ install_packages() {
 install_node() {
     systemctl reset-failed docker.service docker.socket 2>/dev/null || true
     systemctl -q enable --now docker.service || fail "the Docker Engine does not start: see 'journalctl -u docker'"
+    [ -e $RECORD/close-wait ] || [ ! -e $CLOSE_WAIT ] || note close-wait "$(cat $CLOSE_WAIT)"
     said=$("$1/bin/stackd" install 2>&1) || { echo "$said" >&2; exit 1; }
     echo "$said" | grep '^warning: ' || true
 }
@@ -257,6 +259,7 @@ uninstall() {
         echo "$said" | grep '^The package' | grep -v ' /opt/stackyard-' || true
     fi
     close_firewall
+    [ ! -e $RECORD/close-wait ] || cat $RECORD/close-wait >$CLOSE_WAIT || true
     rm -rf $SUDOERS $SUDOERS.demoted /opt/.stackyard-new.*
     for directory in /opt/stackyard-*; do [ ! -e "$directory/release.json" ] || rm -rf "$directory"; done
     find /run/netns /run/wireguard /run/stackyard -xdev -type d -empty -delete 2>/dev/null || true
