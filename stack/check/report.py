@@ -5,7 +5,6 @@ import re
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import Any
-from urllib.parse import quote
 
 import msgspec
 
@@ -105,4 +104,5 @@ def _result(finding: Finding, rule_index: int) -> dict[str, Any]:
 
 def _uri(file: str) -> str:
     """A file name as a URI reference, relative if the name is."""
-    return f"file://{quote(file)}" if file.startswith("/") else quote(file)
+    quoted = re.sub(rb"[^\w.~/-]", lambda byte: b"%%%02X" % ord(byte[0]), file.encode()).decode()
+    return f"file://{quoted}" if quoted.startswith("/") else quoted
