@@ -149,7 +149,7 @@ class Session:
         self._had_opened = True  # whether the last attempt opened a session; True before the first
         self._period_s = 0.0  # of heartbeats; the more nodes a manager has, the longer
         self._is_crowded, self._spread_s = False, 0.0  # see `SessionMessage`
-        self._is_returning = False  # to a new leader, together with many others
+        self._last_leader = ""  # its address, until it is known to be lost
         self._turn_s = 0.0  # how long to wait once a manager can be reached again
         self._is_urgent = asyncio.Event()  # ends that wait
         self._failures: dict[tuple[str, str], int] = {}  # by address and reason, since a session
@@ -214,11 +214,16 @@ class Session:
             await asyncio.sleep(self._pause_s(error, failures))
 
     async def _choose_turn(self, addr: str, error: ClusterError) -> None:
-        """Spread the return to a new leader, and again if that has too much to do."""
+        """Spread the return of many nodes to a new leader, and their retries at a busy one."""
+        if not self._spread_s or isinstance(error, EngineOutage | DescriptionChanged):
+            return
         if self._had_opened:
-            self._is_returning = bool(self._spread_s) and await self._is_leader_lost(addr, error)
-        if self._is_returning and (self._had_opened or isinstance(error, TurnedAway | NoResponse)):
-            self._turn_s = self._spread_s * self.rng.uniform(0 if self._had_opened else 0.5, 1)
+            self._last_leader = addr
+        is_redirected = isinstance(error, LeaderRedirect) and error.leader_addr
+        if addr == self._last_leader and await self._is_leader_lost(addr, error):
+            self._last_leader, self._turn_s = "", self._spread_s * self.rng.random()
+        elif not (self._had_opened or is_redirected or isinstance(error, NotConnected)):
+            self._turn_s = self._spread_s * self.rng.uniform(0.25, 1.0)
 
     async def _is_leader_lost(self, addr: str, error: ClusterError) -> bool:
         """Whether the sessions of all nodes have ended; a leader that stays waits less long."""
@@ -420,7 +425,7 @@ class Session:
                 first = await anext(messages)
         except TimeoutError as error:
             self._timeouts[self._addr_now] = self._timeouts.get(self._addr_now, 0) + 1
-            raise NoResponse(f"no response within {timeout_s:.1f} s") from error
+            raise Unavailable(f"no response within {timeout_s:.1f} s") from error
         except NotConnected as error:
             if self._is_crowded:
                 raise TurnedAway(str(error)) from error
@@ -606,10 +611,6 @@ class DescriptionChanged(Unavailable):
 
 class TurnedAway(Unavailable):
     """The manager of a large cluster can be reached, but has closed the new connection."""
-
-
-class NoResponse(Unavailable):
-    """The manager has not responded to a registration in time."""
 
 
 class SessionEnded(Unavailable):

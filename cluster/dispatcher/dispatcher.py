@@ -401,7 +401,7 @@ class _Term:
             if node is not None and is_restarting(node):
                 self._grant_restart(node)
                 continue
-            self._await_return(node_id, spread_s(self._store.view(), node) if node else 0.0)
+            self._await_return(node_id, spread_s(self._store.view(), node))
             if node is not None and node.manager_status is not None:  # it may have led
                 self._suspect_restart(node)
 
@@ -510,7 +510,7 @@ class _Term:
                 await update_with_retries(self._store, lambda _: [])
             now_s = self._clock.monotonic_s()
             if (lost_s := now_s - wake_s) > _SHORTEST_DELAY_S:
-                self._heartbeats.excuse(lost_s, now_s, period_s)
+                self._heartbeats.excuse(lost_s, now_s, period_s, spread_s(self._store.view()))
                 if lost_s > _LOGGED_DELAY_S:
                     log.warning("this manager was busy or stopped", seconds=round(lost_s, 1))
                 wake_s = now_s

@@ -55,7 +55,7 @@ class _Watched(msgspec.Struct, kw_only=True, gc=False):
     session_id: str  # "" for a node that has not registered yet
     heard_s: float
     deadline_s: float
-    extra_s: float = 0.0  # for how long it may put off each attempt to return to a new leader
+    extra_s: float = 0.0  # for how long it may put off each attempt to register
     spared_s: float = 0.0  # see `SPARE_PERIODS`
     is_extended: bool = False  # its deadline was extended once
 
@@ -166,7 +166,7 @@ class Heartbeats:
         for watched in self._nodes.values():
             watched.deadline_s += seconds
 
-    def excuse(self, lost_s: float, now_s: float, period_s: float) -> None:
+    def excuse(self, lost_s: float, now_s: float, period_s: float, extra_s: float = 0.0) -> None:
         """Extend all deadlines, as this manager has kept the nodes waiting for the last `lost_s`.
 
         After a long delay they may have hung up or been turned away, and get time to register.
@@ -174,6 +174,7 @@ class Heartbeats:
         for watched in self._nodes.values():
             watched.deadline_s += min(lost_s, now_s - watched.heard_s)
             if lost_s >= min(period_s, _LONG_DELAY_S):
+                watched.extra_s = max(watched.extra_s, extra_s)
                 watched.spare(math.inf, now_s, period_s)
             elif watched.deadline_s > now_s:  # the delay may have begun before it was noticed
                 watched.spare(lost_s, now_s, period_s)

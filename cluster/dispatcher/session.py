@@ -135,9 +135,9 @@ def session_message(
     )
 
 
-def spread_s(state: ClusterState, node: Node) -> float:
+def spread_s(state: ClusterState, node: Node | None = None) -> float:
     """Return for how long a node may put off its return to a new leader, which waits for that."""
-    if len(state.nodes) <= CROWDED_NODES or node.manager_status is not None:
+    if len(state.nodes) <= CROWDED_NODES or (node and node.manager_status):
         return 0.0
     has_older = any(newest_format_of(one) < 3 for one in state.nodes.each("manager", ""))
     return 0.0 if has_older else len(state.nodes) // RETURNS_A_SECOND  # it would not wait

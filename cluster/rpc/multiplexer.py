@@ -74,6 +74,7 @@ async def open_multiplexer(
                 failure = error  # the group would wrap it
             finally:
                 accepting.cancel()
+                listener.shutdown(socket.SHUT_RD)  # before nodes lose their sessions and try it
         if failure is not None:
             raise failure
 

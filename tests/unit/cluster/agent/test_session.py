@@ -646,3 +646,20 @@ async def test_a_node_that_a_new_leader_turns_away_waits_for_another_turn(
         managers.leader, managers.turns_away = "m2:1", turns_away
         await until(lambda: len(managers.sessions) == 2)
         assert waited.await_count == turns
+
+
+async def test_a_node_waits_for_its_turn_if_the_leader_goes_only_after_the_session(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with at_work(tmp_path) as bench:
+        managers, waited = bench.managers, AsyncMock()
+        managers.is_crowded, managers.spread_s, managers.known = True, 1e9, ("m1:1",)
+        monkeypatch.setattr(bench.session._is_urgent, "wait", waited)
+        await until(lambda: bench.session.is_open)
+        refused = NotConnected("connection refused")
+        monkeypatch.setattr(
+            FakeLink, "reach", AsyncMock(side_effect=[None, refused, refused, None])
+        )
+        managers.refuses_beats = True
+        await until(lambda: len(managers.sessions) == 2)
+        assert waited.await_count == 1
