@@ -20,7 +20,7 @@ from stack.console.project import source_options
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
-from stack.errors import EngineUnreachable, StackError, Unavailable, Unschedulable
+from stack.errors import EngineUnreachable, NotFound, StackError, Unavailable, Unschedulable
 
 _RUNS = "/stackyard/runs"
 _LIFE = ("new", "pending", "assigned", "accepted", "preparing", "ready", "starting", "running")
@@ -56,6 +56,8 @@ def run(
     """
     labels, request = pairs("--label", label), run_request(client, **choice)
     container = request["Services"][0]["Spec"]["TaskTemplate"]["ContainerSpec"]
+    if not command and entrypoint is None:
+        _refuse_second_server(client, request["Services"][0]["Spec"]["Name"], container)
     if entrypoint is not None:
         container.update(Command=entrypoint or [""], Args=[])
     literal = (one.replace("{{", '{{"{{"}}') for one in process.variables)  # no templates
@@ -80,6 +82,19 @@ def run(
         if not stays:
             with suppress(StackError), client.another() as fresh:  # else its lease runs out
                 fresh.request("DELETE", path)
+
+
+def _refuse_second_server(client: EngineClient, name: str, container: Json) -> None:
+    """Refuse the service's own command beside its only task: two databases damage their files."""
+    mounts = (one for one in container.get("Mounts") or () if not one.get("ReadOnly"))
+    if paths := ", ".join(one["Target"] for one in mounts if one.get("Source")):
+        with suppress(NotFound):  # it is not deployed
+            states = [one["Status"]["State"] for one in client.tasks({"service": name})]
+            if states.count("running") + states.count("starting") == 1:
+                raise StackError(
+                    f"{name} already runs its command on the data in {paths}: name a COMMAND,"
+                    f" or run 'stack stop {name}' first"
+                )
 
 
 def _attend(client: EngineClient, path: str, task: Json, *, has_terminal: bool) -> int:

@@ -88,6 +88,7 @@ def test_input_output_options_and_exit_code_are_passed_on(shell: Shell) -> None:
 
 
 def test_a_service_of_a_profile_finds_the_data_and_leaves_no_secret(shell: Shell) -> None:
+    assert "already runs its command on the data in /data" in shell("run", "db", code=1)[1]
     shell("run", "db", "sh", "-c", "echo row > /data/table")
     (shell.directory / "seed").write_text("seed\n")
     files = ("/data/table", "/run/secrets/key", "/seed")
