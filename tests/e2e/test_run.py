@@ -66,7 +66,7 @@ def shell(hosts: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
     assert hosts.service_names() == {"once_db"}
     shell("up", "-d")
     yield shell
-    name = shell("run", "-d", "db")[0].strip()
+    name = shell("run", "-d", "db", "sh", "-c", WAITS)[0].strip()
     assert name in shell("ps", "once")[0]
     shell("logs", name)
     shell("down", "-v", "--yes")

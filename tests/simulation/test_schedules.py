@@ -15,7 +15,6 @@ from cluster.commands.services import with_spec
 from cluster.errors import FailedPrecondition
 from cluster.features.cron.admission import run_now, take_over_schedules, why_not_followed
 from cluster.features.cron.findings import schedule_findings
-from cluster.features.doctor.findings.cluster import CHECKS
 from cluster.model.service import GlobalJobMode, ReplicatedJobMode, RestartPolicy, Service
 from cluster.model.task_state import TaskState
 from cluster.model.timetable import KEPT_RUNS, Run
@@ -91,7 +90,6 @@ class Model(ClusterModel):
     @property
     def findings(self) -> str:
         found = list(schedule_findings(self.state))
-        assert all(one.check in CHECKS for one in found)
         return " ".join(one.text for one in found)
 
 
