@@ -103,6 +103,7 @@ def check_push(
         one.digest
         for one in images
         if one.token
+        and not one.is_stored
         and repository(one.name) == name
         and any(_counts_for(state, one, stack) for stack in token.stacks)
     }

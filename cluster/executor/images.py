@@ -138,7 +138,12 @@ class Images:
             NoRoom: it does not fit.
             Unavailable: the engine or the managers cannot be reached.
         """
-        pushed = await self._pulling.call(image, lambda: self._pull_pushed(image))
+        try:
+            pushed = await self._pulling.call(image, lambda: self._pull_pushed(image))
+        except NotFound:  # the managers may have stored it for other platforms only
+            with contextlib.suppress(NotFound):
+                return await self._pulling.call((image, auth), lambda: self._pull(image, auth))
+            raise
         return pushed or await self._pulling.call((image, auth), lambda: self._pull(image, auth))
 
     async def pull_ahead(self, order: ImagesOrder) -> ImagesReport:

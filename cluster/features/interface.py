@@ -123,6 +123,7 @@ class ManagerContext(_Context):
     duties: list[Loop] = field(default_factory=list)  # run while this manager leads
     findings: list[Findings] = field(default_factory=list)  # that need more than the state
     pushed_images: Callable[[str], tuple[PushedImage, ...]] = lambda _: ()  # by name
+    served_digests: Callable[[], set[str]] = set  # of images that need no registry
 
 
 @dataclass(kw_only=True)

@@ -12,7 +12,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.errors import InvalidArgument
-from cluster.model.image_origin import IMAGE
+from cluster.model.image_origin import IMAGE, repository
 from cluster.model.placement import Platform
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.units import Timestamp
@@ -51,6 +51,11 @@ class PushedImage(ObjectStruct, frozen=True, kw_only=True, gc=False):
         return self.author.removeprefix(_PREFIX) if self.author.startswith(_PREFIX) else ""
 
     @property
+    def is_stored(self) -> bool:
+        """Whether it is a copy from a registry. It then has only its `platforms`, if any."""
+        return self.name.endswith(stored_name("", self.digest))
+
+    @property
     def is_kept(self) -> bool:
         """Whether managers keep the image."""
         return self.pushed_at > self.removed_at
@@ -87,6 +92,11 @@ class BlobState(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     received_bytes: int
     is_complete: bool = False
+
+
+def stored_name(image: str, digest: str) -> str:
+    """Name the copy of a registry's image, so that no release finds it by the registry's tag."""
+    return f"{repository(image)}:stored-{digest[7:19]}"
 
 
 def is_image_name(text: str) -> bool:

@@ -8,7 +8,7 @@ import functools
 from collections.abc import Mapping, Sequence
 
 import click
-import msgspec
+from msgspec.structs import replace
 
 from stack.check.refusals import misnamed_images
 from stack.cli.deployable import apply_rules, deployable, stack_of
@@ -75,6 +75,12 @@ the last lines of its log.
     "--dry-run pushes none. Without it, only images that the cluster lacks are built.",
 )
 @click.option("--no-build", is_flag=True, help="Build no image, even if the cluster lacks it.")
+@click.option(
+    "--store-images",
+    "stores",
+    is_flag=True,
+    help="Copy the images into the cluster, so that no node needs their registries or a login.",
+)
 @repeated_option("--ignore RULE", "Do not warn of a rule of stack check. Repeatable.", "ignored")
 @click.pass_context
 def deploy(  # noqa: PLR0913 (one for each group of options)
@@ -90,6 +96,7 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
     images: ImageOptions,
     builds: bool,
     no_build: bool,
+    stores: bool,
     ignored: tuple[str, ...],
     names: tuple[str, ...] = (),  # these two and the returned stack are for `stack up`
     no_deps: bool = False,
@@ -99,7 +106,7 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
     STACK is the name of the stack; it defaults to 'name:' in the file, or to the name of the file's
     directory. Unchanged services are not updated.
     """
-    project = msgspec.structs.replace(project, services=names, no_deps=no_deps)
+    project = replace(project, services=names, no_deps=no_deps)
     with output.showing_errors():
         if stack_options.atomic:
             _check_times(waiting)
@@ -107,7 +114,7 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
         stack = stack or (plan.stack if plan else "")
         if builds and no_build:
             raise UsageError("--build and --no-build exclude each other")
-        images = msgspec.structs.replace(images, may_build=not (builds or no_build or plan))
+        images = replace(images, may_build=not (builds or no_build or plan), stores=stores)
         prune = plan.prune if plan else stack_options.prune
         preflight = Preflight(
             output.show, prune, is_detached=waiting.is_detached, is_dry=dry_run, ignored=ignored
@@ -155,7 +162,7 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
             check = functools.partial(preflight.before_build, client, wanted)
             return supply_images(client, loaded, lacking, check)
 
-        images = msgspec.structs.replace(images, strict=project.strict)
+        images = replace(images, strict=project.strict)
         choices = DeployOptions(
             images=StackPinning(images, client, supply if images.may_build else None),
             waiting=waiting,
@@ -164,6 +171,10 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
             judge=judge,
             foresee=foresee,
         )
+        if stores:
+            from stack.features.registry.store import store_images  # slow to import
+
+            choices = replace(choices, store=functools.partial(store_images, client))
         Deployment(client, wanted, preflight.show, choices, output.poller()).run()
         _show_addresses(client, wanted, output)
     output.end(is_detached=waiting.is_detached)

@@ -32,6 +32,7 @@ class ImageOptions(msgspec.Struct, frozen=True):
     strict: bool = False  # an unreachable registry is an error
     is_preview: bool = False  # an image that is not built yet is no error
     may_build: bool = True  # the images that the cluster lacks
+    stores: bool = False  # --store-images: lookups use logins, even if services get none
 
     def logins(self, services: Iterable[Json]) -> dict[str, str]:
         """The encoded registry login of each service, by the service's name."""
@@ -105,6 +106,8 @@ class StackPinning:
             StackError: an image has no digest.
         """
         choice = self._choice
+        if choice.stores:
+            choice = msgspec.structs.replace(choice, with_login=True)
         if self._supplied:
             from stack.deploy.build import pin_images  # most deployments build nothing
 

@@ -92,7 +92,8 @@ class DeployOptions(msgspec.Struct, frozen=True, kw_only=True):
     """The options of a deployment; `plan` limits it to the changes of a saved plan.
 
     `judge` raises an error for what the files must not say. It is called before any change.
-    `foresee` gets the steps next, and may warn of them or refuse them.
+    `foresee` gets the steps next, and may warn of them or refuse them. `store` gets them last, even
+    if nothing changes.
     """
 
     images: Images
@@ -101,6 +102,7 @@ class DeployOptions(msgspec.Struct, frozen=True, kw_only=True):
     stack: StackOptions = StackOptions()
     judge: Callable[[], None] | None = None
     foresee: Callable[[Sequence[Step]], None] = lambda _: None
+    store: Callable[[Sequence[Step]], None] = lambda _: None
 
 
 class Comparison(msgspec.Struct, frozen=True):
@@ -136,6 +138,7 @@ class Deployment:
             StackError: the server refused something.
         """
         found = self._compare_and_judge()
+        self.options.store(found.steps)
         for message in found.observed.unchangeable:
             self.notify(WarningEvent(message=message))
         if self._is_unchanged(found) and not self._logins():
@@ -149,6 +152,8 @@ class Deployment:
                 self.options.images.refresh()  # the other client may have pushed newer images
             if lease.is_kept:
                 found = self._compare()  # another client may have deployed before it was granted
+            if lease.was_waited_for:
+                self.options.store(found.steps)
             if self._is_unchanged(found):
                 self._wait_for_unchanged(found, lease.token)
             else:

@@ -213,8 +213,8 @@ def engine_lookup(client: EngineClient) -> Local:
             # That store gives images of no registry digests too, which other nodes may not share.
             if digests and _CONTAINERD_STORE in (info().get("DriverStatus") or ()):
                 pulls = (shown.get("Identity") or {}).get("Pull") or ()
-                origins = {_short(pull["Repository"]) for pull in pulls}
-                return tuple(one for one in digests if _short(one) in origins)
+                origins = {short_name(pull["Repository"]) for pull in pulls}
+                return tuple(one for one in digests if short_name(one) in origins)
         except EngineError:  # it has none, or a deploy token of an older server may not ask
             return None
         return digests
@@ -313,7 +313,7 @@ def _known(spec: Json, observed: ObservedStack, local: Local) -> _Known:
             "each node takes what it has under this name or pulls it",
             is_enough=False,
         )
-    own = [one.partition("@")[2] for one in there if _short(one) == _short(image)]
+    own = [one.partition("@")[2] for one in there if short_name(one) == short_name(image)]
     if own:
         text = f": taken is {own[0]}, which the manager's engine has"
         return _Known(text, Distribution(own[0]))
@@ -349,7 +349,7 @@ def _digest_of(spec: Json, image: str) -> str:
     return known if known and is_same else ""
 
 
-def _short(image: str) -> str:
+def short_name(image: str) -> str:
     """The image's name without tag and digest, as engines show it."""
     name = image.partition("@")[0]
     directory, slash, last = name.rpartition("/")

@@ -72,12 +72,13 @@ class RegistryLogins:
         Raises:
             StackError: the file is invalid, or the credential helper failed.
         """
-        login = self._login(registry_of(image))
+        login = self.login(registry_of(image))
         if not login:
             return ""
         return base64.urlsafe_b64encode(json.dumps(login).encode()).decode()
 
-    def _login(self, registry: str) -> dict[str, str]:
+    def login(self, registry: str) -> dict[str, str]:
+        """Return the members of the login at a registry; errors as for `encoded`."""
         if given := self._given.get(registry):
             return {**given, "serveraddress": registry}
         config = self._read()

@@ -14,8 +14,11 @@ import pytest
 
 from tests.support.registry import USER, Registry
 from tests.support.small_image import SMALL, import_small
+from tests.unit.cluster.features.registry.images import named
 from tools.lab.cluster import HOSTS, Cluster, lean, wait_for
 from tools.lab.host import LabError
+
+_OCI = "application/vnd.oci.image."
 
 
 @pytest.fixture
@@ -119,6 +122,58 @@ def test_the_doctor_finds_an_expired_login_until_the_next_deployment(
     cluster.docker(*login, stdin=registry.password)
     cluster.stack(*deploy, env={"DOCKER_CONFIG": cluster.docker_config})
     assert refused() == []
+
+
+def push_index(cluster: Cluster, registry: Registry) -> None:
+    """Make tag "all" an index of tag 1 for this machine, and of another image for s390x."""
+    push(cluster, registry, "2")
+    curl = ("curl", "-fsS", "--noproxy", "*", "-u", f"{USER}:{registry.password}", "-H")
+    url, parts = f"http://{registry.address}/v2/team/web/manifests", []
+    accept = f"Accept: {_OCI}manifest.v1+json, application/vnd.docker.distribution.manifest.v2+json"
+    for tag, name in (("1", cluster.lab.engine(1, "GET", "/version")["Arch"]), ("2", "s390x")):
+        content = cluster.lab.enter(1, *curl, accept, f"{url}/{tag}").stdout.encode()
+        kind, platform = json.loads(content)["mediaType"], {"architecture": name, "os": "linux"}
+        parts.append({**named(content), "mediaType": kind, "platform": platform})
+    kind = f"{_OCI}index.v1+json"
+    index = json.dumps({"schemaVersion": 2, "mediaType": kind, "manifests": parts})
+    cluster.lab.enter(1, *curl, f"Content-Type: {kind}", "-XPUT", "-d", index, f"{url}/all")
+
+
+def test_a_stored_image_outlasts_its_login_its_registry_and_its_node(
+    cluster: Cluster, registry: Registry
+) -> None:
+    push_index(cluster, registry)
+    made = cluster.stack("token", "create", "storing", "--stack", "kept").stdout
+    env = {
+        "STACK_TOKEN": next(word for word in made.split() if word.startswith("stk_")),
+        "STACK_INSECURE_REGISTRIES": registry.address,
+        "DOCKER_CONFIG": cluster.docker_config,
+    }
+    web = lean(placement={"constraints": ["node.role == worker"]})
+    file = cluster.compose_file({"services": {"web": {**web, "image": image(registry, "all")}}})
+
+    def deploy(*options: str) -> str:
+        client = ("env", *map("=".join, env.items()), "stack")
+        target = ("-H", f"unix://{cluster.lab.host(1).stackd_socket}")
+        command = ("deploy", "-c", file, "--stable", "0", "--store-images", *options, "kept")
+        return cluster.lab.enter(1, *client, *target, *command).stderr
+
+    assert "stored in the cluster" in deploy()
+    (first,) = cluster.wait_running("kept_web", 1)
+    history = cluster.stack("history", "kept").stdout.splitlines()
+    assert "stored in the cluster" not in deploy("--with-registry-auth")
+    assert len(cluster.stack("history", "kept").stdout.splitlines()) == len(history)
+    cluster.stack("token", "rm", "storing")
+
+    registry.change_password()
+    assert "refuses the login" not in cluster.stack("cluster", "doctor", code=None).stdout
+    registry.stop()
+    cluster.lab.poweroff(first.host)
+    try:
+        (second,) = cluster.wait_running("kept_web", 1, without=[first.id])
+        assert second.host != first.host
+    finally:
+        cluster.restore()
 
 
 def test_a_forced_update_pulls_the_current_image_of_a_tag(

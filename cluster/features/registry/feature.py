@@ -30,6 +30,7 @@ def _on_manager(manager: ManagerContext) -> None:
     manager.loops.append(images.run)
     manager.metrics.append(add_metrics)
     manager.pushed_images = images.named
+    manager.served_digests = images.served_digests
 
 
 def _on_node(node: NodeContext) -> None:

@@ -3,7 +3,7 @@
 Formats: OCI image manifest and index, and Docker's schema 2 with its manifest list.
 """
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Final
 
 import msgspec
@@ -47,8 +47,8 @@ class _Content(msgspec.Struct, frozen=True, rename="camel"):
     manifests: tuple[_Descriptor, ...] | None = None
 
 
-def read_manifest(content: bytes) -> Manifest:
-    """Read a manifest, or the index of an image for several platforms.
+def read_manifest(content: bytes, only: Collection[Platform] = ()) -> Manifest:
+    """Read a manifest, or the index of an image for several platforms, or `only` for these.
 
     Raises:
         InvalidArgument: it is neither.
@@ -56,7 +56,8 @@ def read_manifest(content: bytes) -> Manifest:
     with InvalidArgument.wraps("invalid image manifest", msgspec.DecodeError, RecursionError):
         read = msgspec.json.decode(content, type=_Content)
     if read.manifests is not None:
-        kind, found = "index.v1+json", read.manifests
+        parts = (m for m in read.manifests if not only or {*_known([m.platform])} <= {*only})
+        kind, found = "index.v1+json", tuple(parts)
     elif read.config is not None:
         kind, found = "manifest.v1+json", (read.config, *read.layers)
     else:
@@ -65,7 +66,7 @@ def read_manifest(content: bytes) -> Manifest:
         read.media_type or f"{_OCI}{kind}",
         tuple(dict.fromkeys(check_digest(one.digest) for one in found)),
         read.manifests is not None,
-        _known(one.platform for one in read.manifests or () if one.platform is not None),
+        _known(one.platform for one in read.manifests or ()),
         read.config.digest if read.config is not None else "",
     )
 
@@ -78,7 +79,7 @@ def read_platform(config: bytes) -> tuple[Platform, ...]:
         return ()
 
 
-def _known(platforms: Iterable[_Platform]) -> tuple[Platform, ...]:
+def _known(platforms: Iterable[_Platform | None]) -> tuple[Platform, ...]:
     """Return those that a node could have; the parts of an index about its build have none."""
-    real = (one for one in dict.fromkeys(platforms) if one.architecture not in {"", "unknown"})
+    real = (p for p in dict.fromkeys(platforms) if p and p.architecture not in {"", "unknown"})
     return tuple(Platform(architecture=one.architecture, os=one.os) for one in real)

@@ -27,7 +27,7 @@ from cluster.features.registry.storage.replication import ImageReplication, used
 from cluster.log import log
 from cluster.model.audit import AuditedChange
 from cluster.model.node_images import ImagesOnNode
-from cluster.model.pushed_image import BlobState, PushedImage, check_digest, check_image_name
+from cluster.model.pushed_image import PushedImage, check_digest, check_image_name, stored_name
 from cluster.model.spec_struct import SpecStruct
 from cluster.model.units import SECOND_NS
 from cluster.store.audit_log import record_removed_images
@@ -64,21 +64,29 @@ async def blob_state(api: RequestContext, request: ApiRequest) -> web.StreamResp
     """Show how much of a blob this manager has.
 
     With ``name`` clients ask before a long build or push whether they may push under that name. For
-    the manifest of an image, ``PushedBy`` names who has pushed that last.
+    the manifest of an image, ``PushedBy`` names who has pushed that last. If the name has the
+    digest, ``StoreFor`` lists the platforms to copy from its registry, or is null if none lacks.
 
     Raises:
         InvalidArgument: it is no name of an image.
         PermissionDenied: the caller's deploy token does not cover the name, or has no room left.
     """
-    if name := request.query.get("name", ""):
+    digest, images = request.parameter("digest"), api.node.part(ImageReplication)
+    pushed = [one for one in images.images if one.digest == digest and not one.is_stored]
+    if (name := request.query.get("name", "")).endswith(f"@{digest}"):
+        only = images.node_platforms()
+        is_served = digest in images.served_digests()
+        if pushed or (is_served and not (await images.files.blobs_of(digest, only)).missing):
+            return json_response({"StoreFor": None})
+        return json_response({"StoreFor": [f"{one.os}/{one.architecture}" for one in only]})
+    if name:
         _check_name(api, name)
         if api.caller.token is not None:
-            await api.node.part(ImageReplication).files.check_room(api.caller.token.name)
-    digest, images = request.parameter("digest"), api.node.part(ImageReplication)
-    pushed = [one for one in images.images if one.digest == digest]
+            await images.files.check_room(api.caller.token.name)
     newest = max(pushed, key=lambda one: one.pushed_at, default=None)
     state = await images.files.blob(digest, _token_name(api), _push_id(request))
-    return _state(state, newest.author if newest is not None else "")
+    content = {"Received": state.received_bytes, "Complete": state.is_complete}
+    return json_response({**content, "PushedBy": newest.author} if newest else content)
 
 
 @ROUTES.add(
@@ -95,7 +103,8 @@ async def write_blob(api: RequestContext, request: ApiRequest) -> web.StreamResp
     digest = check_digest(request.parameter("digest"))
     body = await request.body(is_json=False)
     work = images.write(digest, offset, size, body, _token_name(api), _push_id(request))
-    return _state(await api.run_to_completion(work))
+    state = await api.run_to_completion(work)
+    return json_response({"Received": state.received_bytes, "Complete": state.is_complete})
 
 
 @ROUTES.add("POST", "/stackyard/images/push", audit="image push", tokens="engine")
@@ -110,11 +119,15 @@ async def push(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     wanted = decode_body(await request.body(), _PushBody)
     if not wanted.name:
         raise InvalidArgument("Name: is missing")
-    _check_name(api, wanted.name)
+    name = wanted.name
+    if name.endswith(f"@{wanted.digest}"):  # a copy from a registry replaces nobody's image
+        check_image_name(name := stored_name(name, wanted.digest))
+    else:
+        _check_name(api, name)
     check_digest(wanted.digest)
     who, token, before = api.caller.name, api.caller.token, images.images
     stacks = () if token is None else token.stacks
-    result = await api.run_to_completion(images.push(wanted.name, wanted.digest, who, stacks))
+    result = await api.run_to_completion(images.push(name, wanted.digest, who, stacks))
     pushed = result.image
     former = [one for one in before if (one.name, one.token) == (pushed.name, pushed.token)]
     newest = max(former, key=lambda one: one.pushed_at, default=None)
@@ -162,7 +175,7 @@ async def list_nodes(api: RequestContext, request: ApiRequest) -> web.StreamResp
 
 async def _can_be_pulled(api: RequestContext, logins: Mapping[str, str]) -> set[str]:
     """Return those images that the managers have, or their registry; some delete old ones."""
-    pushed = {one.digest for one in api.node.part(ImageReplication).images}
+    pushed = api.node.part(ImageReplication).served_digests()
     found = {image for image in logins if image.partition("@")[2] in pushed}
     waiting = iter(sorted(logins.keys() - found))
 
@@ -184,7 +197,7 @@ async def _record(api: RequestContext, image: PushedImage, *, is_new: bool) -> N
     change = AuditedChange(
         deed="created" if is_new else "updated", kind="image", name=image.name, note=image.digest
     )
-    stack = owner_of_image(api.node.replica().view(), image.name)
+    stack = "" if image.is_stored else owner_of_image(api.node.replica().view(), image.name)
     log.info("image pushed", who=api.author.name, image=image.name, digest=image.digest)
     await api.record_on_leader(api.action, stack, change)
 
@@ -202,11 +215,6 @@ def _push_id(request: ApiRequest) -> str:
 
 def _token_name(api: RequestContext) -> str:
     return api.caller.token.name if api.caller.token is not None else ""
-
-
-def _state(state: BlobState, author: str = "") -> web.Response:
-    content = {"Received": state.received_bytes, "Complete": state.is_complete}
-    return json_response({**content, "PushedBy": author} if author else content)
 
 
 def _image_json(image: PushedImage) -> dict[str, Any]:

@@ -68,6 +68,11 @@ class BlobSender:
             found = _patiently(lambda: self._shared.pushed_blob(digest, push=self._id))
         return found["Received"] if found["Complete"] else None
 
+    def reserve(self, digest: str, size: int) -> None:
+        """Let the server refuse a blob that does not fit, before it is downloaded."""
+        with self._sharing:
+            _patiently(lambda: self._shared.push_blob(digest, 0, size, b"", self._id))
+
     def send(self, digest: str, size: int, content: BinaryIO) -> None:
         """Send what the cluster lacks of a blob.
 
@@ -156,8 +161,8 @@ def push_images(
     with closing(sender), PushRegistry(sender) as registry:
         for image in images:
             before = sender.sent_bytes
-            digest = _digest(_push(engine, registry, image))
-            found = _copied(client, image, digest, notify)
+            digest = digest_of(_push(engine, registry, image))
+            found = name_image(client, image, digest, notify)
             notify(f"{image}: pushed, {format_size(sender.sent_bytes - before)} sent")
             pushed[image] = Distribution(digest, tuple(found.get("Platforms") or ()))
     return pushed
@@ -178,11 +183,12 @@ def as_if_pushed(
                 for architecture, system in dict.fromkeys(named or [engine.platform(image)])
                 if architecture and architecture != "unknown"  # as attestations have
             )
-            found[image] = Distribution(_digest(manifest), platforms)
+            found[image] = Distribution(digest_of(manifest), platforms)
     return found
 
 
-def _digest(manifest: bytes) -> str:
+def digest_of(manifest: bytes) -> str:
+    """Return the digest by which registries know a manifest."""
     return f"sha256:{hashlib.sha256(manifest).hexdigest()}"
 
 
@@ -210,7 +216,9 @@ def _push(engine: LocalEngine, registry: PushRegistry, image: str) -> bytes:
     return manifest
 
 
-def _copied(client: EngineClient, image: str, digest: str, notify: Callable[[str], None]) -> Json:
+def name_image(
+    client: EngineClient, image: str, digest: str, notify: Callable[[str], None]
+) -> Json:
     """Name the image, and wait until a majority of the managers has it."""
     deadline_s = time.monotonic() + COPY_FOR_S
     while True:

@@ -13,6 +13,7 @@ from cluster.engine.client import EngineClient
 from cluster.errors import ClusterError
 from cluster.features.interface import ManagerContext
 from cluster.model.diagnosis import Finding, finding
+from cluster.model.hooks import images_of
 from cluster.model.image_origin import registry_host
 from cluster.model.registry_login import decode_registry_auth
 from cluster.model.units import Timestamp
@@ -21,7 +22,7 @@ from cluster.task_group import TaskGroup
 
 TIMEOUT_S: Final = 10.0
 _REFUSAL: Final = re.compile(rb"unauthorized|denied:|status: 40[013]", re.IGNORECASE)
-_REMEDY: Final = "'docker login' with a token that lasts, and deploy with --with-registry-auth"
+_REMEDY: Final = "'docker login' again, and deploy with --store-images or --with-registry-auth"
 
 
 class LoginChecks:
@@ -48,10 +49,14 @@ class LoginChecks:
                 yield finding("warning", "logins", None, text, _REMEDY)
 
     def _logins(self, state: ClusterState) -> Iterator[tuple[str, tuple[str, str]]]:
+        served = self._manager.served_digests()
         for service in state.services:
             auth, container = service.registry_auth, service.spec.task_template.container_spec
-            if auth and container and not self._manager.pushed_images(container.image):
-                yield service.spec.name, (registry_host(container.image), auth.encoded)
+            if auth and container:
+                images = filter(None, images_of(service.spec.task_template))
+                needed = {registry_host(i) for i in images if i.partition("@")[2] not in served}
+                if (host := registry_host(container.image)) in needed:
+                    yield service.spec.name, (host, auth.encoded)
 
     async def _try(self, engine: EngineClient, login: tuple[str, str]) -> None:
         with suppress(ClusterError, TimeoutError):

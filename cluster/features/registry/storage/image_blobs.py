@@ -3,7 +3,7 @@
 What a manifest may cost is limited, as users write them. All functions block.
 """
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Final, NamedTuple
 
 from cluster.errors import InvalidArgument
@@ -37,8 +37,8 @@ class Survey(NamedTuple):
     bytes_by_token: dict[str, int]
 
 
-def blobs_of(files: BlobFiles, digest: str) -> Blobs:
-    """Find the blobs of an image.
+def blobs_of(files: BlobFiles, digest: str, only: Collection[Platform] = ()) -> Blobs:
+    """Find the blobs of an image, in all its platforms or `only` in these.
 
     Raises:
         InvalidArgument: a manifest is none, or the image has too many parts.
@@ -66,7 +66,8 @@ def blobs_of(files: BlobFiles, digest: str) -> Blobs:
                 f"image {digest}: its manifests have more than {MAX_MANIFEST_BYTES >> 20} MiB, or "
                 f"{_MOST_BYTES >> 20} MiB together"
             )
-        manifest = read_manifest(files.read(one, 0, MAX_MANIFEST_BYTES)[0])
+        manifest = read_manifest(files.read(one, 0, MAX_MANIFEST_BYTES)[0], only)
+        only = ()  # a part is kept whole
         waiting += [(below, manifest.is_index) for below in manifest.references]
         if len(found) + len(waiting) > MOST_BLOBS:
             raise InvalidArgument(f"image {digest}: it has more than {MOST_BLOBS} layers")
@@ -81,7 +82,17 @@ def platforms_of(files: BlobFiles, digest: str) -> tuple[Platform, ...]:
     return read_platform(files.read(manifest.config, 0, MAX_MANIFEST_BYTES)[0])
 
 
-def survey(files: BlobFiles, images: Iterable[PushedImage]) -> Survey:
+def kept_platforms(images: Iterable[PushedImage]) -> dict[str, set[Platform]]:
+    """Return for which platforms each digest is kept; the empty set stands for all."""
+    found: dict[str, set[Platform]] = {}
+    for one in (one for one in images if one.is_kept):
+        own = set(one.platforms if one.is_stored else ())
+        others = found.get(one.digest, own)
+        found[one.digest] = own | others if own and others else set()
+    return found
+
+
+def survey(files: BlobFiles, images: Collection[PushedImage]) -> Survey:
     """Find the blobs of all images."""
     kept: set[str] = set()
     removed: set[str] = set()
@@ -89,9 +100,10 @@ def survey(files: BlobFiles, images: Iterable[PushedImage]) -> Survey:
     tokens: dict[str, set[str]] = {}  # by digest
     for image in images:
         tokens.setdefault(image.digest, set()).update({image.token} if image.is_kept else ())
+    platforms = kept_platforms(images)
     for digest, owners in tokens.items():
         try:
-            found, missing = blobs_of(files, digest)
+            found, missing = blobs_of(files, digest, platforms.get(digest, ()))
         except InvalidArgument as error:
             log.warning("an image cannot be read", image=digest, error=str(error))
             continue

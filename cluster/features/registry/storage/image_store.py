@@ -16,11 +16,12 @@ import msgspec
 from cluster.clock import Clock
 from cluster.durable_files import replace_file
 from cluster.errors import FailedPrecondition, InvalidArgument
+from cluster.features.registry.storage import image_blobs
 from cluster.features.registry.storage.blob_files import BlobFiles, NoSpace
-from cluster.features.registry.storage.image_blobs import Blobs, blobs_of, platforms_of, survey
 from cluster.features.registry.storage.push_quota import PushQuota, check_images
 from cluster.log import log
 from cluster.model.image_origin import tagged_name
+from cluster.model.placement import Platform
 from cluster.model.pushed_image import BlobState, PushedImage
 from cluster.model.units import SECOND_NS, Timestamp
 
@@ -43,6 +44,9 @@ T = TypeVar("T")
 
 _Key = tuple[str, str, str]
 """Name, digest, and the token that has pushed it: its push must not replace an administrator's."""
+
+Only = tuple[Platform, ...]
+"""The platforms for which an image from a registry is stored; empty for all."""
 
 _Records = dict[_Key, PushedImage]
 
@@ -171,7 +175,7 @@ class ImageStore:
         """Remove the layers of a push that cannot end."""
         async with self._sweeping:
             if sent := self._pushes[token].pop(push, _Push()).sent:
-                kept = (await self._in_thread(survey, self._files, self.images)).kept
+                kept = (await self._in_thread(image_blobs.survey, self._files, self.images)).kept
                 sent -= self._needed()
                 await self._in_thread(self._files.sweep, kept, sent - kept, 0.0)
                 self._quota.release(sent)
@@ -186,7 +190,7 @@ class ImageStore:
         return await loop.run_in_executor(self._threads, self._files.read, digest, offset, limit)
 
     async def add(
-        self, image: str, digest: str, author: str, stacks: tuple[str, ...] = ()
+        self, image: str, digest: str, author: str, stacks: tuple[str, ...] = (), only: Only = ()
     ) -> PushedImage:
         """Record that a complete image was pushed under a name; see `PushedImage`.
 
@@ -196,7 +200,7 @@ class ImageStore:
             PermissionDenied: the deploy token that pushes it has too many.
         """
         async with self._sweeping:
-            blobs, missing = await self.blobs_of(digest)
+            blobs, missing = await self.blobs_of(digest, only)
             if missing:
                 raise FailedPrecondition(f"image {image}: blob {missing[0]} has not been sent")
             pushed = PushedImage(
@@ -205,9 +209,11 @@ class ImageStore:
                 pushed_at=self._clock.now(),
                 size_bytes=sum(blobs.values()),
                 author=author,
-                platforms=await self._in_thread(platforms_of, self._files, digest),
+                platforms=await self._in_thread(image_blobs.platforms_of, self._files, digest),
                 stacks=stacks,
             ).cleaned()
+            if pushed.is_stored:
+                pushed = msgspec.structs.replace(pushed, platforms=only)
             if pushed.token and _key(pushed) not in self._images:
                 check_images(pushed.token, self._images.values(), self._record_bytes)
             await self.merge((pushed,))
@@ -225,24 +231,24 @@ class ImageStore:
             if sent == merged.get(_key(sent)):
                 continue
             one = sent.cleaned()
+            self._complete.discard(one.digest)  # it may have further platforms now
             known = merged.get(_key(one))
             merged[_key(one)] = one if known is None else _merged(known, one)
         self._images = _without_forgotten(merged, self._clock.now())
         await self._save()
 
-    async def blobs_of(self, digest: str) -> Blobs:
+    async def blobs_of(self, digest: str, only: Collection[Platform] = ()) -> image_blobs.Blobs:
         """Find the blobs of an image; see `image_blobs`."""
-        return await self._in_thread(blobs_of, self._files, digest)
+        return await self._in_thread(image_blobs.blobs_of, self._files, digest, only)
 
     async def incomplete(self) -> tuple[str, ...]:
         """Return the digests of the images of which a blob is missing."""
         found = []
-        kept = dict.fromkeys(one.digest for one in self._images.values() if one.is_kept)
-        for digest in kept:
+        for digest, only in image_blobs.kept_platforms(self.images).items():
             if digest in self._complete:
                 continue
             try:
-                missing = (await self.blobs_of(digest)).missing
+                missing = (await self.blobs_of(digest, only)).missing
             except InvalidArgument as error:  # an earlier release took it
                 log.warning("an image cannot be read", image=digest, error=str(error))
                 missing = ()
@@ -293,7 +299,7 @@ class ImageStore:
             return freed
 
     async def _remove_unnamed(self, before_s: float) -> int:
-        found = await self._in_thread(survey, self._files, self.images)
+        found = await self._in_thread(image_blobs.survey, self._files, self.images)
         kept = self._needed().union(found.kept)
         freed = await self._in_thread(self._files.sweep, kept, found.removed, before_s)
         present = await self._in_thread(self._files.digests)

@@ -18,16 +18,19 @@ from cluster.errors import ClusterError
 from cluster.features.registry.blob_source import BlobSource
 from cluster.features.registry.manifest import MAX_MANIFEST_BYTES
 from cluster.features.registry.storage.blob_files import NoSpace
+from cluster.features.registry.storage.image_blobs import kept_platforms
 from cluster.features.registry.storage.image_store import (
     UNFINISHED_FOR_NS,
     UNUSED_FOR_NS,
     ImageStore,
+    Only,
 )
 from cluster.log import log
 from cluster.model.hooks import images_of
 from cluster.model.image_origin import registry_host
 from cluster.model.node_images import UsedImages
-from cluster.model.pushed_image import ImageCopies, PushedImage
+from cluster.model.placement import Platform
+from cluster.model.pushed_image import ImageCopies, PushedImage, stored_name
 from cluster.model.registry_login import RegistryAuth
 from cluster.model.service import TaskSpec
 from cluster.model.token import DeployToken
@@ -35,11 +38,13 @@ from cluster.rpc import methods
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import BlobChunk, BlobRequest, ImagesRequest, ImagesResponse
 from cluster.rpc.server import RpcServer
+from cluster.store.formats import newest_format_of
 from cluster.store.state import ClusterState
 from cluster.store.table import Table
 from cluster.store.transaction import ClusterStore
 from cluster.task_group import TaskGroup, wait_at_most
 
+_ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64"}
 CHUNK_BYTES: Final = 1024 * 1024
 STREAMS: Final = 16
 """Blobs that a manager sends at a time; others wait, as it also has to send heartbeats."""
@@ -105,11 +110,25 @@ class ImageReplication:
         tokens = self._store.view().tokens
         return tuple(_with_stacks(one, tokens) for one in self.files.named(image))
 
+    def node_platforms(self) -> Only:
+        """Return the platforms for which images are stored; older managers need all of them."""
+        nodes = [(one, one.description) for one in self._store.view().nodes if one.description]
+        names = {_ARCHITECTURES.get(about.platform.architecture, "") for _, about in nodes}
+        if "" in names or any(n.role == "manager" and newest_format_of(n) < 3 for n, _ in nodes):
+            return ()
+        return tuple(Platform(architecture=name, os="linux") for name in sorted(names))
+
+    def served_digests(self) -> set[str]:
+        """Return the digests of the images that no node needs a registry for."""
+        needed, kept = set(self.node_platforms()), kept_platforms(self.files.images)
+        return {digest for digest, only in kept.items() if not only or (needed and needed <= only)}
+
     async def push(
         self, image: str, digest: str, author: str, stacks: tuple[str, ...] = ()
     ) -> ImageCopies:
         """Name an image whose blobs are here, and bring it to the other managers."""
-        pushed = await self.files.add(image, digest, author, stacks)
+        only = self.node_platforms() if image == stored_name(image, digest) else ()
+        pushed = await self.files.add(image, digest, author, stacks, only)
         others = self._others()
         responses = await self._exchange_with_all()
         complete = sum(digest not in one.incomplete for one in responses.values())
@@ -210,8 +229,8 @@ class ImageReplication:
 
     async def _fetch_image(self, digest: str) -> None:
         sizes = (one.size_bytes for one in self.files.images if one.digest == digest)
-        size = max(sizes, default=0)
-        while (blobs := await self.files.blobs_of(digest)).missing:  # manifests name further ones
+        size, only = max(sizes, default=0), kept_platforms(self.files.images).get(digest, ())
+        while (blobs := await self.files.blobs_of(digest, only)).missing:  # manifests name more
             lacking = size - sum(blobs.found.values())
             for blob in blobs.missing:
                 lacking -= (await self.files.blob(blob)).received_bytes

@@ -195,3 +195,21 @@ async def test_no_registry_is_asked_in_place_of_a_slow_manager(pulled: PulledIma
     puller.error = None
     assert await images.pull("app@sha256:1", None) == "localhost/app@sha256:1"
     assert set(puller.auths) == {managers.login}
+
+
+async def test_a_platform_that_the_managers_lack_comes_from_the_registry(
+    pulled: PulledImages,
+) -> None:
+    class OtherPlatform(Puller):
+        async def pull(self, image: str, encoded_auth: str | None) -> None:
+            if image.startswith("localhost/"):
+                raise EngineFailure("manifest unknown")
+            await super().pull(image, encoded_auth)
+
+    puller, managers = OtherPlatform(), Managers()
+    managers.is_slow = False
+    images = Images(puller, pulled, managers)  # type: ignore[arg-type]
+    assert await images.pull("app@sha256:1", None) == "app@sha256:1"
+    puller.error = EngineFailure("unauthorized")
+    with pytest.raises(NotFound, match="from the managers: manifest unknown"):
+        await images.pull("app@sha256:1", None)

@@ -22,6 +22,17 @@ def image(*layers: bytes, architecture: str = "amd64") -> tuple[str, dict[str, b
     return digest_of(manifest), {digest_of(one): one for one in (manifest, config, *layers)}
 
 
+def for_platforms(*architectures: str) -> tuple[str, dict[str, bytes]]:
+    """The same for an index; the only layer of each architecture is its name."""
+    parts, blobs = [], {}
+    for name in architectures:
+        digest, own = image(name.encode(), architecture=name)
+        parts.append({**named(own[digest]), "platform": {"architecture": name, "os": "linux"}})
+        blobs.update(own)
+    index = json.dumps({"schemaVersion": 2, "manifests": parts}).encode()
+    return digest_of(index), {**blobs, digest_of(index): index}
+
+
 def named(content: bytes) -> dict[str, object]:
     return {"digest": digest_of(content), "size": len(content)}
 

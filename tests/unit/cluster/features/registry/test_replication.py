@@ -20,7 +20,8 @@ from cluster.features.registry.storage.image_store import UNUSED_FOR_NS, ImageSt
 from cluster.features.registry.storage.replication import CHUNK_BYTES, ImageReplication
 from cluster.model.ids import TokenId
 from cluster.model.meta import Meta
-from cluster.model.pushed_image import ImageCopies
+from cluster.model.placement import Platform
+from cluster.model.pushed_image import ImageCopies, stored_name
 from cluster.model.token import DeployToken
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import BlobChunk
@@ -29,7 +30,7 @@ from cluster.rpc.server import RpcServer
 from tests.support.identities import credentials
 from tests.support.manual_clock import ManualClock
 from tests.support.memory_store import MemoryStore
-from tests.unit.cluster.features.registry.images import digest_of, fill, image
+from tests.unit.cluster.features.registry.images import digest_of, fill, for_platforms, image
 
 LAYER = bytes(range(256)) * (CHUNK_BYTES // 100)  # more than two chunks
 NOBODY = "127.0.0.1:1"
@@ -265,3 +266,17 @@ async def test_an_image_goes_only_to_managers_where_all_of_it_fits(
         await push("down", second)
     assert [one.name for one in second.replication.images] == ["left:latest"]
     assert first.images._files.used_bytes() == used
+
+
+async def test_a_stored_image_is_copied_in_the_platforms_of_its_records(
+    managers: list[Manager],
+) -> None:
+    first, second, _ = managers
+    digest, blobs = for_platforms("amd64", "arm64", "s390x")
+    await fill(first.images, set(blobs.values()) - {b"s390x"})
+    for name in ("amd64", "arm64"):
+        only = (Platform(architecture=name, os="linux"),)
+        await first.images.add(stored_name("web", digest), digest, f"token {name}", (), only)
+        await second.replication._spread()
+        assert await second.images.incomplete() == ()
+        assert (await second.images.blob(digest_of(name.encode()))).is_complete

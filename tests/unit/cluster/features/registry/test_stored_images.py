@@ -1,0 +1,177 @@
+"""``--store-images``: the client copies from a registry with bearer tokens to a manager's API."""
+
+import asyncio
+import base64
+import json
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from aiohttp import web
+from aiohttp.test_utils import RawTestServer
+from msgspec.structs import replace
+
+from cluster.dispatcher.node_requests import NodeRequests
+from cluster.model.ids import NodeId
+from cluster.model.placement import Platform
+from stack.deploy.plan import Step
+from stack.engine.client import EngineClient
+from stack.engine.endpoint import find_endpoint
+from stack.engine_api.well_known import EXTENSION_LABEL
+from stack.errors import StackError
+from stack.features.registry.store import store_images
+from tests.compat.memory_node import counting_ids, node
+from tests.support.manual_clock import ManualClock
+from tests.support.remote_engine import Containers, RemoteAccessNode
+from tests.unit.cluster.api.api_client import HeaderClient, cluster_client
+from tests.unit.cluster.features.registry.images import digest_of, for_platforms, named
+from tests.unit.cluster.features.registry.test_routes import _no_line
+
+LOGIN = base64.b64encode(b"ann:password").decode()
+ARCHITECTURES = ("amd64", "arm64", "s390x", "unknown")
+DIGEST, BLOBS = for_platforms(*ARCHITECTURES)
+
+
+class Pipeline:
+    """A client with a deploy token, and a registry whose tokens expire after three requests."""
+
+    api: HeaderClient
+    host = token = ""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory, self.manager = directory, RemoteAccessNode()
+        self.manager.images_dir = directory / "images"
+        self.blobs, self.served = dict(BLOBS), list[str]()
+
+    async def registry(self, request: web.BaseRequest) -> web.Response:
+        sent, digest = request.headers.get("Authorization"), request.path.rpartition("/")[2]
+        valid = f"t{len(self.served) // 3}"
+        if request.path == "/token":
+            asked = {**request.query, **await request.post()}
+            assert (asked["service"], asked["scope"]) == ("lab", "repository:team/web:pull")
+            if asked.get("refresh_token") == "identity":
+                return web.json_response({"access_token": valid})
+            is_known = sent == f"Basic {LOGIN}"
+            return web.json_response({"token": valid if is_known else "anonymous"})
+        if request.path.startswith("/storage/"):
+            assert sent is None
+        elif sent != f"Bearer {valid}":
+            challenge = f'Bearer realm="http://{self.host}/token",service="lab"'
+            return web.Response(status=401, headers={"WWW-Authenticate": challenge})
+        elif request.path.startswith("/v2/team/web/blobs/"):
+            return web.Response(status=307, headers={"Location": f"/storage/{digest}"})
+        self.served.append(digest)
+        return web.Response(body=self.blobs[digest])
+
+    def log_in(self, **login: str) -> None:
+        (self.directory / "config.json").write_text(json.dumps({"auths": {self.host: login}}))
+
+    async def store(self, digest: str = DIGEST, *, as_step: bool = False) -> set[str]:
+        """Store the image, and return the architectures whose layers were downloaded."""
+        template = {"ContainerSpec": {"Image": f"{self.host}/team/web:1@{digest}"}}
+        spec: dict[str, Any] = {"Name": "shop_web", "TaskTemplate": template}
+        if as_step:
+            spec["Labels"] = {EXTENSION_LABEL: json.dumps({"pre_start": [{"template": template}]})}
+            spec["TaskTemplate"] = {"ContainerSpec": {"Image": "local"}}
+        steps = [Step("keep", "service", "shop_web", current={"Spec": spec})]
+        self.served.clear()
+        endpoint = find_endpoint(
+            f"unix://{self.directory}/stackd.sock", {"STACK_TOKEN": self.token}
+        )
+        with EngineClient(endpoint) as client:
+            await asyncio.to_thread(store_images, client, steps)
+        return {one for one in ARCHITECTURES if digest_of(one.encode()) in self.served}
+
+    async def add_node(self, *, is_manager: bool = False, **description: Any) -> None:
+        new = node(NodeId("n" * 25), "new", is_manager=is_manager)
+        assert new.description is not None
+        assert self.manager.memory is not None
+        new = replace(new, description=replace(new.description, **description))
+        await self.manager.memory.update(lambda tx: tx.create(new))
+
+
+@pytest.fixture
+async def pipeline(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Pipeline]:
+    made = Pipeline(tmp_path)
+    async with (
+        RawTestServer(made.registry) as server,
+        cluster_client(HeaderClient, made.manager, ManualClock(), tmp_path) as made.api,
+    ):
+        assert made.manager.memory is not None
+        requests = NodeRequests(made.manager.memory, _no_line, counting_ids())
+        made.manager.reached = Containers(requests, made.manager)
+        request = {"Name": "ci", "Stacks": ["shop"]}
+        made.token = (await made.api("POST", "/stackyard/tokens/create", request))[1]["Token"]
+        made.host = f"127.0.0.1:{server.port}"
+        made.log_in(auth=LOGIN)
+        monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path))
+        monkeypatch.setenv("STACK_INSECURE_REGISTRIES", made.host)
+        monkeypatch.setenv("no_proxy", "*")
+        yield made
+
+
+async def test_only_the_architectures_of_nodes_are_copied_and_each_once(pipeline: Pipeline) -> None:
+    assert await pipeline.store() == {"amd64", "unknown"}
+    await pipeline.store()
+    assert pipeline.served == []
+    await pipeline.add_node(platform=Platform(architecture="aarch64", os="linux"))
+    assert await pipeline.store() == {"arm64"}
+    _, (listed,) = await pipeline.api("GET", "/stackyard/images")
+    assert (listed["Digest"], listed["Author"]) == (DIGEST, "token ci")
+    assert [one["Architecture"] for one in listed["Platforms"]] == ["amd64", "arm64"]
+
+
+async def test_beside_an_older_manager_all_architectures_are_copied(pipeline: Pipeline) -> None:
+    await pipeline.add_node(is_manager=True, features=("format 2",))
+    assert await pipeline.store() == set(ARCHITECTURES)
+
+
+async def test_the_image_of_a_step_is_copied_with_an_identity_token(pipeline: Pipeline) -> None:
+    pipeline.log_in(identitytoken="identity")
+    assert await pipeline.store(as_step=True) == {"amd64", "unknown"}
+
+
+async def test_the_tag_of_a_stored_image_still_leads_to_the_registry(pipeline: Pipeline) -> None:
+    await pipeline.store()
+    path = f"/distribution/{pipeline.host}/team/web:1/json?stack=shop"
+    assert (await pipeline.api("GET", path))[0] == 503  # there is no engine to ask it
+    assert "PushedBy" not in (await pipeline.api("GET", f"/stackyard/images/blobs/{DIGEST}"))[1]
+
+
+async def test_a_layer_above_the_quota_is_refused_before_its_download(pipeline: Pipeline) -> None:
+    huge = json.dumps({"config": {**named(b"amd64"), "size": 10**14}, "layers": []}).encode()
+    pipeline.blobs[digest_of(huge)] = huge
+    with pytest.raises(StackError, match="deploy token ci has 0 MiB of images"):
+        await pipeline.store(digest_of(huge))
+    assert pipeline.served == [digest_of(huge)]
+
+
+@pytest.mark.parametrize(
+    ("digest", "content", "problem"),
+    [
+        (DIGEST, b"{}", "the manifest does not have the digest"),
+        (digest_of(b"amd64"), b"am", "closed the connection"),
+        (digest_of(b"amd64"), b"wrong", "its content has the digest"),
+    ],
+)
+async def test_a_failed_copy_leaves_no_image_and_can_be_repeated(
+    pipeline: Pipeline, digest: str, content: bytes, problem: str
+) -> None:
+    pipeline.blobs[digest] = content
+    with pytest.raises(StackError, match=problem):
+        await pipeline.store()
+    assert not (await pipeline.api("GET", f"/stackyard/images/blobs/{DIGEST}"))[1]["Complete"]
+    pipeline.blobs = BLOBS
+    assert "amd64" in await pipeline.store()
+
+
+async def test_a_missing_login_and_missing_tls_are_explained(
+    pipeline: Pipeline, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pipeline.log_in()
+    with pytest.raises(StackError, match=r"team/web:1 .*401.* be logged in"):
+        await pipeline.store()
+    monkeypatch.delenv("STACK_INSECURE_REGISTRIES")
+    with pytest.raises(StackError, match=r"SSL.* STACK_INSECURE_REGISTRIES"):
+        await pipeline.store()
