@@ -70,7 +70,7 @@ FIELDS: dict[str, Row] = {
     ),
     "EndpointSpec.Ports[]": Row(
         "yes",
-        "in mode ingress TCP and UDP over IPv4",
+        "ingress mode supports only TCP and UDP",
         f"{_PORTS}::test_every_node_accepts_connections_and_the_server_sees_the_client",
     ),
     "Networks[]": Row("yes", "used where TaskTemplate.Networks is empty", _OLD_NETWORKS),

@@ -6,36 +6,29 @@ import copy
 from typing import Any
 
 _OPERATORS = (
-    "operators such as && and > are parts of a command's words, as in docker stack; docker-compose "
-    "drops them and what follows"
+    "Operators such as `&&` and `>` in a command are passed on as text. Compose drops them "
+    "and everything after them."
 )
 
-_EMPTY = "an empty name, dockerfile or network_mode counts as none"
-_NUMBERS = '80 and "80" are the same port or group; docker-compose keeps both'
-_NEEDED = (
-    "models, and volumes and configs that only a cluster mount or a credential_spec names, are "
-    "printed, so that the output loads again"
-)
+_EMPTY = "An empty `name`, `dockerfile` or `network_mode` is treated as unset."
+_NUMBERS = '`80` and `"80"` count as the same port or group. Compose keeps both.'
+_NEEDED = "The output keeps models, cluster volumes and the configs used by `credential_spec`."
 
 DIFFERENCES: dict[str, str] = {
-    "blkio": "keys of blkio_config are printed as a file may have them, so that they load again; "
-    "docker-compose prints Path and Rate",
-    "build": "docker-compose cannot print build.ssh as JSON",
+    "blkio": "The keys of `blkio_config` stay in lower case. Compose prints `Path` and `Rate`.",
+    "build": "The output includes `build.ssh`, which Compose cannot print as JSON.",
     "commands": _OPERATORS,
     "command-amp-in-word": _OPERATORS,
     "command-lt": _OPERATORS,
-    "command-paren": "parentheses are text, as in docker stack; docker-compose refuses them",
-    "env-after-quote": "text after a closing quote in an environment file is refused; "
-    "docker-compose drops it",
-    "inc-unknown-key": "an unknown key of an include is refused; docker-compose overlooks it",
-    "interp-key": "a dollar sign in a key is printed as it is, since keys are not interpolated when "
-    "the output is read again; docker-compose doubles it",
-    "merge-basic": "the same host and address in two files is one entry of extra_hosts; "
-    "docker-compose repeats it when it is spelled differently",
-    "merge-docs-empty": "an empty document between others is skipped",
-    "secret-driver": "a secret may come from a driver, as in docker stack",
-    "x-env": "variables and labels may begin with x-; docker-compose mangles them",
-    "x-ulimits": "docker-compose mangles a limit whose name begins with x-",
+    "command-paren": "Parentheses in a command are treated as text. Compose refuses them.",
+    "env-after-quote": "Text after a closing quote in an environment file is an error. Compose drops it.",
+    "inc-unknown-key": "An unknown key under `include` is an error. Compose ignores it.",
+    "interp-key": "A dollar sign in a key is printed unchanged. Compose doubles it.",
+    "merge-basic": "Duplicates in `extra_hosts` are merged, even if two files spell them differently.",
+    "merge-docs-empty": "An empty YAML document between two others is skipped.",
+    "secret-driver": "A secret may have a `driver`, as in `docker stack`.",
+    "x-env": "Variables and labels whose names begin with `x-` are kept intact.",
+    "x-ulimits": "A ulimit whose name begins with `x-` is kept intact.",
     **dict.fromkeys(("dockerfile-empty", "network-mode-empty", "vol-name-empty"), _EMPTY),
     **dict.fromkeys(
         ("group-add-num", "merge-over4", "merge-ports-12", "ports-int-and-text"), _NUMBERS
@@ -43,30 +36,43 @@ DIFFERENCES: dict[str, str] = {
     **dict.fromkeys(("models", "real-models", "vol-cluster"), _NEEDED),
     **dict.fromkeys(
         ("ext-devices-all", "merge-gpus"),
-        "gpus: all replaces a list and is replaced by one, and two requests for all devices are one",
+        (
+            "`gpus: all` and a list of GPUs override each other instead of being merged. Repeated "
+            "requests for all devices count once."
+        ),
     ),
-    "inc-build-secrets": "a build secret that is named again counts once; docker-compose may repeat it",
-    "inc-env-file-again": "an env_file or label_file that a service names again over an included or "
-    "extended one is read again, and wins; docker-compose leaves it at its first place",
-    "inc-override-reset": "!reset also removes an included service, and a variable of a list",
-    "inc-secret-env": "a config of an include may come from a variable; docker-compose refuses it",
-    "inc-value-again": "the last of three values wins also if it equals the first; with includes or "
-    "extends docker-compose may take the second",
-    "merge-subnet-ipv6": "a later file's subnets replace those of their IP version only",
-    "env-no-name": "variables and labels are printed as a list if one has no name",
-    "port-long-target-0": "0 is printed as a port's target and as mem_swappiness",
-    "prof-dep-optional": "a dependency that is not required is left out if its profile is not enabled",
-    "yaml-date": "a date without quotes is refused; docker-compose makes it 2001-01-01 00:00:00 +0000 UTC",
-    "yaml-infinite": "a label or variable may be .inf or .nan; docker-compose refuses them",
-    "yaml-minus-zero": "-0 without quotes is 0",
-    "yaml-merge-sign": "the value << is text; docker-compose drops its key",
+    "inc-build-secrets": "A build secret that is listed twice appears only once.",
+    "inc-env-file-again": (
+        "If a service repeats an inherited `env_file` or `label_file`, that file is read again "
+        "and its values win."
+    ),
+    "inc-override-reset": "`!reset` can also remove an included service, or one variable from a list.",
+    "inc-secret-env": "A config in an included file may take its content from a variable.",
+    "inc-value-again": (
+        "If three files set a value, the last one always wins. With `include` or `extends`, "
+        "Compose sometimes takes the second."
+    ),
+    "merge-subnet-ipv6": "An IPv6 subnet in a later file does not replace an IPv4 subnet, or vice versa.",
+    "env-no-name": "Variables and labels are printed as a list if one of them has an empty name.",
+    "port-long-target-0": "A port's `target` and `mem_swappiness` are printed even if they are 0.",
+    "prof-dep-optional": "An optional dependency is left out if its profile is not enabled.",
+    "yaml-date": "An unquoted date is an error. Compose turns it into a timestamp.",
+    "yaml-infinite": "A label or variable may have the value `.inf` or `.nan`.",
+    "yaml-minus-zero": "An unquoted `-0` is read as `0`.",
+    "yaml-merge-sign": "The value `<<` is read as text. Compose drops the key that has this value.",
 }
 
 EVERYWHERE = (
-    'the profiles of a service end with "", so that the output has it when no profile is named',
-    "create_host_path: true is printed, as docker-compose 2 needs it",
-    "label_file is not printed beside its labels, nor the service's image in a pre_start step",
-    "x-stack, x-allow and x-hide-client are printed",
+    (
+        "An empty name is added to each `profiles` list, so that you can deploy the output "
+        "without `--profile`."
+    ),
+    "The output includes `create_host_path: true`, because Compose 2 needs it.",
+    (
+        "`label_file` is replaced by its labels, and a `pre_start` step does not repeat the "
+        "service's image."
+    ),
+    "The output includes `x-stack`, `x-allow` and `x-hide-client`.",
 )
 """Differences that `comparable` takes away, as they would hide others in many cases."""
 

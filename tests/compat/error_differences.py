@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-_OWN_DECODER = "an invalid request: the message names the member, not in the words of Go's decoder"
-_OURS_IS_400 = "a wrong request is a 400; Docker Swarm 20.10 says 500"
+_OWN_DECODER = "The error for a malformed request names the field instead of quoting Go's decoder."
+_OURS_IS_400 = "Invalid requests get status 400 in cases where Docker Swarm 20.10 returns 500."
 
 DIFFERENCES: dict[str, str] = {
-    "too old": "the oldest version is 1.24; that of Docker 20.10 is 1.12",
+    "too old": "API versions below 1.24 are refused, whereas Docker 20.10 accepts 1.12.",
     "bad json": _OWN_DECODER,
     "empty body": _OWN_DECODER,
     "service update no version": _OWN_DECODER,
@@ -25,7 +25,7 @@ DIFFERENCES: dict[str, str] = {
     "bad constraint2": _OURS_IS_400,
     "net bad subnet": _OURS_IS_400,
     "net create missing name": _OURS_IS_400,
-    "net missing": "a network that does not exist is a 404; Docker Swarm 20.10 says 500",
-    "secret bad name": "the message names our limit of 255 characters; Docker Swarm has 64",
-    "bad mount": "a mount that no engine would make is refused when the service is made",
+    "net missing": "A missing network causes status 404, where Docker Swarm 20.10 returns 500.",
+    "secret bad name": "The error for an invalid secret name gives a limit of 255 characters instead of 64.",
+    "bad mount": "An invalid mount is refused as soon as you create the service.",
 }

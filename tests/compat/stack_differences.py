@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-_FURTHER = "what Docker's client leaves out of the service is applied"
+_FURTHER = "Many keys that Docker ignores take effect, such as `shm_size` and `security_opt`."
 
 DIFFERENCES: dict[str, str] = {
-    "container-name": "container_name is a name of the service on its networks while it has one task",
-    "environment-null": "a variable without a value that is not set is left out",
+    "container-name": "`container_name` becomes a DNS name of the service, as long as it has one replica.",
+    "environment-null": "A variable that is listed without a value is left out if it is not set.",
     "ignored": _FURTHER,
-    "links": "an alias of a link is a name of the linked service on its networks",
+    "links": "An alias in `links` becomes a DNS name of the linked service.",
     "oom-score": _FURTHER,
-    "restart-no": "restart: 'no' means condition none; Docker's client leaves the policy out, and the "
-    "cluster then restarts always",
-    "restart-on-failure": "on-failure without a number leaves MaxAttempts out; Docker's client says 0, "
-    "which means the same",
+    "restart-no": '`restart: "no"` is honoured. Docker ignores it and always restarts the service.',
+    "restart-on-failure": "`restart: on-failure` omits `MaxAttempts`, where Docker sends the equivalent 0.",
     "shm-size": _FURTHER,
     "tmpfs-key": _FURTHER,
     "tmpfs-mode": _FURTHER,

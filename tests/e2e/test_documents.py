@@ -313,11 +313,9 @@ def moving(word: str) -> str:
     return script(replaced(block, {"sudo docker": DOCKER, "sudo ": ""}))
 
 
-def test_moving_begins_with_the_commands_of_the_installation() -> None:
-    """`test_typed_commands` types those."""
-    first = commands("docs/migrate.md")[:7]
-    assert first[-1] == "stack cluster doctor"
-    assert set(first) <= set(commands(INSTALL))
+def test_moving_begins_with_the_command_of_the_installation() -> None:
+    """`test_node_add` types it."""
+    assert commands("docs/migrate.md")[0] in commands(INSTALL)
 
 
 def test_a_compose_project_moves_in_with_its_data(desk: Desk) -> None:
@@ -380,7 +378,7 @@ def test_a_compose_project_moves_in_with_its_data(desk: Desk) -> None:
         run("stack service update --force shop_db")  # one that has joined later does not
         run(f"{DOCKER} rm -f backup")
 
-        run(moving("stack volume move").replace("stack node promote h2 h3", ""))
+        run(moving("stack volume move"))
         assert cluster.wait_running("shop_db", 1)[0].host == 2
         run("stack rm shop")
         for blocks_of_one_way in (("docker.sock volume save", "-i shop_data.tar"), ("docker cp",)):
@@ -408,3 +406,24 @@ def test_a_refused_archive_leaves_no_volume(desk: Desk, tmp_path: Path) -> None:
         assert reason in said
         wait_for("it to go", lambda: not desk.cluster.lab.engine(2, "GET", "/volumes")["Volumes"])
     assert not (tmp_path / "escaped").exists()
+
+
+def test_staging_runs_beside_production_and_gets_its_data(desk: Desk) -> None:
+    cluster, page = desk.cluster, "docs/staging.md"
+    [compose] = blocks(page, "yaml")
+    (desk.directory / "docker-compose.yml").unlink()
+    (desk.directory / "compose.yaml").write_text(re.sub("image: .*", f"image: {IMAGE}", compose))
+    for name, text in zip(("staging", "production"), blocks(page, "ini"), strict=True):
+        (desk.directory / f"{name}.env").write_text(text)
+    deploying, copying = blocks(page, "sh")
+    try:
+        desk.run(script(deploying))
+        assert [len(cluster.rows("services", name)) for name in ("shop", "shop-staging")] == [3, 2]
+        desk.run("stack exec shop_db touch /data/order")
+        assert desk.run("stack exec shop-staging_db ls /data") == ""
+        desk.run(script(copying))
+        desk.run("stack wait shop-staging")
+        assert "order" in desk.run("stack exec shop-staging_db ls /data")
+    finally:
+        for name in ("staging", "production"):
+            desk.run(f"stack --env-file {name}.env down --volumes --yes")

@@ -134,68 +134,25 @@ NO_NETWORKS = (
     Typed(NETWORKING, 3, "nft delete table inet stackyard"),
 )
 
-STEP_CHECK = (
-    Typed(FIRST_STEPS, 1, "printf 'open sesame' >api_key.txt"),
-    Typed(FIRST_STEPS, 1, "stack check docker-compose.yml"),
-)
+VISIT = Typed(FIRST_STEPS, 1, "curl http://ADDRESS_OF_H2:8080")
 STEP_DEPLOY = (
+    Typed(FIRST_STEPS, 1, "printf 'open sesame' >api_key.txt"),
     Typed(FIRST_STEPS, 1, DEPLOY),
     Typed(FIRST_STEPS, 1, "stack ps shop"),
-    Typed(FIRST_STEPS, 1, "curl http://ADDRESS_OF_H2:8080"),
+    VISIT,
 )
-STEP_TOKEN = (
-    Typed(FIRST_STEPS, 1, "stack token create ci --stack shop --expires 90d"),
+STEP_UPDATE = (Typed(FIRST_STEPS, 1, DEPLOY), VISIT)
+STEP_FAILURE = (
+    Typed(FIRST_STEPS, 1, r"printf 'services: {web: {command: [--nonsense]}}\n' >broken.yml"),
     Typed(
         FIRST_STEPS,
         1,
-        "stackd install --host tcp://ADDRESS_OF_H1:2376 --accept-tokens --tlscacert ca.pem "
-        "--tlscert server-cert.pem --tlskey server-key.pem",
+        'stack deploy -c docker-compose.yml -c broken.yml --atomic shop || echo "exit code $?"',
     ),
+    VISIT,
+    Typed(FIRST_STEPS, 1, "stack history shop"),
 )
-EXPORT = Typed(
-    FIRST_STEPS,
-    2,
-    "export DOCKER_HOST=tcp://ADDRESS_OF_H1:2376 DOCKER_TLS_VERIFY=1 DOCKER_CERT_PATH=tls",
-)
-STEP_PIPELINE = (
-    Typed(
-        FIRST_STEPS,
-        2,
-        "sed -i 's/WHOAMI_NAME: first/WHOAMI_NAME: second/' docker-compose.yml",
-    ),
-    EXPORT,
-    Typed(
-        FIRST_STEPS,
-        2,
-        "stack --token-file ci-token deploy -c docker-compose.yml --atomic shop",
-    ),
-    Typed(FIRST_STEPS, 2, "curl http://ADDRESS_OF_H3:8080"),
-)
-STEP_FAILURE = (
-    Typed(
-        FIRST_STEPS,
-        2,
-        r"printf 'services: {web: {command: [--nonsense]}}\n' >broken.yml",
-    ),
-    EXPORT,
-    Typed(
-        FIRST_STEPS,
-        2,
-        "stack --token-file ci-token deploy -c docker-compose.yml -c broken.yml --atomic shop "
-        '|| echo "exit code $?"',
-    ),
-    Typed(FIRST_STEPS, 2, "curl http://ADDRESS_OF_H3:8080"),
-    Typed(FIRST_STEPS, 2, "stack --token-file ci-token history shop"),
-)
-STEP_DEATH = (
-    Typed(FIRST_STEPS, 1, "stack node ls"),
-    Typed(FIRST_STEPS, 1, "stack ps shop"),
-    Typed(FIRST_STEPS, 1, "curl http://ADDRESS_OF_H2:8080"),
-)
-STEP_MANAGERS = (
-    Typed(FIRST_STEPS, 1, "stack node promote h2"),
-    Typed(FIRST_STEPS, 1, "stack node promote h3"),
-)
+STEP_DEATH = (Typed(FIRST_STEPS, 1, "stack node ls"), Typed(FIRST_STEPS, 1, "stack ps shop"), VISIT)
 
 TYPED = (
     *(*ONE_NODE, *THREE_NODES, *LOOKS, *AUTHORITY, *COPY, *RESTORE, *OVER_TCP, *ROLES),
@@ -209,8 +166,7 @@ TYPED = (
         *UNLOCK,
         *NO_NETWORKS,
     ),
-    *(*STEP_CHECK, *STEP_DEPLOY, *STEP_TOKEN, *STEP_PIPELINE, *STEP_FAILURE),
-    *(*STEP_DEATH, *STEP_MANAGERS),
+    *(*STEP_DEPLOY, *STEP_UPDATE, *STEP_FAILURE, *STEP_DEATH),
 )
 """All that these tests type; tests/architecture compares it with the documents."""
 
@@ -276,9 +232,7 @@ class Desk:
         authority = TestAuthority()
         address = self.cluster.address(typed.host)
         server = authority.fill(self.directory / "server", address=address)
-        client = authority.fill(self.directory / "client")
-        (self.directory / "tls").mkdir()
-        (self.directory / "tls/ca.pem").write_bytes((client / "ca.pem").read_bytes())
+        authority.fill(self.directory / "client")
         made = {
             "server-cert.pem": str(server / "cert.pem"),
             "server-key.pem": str(server / "key.pem"),
@@ -444,21 +398,17 @@ def test_the_commands_for_autolock_work(desk: Desk) -> None:
 def test_the_first_steps_work(desk: Desk) -> None:
     cluster = desk.cluster
     desk.write(FIRST_STEPS)
-    desk.type(*STEP_CHECK)
     form(desk)
+    cluster.stack("node", "promote", "h2", "h3")  # as `stack node add` does
     assert "from container" in desk.type(*STEP_DEPLOY)
     for container in cluster.wait_running("shop_web", 3):
         found = "cat /run/secrets/api_key && nslookup store"
         said = cluster.docker("exec", container.id, "sh", "-c", found, host=container.host).stdout
         assert said.startswith("open sesame")
 
-    create, serve = STEP_TOKEN
-    (desk.directory / "ci-token").write_text(desk.type(create).split()[0])
-    desk.serve(serve)
-    greeting = {"WHOAMI_NAME": "GREETING"}
     compose = desk.directory / "docker-compose.yml"
-    compose.write_text(replaced(compose.read_text(), greeting))
-    assert "second from container" in desk.type(*STEP_PIPELINE, **greeting)
+    compose.write_text(replaced(compose.read_text(), {"WHOAMI_NAME: first": "GREETING: second"}))
+    assert "second from container" in desk.type(*STEP_UPDATE)
     said = desk.type(*STEP_FAILURE)
     assert "exit code 3" in said
     assert "back to" in said
@@ -480,4 +430,3 @@ def test_the_first_steps_work(desk: Desk) -> None:
     assert "second from container" in said
     cluster.lab.poweron(3)
     cluster.wait_for_node(3, "ready")
-    desk.type(*STEP_MANAGERS)
