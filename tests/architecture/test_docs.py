@@ -192,7 +192,7 @@ def metrics_block() -> str:
         rows = [f"## {title}", ""]
         if shared:
             names = "\n".join(f"- `{name}`" for name in shared)
-            rows += [f"Those that begin with `container_` have the labels\n\n{names}", ""]
+            rows += [f"All `container_` metrics have these labels:\n\n{names}", ""]
         rows += ["| metric | kind | labels | |", "|---|---|---|---|"]
         for one in found:
             labels = ", ".join(f"`{name}`" for name in one.labels if name not in shared)

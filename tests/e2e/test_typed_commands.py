@@ -20,10 +20,11 @@ from tools.lab.host import ROOT, Host, environment, in_parallel
 AUTOLOCK = "docs/operations/autolock.md"
 BACKUP = "docs/operations/backup.md"
 CERTIFICATES = "docs/operations/certificates.md"
+LOGS = "docs/operations/logs.md"
 MANAGERS = "docs/operations/managers.md"
 MONITORING = "docs/operations/monitoring.md"
 NETWORKING = "docs/operations/networking.md"
-OPERATIONS = "docs/operations/README.md"
+OPERATIONS = "docs/operations/maintenance.md"
 TROUBLESHOOTING = "docs/operations/troubleshooting.md"
 
 DEPLOY = "stack deploy -c docker-compose.yml shop"
@@ -46,6 +47,9 @@ LOOKS = (
     Typed(MONITORING, 1, "stack top --by node"),
     Typed(MONITORING, 1, "stack top --sort memory shop"),
     Typed(MONITORING, 1, "stack top --by task --once --json"),
+    Typed(LOGS, 1, "stack logs --since 1h shop"),
+    Typed(TROUBLESHOOTING, 1, "stack ps shop"),
+    Typed(TROUBLESHOOTING, 1, "stack logs shop"),
     Typed(OPERATIONS, 1, "docker ps -a --filter label=com.stackyard.cluster"),
     Typed(TROUBLESHOOTING, 1, "curl -s --unix-socket /run/stackyard/netd.sock http://netd/status"),
     Typed(TROUBLESHOOTING, 1, "ip netns exec stknet-k2rfzqmk ip route"),
@@ -109,6 +113,7 @@ SHUT_OUT = (Typed(CERTIFICATES, 1, "stack node rm --force NODE"),)
 MAINTENANCE = (
     Typed(OPERATIONS, 1, "stack node drain --wait worker-2"),
     Typed(OPERATIONS, 1, "stack node update --availability active worker-2"),
+    Typed(OPERATIONS, 1, "stack node rebalance"),
 )
 WORKER_LEAVES = (
     Typed(OPERATIONS, 3, "stack cluster leave"),

@@ -67,6 +67,17 @@ NOT_TYPED: Final = {
         ),
         "tests/e2e/test_offsite_backups.py does, with a bucket in the lab",
     ),
+    "stack backup restore shop_data": "tests/e2e/test_recovery.py does, after the loss of a host",
+    "stack cluster doctor": "typed once, for the installation page",
+    "stack cluster doctor --strict": "fails on the tests' cluster, which has one manager",
+    **dict.fromkeys(
+        (
+            "stack alert add https://hooks.example.com/WEBHOOK",
+            "stack alert add --heartbeat https://hooks.example.com/HEARTBEAT",
+            "stack alert ls",
+        ),
+        "needs a receiver; the tests of alerts start their own",
+    ),
     "systemctl stop stackd": _SYSTEMD,
     "systemctl start stackd": _SYSTEMD,
     **dict.fromkeys(
