@@ -26,6 +26,7 @@ from stack.deploy.image_digests import Distribution, Unbuilt
 from stack.deploy.options import StackOptions, WaitOptions
 from stack.deploy.plan import Step
 from stack.deploy.plan_file import PlanFile, read_plan
+from stack.deploy.secret_values import with_secret_values
 from stack.engine.client import EngineClient
 from stack.engine_api.extensions import routes_of
 from stack.engine_api.rollout_rules import LONGEST_ROLLOUT_S
@@ -119,7 +120,7 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
         preflight = Preflight(
             output.show, prune, is_detached=waiting.is_detached, is_dry=dry_run, ignored=ignored
         )
-        judge = None
+        judge, connect = None, lambda: api_client(ctx)
         if builds:
             from stack.cli.build import built_stack  # other deployments do not need it
 
@@ -129,12 +130,12 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
             )
         elif dry_run or project.strict:
             loaded = load_project(project, stack)
-            wanted = deployable(loaded, lambda: api_client(ctx), strict=project.strict)
+            wanted = deployable(loaded, connect, strict=project.strict)
         else:  # the rules take time to load, and a stack that does not change needs none
             loaded = load_project(project, stack)
-            wanted = stack_of(loaded, lambda: api_client(ctx), strict=False)
+            wanted = with_secret_values(stack_of(loaded, connect, strict=False), loaded)
             report(wanted.notes, strict=False)
-            judge = functools.cache(lambda: apply_rules(wanted, lambda: api_client(ctx)))
+            judge = functools.cache(lambda: apply_rules(wanted, connect))
             if any(misnamed_images(loaded.root)):  # the comparison asks about images
                 judge()
         client = api_client(ctx)

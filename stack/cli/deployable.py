@@ -13,6 +13,7 @@ from stack.check.refusals import Refusal, refusals, translated
 from stack.compose.loader import Loaded
 from stack.console.project import report
 from stack.deploy.plan import in_order
+from stack.deploy.secret_values import with_secret_values
 from stack.engine.client import EngineClient
 from stack.errors import ComposeError, EngineUnreachable, StackError
 from stack.translate.object_names import full_name, scoped, stack_label
@@ -30,7 +31,7 @@ def deployable(loaded: Loaded, connect: Callable[[], EngineClient], *, strict: b
     Raises:
         ComposeError: all that would be refused, or with `strict` not applied, a line for each.
     """
-    wanted = stack_of(loaded, connect, strict=strict)
+    wanted = with_secret_values(stack_of(loaded, connect, strict=strict), loaded)
     report([*wanted.notes, *map(str, refusals(wanted) if strict else ())], strict=strict)
     if not strict:
         apply_rules(wanted, connect)
@@ -39,6 +40,8 @@ def deployable(loaded: Loaded, connect: Callable[[], EngineClient], *, strict: b
 
 def stack_of(loaded: Loaded, connect: Callable[[], EngineClient], *, strict: bool) -> StackSpec:
     """Translate a project; the cluster is asked only if it mounts paths of its own.
+
+    The result must pass `with_secret_values` before it is deployed.
 
     Raises:
         ComposeError: what no request can say, or a mounted path that cannot be deployed.

@@ -43,7 +43,8 @@ def _check_file_object(path: str, entry: Mapping, sources: tuple[str, ...]) -> N
         return
     if len(given) > 1:
         raise fail(entry.mark, path, f"{' and '.join(given)} are mutually exclusive")
-    if not given and "driver" not in entry.entries:
+    has_command = path.startswith("secrets") and "x-command" in entry.entries
+    if not given and not has_command and "driver" not in entry.entries:
         raise fail(entry.mark, path, f"needs one of {', '.join(sources)} or external")
 
 

@@ -632,7 +632,8 @@ ROOT = fields(
         "networks": map_of(_NETWORK),
         "volumes": map_of(_VOLUME, extensible=False),
         "secrets": map_of(
-            fields({**_CONFIG, "driver": TEXT, "driver_opts": OPTIONS}), extensible=False
+            fields({**_CONFIG, "driver": TEXT, "driver_opts": OPTIONS, "x-command": WORDS}),
+            extensible=False,
         ),
         "configs": map_of(fields({**_CONFIG, "content": also(TEXT, keep=True)}), extensible=False),
         "include": list_of(

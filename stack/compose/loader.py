@@ -47,6 +47,7 @@ from stack.compose.normalise import with_image_names
 from stack.compose.reader import Reader
 from stack.compose.resolve import Options, Resolved, project_name, resolve
 from stack.compose.service_reader import LoadContext, read_service
+from stack.compose.shell_words import has_operators
 from stack.compose.source import Source
 from stack.compose.structure import one_of
 from stack.compose.tree import Mapping, Notice, fail, is_null
@@ -196,6 +197,10 @@ def _file_object(key: str, reader: Reader, project: str, context: LoadContext) -
 def _content(reader: Reader, context: LoadContext) -> bytes | None:
     if reader.boolean("external"):
         return None  # an earlier file may have named a source
+    if reader.path.startswith("secrets") and reader.has("x-command"):
+        if not (words := reader.words("x-command")) or has_operators(words):
+            raise reader.fail("x-command", "needs a command, and has no shell: use [sh, -c, '…']")
+        return b"unknown"  # until `stack.deploy.secret_values` runs it
     if reader.has("file"):
         path = reader.string("file")
         content = context.read_file(path)

@@ -1,6 +1,6 @@
 """Fills in the variables and labels of services from the environment, env files and label files."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from stack.compose.env_file import read_env_text, read_raw_env_text
@@ -44,17 +44,23 @@ def check_encoding(node: Node, path: str) -> None:
     Raises:
         ComposeError: neither YAML nor the API can hold the value.
     """
+    for place, value in scalars(node, path):
+        if not is_utf8(value.text):
+            problem = "not valid UTF-8: check the variables and directory names in it"
+            raise fail(value.mark, place, problem)
+
+
+def scalars(node: Node, path: str) -> Iterator[tuple[str, Scalar]]:
+    """Yield all single values of a tree, each with its path."""
     match node:
         case Scalar():
-            if not is_utf8(node.text):
-                problem = "not valid UTF-8: check the variables and directory names in it"
-                raise fail(node.mark, path, problem)
+            yield path, node
         case Sequence():
             for index, item in enumerate(node.items):
-                check_encoding(item, f"{path}[{index}]")
+                yield from scalars(item, f"{path}[{index}]")
         case Mapping():
             for key, entry in node.entries.items():
-                check_encoding(entry.value, f"{path}.{key}" if path else key)
+                yield from scalars(entry.value, f"{path}.{key}" if path else key)
 
 
 def is_utf8(value: str) -> bool:

@@ -52,7 +52,7 @@ class Repository:
             return basic
         if token := self._login.get("registrytoken"):
             return f"Bearer {token}"
-        asked = dict(re.findall(r'(\w+)="([^"]*)"', challenge))
+        asked = dict(re.findall(r'(realm|service)="([^"]*)"', challenge))
         url, form = asked.get("realm", ""), None
         if url.partition(":")[0] not in {"https", self._scheme}:
             raise ValueError(f"it asks for the login at {url!r}, without TLS")

@@ -1,0 +1,69 @@
+"""Runs the ``x-command`` of secrets, and refuses values that SOPS has not decrypted.
+
+The loader does neither, because people check and print compose files that they do not trust.
+"""
+
+import base64
+import os
+import select
+import time
+from collections.abc import Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from stack.compose.keys import ROOT
+from stack.compose.loader import Loaded
+from stack.compose.reader import Reader
+from stack.compose.tree import fail
+from stack.compose.variables import scalars
+from stack.translate.stack_spec import StackSpec
+
+TIMEOUT_S: Final = 60
+_LIMIT_BYTES: Final = 512_000
+_SOPS: Final = "ENC[AES256_GCM,data:"
+
+
+def with_secret_values(wanted: StackSpec, loaded: Loaded) -> StackSpec:
+    """Return the stack with the output of each command in its secret, or raise `ComposeError`."""
+    for path, value in scalars(loaded.root.below("services"), "services"):
+        if _SOPS in value.text:
+            way_out = "take it from a variable, and deploy with --env-file <(sops -d FILE)"
+            raise fail(value.mark, path, f"is still encrypted by SOPS: {way_out}")
+    requests = {one["Name"]: dict(one) for one in wanted.secrets}
+    for key, secret in Reader(loaded.root, "", ROOT).below("secrets").children():
+        read, request = loaded.compose.secrets.get(key), requests.get(secret.string("name"))
+        if read is None or request is None:
+            continue
+        if _SOPS.encode() in (read.content or b""):
+            way_out = "write 'x-command: sops -d FILE', or deploy with --env-file <(sops -d FILE)"
+            raise fail(secret.node.mark, secret.path, f"is still encrypted by SOPS: {way_out}")
+        if command := secret.words("x-command"):
+            try:
+                request["Data"] = base64.b64encode(_output(command, loaded)).decode()
+            except (OSError, ValueError) as error:  # its arguments may be secret too
+                reason = getattr(error, "strerror", error)
+                raise secret.fail("x-command", f"{command[0]}: {reason}") from None
+    return replace(wanted, secrets=tuple(requests.values()))
+
+
+def _output(command: Sequence[str], loaded: Loaded) -> bytes:
+    """Return what a command prints, without one final line break. It may prompt on a terminal."""
+    from subprocess import DEVNULL, PIPE, Popen  # slow to import, and few projects need it
+
+    output, deadline_s = b"", time.monotonic() + TIMEOUT_S
+    stdin, env = None if os.isatty(0) else DEVNULL, loaded.environment
+    with Popen(command, 0, stdin=stdin, stdout=PIPE, cwd=loaded.directory, env=env) as process:
+        assert process.stdout is not None
+        try:
+            while time.monotonic() < deadline_s and len(output) <= _LIMIT_BYTES:
+                code, ready = process.poll(), select.select([process.stdout], [], [], 0.05)[0]
+                if ready and (chunk := process.stdout.read(_LIMIT_BYTES)):
+                    output += chunk
+                elif code == 0 and (output := output.removesuffix(b"\n")):
+                    return output
+                elif code is not None:
+                    raise ValueError(f"failed with exit code {code}" if code else "printed nothing")
+        finally:
+            process.kill()
+    raise ValueError(f"must end within {TIMEOUT_S} s and print less than {_LIMIT_BYTES} bytes")
