@@ -16,14 +16,14 @@ jobs:
         copy: [first, second]
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           fetch-depth: 0 # the version comes from the tag
           persist-credentials: false
       - run: scripts/package
       - name: The version is that of the tag
         run: test -f "dist/stackyard-${GITHUB_REF_NAME#v}.tar.gz"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: ${{ matrix.copy }}
           path: dist/
@@ -35,15 +35,15 @@ jobs:
         machine: [ubuntu-22.04, ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.machine }}
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v7
       - run: cmp first/SHA256SUMS second/SHA256SUMS
-      - name: The .deb makes a node
+      - name: The .deb makes a node # on the runners, `stack` is Haskell's
         run: |
           sudo apt-get update
           sudo apt-get install -y --no-install-recommends ./first/*_"$(dpkg --print-architecture)".deb
-          sudo stack cluster init --advertise-addr "$(hostname -I | cut -d ' ' -f 1)"
-          sudo stack node ls
-          sudo stack cluster leave --force
+          sudo stackyard cluster init --advertise-addr "$(hostname -I | cut -d ' ' -f 1)"
+          sudo stackyard node ls
+          sudo stackyard cluster leave --force
           sudo apt-get purge -y stackyard
 
   publish:
@@ -54,12 +54,13 @@ jobs:
       id-token: write # signs in the name of this workflow; there is no key to keep
       attestations: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v7
         with:
           name: first
           path: dist
       - run: cd dist && sha256sum --check SHA256SUMS
-      - uses: actions/attest-build-provenance@v2
+      - uses: actions/attest-build-provenance@v3
+        if: ${{ !github.event.repository.private }} # private ones need GitHub Enterprise Cloud
         with:
           subject-path: dist/*
       - env:
@@ -78,7 +79,7 @@ jobs:
     permissions:
       id-token: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v7
         with:
           name: first
           path: all

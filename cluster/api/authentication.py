@@ -13,6 +13,7 @@ import functools
 import os
 import pwd
 import socket
+import ssl
 import struct
 from typing import Any, Final, NamedTuple
 from urllib.parse import unquote
@@ -95,6 +96,12 @@ def is_administrator(transport: Any) -> bool:
     return transport.get_extra_info("ssl_object") is None or bool(
         transport.get_extra_info("peercert")
     )
+
+
+def is_token_port(http: web.BaseRequest) -> bool:
+    """Whether a request came to `token_port`, the only one whose TLS asks for no certificate."""
+    tls = http.get_extra_info("ssl_object")
+    return tls.context.verify_mode == ssl.CERT_NONE if tls else http.transport is None  # in doubt
 
 
 def is_local_administrator(transport: Any) -> bool:

@@ -24,6 +24,7 @@ from cluster.clock import Clock
 from cluster.engine.api_version import ApiVersion
 from cluster.engine.client import EngineClient, lines_of
 from cluster.errors import NotManager, Unavailable
+from cluster.model.token import DeployToken
 from cluster.model.units import Timestamp
 from cluster.store.change import StoredObject
 from cluster.store.transaction import ClusterStore
@@ -68,11 +69,13 @@ class ClusterEvents:
         self._clock = clock
         self._past: deque[ClusterEvent] = deque(maxlen=_KEPT)
         self._queues: set[EventQueue] = set()
+        self.tokens_changed = asyncio.Event()  # or the store came or went; for `token_port`
 
     async def run(self) -> None:
         """Follow the cluster's changes until cancelled."""
         while True:
             store = self._store()
+            self.tokens_changed.set()
             if store is not None:
                 await self._follow(store)
             else:
@@ -103,6 +106,7 @@ class ClusterEvents:
     async def _read(self, store: ClusterStore) -> None:
         async with store.subscribe() as feed:
             state = feed.start
+            self.tokens_changed.set()
             async for committed in feed:
                 known: dict[tuple[type, str], StoredObject] = {}
                 for change in committed.changes:
@@ -110,6 +114,8 @@ class ClusterEvents:
                     key = (type(item), item.id)
                     before = known.get(key) or state.table_of(item).get(item.id)
                     known[key] = item
+                    if isinstance(item, DeployToken):
+                        self.tokens_changed.set()
                     if (event := event_of(change, before, self._clock.now())) is not None:
                         self._publish(event)
                 state = committed.state

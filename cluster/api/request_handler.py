@@ -35,6 +35,7 @@ from cluster.api.authentication import (
     AuthenticationFailures,
     Caller,
     caller_of_connection,
+    is_token_port,
     origin_of,
     token_of,
 )
@@ -138,18 +139,19 @@ class RequestHandler:
 
     async def handle(self, http: web.BaseRequest) -> web.StreamResponse:
         """Answer a request, also one that has no credentials or ends in an error."""
-        if is_dashboard_file(http.rel_url.raw_path):
+        is_remote = is_token_port(http)
+        if is_dashboard_file(http.rel_url.raw_path) and not is_remote:
             return self._dashboard.answer(http)
         engine = self._context.engine
         served_there = await engine.newest_version()
         offered = offered_version(served_there)
         request = ApiRequest(http, common_version(served_there))
         try:
-            if request.path == SESSION and http.method != "GET":
+            if request.path == SESSION and http.method != "GET" and not is_remote:
                 response = await self._change_session(request)
             else:
                 # First: an unauthenticated client gets a 401, whatever else is wrong.
-                caller = await self._caller_of(request)
+                caller = await self._caller_of(request, is_remote=is_remote)
                 request.headers = await _common_headers(engine, str(offered))
                 await self._settle_version(request, offered)
                 response = await self._answer(request, caller)
@@ -184,7 +186,7 @@ class RequestHandler:
         if http.headers.get("Expect", "").lower() == "100-continue":
             await http.writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
 
-    async def _caller_of(self, request: ApiRequest) -> Caller:
+    async def _caller_of(self, request: ApiRequest, *, is_remote: bool) -> Caller:
         """Return the caller of a request.
 
         Raises:
@@ -204,6 +206,8 @@ class RequestHandler:
                 dashboard_session.check_sender(http, text, has_effect=has_effect)
             await self._context.node.ensure_current()
             token = self._authenticate(text)
+            if is_remote and token.remote_key is None:
+                raise Unauthenticated("this port takes only tokens that were created with --remote")
         except Unauthenticated as error:
             if text or "Sec-Fetch-Site" not in http.headers:  # it is asked before the sign-in
                 await self._failures.record(origin_of(http).place, str(error))

@@ -30,6 +30,7 @@ from cluster.api.routing import RouteTable
 from cluster.api.scrape_endpoint import HttpHandler, ScrapeConnection, only_metrics
 from cluster.api.tcp_endpoint import TcpEndpoint, serve_when_free
 from cluster.api.tls_protocol import TlsProtocol
+from cluster.api.token_port import serve_remote_tokens
 from cluster.api.versions import NEWEST, check_version
 from cluster.clock import Clock
 from cluster.engine.api_version import split_path
@@ -110,11 +111,12 @@ class ApiServer:
             http, context.engine, group, partial(_is_relayed, routes), partial(_is_handled, routes)
         )
         for_scrapes = ConnectionSettings(scrapes, context.engine, group)
-        limit, scrape_limit = ConnectionLimit(), ConnectionLimit()
+        limit, scrape_limit, token_limit = ConnectionLimit(), ConnectionLimit(), ConnectionLimit()
         refusals = RefusalLog(self.clock)
         loop = asyncio.get_running_loop()
         servers: list[asyncio.Server] = []
-        waiting: list[asyncio.Task[None]] = []
+        remote = partial(_protocol_of, settings=settings, limit=token_limit, refusals=refusals)
+        waiting = [group.create_task(serve_remote_tokens(context, remote), name="token port")]
         ports: list[int] = []
         try:
             for endpoint in tcp:

@@ -46,11 +46,12 @@ async def serve_when_free(
         if is_taken
         else f"see with 'ip address' whether this host has {endpoint.host}"
     )
+    option = "--metrics" if endpoint.is_for_metrics else "--host"
     log.error(
         "cannot serve on a TCP address yet",
         address=address,
         error=error.strerror or str(error),
-        remedy=f"{remedy}, or change {'--metrics' if endpoint.is_for_metrics else '--host'}",
+        remedy=f"{remedy}, or change {option}" if endpoint.host else remedy,
     )
     loop = asyncio.get_running_loop()
     while True:

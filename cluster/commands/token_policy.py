@@ -9,16 +9,18 @@ module for every container of a service.
 from collections.abc import Iterator
 from typing import Final
 
+from msgspec.structs import replace
+
 from cluster.commands.judged_members import unjudged_members
 from cluster.errors import PermissionDenied
 from cluster.model.constraint import parse
 from cluster.model.container import ContainerSpec, Mount
-from cluster.model.hooks import Run
-from cluster.model.service import EXTENSIONS_MEMBER, ServiceSpec
+from cluster.model.hooks import Run, runs_of
+from cluster.model.service import EXTENSIONS_MEMBER, ServiceSpec, task_extensions
 from cluster.model.stack import stack_of
 from cluster.model.token import GRANTABLE, HTTP, WORKERS_ONLY, DeployToken
 from cluster.rules.containers import CONTAINER
-from cluster.rules.extensions import PLACE
+from cluster.rules.extensions import PLACE, decode_extensions
 from stack.engine_api.extensions import ContainerExtensions, routes_of
 from stack.engine_api.well_known import PREDEFINED_NETWORKS
 
@@ -66,6 +68,15 @@ def check_permissions(token: DeployToken, run: Run) -> None:
                 f"({GRANTABLE[permission]}): leave it out, or let an administrator make a token "
                 f"with --allow {permission}"
             ).at(place)
+
+
+def permissions_for(spec: ServiceSpec) -> Iterator[str]:
+    """Yield the permissions that a token needs to deploy a service, given as clients send it."""
+    extensions = task_extensions(decode_extensions(spec.labels), spec.ports)
+    template = replace(spec.task_template, extensions=extensions)
+    yield from (HTTP + route.name for route in routes_of(spec.labels))
+    for run in runs_of(replace(spec, task_template=template)):
+        yield from (permission for permission, _, _ in _needed_permissions(run.spec))
 
 
 def _avoids_managers(spec: ServiceSpec) -> bool:

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from cluster.commands.files import FILE_KINDS, files_of_kind, references_to
 from cluster.commands.name_owners import OtherStacks
 from cluster.commands.token_policy import check_permissions
+from cluster.commands.tokens import remote_key
 from cluster.errors import PermissionDenied
 from cluster.model.cluster import Cluster
 from cluster.model.hooks import Run, runs_of
@@ -33,7 +34,7 @@ from cluster.store.proxy import stored_directories
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.extensions import dependencies_of
-from stack.engine_api.well_known import PREDEFINED_NETWORKS
+from stack.engine_api.well_known import PREDEFINED_NETWORKS, TOKEN_PORT
 
 _CHANGED_WITH_PATHS = ("meta", "path_homes", "stored_format", "format_reason")
 _NAMING = re.compile(
@@ -132,7 +133,7 @@ def check_service(
         try:
             check_permissions(token, run)
             _check_uses(state, run, token, others)
-            _check_entry_ports(state, run, token)
+            _check_reserved_ports(state, run, token)
         except PermissionDenied as error:
             error.at(f"{PLACE}.pre_start[{number - 1}]: {error.place}" if number else error.place)
             raise
@@ -257,9 +258,12 @@ def _check_uses(state: ClusterState, run: Run, token: DeployToken, others: Other
                 ).at(f"{CONTAINER}.{kind.title()}s[{number}]")
 
 
-def _check_entry_ports(state: ClusterState, run: Run, token: DeployToken) -> None:
-    """Keep a token from answering for all names while the cluster's entry is down."""
+def _check_reserved_ports(state: ClusterState, run: Run, token: DeployToken) -> None:
+    """Keep a token from taking a port of the reverse proxy, or of a manager, while that is down."""
     for number, port in enumerate(run.spec.ports if "ports" not in token.allowed else ()):
+        if port.published_port == TOKEN_PORT and remote_key(state):
+            what = f"give {run.name} port {TOKEN_PORT}, which is that of remote tokens"
+            raise denied(token, what, "publish another one").at(f"EndpointSpec.Ports[{number}]")
         if (
             port.published_port in {80, 443}
             and port.protocol != "udp"

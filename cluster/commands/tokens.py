@@ -16,15 +16,17 @@ from msgspec.structs import replace
 from cluster.errors import AlreadyExists, InvalidArgument, NotFound, Unauthenticated
 from cluster.model.ids import NewId, TokenId
 from cluster.model.meta import Meta
-from cluster.model.token import GRANTABLE, HTTP, READ_ONLY, WORKERS_ONLY, DeployToken
+from cluster.model.token import GRANTABLE, HTTP, READ_ONLY, WORKERS_ONLY, DeployToken, RemoteKey
 from cluster.model.units import Timestamp
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.well_known import TOKEN_PORT
 
 _TEXT: Final = re.compile(r"stk_([0-9a-z]{25})_([0-9a-z]{25})")
 _NAME: Final = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,62}")
 _PATTERN: Final = re.compile(r"[a-zA-Z0-9*][a-zA-Z0-9_.*-]{0,62}")
 _DOMAIN: Final = re.compile(rf"{HTTP}(?:\*\.)?[a-z0-9][a-z0-9.-]{{,126}}[a-z0-9]")
+_HOST: Final = re.compile(r"(?ai)[\w-]{1,63}(\.[\w-]{1,63}){,9}|([\da-f]{,4}:){2,7}[\da-f]{,4}")
 _NO_DIGEST: Final = hashlib.sha256(b"").hexdigest()
 
 
@@ -98,6 +100,28 @@ def create_token(
     )
     tx.create(token.with_secret(_digest(secret)))
     return Credential(token_id, f"stk_{token_id}_{secret}")
+
+
+def make_remote(tx: Transaction, text: str, new_key: RemoteKey, addresses: tuple[str, ...]) -> None:
+    """Make a token valid on the port for remote tokens; only the first one gets `new_key`.
+
+    Raises:
+        InvalidArgument: an address is invalid, or a service publishes the port.
+    """
+    for host in addresses:
+        if not _HOST.fullmatch(host):
+            raise InvalidArgument(f"Addresses: {host!r}: use a name or IP address without a port")
+    for spec in (service.spec for service in tx.state.services):
+        if any(port.published_port == TOKEN_PORT for port in spec.ports):
+            problem = f"service {spec.name} publishes port {TOKEN_PORT}, which remote tokens need"
+            raise InvalidArgument(f"Remote: {problem}: give it another one")
+    key = remote_key(tx.state) or new_key
+    tx.update(replace(find_token(tx.state, text), remote_key=key, addresses=addresses))
+
+
+def remote_key(state: ClusterState) -> RemoteKey | None:
+    """Return the key of the port for remote tokens, None if there is no such token."""
+    return next((token.remote_key for token in state.tokens if token.remote_key), None)
 
 
 def rotate_token(

@@ -46,6 +46,17 @@ _READER: Final = "reader:"
 no secret matches it, and so refuse its holder instead of taking him for one who deploys."""
 
 
+class RemoteKey(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """The TLS key that managers use on the port for remote tokens; all of these have the same."""
+
+    certificate_pem: str
+    key_pem: str
+
+    def __repr__(self) -> str:
+        """Leave the key out."""
+        return "RemoteKey(...)"
+
+
 class DeployToken(
     ObjectStruct, frozen=True, kw_only=True, gc=False, tag="deploy token", tag_field="kind"
 ):
@@ -63,6 +74,8 @@ class DeployToken(
     until: Timestamp = Timestamp(0)  # 0 for never
     allowed: tuple[str, ...] = ()  # permissions of `GRANTABLE`, and `WORKERS_ONLY`; or `READ_ONLY`
     networks: tuple[str, ...] = ()  # names of networks outside its stacks that services may join
+    remote_key: RemoteKey | None = None  # only a remote token has it
+    addresses: tuple[str, ...] = ()  # for the text of a remote token, instead of the managers' own
 
     @property
     def is_read_only(self) -> bool:

@@ -7,10 +7,11 @@ import os
 import ssl
 
 from cluster.ca.credentials import NodeCredentials
+from cluster.model.token import RemoteKey
 
 
-def server_context(credentials: NodeCredentials) -> ssl.SSLContext:
-    """Return a context with the node's certificate that requires none of the client."""
+def server_context(credentials: NodeCredentials | RemoteKey) -> ssl.SSLContext:
+    """Return a context with this certificate that requires none of the client."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.num_tickets = 0  # no client resumes a session

@@ -31,6 +31,8 @@ ADDED: Final[Mapping[str, tuple[int, str]]] = {
     "VolumeHome.failover_error": (2, "failover"),
     "TaskExtensions.has_http": (2, "domains"),
     "Cluster.receivers": (3, "alerts"),
+    "DeployToken.remote_key": (3, "remote tokens"),
+    "DeployToken.addresses": (3, "remote tokens"),
     "Cluster.path_homes": (3, "the nodes of bind mounts"),
     "ContainerExtensions.project_files": (3, "files of a project"),
     "ContainerExtensions.volume_fills": (3, "files of a project"),

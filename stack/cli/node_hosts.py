@@ -195,12 +195,14 @@ def _raise_failures(fleet: Fleet, hosts: list[Host]) -> None:
         raise StackError(f"failed on {', '.join(failed)}: the same command finishes the work")
 
 
-def open_fleet() -> Fleet:
+def open_fleet(*, err: bool = False) -> Fleet:
     """Return a fleet that prints its progress, and asks on the terminal if there is one."""
     from stack.hosts.fleet import Fleet  # slow to import
 
     return Fleet(
-        lambda name, text: say(f"{name}  {one_line(text)}"), _password, may_ask=sys.stdin.isatty()
+        lambda name, text: say(f"{name}  {one_line(text)}", err=err),
+        _password,
+        may_ask=sys.stdin.isatty(),
     )
 
 

@@ -27,8 +27,12 @@ from stack.translate.object_names import stack_label
 from stack.translate.stack_spec import StackSpec
 
 
-def stack_with_paths(loaded: Loaded, client: EngineClient, *, strict: bool) -> StackSpec:
+def stack_with_paths(
+    loaded: Loaded, client: EngineClient, *, strict: bool, is_remote: bool = False
+) -> StackSpec:
     """Translate a project for this cluster, and print what is new about its paths.
+
+    With `is_remote` the result is that of a machine that is not a node.
 
     Raises:
         ComposeError: a path cannot be deployed, or with `strict` there is a warning.
@@ -39,7 +43,7 @@ def stack_with_paths(loaded: Loaded, client: EngineClient, *, strict: bool) -> S
         return translated(loaded)
     disk = ProjectDisk(loaded.directory, loaded.root.mark.file)
     layout = Layout(compose, loaded.directory, disk, _facts(client, compose.name))
-    decide(layout, _OwnNode(client).find)
+    decide(layout, (lambda *_: "") if is_remote else _OwnNode(client).find)
     compose = mounted(layout)
     notes = [one for one in dict.fromkeys(layout.notes) if one.is_news]
     keys = [one.path.key for one in layout.uses]

@@ -5,11 +5,13 @@ import re
 import click
 
 from stack.console.command_context import pass_client, print_warnings
+from stack.console.option_groups import repeated_option
 from stack.console.output.tables import Listing, age, list_options
+from stack.console.project import ProjectOptions, source_options
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
-from stack.errors import UsageError
+from stack.errors import StackError, UsageError
 
 _COLUMNS = {
     "Name": "NAME",
@@ -18,6 +20,7 @@ _COLUMNS = {
     "Networks": "NETWORKS",
     "Created": "CREATED",
     "Expires": "EXPIRES",
+    "Remote": "REMOTE",
 }
 _ROOT = "gives root access to every node to anyone who has the token"
 _AMOUNTS = {
@@ -51,12 +54,17 @@ def token() -> None:
 
 @token.command("create")
 @click.argument("name")
+@repeated_option(
+    "--stack NAME", "Stack that it may deploy; '*' matches any characters. Repeatable.", "stacks"
+)
 @click.option(
-    "--stack",
-    "stacks",
-    multiple=True,
-    metavar="NAME",
-    help="Stack that the token may deploy; '*' matches any characters. Repeatable.",
+    "--remote",
+    is_flag=True,
+    help="Include the managers' addresses and key fingerprint, so that STACK_TOKEN is all that a "
+    "pipeline needs. Managers then listen on TCP port 2374, which is opened in their firewalls.",
+)
+@repeated_option(
+    "--address HOST", "With --remote: public name or address of a manager. Repeatable.", "addresses"
 )
 @click.option(
     "--read-only",
@@ -77,15 +85,10 @@ def token() -> None:
     "of the reverse proxy or with '*.' for its subdomains. workers-only is a restriction: no tasks "
     "on managers. Repeatable.",
 )
-@click.option(
-    "--network",
-    "networks",
-    multiple=True,
-    metavar="NAME",
-    help="External network that its services may join. Repeatable.",
-)
+@repeated_option("--network NAME", "External network that it may use. Repeatable.", "networks")
+@source_options
 @pass_client
-def create(
+def create(  # noqa: PLR0913 (one for each option)
     client: EngineClient,
     name: str,
     *,
@@ -94,11 +97,17 @@ def create(
     expires: str | None,
     allow: tuple[str, ...],
     networks: tuple[str, ...],
+    remote: bool,
+    addresses: tuple[str, ...],
+    project: ProjectOptions,
 ) -> None:
     """Create a token and print it. It cannot be shown again.
 
-    It needs --stack or --read-only. Store it where only the job that uses it can read it.
+    It needs --stack or --read-only. With -c, and only then, it reads a compose file and grants the
+    permissions and networks that the file needs. Store it where only its job can read it.
     """
+    if addresses and not remote:
+        raise UsageError("--address needs --remote")
     if read_only and (stacks or allow or networks):
         raise UsageError("--read-only: leave --stack, --allow and --network out")
     if not (read_only or stacks):
@@ -108,10 +117,25 @@ def create(
     request: Json = {"Name": name, "Stacks": stacks, "Allow": allow, "Networks": networks}
     if read_only:
         request["ReadOnly"] = True
+    if remote:
+        request |= {"Remote": True, "Addresses": addresses}
+    if project.files:
+        from stack.cli.token_project import planned_stack  # slow to import
+
+        wanted = planned_stack(client, project, stacks)
+        request |= {"Services": wanted.services, "Networks": networks + wanted.external_networks}
     if expires is not None:
         request["Until"] = _expiry(expires, client)
-    say(client.create_token(request))
+    made = client.create_token(request)
+    if (remote or project.files) and "Fingerprint" not in made:
+        client.remove_token(name)
+        raise StackError("--remote and -c need newer managers: run `stack cluster upgrade`")
+    if project.files:
+        allow = made["Allow"]
+        grants = [f"--allow {one}" for one in allow] + [f"--network {n}" for n in made["Networks"]]
+        say(f"Granted: {' '.join([*(f'--stack {one}' for one in stacks), *grants])}", err=True)
     print_warnings(f"--allow {word} {_AMOUNTS[word]}" for word in allow if word in _AMOUNTS)
+    _print_token(client, made)
 
 
 @token.command("ls")
@@ -134,6 +158,7 @@ def ls(client: EngineClient, *, listing: Listing) -> None:
             "Expires": "disabled"
             if one.get("Disabled")
             else one["ExpiresAt"][:19].replace("T", " ") or "never",
+            "Remote": "yes" if one.get("Fingerprint") else "",
         }
         for one in found
     ]
@@ -147,7 +172,7 @@ def ls(client: EngineClient, *, listing: Listing) -> None:
 def rotate(client: EngineClient, name: str, *, expires: str | None) -> None:
     """Replace a deploy token and print the new one. The old one is invalid at once."""
     request: Json = {} if expires is None else {"Until": _expiry(expires, client)}
-    say(client.rotate_token(name, request))
+    _print_token(client, client.rotate_token(name, request))
 
 
 @token.command("confirm")
@@ -172,6 +197,15 @@ def rm(client: EngineClient, names: tuple[str, ...]) -> None:
     for name in names:
         client.remove_token(name)
         say(name)
+
+
+def _print_token(client: EngineClient, made: Json) -> None:
+    if made.get("Fingerprint"):
+        from stack.cli.remote_token import hand_out  # slow to import
+
+        hand_out(client, made)
+    else:
+        say(made["Token"])
 
 
 def _expiry(duration: str, client: EngineClient) -> int:

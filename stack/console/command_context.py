@@ -23,6 +23,7 @@ _OF_WORKERS = "Worker nodes can't be used"
 """What only workers say, in the words of Docker."""
 
 _NO_MANAGER = "is not a swarm manager"
+_IS_REMOTE = "stack.has_remote_token"
 
 
 def api_client(ctx: click.Context) -> EngineClient:
@@ -53,12 +54,15 @@ def new_client(ctx: click.Context) -> EngineClient:
 
     file = ctx.find_root().params.get("token_file")
     token = (read_text(file).strip() or "-") if file else ""
-    url = remembered_host(given_host(ctx), os.environ, given_context(ctx))
-    if url and not ctx.resilient_parsing:  # a completion has no time for a second manager
+    host, context = given_host(ctx), given_context(ctx)
+    client = EngineClient.at(host, token, context)
+    ctx.meta[_IS_REMOTE] = bool(client.endpoint.managers)
+    follows = ctx.meta[_IS_REMOTE] or remembered_host(host, os.environ, context)
+    if follows and not ctx.resilient_parsing:  # a completion has no time for a second manager
         from stack.console.remembered_manager import FollowingClient
 
-        return FollowingClient.at(url, token)
-    return EngineClient.at(given_host(ctx), token, given_context(ctx))
+        return FollowingClient(client.endpoint)
+    return client
 
 
 def given_host(ctx: click.Context) -> str | None:
@@ -87,7 +91,14 @@ def add_server_notes(error: StackError, ctx: click.Context) -> None:
     """
     if isinstance(error, Unavailable) and _OF_WORKERS in str(error):
         _add_managers(error, ctx)
-    if not isinstance(error, EngineUnreachable | NotFound | Unavailable):
+    if ctx.meta.get(_IS_REMOTE) and isinstance(error, EngineUnreachable):
+        error.add_note(
+            "The token names these managers: check that firewalls let the port through, and that"
+            " `stack token ls` lists the token; `stack token rotate NAME` prints a current one"
+        )
+    if ctx.meta.get(_IS_REMOTE) or not isinstance(
+        error, EngineUnreachable | NotFound | Unavailable
+    ):
         return
     from stack.engine.endpoint import add_context_note, remembered_host  # as in `new_client`
     from stack.engine.own_cluster import cluster_file

@@ -1,4 +1,4 @@
-"""Follows the cluster that this machine remembers from one manager to the next.
+"""Follows the cluster that this machine remembers, or a remote token names, across its managers.
 
 `stack.engine.own_cluster` keeps the managers. A cluster is recognized by their node IDs: its own ID
 would not do, as a backup that was restored for a rehearsal has the same.
@@ -14,7 +14,7 @@ from stack.engine.client import EngineClient
 from stack.engine.endpoint import Endpoint, find_address, remembered_host
 from stack.engine.own_cluster import cluster_file, known_managers, remember_cluster
 from stack.engine.payloads import Node
-from stack.errors import EngineUnreachable, StackError, Unavailable, UsageError
+from stack.errors import EngineError, EngineUnreachable, StackError, Unavailable, UsageError
 from stack.hosts.destination import SSH_LABEL, address_of, parse_destination
 
 _CONNECT_TIMEOUT_S = 8  # if there are other managers
@@ -25,7 +25,7 @@ class FollowingClient(EngineClient):
 
     def __init__(self, endpoint: Endpoint) -> None:
         super().__init__(endpoint)
-        self._known = known_managers(os.environ)
+        self._known = ("", {}) if endpoint.managers else known_managers(os.environ)
 
     def request(self, method: str, path: str, *arguments: Any, **options: Any) -> Any:
         """Send a request; only a GET is repeated if the connection is lost."""
@@ -50,11 +50,12 @@ class FollowingClient(EngineClient):
 
     def _choose(self) -> None:
         """Take the first manager that has a leader, or else the first host that can say why not."""
-        first, others = self.endpoint, self._known[1].values()
-        timeout_s = _CONNECT_TIMEOUT_S if len(others) > 1 else 0
+        first = self.endpoint
+        others = [replace(first, address=host) for host in first.managers]
+        others += [find_address(url, os.environ) for url in self._known[1].values() if url]
+        timeout_s = _CONNECT_TIMEOUT_S if len(others) > 1 or first.managers else 0
         failures, answering = [], []
-        for url in dict.fromkeys([first.url, *filter(None, others)]):
-            found = find_address(url, os.environ)
+        for url, found in {one.url: one for one in (first, *others)}.items():
             self.endpoint = replace(found, token=first.token, connect_timeout_s=timeout_s)
             try:
                 if self._learn():
@@ -62,6 +63,8 @@ class FollowingClient(EngineClient):
                 failures.append(f"{url} is no manager, is locked or has no leader")
                 answering.append(self.endpoint)
             except StackError as error:
+                if first.managers and isinstance(error, EngineError) and error.status == 401:
+                    raise  # all managers would say the same
                 failures.append(one_line(str(error)))
             self.close()
             self._prefix = ""
@@ -79,6 +82,8 @@ class FollowingClient(EngineClient):
             EngineUnreachable: it does not respond, or manages another cluster.
         """
         super()._version()
+        if self.endpoint.managers:
+            return True  # its key proves the cluster, and it accepts a token only with a leader
         url, known = self.endpoint.url, self._known[1]
         try:
             nodes = super().request("GET", "/nodes", {"filters": {"role": ["manager"]}})

@@ -285,14 +285,14 @@ class EngineClient(Connection):
         """List deploy tokens, without the tokens themselves."""
         return self._list("/stackyard/tokens")
 
-    def create_token(self, request: Json) -> str:
-        """Create a deploy token and return it; it cannot be retrieved later."""
-        return self.request("POST", "/stackyard/tokens/create", body=request)["Token"]
+    def create_token(self, request: Json) -> Json:
+        """Create a deploy token and return it; its text, in "Token", cannot be retrieved later."""
+        return self.request("POST", "/stackyard/tokens/create", body=request)
 
-    def rotate_token(self, name: str, request: Json) -> str:
+    def rotate_token(self, name: str, request: Json) -> Json:
         """Replace a deploy token and return the new one."""
         path = f"/stackyard/tokens/{quote(name, safe='')}/rotate"
-        return self.request("POST", path, body=request)["Token"]
+        return self.request("POST", path, body=request)
 
     def confirm_token(self, name: str) -> None:
         """Enable a disabled deploy token."""

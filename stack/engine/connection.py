@@ -292,7 +292,7 @@ class Connection:
     def _unreachable(self, error: Exception) -> EngineUnreachable:
         endpoint, reason = self.endpoint, reason_of(error)
         self._prefix = ""  # another server may answer next
-        if endpoint.scheme == "ssh":
+        if endpoint.scheme == "ssh" or endpoint.managers:
             return EngineUnreachable(f"cannot connect to {endpoint.url}: {reason}")
         if endpoint.scheme == "unix" and isinstance(error, PermissionError):
             hint = "only root and the socket's group have access: try sudo"

@@ -12,6 +12,7 @@ from urllib.parse import urlsplit
 from stack.engine import dial
 from stack.engine.docker_contexts import DEFAULT, config_directory, current_context, read_context
 from stack.engine.own_cluster import own_cluster
+from stack.engine_api.well_known import TOKEN_PORT
 from stack.errors import UsageError
 
 STACKD_SOCKET = dial.STACKD_SOCKET
@@ -32,7 +33,9 @@ class Endpoint:
     token: str = ""  # a deploy token
     user: str = ""  # for SSH; "" for ssh's default
     path: str = ""  # of the socket on the other host; "" for the default there
-    connect_timeout_s: int = 0  # for SSH; 0 for the default
+    connect_timeout_s: int = 0  # 0 for the default
+    fingerprint: str = ""  # SHA-256 of the only certificate that the server may have
+    managers: tuple[str, ...] = ()  # the hosts that a remote token names
 
     @property
     def url(self) -> str:
@@ -71,9 +74,9 @@ class FollowedContext:
 def find_endpoint(host: str | None, environment: Mapping[str, str], context: str = "") -> Endpoint:
     """Choose the endpoint.
 
-    The first of these that is set decides: the given host or context, DOCKER_HOST, DOCKER_CONTEXT,
-    the `remembered_host`, the current context, stackd's socket where that runs or is installed, the
-    engine's socket. The context "default" stands for DOCKER_HOST and the sockets.
+    The first of these that is set decides: the given host or context, a remote token, DOCKER_HOST,
+    DOCKER_CONTEXT, the `remembered_host`, the current context, stackd's socket where that runs or
+    is installed, the engine's socket. The context "default" stands for DOCKER_HOST and the sockets.
 
     Args:
         host: the value of -H, or None.
@@ -84,15 +87,14 @@ def find_endpoint(host: str | None, environment: Mapping[str, str], context: str
     Raises:
         UsageError: the host or context is invalid, or a token would be sent without verified TLS.
     """
+    token, fingerprint, managers = _parse_token(environment.get("STACK_TOKEN", "").strip())
+    if managers and host is None and not context:
+        first = Endpoint("tcp", managers[0], TOKEN_PORT, tls=True, verify=False, token=token)
+        return replace(first, fingerprint=fingerprint, managers=managers)
     host = remembered_host(host, environment, context) or host
     endpoint = find_address(host, environment, context)
-    token = environment.get("STACK_TOKEN", "").strip()
     if not token:
         return endpoint
-    if not re.fullmatch("stk_[0-9a-z]+_[0-9a-z]+", token):
-        raise UsageError(
-            "invalid deploy token: use it as 'stack token create' printed it, from stk_ to its end"
-        )
     is_here = endpoint.scheme != "tcp" or endpoint.address in ("127.0.0.1", "::1", "localhost")
     if not is_here and not (endpoint.tls and endpoint.verify):
         followed = followed_context(host, environment, context)
@@ -106,6 +108,17 @@ def find_endpoint(host: str | None, environment: Mapping[str, str], context: str
             f"deploy tokens are not sent to {endpoint.address} without verified TLS: {remedy}"
         )
     return replace(endpoint, token=token)
+
+
+def _parse_token(text: str) -> tuple[str, str, tuple[str, ...]]:
+    """Return the token in a text, if any, and the fingerprint and the hosts of a remote one."""
+    found = re.fullmatch(r"(stk_[0-9a-z]+_[0-9a-z]+|$)(?:\.([0-9a-f]{64})@([\w.:+-]+))?", text)
+    hosts = tuple(found[3].split("+")) if found and found[3] else ()
+    if not found or not all(map(_is_host, hosts)):
+        raise UsageError(
+            "invalid deploy token: use it as 'stack token create' printed it, from stk_ to its end"
+        )
+    return found[1], found[2] or "", hosts
 
 
 def remembered_host(host: str | None, environment: Mapping[str, str], context: str = "") -> str:

@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import Final
 
 from stack.engine.endpoint import Endpoint
-from stack.engine.transport import open_socket, tls_context
+from stack.engine.transport import check_fingerprint, open_socket, tls_context
 
 _CHUNK_BYTES: Final = 64 * 1024
 
@@ -84,7 +84,7 @@ class RawStream:
 class TlsStream(RawStream):
     """The same over TLS."""
 
-    def __init__(self, opened: socket.socket, context: ssl.SSLContext, host: str) -> None:
+    def __init__(self, opened: socket.socket, endpoint: Endpoint) -> None:
         """Shake hands.
 
         Raises:
@@ -92,6 +92,7 @@ class TlsStream(RawStream):
         """
         super().__init__(opened)
         self._incoming, self._sealed = ssl.MemoryBIO(), ssl.MemoryBIO()
+        context, host = tls_context(endpoint), endpoint.address
         self._tls = context.wrap_bio(self._incoming, self._sealed, server_hostname=host)
         while True:
             try:
@@ -101,6 +102,7 @@ class TlsStream(RawStream):
                 self._receive()
             else:
                 break
+        check_fingerprint(endpoint, self._tls.getpeercert(binary_form=True), opened)
         self._send_sealed()
 
     def recv(self, size: int) -> bytes:
@@ -165,7 +167,7 @@ def open_stream(endpoint: Endpoint) -> RawStream:
     if not endpoint.tls:
         return RawStream(opened)
     try:
-        return TlsStream(opened, tls_context(endpoint), endpoint.address)
+        return TlsStream(opened, endpoint)
     except BaseException:
         opened.close()
         raise

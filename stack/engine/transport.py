@@ -39,10 +39,23 @@ def open_socket(endpoint: Endpoint) -> socket.socket:
         opened.settimeout(TIMEOUT_S)
         return opened
     context = tls_context(endpoint) if endpoint.tls else None
-    opened = socket.create_connection((endpoint.address, endpoint.port), TIMEOUT_S)
+    timeout_s = endpoint.connect_timeout_s or TIMEOUT_S
+    opened = socket.create_connection((endpoint.address, endpoint.port), timeout_s)
     opened.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    # `wrap_socket` takes the socket over, and closes it if the handshake fails.
-    return context.wrap_socket(opened, server_hostname=endpoint.address) if context else opened
+    if context:  # `wrap_socket` takes the socket over, and closes it if the handshake fails
+        opened = context.wrap_socket(opened, server_hostname=endpoint.address)
+        check_fingerprint(endpoint, opened.getpeercert(binary_form=True), opened)
+    opened.settimeout(TIMEOUT_S)
+    return opened
+
+
+def check_fingerprint(endpoint: Endpoint, certificate: bytes | None, opened: socket.socket) -> None:
+    """Close the socket and raise an `OSError` if a remote token names another certificate."""
+    from hashlib import sha256  # most connections have no TLS
+
+    if endpoint.fingerprint not in ("", sha256(certificate or b"").hexdigest()):
+        opened.close()
+        raise OSError("its key does not have the token's fingerprint, so the token was not sent")
 
 
 def _unix_socket(path: str) -> socket.socket:

@@ -21,7 +21,7 @@ from stack.hosts.host import Host, HostError
 from stack.hosts.nodes import change_pending_managers, change_spec
 from stack.hosts.package import Packages
 from stack.hosts.ports import CONTROL, VOLUMES, Peer, PortCheck, Ports
-from stack.hosts.steps import apt_step, checked_address, membership, node_of, step
+from stack.hosts.steps import apt_step, checked_address, membership, node_of, open_token_port, step
 
 
 class Request(NamedTuple):
@@ -261,6 +261,8 @@ class Addition:
         change_spec(client, node["ID"], {SSH_LABEL: str(host.destination)}, Role=role)
         if role == "manager":
             self._allow_login(host)
+            if any(token.get("Fingerprint") for token in client.tokens()):
+                open_token_port(host, self._peers[host].address)
 
         def is_ready() -> bool:
             node.update(client.node(node["ID"]))

@@ -8,6 +8,7 @@ from typing import Final
 
 from stack.deploy.poller import Poller
 from stack.engine.payloads import Json, Node
+from stack.engine_api.well_known import TOKEN_PORT
 from stack.hosts.destination import THIS_HOST, remembered_destination
 from stack.hosts.host import Host, HostError
 
@@ -38,6 +39,12 @@ def apt_step(host: Host, name: str, *values: str, patience_s: float) -> str:
 
     Poller().wait_until(is_done, lambda: HostError(f"apt is locked: {locked[-1]}"), patience_s)
     return said[0]
+
+
+def open_token_port(host: Host, address: str) -> None:
+    """Open the port for remote tokens in a manager's firewall, unless that has a rule for it."""
+    if opened := step(host, "open_firewall", address, f"{TOKEN_PORT}/tcp", "any"):
+        host.say(f"{opened}: opened {TOKEN_PORT}/tcp to all addresses")
 
 
 def membership(host: Host) -> Json:

@@ -71,6 +71,7 @@ python() {
 
 # Opens ports to some addresses, and prints the firewall's name if that was new.
 # $1: the host's own address, $2: ports as 2377/tcp, then the addresses.
+# "any" stands for all addresses, unless the owner has a rule for the port, which may be narrower.
 open_firewall() {
     own=$1 ports=$2
     shift 2
@@ -88,6 +89,7 @@ open_firewall() {
     for peer; do
         for port in $ports; do
             if echo "$rules" | grep -qF "$(rule $kind "$peer" "$port")"; then continue; fi
+            if [ "$peer" = any ] && echo "$rules" | grep -qE "[ \",]${port%/*}([ \",/]|$)"; then continue; fi
             note firewall "$peer $port $kind $zone"
             change_rule add "$peer" "$port" $kind "$zone"
             echo $kind
@@ -118,8 +120,9 @@ close_firewall() {
 
 rule() {
     case $2 in *:*) family=ipv6 ;; *) family=ipv4 ;; esac
-    case $1 in
-        ufw) echo "allow from $2 to any port ${3%/*} proto ${3#*/}" ;;
+    case $1-$2 in
+        ufw-*) echo "allow from $2 to any port ${3%/*} proto ${3#*/}" ;;
+        *-any) echo "rule port port=\"${3%/*}\" protocol=\"${3#*/}\" accept" ;;
         *) echo "rule family=\"$family\" source address=\"$2\" port port=\"${3%/*}\" protocol=\"${3#*/}\" accept" ;;
     esac
 }

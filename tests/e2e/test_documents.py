@@ -6,15 +6,16 @@ import os
 import re
 import shutil
 import subprocess
+import sys
 import tarfile
 from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Any
 
 import pytest
 import yaml
 
 from tests.support.certificates import TestAuthority
+from tests.support.github_action import Job, run_action
 from tests.support.small_image import SMALL, import_small
 from tests.support.ssh_server import ssh_server
 from tests.support.typed_commands import INSTALL, blocks, commands, replaced
@@ -159,53 +160,67 @@ def test_the_commands_for_pipelines_work(desk: Desk, tls: Path, tmp_path: Path) 
             else:
                 path = f"{tmp_path / 'ssh/bin'}:{ROOT / '.venv/bin'}:{os.environ['PATH']}"
                 desk.run(text, {"PATH": path})
+    desk.run("stack token rm ci internal")
+
+
+@pytest.fixture(scope="module")
+def action(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A copy of the repository as a runner gets it; installed here, as the lab reaches no PyPI."""
+    copy = tmp_path_factory.mktemp("action")
+    for name in ("stack", "cluster", "packaging"):
+        shutil.copytree(ROOT / name, copy / name, ignore=shutil.ignore_patterns("__pycache__"))
+    for name in ("pyproject.toml", "requirements.lock", "README.md", "LICENSE"):
+        shutil.copy(ROOT / name, copy)
+    env = {**os.environ, "STACKYARD_PYTHON": sys.executable, "GITHUB_PATH": ""}
+    subprocess.run([copy / "packaging/ci/install.sh"], env=env, check=True)
+    return copy
+
+
+@pytest.fixture
+def remote_token(desk: Desk) -> Iterator[str]:
+    yield desk.run(blocks("docs/ci.md", "sh")[0]).strip()
     desk.run("stack token rm ci")
 
 
-def test_the_github_actions_job_works(desk: Desk, tls: Path) -> None:
+def test_the_github_action_builds_deploys_and_says_why_it_fails(
+    desk: Desk, action: Path, remote_token: str
+) -> None:
     [document] = [b for b in blocks("docs/ci.md", "yaml") if "runs-on" in b]
-    secrets = {
-        "DB_PASSWORD": PASSWORD,
-        "STACK_CA": (tls / "ca.pem").read_text(),
-        "STACK_CERT": (tls / "cert.pem").read_text(),
-        "STACK_KEY": (tls / "key.pem").read_text(),
-    }
-    known = {f"secrets.{name}": value for name, value in secrets.items()}
-    known["github.workspace"] = str(desk.directory)
+    given = yaml.safe_load(document)["jobs"]["deploy"]["steps"][-1]["with"]
 
-    def filled(text: str) -> str:
-        text = text.replace("manager.example.net", desk.cluster.address(MANAGER))
-        return re.sub(r"\$\{\{ (.*?) \}\}", lambda found: known[found[1]], text)
+    def job(command: str, **inputs: str) -> Job:
+        (desk.directory / "Dockerfile").write_text(f"FROM {SMALL}\nCMD {command}\n")
+        inputs = {**given, "token": remote_token, **inputs}
+        return run_action(action, desk.directory, inputs, desk.cluster.lab.argv_in(RUNNER, "env"))
 
-    job = yaml.safe_load(document)["jobs"]["deploy"]
-    env = {name: filled(str(value)) for name, value in job["env"].items()}
-    for step in job["steps"]:
-        if "run" in step:
-            desk.run_in(RUNNER, f"set -e\n{filled(step['run'])}", env, desk.directory)
-    assert desk.shown_edition() == "EDITION=1"
+    import_small(desk.cluster.lab, RUNNER)
+    (desk.directory / "docker-compose.yml").write_text("services: {web: {build: ., init: true}}")
+    good = job("exec sleep 100000")
+    assert good.code == 0, good.log
+    assert "shop_web" in good.summary
+    bad = job("echo no such table; exit 1")
+    assert bad.code == 3, bad.log
+    assert "no such table" in bad.summary
+    other = job("true", stack="blog")
+    assert other.code == 1
+    assert "may only deploy shop" in other.log.splitlines()[-1]
 
 
-def test_the_gitlab_jobs_work(desk: Desk, tls: Path, tmp_path: Path) -> None:
+def test_the_gitlab_job_deploys(desk: Desk, action: Path, remote_token: str) -> None:
     [document] = [b for b in blocks("docs/ci.md", "yaml") if "stages" in b]
-    pipeline: dict[str, Any] = yaml.safe_load(document)
+    job = yaml.safe_load(document)["deploy"]
     env = {
-        "DOCKER_HOST": f"tcp://{desk.cluster.address(MANAGER)}:2376",
-        "DOCKER_TLS_VERIFY": "1",
-        "DOCKER_CERT_PATH": str(tls),
+        **job["variables"],
+        "STACK_TOKEN": remote_token,
         "DB_PASSWORD": PASSWORD,
+        "CI_REGISTRY": "registry.test",
+        "CI_REGISTRY_USER": "job",
+        "CI_REGISTRY_PASSWORD": PASSWORD,
     }
-    kept: list[Path] = []
-    for stage in pipeline["stages"]:
-        for name, job in pipeline.items():
-            if name == "stages" or job["stage"] != stage:
-                continue
-            checkout = tmp_path / name  # each job begins with the files and the artifacts
-            shutil.copytree(desk.directory, checkout)
-            for artifact in kept:
-                shutil.copy(artifact, checkout)
-            desk.run_in(RUNNER, "\n".join(["set -e", *job["script"]]), env, checkout)
-            kept += [checkout / path for path in job.get("artifacts", {}).get("paths", ())]
+    text = "\n".join(["set -eu", *job["script"]]).replace("/opt/stackyard", str(action))
+    assert "DOCKER_AUTH_CONFIG" not in desk.run_in(RUNNER, text, env, desk.directory)
     assert desk.shown_edition() == "EDITION=1"
+    assert "shop_web" in (desk.directory / job["artifacts"]["paths"][0]).read_text()
 
 
 @pytest.fixture

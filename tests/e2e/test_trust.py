@@ -30,6 +30,7 @@ from cluster.model.token import GRANTABLE
 from cluster.network.namespaces import inside
 from cluster.replication.backup_file import decrypt_backup
 from cluster.rpc.methods import ALL_METHODS, MANAGERS
+from stack.engine_api.well_known import TOKEN_PORT
 from tests.e2e.network.test_stack_networks import addresses
 from tests.e2e.test_dashboard_access import opened
 from tests.e2e.test_identity import is_wrapped
@@ -151,8 +152,10 @@ class Stage:
     ) -> tuple[int, str]:  # fmt: skip
         """Send a request from h2 over TCP; returns status and text, with the headers before it."""
         address = self.cluster.address(MANAGER)
-        if port == PORT:
+        if port in (PORT, TOKEN_PORT):
             context = ssl.create_default_context(cafile=str(self.directory / "ca.pem"))
+            if port == TOKEN_PORT:
+                context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
             if has_certificate:
                 client = self.directory / "client"
                 context.load_cert_chain(client / "cert.pem", client / "key.pem")
@@ -323,6 +326,19 @@ def _(stage: Stage, trial: Trial) -> None:
     for route in ROUTES.routes[::9]:  # clients that fail have to wait
         status, text = stage.ask(route.method, filled(route))
         trial.fails(f"{route.method} {route.pattern}", status == 401 and VARIABLE not in text)
+
+
+@party("TCP 2374, the port for remote tokens, without such a token")
+def _(stage: Stage, trial: Trial) -> None:
+    remote = stage.token("far", "--stack", "far", "--remote").partition(".")[0]
+    local = stage.token("near", "--stack", "far")
+    ask = partial(stage.ask, "GET", port=TOKEN_PORT)
+    assert ask("/services", token=remote)[0] == 200
+    trial.does("see that there is a cluster", "needs a deploy token" in ask("/_ping")[1])
+    trial.fails("load the dashboard", ask("/ui/")[0] == 401)
+    trial.fails("use a certificate", ask("/services", has_certificate=True)[0] == 401)
+    trial.fails("use another token", ask("/services", token=local)[0] == 401)
+    stage.cluster.stack("token", "rm", "far", "near")
 
 
 @party("an address of `stackd --metrics http://…`")

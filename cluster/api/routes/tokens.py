@@ -8,20 +8,26 @@ from cluster.api.context import RequestContext
 from cluster.api.convert.objects import rfc3339
 from cluster.api.error_response import empty_response, json_response
 from cluster.api.payloads.decoding import decode_body
+from cluster.api.payloads.services import service_spec_of
 from cluster.api.request import ApiRequest
 from cluster.api.routing import Routes
+from cluster.ca.authority import new_root_ca
+from cluster.ca.chain import digest_of
+from cluster.commands.token_policy import permissions_for
 from cluster.commands.tokens import (
     Credential,
     confirm_token,
     create_token,
     find_token,
+    make_remote,
     remove_token,
     rotate_token,
 )
 from cluster.errors import InvalidArgument
 from cluster.model.spec_struct import SpecStruct
-from cluster.model.token import DeployToken
+from cluster.model.token import DeployToken, RemoteKey
 from cluster.model.units import SECOND_NS, Timestamp
+from cluster.store.transaction import Transaction
 
 ROUTES = Routes()
 _LATEST_S: Final = 253_402_300_799  # the end of the year 9999
@@ -36,6 +42,9 @@ class TokenBody(SpecStruct, frozen=True, kw_only=True, gc=False):
     networks: tuple[str, ...] = ()
     until: int = 0
     read_only: bool = False
+    remote: bool = False
+    addresses: tuple[str, ...] = ()
+    services: tuple[dict[str, Any], ...] = ()  # specs; it also gets the permissions that they need
 
 
 class _RotationBody(SpecStruct, frozen=True, kw_only=True, gc=False):
@@ -61,19 +70,27 @@ async def make_token(api: RequestContext, request: ApiRequest) -> web.StreamResp
     store = api.store
     wanted = decode_body(await request.body(), TokenBody)
     until = timestamp_of(wanted.until)
-    made = await store.update(
-        lambda tx: create_token(
+    specs = [service_spec_of(tree, request.version) for tree in wanted.services]
+    needed = sorted({word for spec in specs for word in permissions_for(spec)})
+
+    def create(tx: Transaction) -> Credential:
+        made = create_token(
             tx,
             wanted.name,
             api.new_id,
             stacks=wanted.stacks,
             until=until,
-            allowed=wanted.allow,
+            allowed=(*wanted.allow, *needed),
             networks=wanted.networks,
             read_only=wanted.read_only,
         )
-    )
-    return _shown_once(made, 201)
+        if wanted.remote:
+            new = new_root_ca(tx.now)  # any self-signed certificate will do: clients pin it
+            key = RemoteKey(certificate_pem=new.cert_pem, key_pem=new.key_pem)
+            make_remote(tx, made.token_id, key, wanted.addresses)
+        return made
+
+    return _shown_once(api, await store.update(create), 201)
 
 
 @ROUTES.add("POST", "/stackyard/tokens/{id}/rotate", audit="token rotate")
@@ -83,7 +100,7 @@ async def renew_token(api: RequestContext, request: ApiRequest) -> web.StreamRes
     until_s = decode_body(await request.body() or b"{}", _RotationBody).until
     until = None if until_s is None else timestamp_of(until_s)
     made = await store.update(lambda tx: rotate_token(tx, text, api.new_id, until=until))
-    return _shown_once(made, 200)
+    return _shown_once(api, made, 200)
 
 
 @ROUTES.add("POST", "/stackyard/tokens/{id}/confirm", audit="token confirm")
@@ -102,8 +119,9 @@ async def delete_token(api: RequestContext, request: ApiRequest) -> web.StreamRe
     return empty_response(204)
 
 
-def _shown_once(made: Credential, status: int) -> web.Response:
-    response = json_response({"ID": made.token_id, "Token": made.text}, status=status)
+def _shown_once(api: RequestContext, made: Credential, status: int) -> web.Response:
+    shown = _token_json(find_token(api.state, made.token_id))
+    response = json_response({**shown, "Token": made.text}, status=status)
     response.headers["Cache-Control"] = "no-store"
     return response
 
@@ -132,4 +150,6 @@ def _token_json(token: DeployToken) -> dict[str, Any]:
         "RotatedAt": rfc3339(token.meta.updated_at),
         "ExpiresAt": rfc3339(token.until) if token.until else "",
         "Disabled": token.is_disabled,
+        "Fingerprint": digest_of(token.remote_key.certificate_pem) if token.remote_key else "",
+        "Addresses": list(token.addresses),
     }

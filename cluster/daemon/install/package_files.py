@@ -71,6 +71,7 @@ def user_files(programs: Path) -> list[HostFile]:
     """Return links to the programs in a directory of the PATH, and files for completion."""
     directory = link_directory(os.environ.get("PATH", ""))
     links = [HostFile(path=directory / name, target=programs / name) for name in PROGRAMS]
+    links.append(HostFile(path=directory / "stackyard", target=programs / "stack"))
     completions = [HostFile(path=path, text=_text_of(name)) for name, path in COMPLETIONS.items()]
     return links + completions
 

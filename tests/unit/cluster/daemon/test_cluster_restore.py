@@ -14,7 +14,13 @@ from cluster.ca.credentials import belong_together
 from cluster.ca.identity import identity_of
 from cluster.ca.revocation import check_member
 from cluster.clock import SystemClock
-from cluster.commands.tokens import authenticate, confirm_token, create_token
+from cluster.commands.tokens import (
+    authenticate,
+    confirm_token,
+    create_token,
+    make_remote,
+    remote_key,
+)
 from cluster.daemon.addresses import NodeAddresses
 from cluster.daemon.cluster_init import restore_cluster
 from cluster.daemon.process import new_id
@@ -33,6 +39,7 @@ from cluster.model.node import (
 )
 from cluster.model.task import Task, TaskStatus
 from cluster.model.task_state import TaskState
+from cluster.model.token import RemoteKey
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.store.audit_log import record
 from cluster.store.change import Created
@@ -151,6 +158,15 @@ def test_deploy_tokens_are_disabled_until_they_are_confirmed() -> None:
     later = Transaction(state, Timestamp(2))
     confirm_token(later, "ci")
     assert authenticate(state.apply(later.changes), made.text, Timestamp(2)).name == "ci"
+
+
+def test_remote_tokens_keep_their_key() -> None:
+    newest = msgspec.structs.replace(cluster_object(), stored_format=3)
+    before = ClusterState().apply([Created(newest)])
+    tx, key = Transaction(before, Timestamp(1)), RemoteKey(certificate_pem="c", key_pem="k")
+    create_token(tx, "ci", new_id, stacks=("shop",), until=Timestamp(0), allowed=(), networks=())
+    make_remote(tx, "ci", key, ())
+    assert remote_key(restored(before.apply(tx.changes))[2]) == key
 
 
 def test_former_managers_are_removed_and_workers_are_down() -> None:

@@ -1,0 +1,57 @@
+"""What the Action makes of its inputs and of the client's output; `tests/e2e` runs the real client."""
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from stack.console.output.deploy_output import Lines
+from stack.deploy.events import AddressEvent
+from tests.support.github_action import ACTION, ROOT, Job, run_action
+
+
+def job(directory: Path, client: str, **inputs: str) -> Job:
+    copy = directory / "action"
+    shutil.copytree(ROOT / "packaging/ci", copy / "packaging/ci")
+    (program := copy / ".client/stackyard").parent.mkdir()
+    program.write_text(f'#!/bin/sh\n[ "$1" = deploy ] || exit 0\n{client}\n')
+    program.chmod(0o755)
+    return run_action(copy, copy, {"token": "stk_a_b", **inputs})
+
+
+def test_inputs_become_arguments_and_never_code(tmp_path: Path) -> None:
+    assert not any("${{" in step.get("run", "") for step in ACTION["runs"]["steps"])
+    inputs = {"files": "my app.yml\n*\n", "stack": "$(echo x)", "options": "--profile=a; b"}
+    done = job(tmp_path, 'printf "%s\\n" "$@"', **inputs)
+    assert done.log.splitlines()[1:-1] == [
+        *("deploy", "--atomic", "--output=plain", "--timeout=10m"),
+        *("--build", "--store-images", "--compose-file=my app.yml", "--compose-file=*"),
+        *("--profile=a; b", "--", "$(echo x)"),
+    ]
+
+
+def test_addresses_are_in_the_summary_and_the_outputs(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    for url in ("https://a.test", "https://b.test/api"):
+        Lines().show(AddressEvent(service="shop_web", url=url, target="port 80"))
+    done = job(tmp_path, f"printf '{capsys.readouterr().out}'", stack="shop")
+    assert done.summary == "## Deployed: shop\n\n- <https://a.test>\n- <https://b.test/api>\n"
+    assert done.outputs == "url=https://a.test\nexit-code=0\n"
+
+
+def test_a_failure_is_annotated_and_logs_are_no_commands(tmp_path: Path) -> None:
+    done = job(tmp_path, "printf '::notice::log\\nerror: 100%%\\nfull\\n' >&2; exit 3")
+    stop, *_, resume, annotation = done.log.splitlines()
+    assert resume == f"::{stop.removeprefix('::stop-commands::')}::"
+    assert (done.code, annotation) == (3, "::error title=Rolled back::error: 100%25%0Afull")
+    assert "### Reason\n\n    ::notice::log\n" in done.summary
+
+
+@pytest.mark.parametrize(
+    ("inputs", "reason"), [({"token": ""}, "token is empty"), ({"prune": "yes"}, "prune: 'yes'")]
+)
+def test_a_wrong_input_deploys_nothing(tmp_path: Path, inputs: dict[str, str], reason: str) -> None:
+    done = job(tmp_path, "exit 0", **inputs)
+    assert done.code == 2
+    assert reason in done.summary
