@@ -7,7 +7,7 @@ from stack.console.output.rows import Row
 from stack.console.output.tables import Listing, format_options
 from stack.engine.client import EngineClient
 from stack.errors import EngineUnreachable
-from stack.version import LAST_RELEASE, package_version
+from stack.version import package_version
 
 _COLUMNS = {"Name": "PROGRAM", "Version": "VERSION", "ApiVersion": "API VERSION"}
 
@@ -33,7 +33,7 @@ def _server_rows(client: EngineClient) -> list[Row]:
     components = {one["Name"]: one["Version"] for one in found.get("Components") or ()}
     daemon = components.get("stackd")
     if daemon is None and client.is_stackd():
-        daemon = LAST_RELEASE  # the only release that does not report its version
+        daemon = "0.1.0"  # the only release that does not report its version
     engine = {"Name": "engine", "Version": found["Version"], "ApiVersion": found["ApiVersion"]}
     if daemon is None:
         return [engine]

@@ -76,7 +76,11 @@ def is_older(version: str, other: str) -> bool:
     return _rank(version) < _rank(other)
 
 
-def _rank(version: str) -> tuple[list[int], bool, list[int]]:
-    release, dev, commits = version.partition("+")[0].partition(".dev")
-    numbers = [[int(one) for one in re.findall(r"\d{1,9}", part)] for part in (release, commits)]
-    return numbers[0], not dev, numbers[1]
+def _rank(version: str) -> list[int]:
+    public, _, commit = version.partition("+")
+    public = {"gf05db08": "0.2.0", "g1492e12": "0.3.0"}.get(commit[:8], public)  # once 0.1.1.devN
+    stages = {"dev": -4, "a": -3, "b": -2, "rc": -1}
+    parts = [stages.get(one) or int(one) for one in re.findall(r"\d{1,12}|dev|a|b|rc", public)]
+    if parts[:4] == [0, 1, 1, stages["dev"]]:  # N counts commits: 1146 in 0.2.0, 1685 in 0.3.0
+        parts[1:3] = 2 + (parts[-1] > 1146) + (parts[-1] > 1685), 0
+    return [*parts, 0]

@@ -11,6 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from stack.version import VERSION
+
 pytest.importorskip("hatchling", reason="run scripts/bootstrap --python")
 
 ROOT = Path(__file__).parents[2]
@@ -78,4 +80,4 @@ def test_all_tracked_files_are_packaged(
 def test_a_wheel_built_from_a_source_package_keeps_its_version(
     packages: tuple[set[str], set[str], str],
 ) -> None:
-    assert packages[2].startswith("stackyard-0.1.1.dev0-")
+    assert packages[2].startswith(f"stackyard-{VERSION}")

@@ -25,7 +25,7 @@ from cluster.model.resources import Resources
 from cluster.model.task import Task
 from cluster.model.usage import FEATURE
 from stack.engine_api.extensions import Hook
-from stack.version import LAST_RELEASE
+from stack.version import VERSION
 
 GIB = 1 << 30
 
@@ -37,7 +37,7 @@ class IdleExecutor:
         self.hostname = hostname
         self._description = NodeDescription(
             hostname=hostname,
-            stackd_version=LAST_RELEASE,
+            stackd_version=VERSION,
             features=(FEATURE, ANNOUNCES_RESTART),
             platform=Platform(architecture="x86_64", os="linux"),
             resources=Resources(nano_cpus=64_000_000_000, memory_bytes=256 * GIB),

@@ -60,7 +60,7 @@ def _state_of(source: str | Path) -> str:
     files += (ROOT / "packaging").rglob("*")
     digest = hashlib.sha256()
     if (tree := Path(source)).is_dir():
-        digest.update(source_version(tree).encode())
+        digest.update(source_version().encode())
         files += [tree / "requirements.lock", tree / "pyproject.toml"]
         files += [*tree.glob("stack/**/*"), *tree.glob("cluster/**/*")]
     for path in sorted(files):

@@ -65,7 +65,11 @@ def test_a_node_is_well_if_it_is_ready_and_has_networks() -> None:
 
 
 def test_versions_are_ordered_by_their_numbers() -> None:
-    versions = ["0.1.0", "0.1.1.dev9+gff", "0.1.1.dev1146+g05", "0.1.1", "0.2.0", "0.10.0"]
+    versions = ["0.1.0", "0.1.1.dev9+gff", "0.1.1.dev1146+gf05db087", "0.1.1.dev1200+gab"]
+    versions += ["0.1.1.dev1+g1492e12", "0.1.1.dev2000+g05", "0.4.0rc1", "0.4.0"]
+    versions += ["0.5.0.dev1799999999+gff", "0.5.0.dev1800000000+gaa", "0.5.0", "0.10.0"]
+    assert is_older("0.2.0", "0.1.1.dev1685+g1492e12b")
+    assert not is_older("0.1.1.dev1685+g1492e12b", "0.3.0")
     for older, newer in itertools.combinations(versions, 2):
         assert is_older(older, newer)
         assert not is_older(newer, older)
