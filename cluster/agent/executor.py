@@ -87,6 +87,9 @@ class TaskController(Protocol):
     async def check_output(self) -> str:
         """Return the last lines of the health check that failed last, "" if there are none."""
 
+    async def passes_early(self) -> bool:
+        """Run the health check ahead of the engine until it passes; False leaves it to that."""
+
     async def take_back(self) -> None:
         """Undo what was written to volumes for a task that has ended before it was running."""
 

@@ -37,7 +37,7 @@ def time_left_s(status: TaskStatus, container: ObservedContainer | None, now: Ti
     """Return for how long failed checks do not count yet; 0 if the engine's verdict stands."""
     if container is None or container.has_start_period or not container.has_volume:
         return 0
-    if status.state is not TaskState.STARTING:
+    if status.state is not TaskState.STARTING and not status.is_unconfirmed:
         return 0
     return max(0, FIRST_START_S - starting_s(status, now))
 

@@ -29,7 +29,7 @@ from cluster.model.ids import TaskId
 from cluster.model.observed_container import completion_message
 from cluster.model.task import ContainerStatus, Task, TaskStatus
 from cluster.model.task_state import TaskState
-from cluster.task_group import TaskGroup, wait_at_most
+from cluster.task_group import TaskGroup, run_beside, wait_at_most
 from stack.engine_api.rollout_rules import LOST_WITH_ENGINE, NOT_HEALTHY_YET
 
 RETRY_PAUSE_S = 1.0  # before a failed step is repeated
@@ -162,6 +162,7 @@ class TaskRunner:
 
     async def _take(self, step: Step) -> None:
         self._wake.clear()
+        self._confirm()
         for report in reports_before(step, self.status.state):
             self._report(report)
         output = ""
@@ -171,7 +172,7 @@ class TaskRunner:
             output = await self._controller.check_output()  # later checks fail for the stop
             output = with_advice(output, self.task, self.status)
         if step is Step.AWAIT_HEALTH:
-            await self._await_health()
+            await run_beside(self._await_health(), self._check_early())
             return
         if is_waiting(step):
             await self._wake.wait()
@@ -193,13 +194,34 @@ class TaskRunner:
             self._report(result, output)
 
     async def _await_health(self) -> None:
-        """Report why a slow start is not healthy yet, and wait for a change or the next look."""
-        if starting_s(self.status, self._clock.now()) >= FIRST_LOOK_S:
-            output = await self._controller.check_output()
-            if output and (text := NOT_HEALTHY_YET + output) != self.status.error:
-                self._report_hook(self.status.hooks_done, text)
-        pause = pause_s(self.status, self._controller.container, self._clock.now())
-        await wait_at_most(pause, self._wake.wait())
+        """Report why a slow start is not healthy yet, until another step is due."""
+        while self._next() is Step.AWAIT_HEALTH:
+            self._wake.clear()
+            status = self.status  # an early check may pass meanwhile
+            is_slow = starting_s(status, self._clock.now()) >= FIRST_LOOK_S
+            if is_slow and status.state is TaskState.STARTING:
+                output = await self._controller.check_output()
+                text = NOT_HEALTHY_YET + output
+                if output and text != status.error and self.status is status:
+                    self._report_hook(status.hooks_done, text)
+            pause = pause_s(self.status, self._controller.container, self._clock.now())
+            await wait_at_most(pause, self._wake.wait())
+
+    async def _check_early(self) -> None:
+        """Report the task as running if its check passes before the engine has noticed."""
+        passes = self.status.state is TaskState.STARTING and await self._controller.passes_early()
+        if passes and self._next() is Step.AWAIT_HEALTH:
+            self.status = msgspec.structs.replace(self.status, is_unconfirmed=True)
+            self._report(Report(TaskState.RUNNING, "started", ""))
+            self._wake.set()
+
+    def _confirm(self) -> None:
+        """Report when the engine agrees with an early check: an update is watched from then."""
+        status, container = self.status, self._controller.container
+        is_open = status.is_unconfirmed and status.state is TaskState.RUNNING
+        if is_open and container is not None and container.health == "healthy":
+            ahead_ns = max(0, self._clock.now() - status.timestamp) if container.pid else 0
+            self._amend(is_unconfirmed=False, head_start_ns=ahead_ns)
 
     async def _act(self, step: Step) -> ClusterError | None:
         try:
@@ -303,6 +325,8 @@ class TaskRunner:
             error=f"{report.error}: {output}" if output else report.error,
             container=self._container_status(),
             ports=tuple(observed.ports) if observed is not None and has_ports else (),
+            is_unconfirmed=self.status.is_unconfirmed,
+            head_start_ns=self.status.head_start_ns,
             hooks_done=hooks_done,
             warnings=tuple(warnings) or self.status.warnings,
         )

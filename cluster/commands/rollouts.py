@@ -9,6 +9,8 @@ to. This reconciler on the leader does the rest, also when the client or the lea
                                                  │
                                                  └──they do not──> stuck
 
+A deployment that is held still goes back if a task has only passed its early health check.
+
 If there was no revision before, all objects of the deployment are removed, a few seconds after the
 failure: the client still reads the last log lines of the failed task. Surplus networks are removed
 after the last task of a removed service has left them.
@@ -35,7 +37,12 @@ from cluster.model.service import Service
 from cluster.model.stack import Rollout, Stack, stack_of
 from cluster.model.task import Task
 from cluster.model.units import SECOND_NS, Timestamp, after
-from cluster.orchestrator.rollout_outcome import Succeeded, Undecided, evaluate_rollout
+from cluster.orchestrator.rollout_outcome import (
+    Succeeded,
+    Undecided,
+    evaluate_rollout,
+    late_failure,
+)
 from cluster.store.audit_log import record
 from cluster.store.change import NOTHING, Change, Created, Deleted, Plan, Updated
 from cluster.store.state import ClusterState
@@ -71,27 +78,33 @@ class Rollouts:
 
     def keys_of(self, change: Change, state: ClusterState) -> Iterable[str]:
         """Return the stack that a change concerns."""
+        may_fail = False  # a deployment that is held
         match change.item:
             case Stack() as stack:
                 name = stack.name
             case Service() as service:
-                name = stack_of(service.spec.labels)
+                name, may_fail = stack_of(service.spec.labels), bool(service.update_status)
             case Task() as task:
                 name = stack_of(task.service_labels)
+                may_fail = task.status.is_unconfirmed and task.status.state.is_terminal
             case _:
                 return ()
-        return (name,) if name and _pending(state, name) is not None else ()
+        return (name,) if name and (may_fail or _pending(state, name)) else ()
 
     def all_keys(self, state: ClusterState) -> Iterable[str]:
-        """Return all stacks with an unfinished deployment."""
-        return sorted(one.name for one in state.stacks if _pending(state, one.name) is not None)
+        """Return all stacks with an atomic deployment."""
+        return sorted(one.name for one in state.stacks if one.rollout is not None)
 
     def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:
         """Plan the next step of a stack's deployment."""
-        rollout = _pending(state, key)
-        if rollout is None:
+        tx, stack = Transaction(state, now), state.stack_by_name(key)
+        if stack and (held := stack.rollout) and held.state == "held" and held.former:
+            for service in services_of_stack(state, key):
+                if failed := late_failure(state, service, held, now):
+                    wake_at = _roll_back(tx, key, held, failed, new_id)
+                    return _plan(tx.changes, wake_at)
+        if (rollout := _pending(state, key)) is None:
             return NOTHING
-        tx = Transaction(state, now)
         if rollout.is_pruning:
             _prune_networks(tx, key, rollout, new_id)
             record(tx, state, CLUSTER_ITSELF, "stack prune")
@@ -119,7 +132,7 @@ def _judge(tx: Transaction, name: str, rollout: Rollout, new_id: NewId) -> Times
         case Succeeded() if goes_back:
             _store(tx, name, replace(rollout, state="back"))
         case Succeeded():
-            _complete(tx, name, replace(rollout, state="held"), new_id)
+            _complete(tx, name, replace(rollout, state="held", steady_since=tx.now), new_id)
         case Failure() as failed if goes_back:
             problem = f"{rollout.reason}; and revision {rollout.former} does not run either: "
             _store(tx, name, replace(rollout, state="stuck", reason=problem + failed.reason))

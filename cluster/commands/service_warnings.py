@@ -161,5 +161,5 @@ def _unsupported_by_engines(state: ClusterState, spec: ServiceSpec) -> Iterator[
         yield (
             "TaskTemplate.ContainerSpec.Healthcheck.StartInterval: needs Docker Engine 25 or "
             f"newer; tasks on {name_some(older, _MAX_NAMED)} are checked at the ordinary "
-            "interval while they start"
+            "interval while they start on empty storage"
         )

@@ -159,13 +159,14 @@ class Engine:
         stdin: AsyncIterator[bytes] | None = None,
         *,
         write: Callable[[bytes], Awaitable[None]] | None = None,
+        on_created: Callable[[str], None] = lambda _: None,
     ) -> tuple[int, bytes]:
         """Run a command in a container; return its exit code and the end of its output.
 
         `payload` is the body of ``POST /containers/ID/exec``, with the output attached. With
         `write`, that gets the standard output, and the result has only the errors.
 
-        The command goes on if the caller is cancelled.
+        The command goes on if the caller is cancelled. `on_created` gets its ID, for `exec_pid`.
 
         Raises:
             FailedPrecondition: the container does not run.
@@ -175,7 +176,8 @@ class Engine:
         created = await self._client.request("POST", path, content=content)
         if created.status >= 400:
             raise response_error(created.status, created.body)
-        path = f"/exec/{created.json()['Id']}"
+        on_created(exec_id := created.json()["Id"])
+        path = f"/exec/{exec_id}"
         output = b""
         headers = {"Content-Type": "application/json"}
         body = msgspec.json.encode({"Detach": False, "Tty": False})
@@ -200,6 +202,11 @@ class Engine:
         if inspected.get("Running") or inspected.get("ExitCode") is None:
             raise Unavailable("the engine does not know how a command ended")
         return int(inspected["ExitCode"]), output
+
+    async def exec_pid(self, exec_id: str) -> int:
+        """Return the process ID of a command of `execute`, 0 if it has not started."""
+        response = await self._client.request("GET", f"/exec/{exec_id}/json")
+        return int(response.json().get("Pid") or 0)
 
     async def read_file(self, container: str, path: str) -> tuple[tarfile.TarInfo, bytes] | None:
         """Return the header and the beginning of what a container has at a path, after links."""

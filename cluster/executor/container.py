@@ -46,6 +46,7 @@ from cluster.executor.create_payload import (
     driver_options,
     stop_grace_s,
 )
+from cluster.executor.early_checks import passes_early
 from cluster.executor.engine_networks import EngineNetworks, NetworkSource
 from cluster.executor.extension_payload import port_guards
 from cluster.executor.former_writers import check_former_writers
@@ -57,6 +58,7 @@ from cluster.executor.hooks import (
     shown_lines,
 )
 from cluster.executor.images import Images, has_same_registry, image_user
+from cluster.executor.initialisation import has_empty_storage
 from cluster.executor.mounted_files import TaskSource, mounted_files
 from cluster.executor.network_payload import JoinedNetwork, further_endpoints, join_first
 from cluster.executor.node_policy import check_policy
@@ -77,10 +79,11 @@ from cluster.model.port_guard import ContainerGuards
 from cluster.model.registry_login import RegistryAuth
 from cluster.model.stack import stack_of
 from cluster.model.task import Task
+from cluster.model.units import SECOND_NS
 from cluster.task_group import wait_at_most
 from stack.engine_api.extensions import Hook
 from stack.engine_api.rollout_rules import LOST_WITH_ENGINE
-from stack.engine_api.well_known import TASK_ID_LABEL
+from stack.engine_api.well_known import EARLY_CHECKS_LABEL, TASK_ID_LABEL
 
 DEFAULT_STOP_SIGNAL = "SIGTERM"
 _WITHOUT_FILES = frozenset({"ended", "removed"})  # phases in which files have no use
@@ -121,6 +124,7 @@ class ContainerController:
         self._changed = asyncio.Event()
         self.unapplied: dict[str, str] = {}  # see `VolumeFills.make_ready`
         self._steps: dict[int, ContainerController] = {}
+        self._checks_early = False  # only the process that starts it sees its storage before
         self._monitor.listen(self.task.id, self._on_container_change)
 
     @property
@@ -299,6 +303,13 @@ class ContainerController:
         variables = inspected["Config"].get("Env") or ()
         return first_and_last_lines(without_secrets(failed_check(inspected), variables, secrets))
 
+    async def passes_early(self) -> bool:
+        check = self.task.spec.container.health_check
+        pause_s = check.start_interval / SECOND_NS if check else 0
+        with contextlib.suppress(ClusterError):
+            return self._checks_early and await passes_early(self._engine, self._id(), pause_s)
+        return False
+
     async def wait_end(self) -> None:
         """Wait until the container does not run."""
         while self._runs():
@@ -318,6 +329,10 @@ class ContainerController:
             await self._node.networks.wait_task_networks(self.task)  # and for the list of nodes
             order = ContainerGuards(container_id=container_id, guards=guards)
             await self._node.networks.guard_ports(order)
+        self._checks_early = (self.task.service_labels or {}).get(EARLY_CHECKS_LABEL) != "false"
+        if self._checks_early and self.task.spec.container.mounts:
+            inspected = await self._engine.inspect(container_id)
+            self._checks_early = not await asyncio.to_thread(has_empty_storage, inspected)
         self.unapplied = await self._node.fills.make_ready(
             self.task, TemplateContext(self.task, node), container_id, self._node.source
         )

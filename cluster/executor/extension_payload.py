@@ -13,7 +13,7 @@ from cluster.model.port_guard import PortGuard
 from cluster.model.resources import GenericResource
 from cluster.model.spec_struct import Json, kept
 from cluster.model.task import Task
-from stack.engine_api.extensions import BlockIo, ContainerExtensions, DeviceRate, DeviceRequest
+from stack.engine_api.extensions import BlockIo, ContainerExtensions, DeviceRequest
 
 ENDPOINTS_HAVE_MACS: Final = ApiVersion(1, 44)
 """From this API on a MAC address belongs to an endpoint; newer engines refuse or ignore one for the
@@ -123,17 +123,12 @@ def _device_request(request: DeviceRequest) -> Json:
 
 
 def _block_io(blkio: BlockIo) -> Json:
-    return {
-        "BlkioWeight": blkio.weight,
-        "BlkioWeightDevice": [
-            {"Path": device.path, "Weight": device.weight} for device in blkio.weight_device
-        ],
-        "BlkioDeviceReadBps": _rates(blkio.device_read_bps),
-        "BlkioDeviceReadIOps": _rates(blkio.device_read_iops),
-        "BlkioDeviceWriteBps": _rates(blkio.device_write_bps),
-        "BlkioDeviceWriteIOps": _rates(blkio.device_write_iops),
+    rates = {
+        "BlkioDeviceReadBps": blkio.device_read_bps,
+        "BlkioDeviceReadIOps": blkio.device_read_iops,
+        "BlkioDeviceWriteBps": blkio.device_write_bps,
+        "BlkioDeviceWriteIOps": blkio.device_write_iops,
     }
-
-
-def _rates(limits: tuple[DeviceRate, ...]) -> list[Json]:
-    return [{"Path": limit.path, "Rate": limit.rate} for limit in limits]
+    weights = [{"Path": one.path, "Weight": one.weight} for one in blkio.weight_device]
+    limits = {name: [{"Path": one.path, "Rate": one.rate} for one in rates[name]] for name in rates}
+    return {"BlkioWeight": blkio.weight, "BlkioWeightDevice": weights, **limits}

@@ -100,7 +100,10 @@ async def clean_up(
     removed, problem = [], ""
     for image in unused if order.prune else ():
         try:
-            await _remove(engine, image, ended)
+            for container in (one for one in ended if one.get("ImageID") == image.id):
+                await engine.remove_ended(container["Id"])
+            for name in image.names:
+                await engine.remove_image(name)
         except (FailedPrecondition, NotFound):  # a container or a user was faster
             continue
         except ClusterError as error:
@@ -130,15 +133,6 @@ def _key(name: str) -> str:
 def _is_of_ended_task(container: Json, cluster_id: ClusterId) -> bool:
     is_ours = (container.get("Labels") or {}).get(CLUSTER_LABEL) == cluster_id
     return is_ours and container.get("State") in {"exited", "dead"}
-
-
-async def _remove(engine: Engine, image: LocalImage, ended: Iterable[Json]) -> None:
-    """Remove an image, and those of the `ended` containers that have it."""
-    for container in ended:
-        if container.get("ImageID") == image.id:
-            await engine.remove_ended(container["Id"])
-    for name in image.names:
-        await engine.remove_image(name)
 
 
 def _local_image(listed: Json) -> LocalImage:

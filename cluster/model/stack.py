@@ -46,8 +46,8 @@ class Rollout(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     If it fails, all services return to the revision `former`. If that is 0, there was none, and the
     objects of the deployment are removed. `began_at` is when the present state began,
-    `steady_since` when all services had started (0 if not). `failure`, `reason` and `task_id`
-    describe a failure. The surplus objects are removed after success.
+    `steady_since` when all services had started (0 if not), or when it succeeded. `failure`,
+    `reason` and `task_id` describe a failure. The surplus objects are removed after success.
     """
 
     revision: int

@@ -43,6 +43,8 @@ class TaskStatus(ObjectStruct, frozen=True, kw_only=True, gc=False):
     container: ContainerStatus | None = None
     ports: tuple[PortConfig, ...] = ()  # host-mode ports as bound by the engine
     is_unhealthy: bool = False  # its health check failed; it is being stopped
+    is_unconfirmed: bool = False  # an early health check has passed, but none of the engine's
+    head_start_ns: int = 0  # from the early check until the engine's passed
     hooks_done: int = 0  # of `Task.steps` and then `post_start`, those that have succeeded
     warnings: tuple[str, ...] = ()  # of its node, such as an edited file that was not applied
 

@@ -20,7 +20,7 @@ from cluster.orchestrator.pre_start import has_steps_left, has_surely_begun
 from cluster.orchestrator.scheduled_services import is_scheduled
 from cluster.orchestrator.slot_reconciler import SlotReconciler
 from cluster.orchestrator.slots import Slot, SlotKey
-from cluster.orchestrator.update_failures import is_in_progress, is_paused
+from cluster.orchestrator.update_failures import fails_completed_update, is_in_progress, is_paused
 from cluster.store.change import NOTHING, Change, Deleted, Plan
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import dependencies_of
@@ -123,7 +123,7 @@ def _concerns_others(state: ClusterState, service: Service, task: Task | None) -
         return not is_replaced and task.status.state is not TaskState.READY
     if spec.mode_name == "replicated-job":
         return not task.is_active and spec.max_concurrent < spec.total_completions
-    return False
+    return fails_completed_update(service, [task])
 
 
 def _concerns_update(reconciler: SlotReconciler, place: int | str) -> bool:

@@ -25,7 +25,11 @@ from cluster.orchestrator.pre_start import has_steps_left
 from cluster.orchestrator.rolling_update import SERVICE_WRITES, RollingUpdate
 from cluster.orchestrator.slot_reconciler import SlotReconciler
 from cluster.orchestrator.slots import Slot, SlotKey, group, plan_of
-from cluster.orchestrator.update_failures import is_in_progress, with_failure_action
+from cluster.orchestrator.update_failures import (
+    fails_completed_update,
+    is_in_progress,
+    with_failure_action,
+)
 from cluster.store.change import Plan
 from cluster.store.state import ClusterState
 
@@ -66,7 +70,7 @@ class ReplicatedServices(SlotKeys):
         tasks = [t for t in state.tasks_of_service(stored.id) if t.id not in without]
         service, removed = stored, list[Slot]()
         reconciler = SlotReconciler(state, service, now, new_id)
-        updates = is_in_progress(stored.update_status)
+        updates = is_in_progress(stored.update_status) or fails_completed_update(stored, tasks)
         settled = set[int]() if updates else reconciler.settled_slots(tasks)
         every = group(task for task in tasks if task.slot not in settled)
         is_surplus = len(settled) + len(every) > stored.spec.replicas

@@ -15,7 +15,7 @@ from cluster.model.units import SECOND_NS, Timestamp, after
 from cluster.orchestrator.dependencies import unmet_dependencies
 from cluster.orchestrator.outdated_tasks import present_tasks
 from cluster.orchestrator.scheduled_services import is_scheduled
-from cluster.orchestrator.update_failures import is_in_progress, is_paused
+from cluster.orchestrator.update_failures import failed_after_early_check, is_in_progress, is_paused
 from cluster.store.state import ClusterState
 from stack.engine_api.rollout_rules import (
     UNPLACED_S,
@@ -37,7 +37,7 @@ class Undecided(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The outcome is still open.
 
     Attributes:
-        steady_since: when all services were done, 0 if they are not.
+        steady_since: since when all tasks run, 0 if they do not.
         wake_at: when to decide again if nothing changes before.
     """
 
@@ -63,8 +63,11 @@ def evaluate_rollout(state: ClusterState, stack: str, rollout: Rollout, now: Tim
         if (failure := find_failure(service, is_atomic=True)) is not None:
             return failure
     left = [service for service in services if not service.is_done]
+    since = _steady_since(state, services, rollout, now)
     if not left:
-        return _steady(state, services, rollout, now)
+        required_s = required_steady_s(rollout.stable_ns / SECOND_NS, services)
+        steady_at = after(since, round(required_s * SECOND_NS))
+        return Succeeded() if now >= steady_at else Undecided(steady_since=since, wake_at=steady_at)
     deadline = after(rollout.began_at, rollout.timeout_ns)
     if now >= deadline:
         return time_out(left, rollout.timeout_ns / SECOND_NS, map(_line, left))
@@ -74,7 +77,22 @@ def evaluate_rollout(state: ClusterState, stack: str, rollout: Rollout, now: Tim
         if service.is_unplaced
     ]
     wake_at = min(at for at in (deadline, *unplaced) if at > now)
-    return Undecided(steady_since=Timestamp(0), wake_at=wake_at)
+    return Undecided(steady_since=since, wake_at=wake_at)
+
+
+def late_failure(
+    state: ClusterState, service: Service, rollout: Rollout, now: Timestamp
+) -> Failure | None:
+    """Return why a deployment fails after all that has succeeded by early health checks."""
+    is_in_doubt = any(
+        rollout.began_at <= task.meta.created_at <= rollout.steady_since < task.status.timestamp
+        and now < after(task.status.timestamp, rollout.timeout_ns)
+        and failed_after_early_check(service, task)
+        for task in state.tasks_of_service(service.id)
+    )
+    if not is_in_doubt:
+        return None
+    return find_failure(service_facts(state, service, rollout, now), is_atomic=True)
 
 
 def has_failed(state: ClusterState, services: Iterable[Service]) -> bool:
@@ -153,14 +171,13 @@ def _unplaced_since(state: ClusterState, service: ServiceFacts, rollout: Rollout
     return max(rollout.began_at, min(created, default=Timestamp(0)))
 
 
-def _steady(
+def _steady_since(
     state: ClusterState, services: list[ServiceFacts], rollout: Rollout, now: Timestamp
-) -> Outcome:
+) -> Timestamp:
+    if not all(service.is_filled for service in services):
+        return Timestamp(0)
     failed = [state.task(TaskId(task.id)) for service in services for task in service.failed]
-    since = max([rollout.steady_since or now, *(t.status.timestamp for t in failed if t)])
-    required_s = required_steady_s(rollout.stable_ns / SECOND_NS, services)
-    steady_at = after(since, round(required_s * SECOND_NS))
-    return Succeeded() if now >= steady_at else Undecided(steady_since=since, wake_at=steady_at)
+    return max([rollout.steady_since or now, *(t.status.timestamp for t in failed if t)])
 
 
 def _line(service: ServiceFacts) -> str:

@@ -97,7 +97,8 @@ def group(tasks: Iterable[Task]) -> dict[SlotKey, Slot]:
     by_key: defaultdict[SlotKey, list[Task]] = defaultdict(list)
     for task in tasks:
         by_key[task.place].append(task)
-    return {key: Slot(key, by_key[key]) for key in sorted(by_key, key=_order)}
+    order = sorted(by_key, key=lambda key: (isinstance(key, int), key))
+    return {key: Slot(key, by_key[key]) for key in order}
 
 
 def plan_of(
@@ -132,7 +133,3 @@ def with_desired_state(task: Task, desired_state: TaskState, now: Timestamp) -> 
 def _age(task: Task) -> tuple[Timestamp, bool, str]:
     # of two tasks created in one transaction the active one is the later
     return (task.meta.created_at, task.is_active, task.id)
-
-
-def _order(key: SlotKey) -> tuple[int, str]:
-    return (key, "") if isinstance(key, int) else (0, key)

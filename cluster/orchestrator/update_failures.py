@@ -12,10 +12,13 @@ ones, the failure action applies:
                 names a secret, config or network that was removed
     continue    the failure is ignored
 
+A task that has passed an early health check is monitored from when the engine's check passes. The
+update does not wait for that, so it can still fail after it has completed.
+
 Everything is read from the service and its tasks. States and messages are Docker Swarm's.
 """
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from msgspec.structs import replace
 
@@ -81,14 +84,15 @@ def last_monitor_ns(config: UpdateConfig) -> DurationNs:
 
 
 def with_failure_action(
-    state: ClusterState, service: Service, slots: Iterable[Slot], now: Timestamp
+    state: ClusterState, service: Service, slots: Collection[Slot], now: Timestamp
 ) -> Service:
     """Return the service after the failure action of its update, if it applies.
 
     `slots` are all its slots, as stored.
     """
     status = service.update_status
-    if status is None or not is_in_progress(status):
+    tasks = (task for slot in slots for task in slot.tasks)
+    if status is None or not (is_in_progress(status) or fails_completed_update(service, tasks)):
         return service
     failures = _new_failures(service, status, slots)
     config = policy_in_force(service)
@@ -97,8 +101,24 @@ def with_failure_action(
         failed += (FailedSlot(place=str(task.place), at=task.status.timestamp),)
         is_too_much = len(failed) / max(status.outdated_slots, 1) > config.max_failure_ratio
         if is_too_much and config.failure_action != "continue":
+            status = replace(status, completed_at=Timestamp(0))
             return _paused_or_rolled_back(state, service, status, task, now)
     return replace(service, update_status=replace(status, failed_slots=failed))
+
+
+def fails_completed_update(service: Service, tasks: Iterable[Task]) -> bool:
+    """Whether one of the tasks of a completed update has failed while it was still monitored."""
+    status = service.update_status
+    if status is None or status.state != "completed":
+        return False
+    own = (task for task in tasks if status.since <= task.meta.created_at <= status.completed_at)
+    return any(failed_after_early_check(service, task) for task in own)
+
+
+def failed_after_early_check(service: Service, task: Task) -> bool:
+    """Whether a task counted as running ahead of the engine's check, and then failed too soon."""
+    was_early = task.status.is_unconfirmed or task.status.head_start_ns > 0
+    return was_early and _failed_early(task, monitor_ns(policy_in_force(service)))
 
 
 def _new_failures(service: Service, status: UpdateStatus, slots: Iterable[Slot]) -> list[Task]:
@@ -109,6 +129,7 @@ def _new_failures(service: Service, status: UpdateStatus, slots: Iterable[Slot])
     for slot in (one for one in slots if str(one.key) not in known):
         for task in slot.tasks:
             is_new = task.spec_version == service.spec_version
+            is_new &= not 0 < status.completed_at < task.meta.created_at
             if is_new and task.meta.created_at >= status.since and _failed_early(task, longest_ns):
                 found.append(task)
                 break
@@ -124,7 +145,8 @@ def ended_for_good(task: Task) -> bool:
 def _failed_early(task: Task, longest_ns: DurationNs) -> bool:
     if not ended_by_itself(task) or ended_for_good(task):
         return False
-    return not task.running_since or task.status.timestamp <= after(task.running_since, longest_ns)
+    until = after(task.running_since, task.status.head_start_ns + longest_ns)
+    return not task.running_since or task.status.is_unconfirmed or task.status.timestamp <= until
 
 
 def _paused_or_rolled_back(

@@ -56,6 +56,8 @@ PASSED_OVER: Final = frozenset(
         "Service.follows_storage",  # without it, a service is placed as that manager would
         "Task.one_off",  # without it, the task is stopped like that of a removed service
         "Task.stay",  # without it, a task of a removed service is stopped at once
+        "TaskStatus.head_start_ns",
+        "TaskStatus.is_unconfirmed",
         "TaskStatus.warnings",
         "VolumeHome.doubt",
     }

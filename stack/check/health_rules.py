@@ -87,7 +87,7 @@ def _start_interval(service: ServicePart) -> FoundInService:
     if check.has("start_interval"):
         text = (
             "needs Docker Engine 25 or newer; tasks on nodes with an older one are checked "
-            "at the ordinary interval while they start"
+            "at the ordinary interval while they start on empty storage"
         )
         yield check.at("start_interval"), text
 

@@ -14,9 +14,10 @@ from stack.console.output.tables import Listing, age, format_options
 from stack.console.project import report
 from stack.console.terminal import say
 from stack.console.wait_options import wait_lock_option, wait_time_options, waiting_options
-from stack.deploy.converge import converge, list_ended, pull_job_images
+from stack.deploy.converge import converge, list_ended
 from stack.deploy.deployment_status import last_rollout
 from stack.deploy.events import WarningEvent
+from stack.deploy.image_pulls import pull_job_images
 from stack.deploy.lease import StackLease, author
 from stack.deploy.options import WaitOptions
 from stack.deploy.progress import past_rollback

@@ -14,7 +14,7 @@ from stack.compose.tree import Mapping, Node, Sequence, to_plain
 from stack.engine_api.backup_policy import FORMER_KEYS, BackupPolicy
 from stack.engine_api.well_known import SCRATCH, SHARED
 
-SERVICE_KEYS: Final = ("http", "pre_deploy", "schedule")
+SERVICE_KEYS: Final = ("early_checks", "http", "pre_deploy", "schedule")
 POLICY_KEYS: Final = {name.removesuffix("_s"): name for name in BackupPolicy.__struct_fields__}
 """The keys of a volume's backups, each with its member of `BackupPolicy`."""
 

@@ -100,6 +100,7 @@ def read_service(name: str, reader: Reader, context: LoadContext) -> Service:
         pre_start=_steps(name, reader, context),
         pre_stop=_hooks(reader, "pre_stop", context),
         http=read_http(reader, context.notice),
+        early_checks=own.boolean("early_checks") is not False,
         pre_deploy=bool(own.boolean("pre_deploy")),
         schedule=schedule,
         links={alias or linked: linked for linked, _, alias in links},

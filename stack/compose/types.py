@@ -241,6 +241,7 @@ class Service(_Part, frozen=True, kw_only=True):
     pre_start: tuple[PreStart, ...] = ()
     pre_stop: tuple[Hook, ...] = ()
     http: tuple[HttpRoute, ...] = ()  # x-stack.http
+    early_checks: bool = True  # x-stack.early_checks
     pre_deploy: bool = False  # x-stack.pre_deploy: must complete before all others are touched
     schedule: str = ""  # x-stack.schedule: it runs at these times only
     links: Mapping[str, str] = {}  # alias -> service

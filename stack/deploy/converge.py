@@ -3,20 +3,18 @@
 `progress` describes each service from one poll; the rules are in `stack.engine_api.rollout_rules`.
 """
 
-import time
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable
 
 from stack.deploy.events import ServiceEvent, WarningEvent
 from stack.deploy.options import WaitOptions
-from stack.deploy.poller import INTERVAL_S, Poller
+from stack.deploy.poller import Poller
 from stack.deploy.progress import Progress, has_ended, progress_of, update_id, update_state
-from stack.deploy.schedule_status import is_scheduled
 from stack.engine.client import EngineClient, Filters
 from stack.engine.payloads import Task
 from stack.engine_api import rollout_rules
 from stack.engine_api.timestamps import unix_time
-from stack.errors import NotConverged, RolledBack, StackError, TimedOut, Unschedulable
+from stack.errors import NotConverged, RolledBack, TimedOut, Unschedulable
 from stack.translate.object_names import stack_label
 
 Notify = Callable[[ServiceEvent | WarningEvent], None]
@@ -69,21 +67,6 @@ def converge(
         return watch.judge(services, poller.now(), client.now_s)
 
     poller.wait_until(look, lambda: watch.time_out(timeout_s), timeout_s)
-
-
-def pull_job_images(client: EngineClient, stack: str, waiting: WaitOptions, notify: Notify) -> None:
-    """Have the images of cron jobs pulled now: their login may expire before the first run."""
-    until_s = time.monotonic() + (0 if waiting.is_detached else waiting.timeout_s)
-    for job in filter(is_scheduled, client.services({"label": stack_label(stack)})):
-        path, name = f"/stackyard/services/{job['ID']}/pull", job["Spec"]["Name"]
-        try:
-            while (said := client.request("POST", path))["Pending"] and time.monotonic() < until_s:
-                time.sleep(INTERVAL_S)
-            problems = dict.fromkeys(said["Pending"], "the pull has not ended") | said["Errors"]
-        except StackError as error:
-            problems = {"the nodes": str(error)}
-        for node, why in problems.items():
-            notify(WarningEvent(message=f"{name}: its image may be missing on {node}: {why}"))
 
 
 def _filters(stack: str, service_ids: Collection[str]) -> tuple[Filters, Filters]:
@@ -168,9 +151,11 @@ class _Watch:
         """
         self._last = services
         notify_changes(services, self._events, self._notify)
-        if all(service.facts.is_done for service in services):
-            return self._is_steady(services, now, server_time_s)
-        self._steady_since = None
+        is_done = all(service.facts.is_done for service in services)
+        if not all(service.facts.is_filled for service in services):
+            self._steady_since = None
+        elif self._is_steady(services, now, server_time_s) and is_done:
+            return True
         for service in services:
             if (failure := rollout_rules.find_failure(self._timed(service.facts, now))) is not None:
                 raise _error(service, failure)

@@ -29,10 +29,11 @@ from typing import Protocol
 import msgspec
 
 from stack.deploy.apply import Applied, apply, apply_at_once, named_services
-from stack.deploy.converge import converge, list_ended, pull_job_images
+from stack.deploy.converge import converge, list_ended
 from stack.deploy.deployment_status import pending_rollout
 from stack.deploy.events import AnyEvent, WarningEvent
 from stack.deploy.failure_details import failure_events
+from stack.deploy.image_pulls import pull_job_images, pull_new_images
 from stack.deploy.lease import StackLease, author
 from stack.deploy.options import StackOptions, WaitOptions
 from stack.deploy.plan import (
@@ -147,6 +148,8 @@ class Deployment:
                 with self._lock() as lease:
                     self._remove_surplus(lease, found)
             return
+        if self._waiting is not None:
+            pull_new_images(self.client, found.steps, self._logins(), self._waiting.timeout_s)
         with self._lock() as lease:
             if lease.was_waited_for:
                 self.options.images.refresh()  # the other client may have pushed newer images

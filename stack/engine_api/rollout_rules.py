@@ -154,10 +154,14 @@ class ServiceFacts(NamedTuple):
         return text if is_named else ": ".join(filter(None, (_STOPPED[self.update], text)))
 
     @property
+    def is_filled(self) -> bool:
+        """Whether all that is wanted runs or has completed."""
+        return self.wanted is not None and self.filled >= self.wanted
+
+    @property
     def is_done(self) -> bool:
-        """Whether all that is wanted runs or has completed, and no update is under way."""
-        has_enough = self.wanted is not None and self.filled >= self.wanted
-        return has_enough and not self.stopped and self.update not in UPDATING
+        """Whether it is filled, and no update is under way."""
+        return self.is_filled and not self.stopped and self.update not in UPDATING
 
     @property
     def has_completed(self) -> bool:
@@ -339,7 +343,7 @@ def time_out(left: Sequence[ServiceFacts], timeout_s: float, lines: Iterable[str
 
 
 def required_steady_s(stable_s: float, services: Iterable[ServiceFacts]) -> float:
-    """Return for how many seconds all services must be done; `stable_s` is what was requested."""
+    """Return for how many seconds all tasks must have run; `stable_s` is what was requested."""
     has_failures = any(service.failed for service in services)
     return max(stable_s, STEADY_AFTER_FAILURE_S) if has_failures else stable_s
 

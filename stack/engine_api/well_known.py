@@ -19,6 +19,9 @@ EXTENSION_LABEL: Final = "com.stackyard.ext"
 MAY_COMPLETE_LABEL: Final = "com.stackyard.may-complete"
 """On a service without a restart policy: a task that exits with 0 by itself is not replaced."""
 
+EARLY_CHECKS_LABEL: Final = "com.stackyard.early-checks"
+"""On a service: with "false", only the engine runs the health check of a starting task."""
+
 STOPPED_LABEL: Final = "com.stackyard.stopped"
 STOPPED_CONSTRAINT: Final = "node.id==stopped"
 """What ``stack stop`` gives a service; see `stack.deploy.stopping`."""

@@ -12,7 +12,7 @@ from stack.compose.types import Compose, Deploy, Placement, PreStart, Service
 from stack.engine.payloads import Json
 from stack.engine_api import extensions
 from stack.engine_api.host_paths import same_paths_labels
-from stack.engine_api.well_known import EXTENSION_LABEL, IMAGE_LABEL
+from stack.engine_api.well_known import EARLY_CHECKS_LABEL, EXTENSION_LABEL, IMAGE_LABEL
 from stack.translate.container import container_spec
 from stack.translate.endpoint import endpoint_spec, port_settings
 from stack.translate.json_members import filled, plain
@@ -38,6 +38,7 @@ def service_spec(compose: Compose, service: Service, linked_as: Sequence[str] = 
             **labelled(compose.name, deploy.labels),
             IMAGE_LABEL: service.image,
             **_extension_label(compose, service),
+            **({} if service.early_checks else {EARLY_CHECKS_LABEL: "false"}),
             **same_paths_labels(same),
         },
         "TaskTemplate": _task_template(compose, service, linked_as),

@@ -105,6 +105,25 @@ def test_nodes_pull_with_the_credentials_of_the_service(
     cluster.wait_running("web", 3, without=before)
 
 
+def test_nodes_have_a_new_image_before_the_first_task_is_replaced(
+    cluster: Cluster, registry: Registry
+) -> None:
+    def deploy(tag: str, code: int, **more: object) -> None:
+        file = cluster.compose_file(
+            {"services": {"web": lean() | {"image": image(registry, tag)} | more}}
+        )
+        options = ("-c", file, "--stable", "0", "--with-registry-auth", "shop")
+        cluster.stack("deploy", *options, env={"DOCKER_CONFIG": cluster.docker_config}, code=code)
+
+    deploy("1", 0)
+    push(cluster, registry, "2")
+    deploy("2", 1, entrypoint=["missing"])  # the update ends with its first task
+    digest = image_of(cluster, "shop_web").partition("@")[2]
+    assert all(digest in str(cluster.lab.engine(host, "GET", "/images/json")) for host in HOSTS)
+    with pytest.raises(LabError, match="has no digest"):
+        cluster.api("POST", f"/stackyard/services/shop_web/pull?image={image(registry)}")
+
+
 def test_the_doctor_finds_an_expired_login_until_the_next_deployment(
     cluster: Cluster, registry: Registry
 ) -> None:

@@ -48,6 +48,7 @@ class FakeExecutor:
         self.start_errors: dict[TaskId, ClusterError] = {}
         self.pulls: dict[TaskId, asyncio.Event] = {}  # prepare waits until it is set
         self.health_after_start: Health = "none"
+        self.passes_early = False
         self.check_output = ""  # of failed health checks
         self.stop_exit_code = 137
         self.obstinate: set[TaskId] = set()  # whose containers do not stop
@@ -178,6 +179,9 @@ class FakeController:
 
     async def is_lost(self) -> bool:
         return False
+
+    async def passes_early(self) -> bool:
+        return self._executor.passes_early
 
     async def check_output(self) -> str:
         return "" if self._executor.is_away else self._executor.check_output

@@ -108,6 +108,9 @@ class IdleController:
     async def take_back(self) -> None:
         pass
 
+    async def passes_early(self) -> bool:
+        return False
+
     async def check_output(self) -> str:
         return ""
 

@@ -49,7 +49,7 @@ async def digest(api: RequestContext, request: ApiRequest) -> web.StreamResponse
         return json_response({"Descriptor": descriptor, "Platforms": platforms, "IsPushed": True})
     login = request.http.headers.get(REGISTRY_AUTH_HEADER, "")
     if token is not None:
-        _check_registry(token, api.state, image)
+        check_registry(token, api.state, image)
         return await ask_registry(api, image, login)
     tokens = sorted({one.token for one in _named(api, image) if one.token})
     if not tokens:
@@ -88,7 +88,7 @@ async def newest_image(
     if (pushed := _pushed(api, image, stack)) is not None:
         return NewestImage(pushed.digest, tuple(p for p in pushed.platforms if p.architecture))
     if token is not None:
-        _check_registry(token, api.state, image)
+        check_registry(token, api.state, image)
     answer = await ask_registry(api, image, login)
     if answer.status != 200 or not isinstance(answer.body, bytes):
         return None
@@ -145,7 +145,7 @@ async def local_digests(api: RequestContext, request: ApiRequest) -> web.StreamR
     return json_response({"RepoDigests": origin.digests})
 
 
-def _check_registry(token: DeployToken, state: ClusterState, image: str) -> None:
+def check_registry(token: DeployToken, state: ClusterState, image: str) -> None:
     """Check that a token does not make a manager call its own ports.
 
     A registry that the token's stacks already use may be there. Names are not resolved: the engine

@@ -92,7 +92,8 @@ class EngineServer:
         filters = {name: list(one) for name, one in json.loads(query.get("filters", "{}")).items()}
         if "filters" in query:
             self.filters.append(filters)
-        if method != "GET" and not path.startswith("/stacks"):  # it has none, as Docker's
+        is_pull = path.endswith("/pull")
+        if method != "GET" and not path.startswith("/stacks") and not is_pull:  # Docker has neither
             self.requests.append(f"{method} {path}")
             self.bodies.append(body)
         match method, path.strip("/").split("/"):

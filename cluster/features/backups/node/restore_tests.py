@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from cluster.errors import ClusterError, FailedPrecondition, Unavailable
 from cluster.executor.container import ContainerController, NodeParts
+from cluster.executor.early_checks import check_command
 from cluster.executor.hooks import last_lines
 from cluster.executor.observed_container import without_secrets
 from cluster.executor.template_context import TemplateContext
@@ -40,7 +41,7 @@ from cluster.model.task import Task
 from cluster.model.units import Timestamp
 from cluster.model.volume import DUMP_FILE, PENDING_DUMP, VolumeBackup
 from cluster.model.volume_mounts import mounts_of
-from stack.engine_api.extensions import ContainerExtensions, Hook
+from stack.engine_api.extensions import ContainerExtensions
 from stack.engine_api.wording import name_some
 
 STEADY_S: Final = 10.0
@@ -139,9 +140,7 @@ class RestoreTests:
                 if code:
                     raise FailedPrecondition(f"restore exited with {code}: {said}")
         if dumps and has_check:  # it was healthy without the data
-            kind, *words = (await self._engine.inspect(name))["Config"]["Healthcheck"]["Test"]
-            command = ("/bin/sh", "-c", *words) if kind == "CMD-SHELL" else tuple(words)
-            code, said = await controller.run_hook(Hook(command=command))
+            code, said = await controller.run_hook(check_command(await self._engine.inspect(name)))
             if code:
                 raise FailedPrecondition(f"its health check failed after the restore: {said}")
         return RestoreTestResult(reached="healthy" if has_check else "started")

@@ -200,6 +200,25 @@ async def test_a_container_with_a_volume_is_stopped_when_its_time_to_start_is_ov
         await bench.until_state(S.FAILED)
 
 
+@pytest.mark.parametrize("is_confirmed", [False, True])
+async def test_a_failure_says_whether_the_engine_had_confirmed_the_early_check(
+    tmp_path: Path, is_confirmed: bool
+) -> None:
+    async with at_work(tmp_path) as bench:
+        bench.executor.health_after_start, bench.executor.passes_early = "starting", True
+        bench.assign(a_task("one"))
+        await bench.until_state(S.RUNNING)
+        if is_confirmed:  # with a volume it has as much time as without the early check
+            bench.executor.change(ONE, health="unhealthy", has_volume=True)
+            await asyncio.sleep(0.01)
+            bench.executor.change(ONE, health="healthy")
+            await until(lambda: not bench.worker.reporter.newest[ONE].is_unconfirmed)
+        bench.executor.change(ONE, health="unhealthy")
+        await bench.until_state(S.FAILED)
+        status = bench.worker.reporter.newest[ONE]
+        assert (not status.is_unconfirmed, status.head_start_ns > 0) == (is_confirmed,) * 2
+
+
 async def test_shutdown_keeps_the_container_and_remove_deletes_it(tmp_path: Path) -> None:
     async with at_work(tmp_path) as bench:
         bench.assign(a_task("one"))

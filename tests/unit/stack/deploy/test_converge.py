@@ -90,6 +90,18 @@ def test_a_stack_has_converged_once_all_tasks_have_run_for_the_stable_time(stage
     assert stage.time.now == pytest.approx(7, abs=0.3)
 
 
+@pytest.mark.parametrize(("stable_s", "end_s"), [(2, 5), (7, 7)])
+def test_the_stable_time_passes_while_an_update_is_monitored(
+    stage: Stage, stable_s: int, end_s: int
+) -> None:
+    stage.deploy()
+    [service] = stage.engine.services.values()
+    service["UpdateStatus"] = status = {"State": "updating"}
+    stage.time.at(5, lambda: status.update(State="completed"))
+    stage.wait(stable_s=stable_s)
+    assert stage.time.now == pytest.approx(end_s, abs=0.3)
+
+
 def test_a_failure_extends_the_stable_time(stage: Stage) -> None:
     stage.deploy()
     failed = {

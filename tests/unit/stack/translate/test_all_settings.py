@@ -66,6 +66,7 @@ SAMPLES: dict[str, Any] = {
     "platform": "linux",
     "pull_policy": "always",
     "schedule": "@daily",
+    "early_checks": False,
     "annotations": {"a": "1"},
     "domainname": "x",
     "mac_address": "02:42:ac:11:00:02",

@@ -1,0 +1,78 @@
+"""Finds out whether an inspected container may still be setting up its storage; all of it blocks.
+
+Images of databases set an empty volume up with a temporary server, which runs their init scripts
+and is then stopped. It passes the usual health checks, but it listens only on a Unix socket or on
+loopback. So a container that exposes a TCP port is ready when it listens on another address.
+"""
+
+import ipaddress
+import os
+import re
+import struct
+from collections.abc import Iterator
+from datetime import datetime
+from pathlib import Path
+from typing import Final
+
+from cluster.model.spec_struct import Json
+
+_LISTENING: Final = "0A"
+_NOT_FOR_DATA: Final = re.compile(r"(/var)?/(tmp|run|log|cache|dev)(/|$)")
+_TICK_S: Final = 0.02  # the times of files lag behind the clock
+
+
+def has_empty_storage(inspected: Json) -> bool:
+    """Whether a container writes to an empty directory, or to a volume that was made for it."""
+    created_s = datetime.fromisoformat(inspected["Created"]).timestamp()
+    return any(_is_empty(one, created_s) for one in _storage(inspected))
+
+
+def may_be_initialising(inspected: Json) -> bool:
+    """Whether a temporary server may run, as it does again after an interrupted first start."""
+    scripts = f"/proc/{inspected['State']['Pid']}/root/docker-entrypoint-initdb.d"
+    return bool(_storage(inspected) or os.path.lexists(scripts)) and is_not_listening(inspected)
+
+
+def is_not_listening(inspected: Json) -> bool:
+    """Whether a running container exposes a TCP port, but takes no connections from outside."""
+    ports = (one.partition("/") for one in inspected["Config"].get("ExposedPorts") or ())
+    exposed = {number for number, _, protocol in ports if protocol in ("", "tcp")}
+    if not exposed or not inspected["State"]["Running"]:
+        return False
+    try:
+        listening = set(_open_ports(Path(f"/proc/{inspected['State']['Pid']}/net")))
+    except OSError:  # it has just ended
+        return False
+    is_on_host = inspected["HostConfig"].get("NetworkMode") == "host"
+    return not (listening & exposed if is_on_host else listening)
+
+
+def _storage(inspected: Json) -> list[Json]:
+    in_memory = inspected["HostConfig"].get("Tmpfs") or ()  # those with options
+    mounts = [*(inspected["Mounts"] or ()), *({"RW": True, "Destination": at} for at in in_memory)]
+    return [one for one in mounts if one["RW"] and not _NOT_FOR_DATA.match(one["Destination"])]
+
+
+def _is_empty(mount: Json, created_s: float) -> bool:
+    if not (source := mount.get("Source")):  # a tmpfs, or a driver's volume that is not mounted
+        return True
+    try:
+        if mount["Type"] == "volume" and Path(source).parent.stat().st_mtime > created_s - _TICK_S:
+            return True  # it has only the files of the image or the project
+        with os.scandir(source) as entries:
+            return all(one.name.startswith((".", "lost+found")) for one in entries)
+    except OSError as error:
+        return not isinstance(error, NotADirectoryError)
+
+
+def _open_ports(tables: Path) -> Iterator[str]:
+    """Yield the TCP ports of a network namespace that listen beyond loopback; see proc_net(5)."""
+    names = ("tcp", "tcp6") if (tables / "tcp6").exists() else ("tcp",)
+    for line in (line for name in names for line in (tables / name).read_text().splitlines()):
+        _, local, _, state, *_ = line.split()
+        if state == _LISTENING:
+            digits, port = local.split(":")  # words of 32 bits, in the byte order of this host
+            words = (int(digits[at : at + 8], 16) for at in range(0, len(digits), 8))
+            address = ipaddress.ip_address(b"".join(struct.pack("=I", word) for word in words))
+            if not (getattr(address, "ipv4_mapped", None) or address).is_loopback:
+                yield str(int(port, 16))

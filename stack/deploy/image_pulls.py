@@ -1,0 +1,59 @@
+"""Has the nodes pull images before their tasks need them, for `deployment`."""
+
+import time
+from collections.abc import Iterable, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from itertools import compress
+
+from stack.deploy.converge import Notify
+from stack.deploy.events import WarningEvent
+from stack.deploy.image_digests import image_of
+from stack.deploy.options import WaitOptions
+from stack.deploy.plan import Step
+from stack.deploy.poller import INTERVAL_S
+from stack.deploy.schedule_status import is_scheduled
+from stack.engine.client import EngineClient
+from stack.engine_api.well_known import REGISTRY_AUTH_HEADER
+from stack.errors import StackError
+from stack.translate.object_names import stack_label
+
+_LONGEST_WAIT_S = 60.0  # a node that is slower must not hold up the others; its pull goes on
+
+
+def pull_new_images(
+    client: EngineClient, steps: Iterable[Step], logins: Mapping[str, str], timeout_s: float
+) -> None:
+    """Have all nodes pull at once, and not each in its turn of an update; tasks report errors."""
+
+    def is_pending(step: Step) -> bool:
+        path, image = f"/stackyard/services/{step.object_id}/pull", image_of(step.request)
+        if "@" not in image or image == image_of(step.current["Spec"]):
+            return False
+        headers = {REGISTRY_AUTH_HEADER: logins.get(step.name, "")}
+        try:
+            said = client.request("POST", path, {"image": image}, headers=headers)
+        except StackError:
+            return False
+        return bool(said["Pending"]) and not said["Errors"]
+
+    left = [step for step in steps if (step.kind, step.action) == ("service", "update")]
+    until_s = time.monotonic() + min(timeout_s, _LONGEST_WAIT_S)
+    with ThreadPoolExecutor(8) as pool:
+        while left and time.monotonic() < until_s:
+            if left := list(compress(left, pool.map(is_pending, left))):
+                time.sleep(INTERVAL_S)
+
+
+def pull_job_images(client: EngineClient, stack: str, waiting: WaitOptions, notify: Notify) -> None:
+    """Have the images of cron jobs pulled now: their login may expire before the first run."""
+    until_s = time.monotonic() + (0 if waiting.is_detached else waiting.timeout_s)
+    for job in filter(is_scheduled, client.services({"label": stack_label(stack)})):
+        path, name = f"/stackyard/services/{job['ID']}/pull", job["Spec"]["Name"]
+        try:
+            while (said := client.request("POST", path))["Pending"] and time.monotonic() < until_s:
+                time.sleep(INTERVAL_S)
+            problems = dict.fromkeys(said["Pending"], "the pull has not ended") | said["Errors"]
+        except StackError as error:
+            problems = {"the nodes": str(error)}
+        for node, why in problems.items():
+            notify(WarningEvent(message=f"{name}: its image may be missing on {node}: {why}"))

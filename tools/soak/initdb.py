@@ -1,0 +1,90 @@
+"""`scripts/soak initdb`: no dependent starts while PostgreSQL runs its init scripts."""
+
+import argparse
+import itertools
+import sys
+import tempfile
+from pathlib import Path
+from typing import Any
+
+from tools.lab.cluster import Cluster, three_hosts
+from tools.lab.ending import until_signal
+from tools.lab.engine import image_archive
+
+STORAGES = ("named", "anonymous", "bind", "tmpfs", "leftovers", "none")
+"""With "leftovers" the directory is not empty, as after a first start that was interrupted."""
+
+_IMAGE = "stackyard/recipe-postgres:1"
+_INIT = "select pg_sleep(5); create table last_of_init ();"
+
+
+def first_start(cluster: Cluster, host: int, name: str, storage: str, interval_s: int) -> None:
+    """Deploy a new database, and a dependent that has one try to read what the init script made."""
+    with tempfile.TemporaryDirectory(prefix="sy-initdb-") as directory:
+        Path(directory).chmod(0o755)
+        if storage == "leftovers":
+            (Path(directory) / "left").touch()
+        bind = {"type": "bind", "source": directory}
+        mount = {
+            "named": {"type": "volume", "source": "data"},
+            "anonymous": {"type": "volume"},
+            "tmpfs": {"type": "tmpfs"},
+        }.get(storage, bind)
+        both: dict[str, Any] = {
+            "image": _IMAGE,
+            "deploy": {
+                "placement": {"constraints": [f"node.hostname==h{host}"]},
+                "restart_policy": {"condition": "none"},
+            },
+        }
+        db = both | {
+            "entrypoint": ["sh", "-c", "mkdir -p $$PGDATA; exec database-entrypoint postgres"],
+            "environment": {
+                **dict.fromkeys(("POSTGRES_USER", "POSTGRES_DB", "POSTGRES_PASSWORD"), "app"),
+                "PGDATA": "/storage/data",
+            },
+            "configs": [{"source": "init", "target": "/docker-entrypoint-initdb.d/a.sql"}],
+            "volumes": [] if storage == "none" else [{**mount, "target": "/storage"}],
+            "healthcheck": {"test": "pg_isready -U app", "interval": f"{interval_s}s"},
+        }
+        dependent = both | {
+            "command": ["psql", "postgresql://app:app@db", "-c", "table last_of_init"],
+            "depends_on": {"db": {"condition": "service_healthy"}},
+            "deploy": {**both["deploy"], "mode": "replicated-job"},
+        }
+        file = {
+            "services": {"db": db, "dependent": dependent},
+            "configs": {"init": {"content": _INIT}},
+            "volumes": {"data": {}},
+        }
+        options = ("--stable", "0", "--resolve-image", "never")
+        try:
+            cluster.stack("deploy", "-c", cluster.compose_file(file), *options, name)
+        finally:
+            cluster.stack("rm", "--yes", name)
+
+
+def main() -> int:
+    """Run first starts on each kind of storage in turn, on both engines."""
+    parser = argparse.ArgumentParser(prog="scripts/soak initdb", description=__doc__)
+    parser.add_argument("--runs", type=int, default=20)
+    parser.add_argument("--interval", type=int, default=30, help="of the health check, in seconds")
+    options, failed = parser.parse_args(), 0
+    with three_hosts("initdb", "10.84.9.0/24", "28,20.10") as cluster:
+        cluster.restore()
+        for host in (1, 2):
+            cluster.lab.load_images(host, image_archive("databases"))
+        cases = itertools.cycle(itertools.product((1, 2), STORAGES))
+        for number, (host, storage) in enumerate(itertools.islice(cases, options.runs), 1):
+            result = "ok"
+            try:
+                first_start(cluster, host, f"run{number}", storage, options.interval)
+            except AssertionError as error:
+                result, failed = str(error), failed + 1
+            print(f"{number}: Docker {cluster.lab.release(host)}, {storage}: {result}", flush=True)
+    print(f"{failed} of {options.runs} runs failed")
+    return int(failed > 0)
+
+
+if __name__ == "__main__":
+    sys.exit(until_signal(main))
