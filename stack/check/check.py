@@ -4,17 +4,19 @@ Combines the rules of `stack.check.rules`, which look at the merged tree, with t
 warnings of the loader and with violations of the Compose Specification's schema.
 """
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
 
 from msgspec.structs import replace
 
 from stack.check import rules
 from stack.check.kept_storage import kept_storage
 from stack.check.project import Place, Project
-from stack.check.project_paths import first_deployed, of_note
+from stack.check.project_paths import first_deployed
 from stack.check.refusals import refusals, unfollowed_schedules
 from stack.check.rule import Finding, Severity
 from stack.check.specification import violations
+from stack.check.storage_rules import BIND_RELATIVE
 from stack.compose.interpolation import interpolate_tree
 from stack.compose.keys import ROOT
 from stack.compose.loader import Loaded, load
@@ -40,12 +42,15 @@ def check(
     """
     files = [file.name for file in source.files]
     findings: list[Finding] = []
-    tree = _tree(lambda: resolve(source, Options(stack=stack, profiles=profiles)).root)
-    tree = tree or _tree(lambda: merged_tree(source, stack))
+    tree = None
+    with suppress(UsageError):  # the loader reports it below
+        tree = resolve(source, Options(stack=stack, profiles=profiles)).root
+    with suppress(UsageError):
+        tree = tree or merged_tree(source, stack)
     project: Project | None = None
     if tree is not None:
         project = Project(tree, nodes=nodes, read_file=source.read_file)
-        findings += rules.find(project)
+        findings += (rule.finding(*found) for rule in rules.RULES for found in rule.find(project))
     refusal: Finding | None = None
     try:
         loaded = load(source, stack, profiles)
@@ -57,7 +62,9 @@ def check(
         loaded, notes = first_deployed(loaded)
         decided = {note.key for note in notes}
         findings = [one for one in findings if one.rule not in _OF_PATHS or one.path not in decided]
-        findings += map(of_note, notes)
+        for note in notes:
+            finding = BIND_RELATIVE.finding(Place(note.key, note.mark), note.text, note.instead)
+            findings.append(replace(finding, severity=Severity(note.level)))
         findings += _of_translation(loaded, project, tuple(findings))
     findings += _of_specification(source, refusal)
     if tree is not None:
@@ -99,14 +106,6 @@ def _is_same(refusal: Finding, place: Place, message: str) -> bool:
         return False
     is_about_key = message.startswith("unknown key")  # of which one place may have several
     return refusal.path == place.path and (not is_about_key or refusal.message == message)
-
-
-def _tree(make: Callable[[], Mapping | None]) -> Mapping | None:
-    """Return a tree, or None if that fails; the loader reports the reason."""
-    try:
-        return make()
-    except UsageError:
-        return None
 
 
 def _of_translation(

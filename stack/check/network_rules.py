@@ -4,7 +4,7 @@ from collections import defaultdict
 
 from stack.check.project import Project, ServicePart
 from stack.check.rule import Found, FoundInService, RuleTable, Severity
-from stack.compose.network_drivers import DEFAULT_DRIVERS
+from stack.compose.unsupported import DEFAULT_DRIVERS
 
 _LOOPBACK = ("127.", "::1", "[::1]", "localhost")
 

@@ -5,9 +5,6 @@ That is one from a machine that is no node. `stack.project_files.decision` has t
 
 from msgspec.structs import replace
 
-from stack.check.project import Place
-from stack.check.rule import Finding, Severity
-from stack.check.storage_rules import BIND_RELATIVE
 from stack.compose.loader import Loaded
 from stack.project_files.decision import decide
 from stack.project_files.disk import ProjectDisk
@@ -25,9 +22,3 @@ def first_deployed(loaded: Loaded) -> tuple[Loaded, list[Note]]:
     refused = {one.key for one in layout.notes if one.level == "error"}
     notes = (one for one in layout.notes if one.level == "error" or one.key not in refused)
     return replace(loaded, compose=compose), list(dict.fromkeys(notes))
-
-
-def of_note(note: Note) -> Finding:
-    """Make a finding of a note."""
-    finding = BIND_RELATIVE.finding(Place(note.key, note.mark), note.text, note.instead)
-    return replace(finding, severity=Severity(note.level))

@@ -17,7 +17,7 @@ class Severity(Enum):
     NOTE = "note"  # for information
 
 
-class Finding(msgspec.Struct, frozen=True, kw_only=True):
+class Finding(msgspec.Struct, frozen=True):
     """A problem at one place of the project."""
 
     rule: str  # the rule's ID
@@ -50,14 +50,8 @@ class Rule(msgspec.Struct, frozen=True):
 
     def finding(self, place: Place, message: str, instead: str = "") -> Finding:
         """Make a finding of the rule; `instead` replaces the rule's general fix."""
-        return Finding(
-            rule=self.id,
-            severity=self.severity,
-            mark=place.mark,
-            path=place.path,
-            message=message,
-            instead=instead or self.instead,
-        )
+        fix = instead or self.instead
+        return Finding(self.id, self.severity, place.mark, place.path, message, fix)
 
 
 class RuleTable(list[Rule]):

@@ -8,6 +8,7 @@ Missing keys are left to the loader, as another file may add them.
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -42,21 +43,12 @@ def violations(source: Source) -> Iterator[tuple[Place, str]]:
         except ComposeError:
             continue
         for document in documents:
-            root = _prepared(document, {"COMPOSE_PROJECT_NAME": "stack", **source.environment})
-            if root is not None:
+            variables = {"COMPOSE_PROJECT_NAME": "stack", **source.environment}
+            with suppress(ComposeError):  # Compose interpolates and casts before it validates
+                root = interpolate_tree(document, variables.get, lambda _name, _mark: None)
+                with suppress(ComposeError):
+                    root = cast(root, ROOT)
                 yield from specification.violations(root)
-
-
-def _prepared(document: tree.Node, environment: Mapping[str, str]) -> tree.Node | None:
-    """Interpolate variables and cast values, as Compose does before it validates."""
-    try:
-        interpolated = interpolate_tree(document, environment.get, lambda _name, _mark: None)
-    except ComposeError:
-        return None
-    try:
-        return cast(interpolated, ROOT)
-    except ComposeError:
-        return interpolated
 
 
 class _Specification:

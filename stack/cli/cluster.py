@@ -1,6 +1,6 @@
 """``stack cluster``: initialize, join, leave and inspect a cluster.
 
-`stack.cli.cluster_encryption`, `cluster_keys`, `cluster_upgrade`, `stack.features.backups` and
+`stack.cli.cluster_keys`, `cluster_upgrade`, `stack.features.backups` and
 `stack.features.doctor` have the other commands.
 """
 
@@ -11,8 +11,14 @@ from pathlib import Path, PurePosixPath
 
 import click
 
-from stack.cli.cluster_encryption import encryption, init_labels, require_encryption
-from stack.cli.cluster_keys import ca, lock, print_unlock_key, unlock, unlock_key
+from stack.cli.cluster_keys import (
+    ca,
+    encryption,
+    lock,
+    print_unlock_key,
+    unlock,
+    unlock_key,
+)
 from stack.cli.cluster_upgrade import upgrade
 from stack.console.command_context import api_client, context_of, given_host, pass_client
 from stack.console.confirmation import confirm, yes_option
@@ -25,7 +31,11 @@ from stack.engine.client import EngineClient
 from stack.engine.daemon_start import wait_for_daemon
 from stack.engine.endpoint import STACKD_SOCKET, add_context_note
 from stack.engine.payloads import Json
-from stack.engine_api.well_known import DEFAULT_ENCRYPTION_PORT
+from stack.engine_api.well_known import (
+    DEFAULT_ENCRYPTION_PORT,
+    ENCRYPT_LABEL,
+    ENCRYPTION_PORT_LABEL,
+)
 from stack.errors import StackError, UsageError
 from stack.features.backups.cluster import create, restore
 from stack.features.doctor.commands import doctor
@@ -100,7 +110,8 @@ def init(
     """Initialize a cluster with this node as its first manager."""
     if depose_managers and not force_new_cluster:
         raise UsageError("--depose-managers requires --force-new-cluster")
-    labels = init_labels(encrypt=encrypt, port=encryption_port)
+    labels = {ENCRYPT_LABEL: "true"} if encrypt else {}
+    labels |= {ENCRYPTION_PORT_LABEL: str(encryption_port)} if encryption_port else {}
     if labels and force_new_cluster:
         raise UsageError(
             "--force-new-cluster keeps the cluster's encryption: leave its options out"
@@ -117,11 +128,13 @@ def init(
     if depose_managers:
         request["DeposeManagers"] = True  # unknown to earlier releases
     node_id = client.init_cluster(request)
-    if encrypt:
-        require_encryption(client)
+    if encrypt and not any(one.get("Encryption") for one in client.networks({"scope": ["swarm"]})):
+        raise StackError(
+            "the cluster was initialized, but this server does not encrypt: run 'stack cluster"
+            " leave --force', upgrade stackd, and initialize it again"
+        )
     say(f"Cluster initialized: this node ({node_id}) is now a manager.\n")
-    say("To add a worker, run this command on the other node:\n")
-    say(f"    {_join_command(client, 'Worker')}\n")
+    say(f"{_join_instructions(client, 'worker')}\n")
     say("To add a manager, run 'stack cluster token manager' here and follow the instructions.")
     print_address_warnings(node, client.info())
     if autolock:
@@ -242,10 +255,8 @@ def token(client: EngineClient, role: str, *, rotate: bool, quiet: bool) -> None
         client.update_cluster(found["Version"]["Index"], found["Spec"], **rotating)
     if quiet:
         say(client.cluster()["JoinTokens"][role.capitalize()])
-        return
-    command = _join_command(client, role.capitalize())
-    say(f"To add a {role}, run this command on the other node:\n")
-    say(f"    {command}")
+    else:
+        say(_join_instructions(client, role))
 
 
 @cluster.command("inspect")
@@ -264,10 +275,11 @@ def inspect(client: EngineClient, *, form: str) -> None:
         show_objects([found], form)
 
 
-def _join_command(client: EngineClient, role: str) -> str:
-    join_token = client.cluster()["JoinTokens"][role]
+def _join_instructions(client: EngineClient, role: str) -> str:
+    join_token = client.cluster()["JoinTokens"][role.capitalize()]
     address = shlex.quote(_manager_address(client.info()))  # IPv6 has brackets
-    return f"stack cluster join --token {join_token} {address}"
+    command = f"stack cluster join --token {join_token} {address}"
+    return f"To add a {role}, run this command on the other node:\n\n    {command}"
 
 
 def _manager_address(info: Json) -> str:

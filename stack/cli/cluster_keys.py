@@ -1,4 +1,4 @@
-"""``stack cluster ca``, ``lock``, ``unlock`` and ``unlock-key``: manage root CA and autolock."""
+"""The commands of ``stack cluster`` that manage keys: those of the CA, autolock and WireGuard."""
 
 from pathlib import Path
 
@@ -11,10 +11,15 @@ from stack.console.files import read_text
 from stack.console.terminal import say
 from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient
-from stack.engine.payloads import node_name
+from stack.engine.payloads import Node, node_name
+from stack.engine_api.well_known import ENCRYPTION_PORT_LABEL, RETIRED_KEY_LABEL
 from stack.errors import StackError, UsageError
+from stack.features.doctor.commands import encryption_summary
+from stack.hosts.nodes import change_spec
+from stack.translate.service_options import read_option
 
 _ROTATION_TIMEOUT_S = 120.0
+_NODE_KEY_TIMEOUT_S = 60.0
 _FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 
 
@@ -56,40 +61,31 @@ def ca(
     if not rotate and (ca_cert or detach):
         raise UsageError("--ca-cert, --ca-key and --detach require --rotate")
     if rotate or cert_expiry:
-        _change(client, rotate=rotate, cert=ca_cert, key=ca_key, expiry=cert_expiry)
+        found = client.cluster()
+        config = found["Spec"]["CAConfig"] = found["Spec"].get("CAConfig") or {}
+        if cert_expiry:
+            config["NodeCertExpiry"] = read_option("cert-expiry", duration_ns, cert_expiry)
+        if ca_cert:
+            config["SigningCACert"] = read_text(str(ca_cert))
+            config["SigningCAKey"] = read_text(str(ca_key))
+        elif rotate:
+            config["ForceRotate"] = config.get("ForceRotate", 0) + 1
+        client.update_cluster(found["Version"]["Index"], found["Spec"])
     if not rotate:
         say(client.cluster()["TLSInfo"]["TrustRoot"].rstrip("\n"))
         return
     if detach:
         return
-    Poller().wait_until(lambda: _is_rotated(client), _timeout, _ROTATION_TIMEOUT_S)
-    behind = [
-        node_name(node)
-        for node in client.nodes()
-        if (node.get("Status") or {}).get("State") == "down"
-    ]
+    late = StackError(
+        f"timed out after {_ROTATION_TIMEOUT_S:.0f} s; the rotation continues in the background:"
+        " column TLS of 'stack node ls' shows which nodes are missing; a manager that is down"
+        " must come back, or be demoted and removed"
+    )
+    Poller().wait_until(lambda: _is_rotated(client), lambda: late, _ROTATION_TIMEOUT_S)
+    behind = [node_name(node) for node in client.nodes() if node["Status"]["State"] == "down"]
     say("Root CA replaced. The join tokens have changed: see 'stack cluster token worker'.")
     if behind:
         say(f"Nodes that are down, and renew when they come back: {', '.join(sorted(behind))}")
-
-
-def _change(
-    client: EngineClient, *, rotate: bool, cert: Path | None, key: Path | None, expiry: str | None
-) -> None:
-    found = client.cluster()
-    spec = found["Spec"]
-    config = spec["CAConfig"] = {**(spec.get("CAConfig") or {})}
-    if expiry:
-        try:
-            config["NodeCertExpiry"] = duration_ns(expiry)
-        except ValueError as error:
-            raise UsageError(f"--cert-expiry: {error}") from error
-    if cert is not None and key is not None:
-        config["SigningCACert"] = read_text(str(cert))
-        config["SigningCAKey"] = read_text(str(key))
-    elif rotate:
-        config["ForceRotate"] = config.get("ForceRotate", 0) + 1
-    client.update_cluster(found["Version"]["Index"], spec)
 
 
 def _is_rotated(client: EngineClient) -> bool:
@@ -99,14 +95,6 @@ def _is_rotated(client: EngineClient) -> bool:
         (node.get("Description") or {}).get("TLSInfo") == found["TLSInfo"]
         for node in client.nodes()
         if (node.get("Status") or {}).get("State") == "ready"
-    )
-
-
-def _timeout() -> StackError:
-    return StackError(
-        f"timed out after {_ROTATION_TIMEOUT_S:.0f} s; the rotation continues in the background:"
-        " column TLS of 'stack node ls' shows which nodes are missing; a manager that is down"
-        " must come back, or be demoted and removed"
     )
 
 
@@ -169,3 +157,52 @@ def lock(client: EngineClient, *, switch: str) -> None:
         print_unlock_key(client)
     else:
         say("Autolock is off: managers restart without a key.")
+
+
+@click.command("encryption")
+@click.option("--rotate", is_flag=True, help="Have each node replace its key, one after another.")
+@click.option(
+    "--port",
+    type=click.IntRange(1024, 65535),
+    metavar="PORT",
+    help="Move WireGuard to this UDP port on all nodes.",
+)
+@pass_client
+def encryption(client: EngineClient, *, rotate: bool, port: int | None) -> None:
+    """Show which networks are encrypted, or replace the nodes' keys.
+
+    Connections stay open during a rotation. Nodes that are down replace their keys when they come
+    back.
+    """
+    if (rotate or port) and client.endpoint.token:
+        raise StackError("a deploy token may not change the encryption: ask an administrator")
+    if (rotate or port) and not any(map(_key_of, client.nodes())):
+        raise StackError("no node reports a key for WireGuard: upgrade stackd on the leader")
+    if port:
+        found = client.cluster()
+        labels = {**(found["Spec"].get("Labels") or {}), ENCRYPTION_PORT_LABEL: str(port)}
+        client.update_cluster(found["Version"]["Index"], {**found["Spec"], "Labels": labels})
+    for node in sorted(client.nodes(), key=node_name) if rotate else ():
+        say(f"{node_name(node)}: {_rotate(client, node)}")
+    for line in list(encryption_summary(client)) or ["No network is encrypted with WireGuard."]:
+        say(line)
+
+
+def _rotate(client: EngineClient, node: Node) -> str:
+    """Have a node replace its key, and return the outcome."""
+    if not (key := _key_of(node)):
+        return "has reported no key"
+    change_spec(client, node["ID"], {RETIRED_KEY_LABEL: key})
+    if node["Status"]["State"] != "ready":
+        return f"is {node['Status']['State']}, and replaces its key when it comes back"
+    Poller().wait_until(
+        lambda: _key_of(client.node(node["ID"])) not in {key, ""},
+        lambda: StackError(f"node {node_name(node)} has not replaced its key: see its log"),
+        _NODE_KEY_TIMEOUT_S,
+    )
+    change_spec(client, node["ID"], {RETIRED_KEY_LABEL: ""})
+    return "replaced its key"
+
+
+def _key_of(node: Node) -> str:
+    return str(((node.get("Description") or {}).get("WireGuard") or {}).get("PublicKey", ""))

@@ -1,10 +1,7 @@
 """``stack cluster upgrade``: brings all nodes to one release, by `stack.hosts.upgrade`."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -19,10 +16,9 @@ from stack.engine.payloads import Node
 from stack.errors import StackError, UsageError
 from stack.features.backups.cluster import write_backup
 from stack.features.backups.offsite import passphrase_option
+from stack.hosts.package import Packages
+from stack.hosts.upgrade import Upgrade
 from stack.hosts.upgrade_order import is_older, member_of
-
-if TYPE_CHECKING:
-    from stack.hosts.package import Packages
 
 
 @click.command("upgrade")
@@ -66,9 +62,6 @@ def upgrade(  # noqa: PLR0913
     batches. Containers keep running. It stops at the first node that does not come back; run it
     again to go on. With the --package of an older release it goes back.
     """
-    from stack.hosts.package import Packages  # slow to import
-    from stack.hosts.upgrade import Upgrade
-
     if backup and no_backup:
         raise UsageError("--backup and --no-backup exclude each other")
     if backup and backup.exists():

@@ -38,8 +38,8 @@ SECTIONS = {
         "status": ("cli.status:status", "Show the status of a stack's services."),
         "wait": ("cli.history:wait", "Wait until all services of a stack are running."),
         "ls": ("cli.ls:ls", "List stacks."),
-        "ps": ("cli.services:ps", "List the tasks of a stack."),
-        "services": ("cli.services:services", "List the services of a stack."),
+        "ps": ("cli.ls:ps", "List the tasks of a stack."),
+        "services": ("cli.ls:services", "List the services of a stack."),
         "top": ("features.usage.commands:top", "Show what nodes, services and tasks use."),
         "logs": ("cli.logs:stack_logs", "Show the logs of a stack, service or task."),
         "run": ("cli.run:run", "Run a command in a new container of a service."),
@@ -86,7 +86,7 @@ SECTIONS = {
         "ui": ("cli.ui:ui", "Open the dashboard in a browser."),
     },
     "Tools": {
-        "completion": ("cli.completion:completion", "Print a shell completion script."),
+        "completion": ("cli.system:completion", "Print a shell completion script."),
         "version": ("cli.versions:version", "Show the versions of client, daemon and engine."),
         "system": ("cli.system:system", "Low-level commands for other tools."),
     },
@@ -136,13 +136,6 @@ def without_alias(words: list[str]) -> list[str]:
         start = alias.split()
         if words[: len(start)] == start:
             return [*command.split(), *words[len(start) :]]
-    return words
-
-
-def with_default_command(words: list[str]) -> list[str]:
-    """Make ``proxy status`` of ``proxy`` without a command."""
-    if words[0] == "proxy" and all(w[:1] == "-" and w not in ("--help", "-h") for w in words[1:2]):
-        return ["proxy", "status", *words[1:]]
     return words
 
 

@@ -95,13 +95,10 @@ def config(**values: Any) -> None:
         return
     if text and not text.endswith("\n"):
         text += "\n"
-    if not options.output:
-        sys.stdout.write(text)  # click would change the encoding
-        return
-    try:
+    if options.output:
         write_private(options.output, (text or "\n").encode())
-    except OSError as error:
-        raise UsageError(f"{options.output}: cannot be written: {error.strerror}") from None
+    else:
+        sys.stdout.write(text)  # click would change the encoding
 
 
 def _project(options: _Options) -> str:

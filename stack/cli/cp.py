@@ -32,16 +32,10 @@ _STANDARD: Final = "-"
 @click.argument("destination", metavar="DESTINATION")
 @click.option("-a", "--archive", is_flag=True, help="Keep the numbers of owners and groups.")
 @click.option("-L", "--follow-link", is_flag=True, help="Copy what a link in SOURCE points to.")
-@click.option("-q", "--quiet", is_flag=True, help="Accepted as by Docker's client.")
+@click.option("-q", "--quiet", is_flag=True, expose_value=False, help="Ignored: cp prints nothing.")
 @pass_client
 def cp(
-    client: EngineClient,
-    source: str,
-    destination: str,
-    *,
-    archive: bool,
-    follow_link: bool,
-    quiet: bool,  # noqa: ARG001 - nothing is printed
+    client: EngineClient, source: str, destination: str, *, archive: bool, follow_link: bool
 ) -> None:
     """Copy files between this host and the container of a task, on any node.
 

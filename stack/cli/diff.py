@@ -6,6 +6,7 @@ import os
 import click
 import msgspec
 
+from stack.cli.build import built_stack
 from stack.cli.deployable import deployable
 from stack.console.command_context import api_client, print_warnings
 from stack.console.files import write_private
@@ -13,14 +14,13 @@ from stack.console.image_options import ImageOptions, StackPinning, image_option
 from stack.console.option_groups import format_choice, text_option
 from stack.console.project import ProjectOptions, load_project, project_options
 from stack.console.terminal import say
-from stack.deploy.differences import ObjectChange, changes_of, text_lines
-from stack.deploy.plan import ObservedStack, make_plan
+from stack.deploy.differences import changes_of, text_lines
+from stack.deploy.plan import make_plan
 from stack.deploy.plan_file import plan_file
 from stack.deploy.stack_reader import read_stack
 from stack.deploy.trial import foreseen
 from stack.engine.client import EngineClient
 from stack.engine.payloads import node_name
-from stack.errors import UsageError
 from stack.translate.object_names import stack_label
 from stack.translate.stack_spec import StackSpec
 
@@ -66,8 +66,6 @@ def diff(
     that are called password, token or the like.
     """
     if builds:
-        from stack.cli.build import built_stack  # other comparisons do not need it
-
         wanted = built_stack(api_client(ctx), project, stack, images, is_dry=True)
     else:
         loaded = load_project(project, stack)
@@ -95,7 +93,10 @@ def show_differences(
     observed = read_stack(client, wanted, is_preview=not out)
     images = msgspec.structs.replace(images, is_preview=not out)
     pinned = StackPinning(images, client).pinned(wanted, observed)
-    changes = _changes(client, pinned, observed, prune=prune)
+    tasks = client.tasks({"label": stack_label(wanted.name)})
+    names = {node["ID"]: node_name(node) for node in client.nodes()}
+    all_steps = make_plan(pinned, observed, prune=True)
+    changes = tuple(changes_of(all_steps, observed, tasks, names, prune=prune))
     unchangeable = (*observed.unchangeable, *observed.other_volumes)
     print_warnings(unchangeable)
     if not is_tried:
@@ -111,17 +112,5 @@ def show_differences(
             say(f"stack {wanted.name}: no changes")
     if out:
         plan = plan_file(pinned, observed, changes, prune=prune, salt=os.urandom(16).hex())
-        try:
-            write_private(out, msgspec.json.format(msgspec.json.encode(plan)) + b"\n")
-        except OSError as error:
-            raise UsageError(f"{out}: {error.strerror}") from None
+        write_private(out, msgspec.json.format(msgspec.json.encode(plan)) + b"\n")
     return CHANGES_EXIT_CODE if any(change.is_carried_out for change in changes) else 0
-
-
-def _changes(
-    client: EngineClient, wanted: StackSpec, observed: ObservedStack, *, prune: bool
-) -> tuple[ObjectChange, ...]:
-    steps = make_plan(wanted, observed, prune=True)
-    tasks = client.tasks({"label": stack_label(wanted.name)})
-    names = {node["ID"]: node_name(node) for node in client.nodes()}
-    return tuple(changes_of(steps, observed, tasks, names, prune=prune))

@@ -6,12 +6,12 @@ from itertools import zip_longest
 
 import click
 
-from stack.cli.stack_argument import stack_argument
 from stack.console.command_context import if_unsupported, pass_client
 from stack.console.image_options import login_option
 from stack.console.output.deploy_output import Output, output_option
 from stack.console.output.tables import Listing, age, format_options
 from stack.console.project import report
+from stack.console.project_choice import stack_argument
 from stack.console.terminal import say
 from stack.console.wait_options import wait_lock_option, wait_time_options, waiting_options
 from stack.deploy.converge import converge, list_ended

@@ -7,9 +7,8 @@ some seconds there are none.
 import os
 import re
 import signal
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
-from types import FrameType
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any
 
 import click
@@ -62,11 +61,16 @@ class _ObjectName(click.types.StringParamType):
         """Query the API for names that are not on the command line yet; without it, offer none."""
         given = ctx.params.get(param.name or "") or ()
         kinds = [kind for kind in self._kinds if kind != "TASK" or "." in incomplete]
+        previous = signal.signal(signal.SIGALRM, _time_out)  # interrupts whatever a request awaits
+        signal.setitimer(signal.ITIMER_REAL, _TIMEOUT_S)
         try:
-            with ctx.scope(cleanup=False), _time_limit(), new_client(ctx) as client:
+            with ctx.scope(cleanup=False), new_client(ctx) as client:
                 names = {name for kind in kinds for name in _LISTS[kind](client)}
         except (StackError, OSError):
             return []
+        finally:
+            signal.setitimer(signal.ITIMER_REAL, 0)
+            signal.signal(signal.SIGALRM, previous)
         left = names if isinstance(given, str) else names - set(given)
         return _items(sorted(f"{name}{self._suffix}" for name in left), incomplete)
 
@@ -79,24 +83,8 @@ def _items(names: Sequence[str], incomplete: str) -> list[CompletionItem]:
     ]
 
 
-@contextmanager
-def _time_limit() -> Iterator[None]:
-    """Interrupt requests after some seconds, whatever they wait for.
-
-    Raises:
-        TimeoutError: the time is over.
-    """
-
-    def stop(_signal: int, _frame: FrameType | None) -> None:
-        raise TimeoutError
-
-    previous = signal.signal(signal.SIGALRM, stop)
-    signal.setitimer(signal.ITIMER_REAL, _TIMEOUT_S)
-    try:
-        yield
-    finally:
-        signal.setitimer(signal.ITIMER_REAL, 0)
-        signal.signal(signal.SIGALRM, previous)
+def _time_out(*_: object) -> None:
+    raise TimeoutError
 
 
 def _names(objects: Sequence[Any]) -> list[str]:

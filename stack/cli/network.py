@@ -1,5 +1,7 @@
 """``stack network``: manages the cluster's networks."""
 
+from typing import Any
+
 import click
 
 from stack.cli.filters import NETWORK_KEYS, Wanted, filter_option
@@ -48,27 +50,25 @@ def ls(client: EngineClient, *, wanted: Wanted, listing: tables.Listing) -> None
 
 @network.command("create")
 @click.argument("name")
-@click.option("-d", "--driver", default="overlay", show_default=True, help="Network driver.")
+@click.option("-d", "--driver", "Driver", default="overlay", show_default=True, help="Driver.")
 @repeated_option("--subnet CIDR", "Subnet. Repeatable.", "subnets")
 @text_option("--gateway ADDRESS", "Gateway; needs one --subnet.")
-@click.option("--attachable", is_flag=True, help="Let containers outside of services join.")
-@click.option("--internal", is_flag=True, help="Restrict external access to the network.")
+@click.option(
+    "--attachable", "Attachable", is_flag=True, help="Let containers outside of services join."
+)
+@click.option("--internal", "Internal", is_flag=True, help="Restrict external access.")
 @click.option("--ipv6", is_flag=True, help="Give containers IPv6 addresses too.")
-@repeated_option("-l, --label KEY=VALUE", "Label. Repeatable.", "labels")
-@repeated_option("-o, --opt KEY=VALUE", "Driver option. Repeatable.", "options")
+@repeated_option("-l, --label KEY=VALUE", "Label. Repeatable.", "Labels")
+@repeated_option("-o, --opt KEY=VALUE", "Driver option. Repeatable.", "Options")
 @pass_client
-def create(  # noqa: PLR0913 - one for each option
+def create(
     client: EngineClient,
     name: str,
     *,
-    driver: str,
     subnets: tuple[str, ...],
     gateway: str,
-    attachable: bool,
-    internal: bool,
     ipv6: bool,
-    labels: tuple[str, ...],
-    options: tuple[str, ...],
+    **request: Any,
 ) -> None:
     """Create a network and print its ID."""
     if gateway and len(subnets) != 1:
@@ -76,16 +76,9 @@ def create(  # noqa: PLR0913 - one for each option
     ranges: list[Json] = [{"Subnet": subnet} for subnet in subnets]
     if gateway:
         ranges[0]["Gateway"] = gateway
-    request: Json = {
-        "Name": name,
-        "Driver": driver,
-        "Scope": "swarm",
-        "CheckDuplicate": True,
-        "Attachable": attachable,
-        "Internal": internal,
-        "Labels": pairs("--label", labels),
-        "Options": pairs("--opt", options),
-    }
+    request |= {"Name": name, "Scope": "swarm", "CheckDuplicate": True}
+    request["Labels"] = pairs("--label", request["Labels"])
+    request["Options"] = pairs("--opt", request["Options"])
     if ipv6:
         request["EnableIPv6"] = True
     if ranges:

@@ -1,22 +1,23 @@
 """``stack node``: manages the nodes of the cluster."""
 
-from collections.abc import Callable, Iterable, Iterator
-from copy import deepcopy
+from collections.abc import Iterable, Iterator
 from shlex import quote
 
 import click
 
 from stack.cli.filters import NODE_KEYS, Wanted, filter_option, of_tasks, within
 from stack.cli.node_hosts import add, uninstall
-from stack.console.command_context import now_s, pass_client, print_warnings
+from stack.console.command_context import now_s, pairs, pass_client, print_warnings
 from stack.console.duration_type import seconds_option
 from stack.console.option_groups import repeated_option
 from stack.console.output.listings import show_tasks
 from stack.console.output.tables import Listing, list_options, object_format_option, show_objects
 from stack.console.terminal import say
+from stack.deploy.rebalancing import request_rebalancing, wait_until_balanced, wait_until_empty
 from stack.engine.client import EngineClient, repeated_if_changed
 from stack.engine.payloads import Json, Node, node_name
 from stack.errors import EngineError, NotFound, StackError, UsageError
+from stack.features.volumes.transfers import move_volume
 
 _COLUMNS = {
     "ID": "ID",
@@ -166,20 +167,8 @@ def update(
     if not (availability or added or removed):
         raise UsageError("nothing to change: use --availability, --label-add or --label-rm")
 
-    def new_spec(found: Node) -> Json:
-        spec = deepcopy(found.get("Spec") or {})
-        labels = spec["Labels"] = spec.get("Labels") or {}
-        for text in added:
-            key, _, value = text.partition("=")
-            if not key:
-                raise UsageError(f"invalid --label-add {text!r}: missing key")
-            labels[key] = value
-        for key in removed:
-            if labels.pop(key, None) is None:
-                raise StackError(f"node {node_name(found)} has no label {key!r}")
-        return spec | ({"Availability": availability} if availability else {})
-
-    _change(client, name, new_spec)
+    members = {"Availability": availability} if availability else {}
+    _change(client, name, pairs("--label-add", added), removed, **members)
     say(name)
 
 
@@ -202,7 +191,7 @@ def demote(client: EngineClient, names: tuple[str, ...]) -> None:
 
 
 def _set_role(client: EngineClient, name: str, role: str) -> None:
-    changed = _change(client, name, lambda found: {**(found.get("Spec") or {}), "Role": role})
+    changed = _change(client, name, {}, Role=role)
     say(f"{name}: {'will become' if changed else 'is already'} a {role}")
 
 
@@ -239,24 +228,22 @@ def drain(
     """
     found = [_find(client, name) for name in names]
     if move_volumes:
-        from stack.features.volumes.transfers import move_volume  # other commands do not need it
-
         try:
             for one in found:  # all first: no volume may move to a node that is drained next
-                _set_availability(client, one, "pause")
+                _change(client, one["ID"], {}, Availability="pause")
             for volume in _data_on(client, found)[0]:
                 move_volume(client, volume["Name"], source=volume["NodeID"], no_mirror=no_mirror)
         except BaseException:  # also Ctrl-C: services stopped for a move continue where they were
             for one in found:
-                _set_availability(client, one, one["Spec"].get("Availability") or "active")
+                _change(
+                    client, one["ID"], {}, Availability=one["Spec"].get("Availability") or "active"
+                )
             raise
     for one in found:
-        _set_availability(client, one, "drain")
+        _change(client, one["ID"], {}, Availability="drain")
         say(node_name(one))
     print_warnings(_held_services(*_data_on(client, found)))
     if wait:
-        from stack.deploy.rebalancing import wait_until_empty  # other commands do not need it
-
         wait_until_empty(client, found, timeout_s=timeout_s, report=say)
 
 
@@ -298,8 +285,6 @@ def rebalance(client: EngineClient, *, stop: bool, detach: bool, timeout_s: floa
 
     Useful after a node has come back. Moves as few tasks as possible, one after the other.
     """
-    from stack.deploy.rebalancing import request_rebalancing, wait_until_balanced  # as in drain
-
     if stop:
         request_rebalancing(client, "")
         return
@@ -323,16 +308,18 @@ def remove(client: EngineClient, names: tuple[str, ...], *, force: bool) -> None
         say(one["ID"])
 
 
-def _set_availability(client: EngineClient, node: Node, availability: str) -> None:
-    _change(client, node["ID"], lambda found: {**found["Spec"], "Availability": availability})
-
-
 @repeated_if_changed
-def _change(client: EngineClient, name: str, new_spec: Callable[[Node], Json]) -> bool:
-    """Update a node; returns whether its spec was another one."""
+def _change(
+    client: EngineClient, name: str, added: Json, removed: Iterable[str] = (), **members: str
+) -> bool:
+    """Update the labels and other members of a node's spec; return whether that changed it."""
     found = _find(client, name)
-    spec = new_spec(found)
-    if spec == found.get("Spec"):
+    old = {**found["Spec"], "Labels": found["Spec"].get("Labels") or {}}
+    spec = {**old, **members, "Labels": old["Labels"] | added}
+    for key in removed:
+        if spec["Labels"].pop(key, None) is None:
+            raise StackError(f"node {node_name(found)} has no label {key!r}")
+    if spec == old:
         return False
     client.update_node(found["ID"], found["Version"]["Index"], spec)
     return True

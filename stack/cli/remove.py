@@ -5,6 +5,7 @@ import sys
 
 import click
 
+from stack.compose.loader import load
 from stack.console.command_context import pass_client
 from stack.console.confirmation import confirm, yes_option
 from stack.console.duration_type import seconds_option
@@ -65,8 +66,6 @@ def down(client: EngineClient, *, volumes: bool, yes: bool, **times: float) -> N
 
 def _own_volumes(client: EngineClient, stack: str) -> list[Json]:
     """Return the volumes that the file declares, unless other stacks use them."""
-    from stack.compose.loader import load  # slow to import
-
     declared = load(chosen_source(), stack).compose.volumes.values()
     names = {full_name(stack, one) for one in declared if not (one.external or one.project)}
     own = {one["Spec"]["Name"] for one in client.services({"label": stack_label(stack)})}

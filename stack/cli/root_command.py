@@ -13,7 +13,6 @@ from stack.cli.commands import (
     HELP,
     SECTIONS,
     import_command,
-    with_default_command,
     without_alias,
 )
 from stack.cli.suggestions import IN_GROUPS, sentence, suggest
@@ -45,15 +44,16 @@ class RootGroup(click.Group):
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Find the command to run. The error for an unknown one says what to use instead."""
-        args = without_alias(args)
-        name, *rest = args if ctx.resilient_parsing else with_default_command(args)
-        known = self.list_commands(ctx)
-        if name not in known and not name.startswith("-") and not ctx.resilient_parsing:
-            hint = suggest(name, known)
-            ctx.fail(f"No such command {name!r}.{hint and f' {hint}'}")
-        if rest and not ctx.resilient_parsing and (hint := IN_GROUPS.get((name, rest[0]), "")):
+        name, *rest = without_alias(args)
+        if ctx.resilient_parsing:
+            return super().resolve_command(ctx, [name, *rest])
+        if name == "proxy" and all(w[:1] == "-" and w not in ("--help", "-h") for w in rest[:1]):
+            rest.insert(0, "status")
+        if name not in (known := self.list_commands(ctx)) and not name.startswith("-"):
+            ctx.fail(f"No such command {name!r}. {suggest(name, known)}".rstrip())
+        if rest and (hint := IN_GROUPS.get((name, rest[0]), "")):
             ctx.fail(f"No such command '{name} {rest[0]}'. {sentence(hint)}")
-        if name in _OF_PROJECT and not ctx.resilient_parsing and {"-c", "-f", "-p"} & {*rest}:
+        if name in _OF_PROJECT and {"-c", "-f", "-p"} & {*rest}:
             ctx.fail(f"Name the project before the command: stack -f FILE -p STACK {name}")
         return super().resolve_command(ctx, [name, *rest])
 

@@ -5,7 +5,7 @@
 
 import os
 import shlex
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from copy import deepcopy
 from typing import Any
 
@@ -18,12 +18,11 @@ from stack.console.duration_type import seconds_option
 from stack.console.files import read_text
 from stack.console.image_options import IMAGE_OPTIONS, ImageOptions
 from stack.console.option_groups import option_group, repeated_option, text_option
-from stack.console.output.deploy_output import Lines, output_of
+from stack.console.output.deploy_output import Output, output_of
 from stack.console.service_names import find_service
 from stack.console.terminal import say
 from stack.deploy.converge import converge, list_ended
 from stack.deploy.events import AnyEvent, ObjectEvent, ServiceEvent
-from stack.deploy.image_digests import ResolveImage
 from stack.deploy.options import WaitOptions
 from stack.deploy.progress import past_rollback, update_state
 from stack.deploy.way_back import add_way_back, service_rollback
@@ -39,7 +38,6 @@ from stack.translate.service_options import (
     Changes,
     Many,
     Setting,
-    Switch,
     changed_spec,
     read_option,
 )
@@ -74,13 +72,11 @@ _waiting = option_group(
 )
 
 
-def _images(*, is_unresolved: bool, resolve: ResolveImage, with_login: bool) -> ImageOptions:
-    return ImageOptions("never" if is_unresolved else resolve, with_login)
-
-
 _image_options = option_group(
     "images",
-    _images,
+    lambda is_unresolved, resolve, with_login: ImageOptions(
+        "never" if is_unresolved else resolve, with_login
+    ),
     click.option(
         "--no-resolve-image",
         "is_unresolved",
@@ -91,25 +87,17 @@ _image_options = option_group(
 )
 
 
-class _Changes(Changes, frozen=True):
-    """The given options, with the numbers of tasks, which depend on the mode."""
-
-    replicas: int | None = None
-    max_concurrent: int | None = None
-
-
-def _changes_of(*, no_healthcheck: bool, max_concurrent: int | None, **values: Any) -> _Changes:
+def _changes_of(*, no_healthcheck: bool, max_concurrent: int | None, **values: Any) -> Changes:
     """Group the values of the options, whose names have underscores."""
 
-    def given(table: Iterable[Setting | Switch | Many], ending: str = "") -> dict[str, Any]:
+    def given(table: Iterable[Setting | Many], ending: str = "") -> dict[str, Any]:
         found = {one.name: values.get(one.name.replace("-", "_") + ending) for one in table}
         return {name: value for name, value in found.items() if value not in (None, ())}
 
-    return _Changes(
+    return Changes(
         replicas=_number(values.pop("replicas")),
         max_concurrent=max_concurrent,
-        settings=given(SETTINGS),
-        switches=given(SWITCHES),
+        settings=given((*SETTINGS, *SWITCHES)),
         added=given(LISTS),
         removed=given(LISTS, "_rm"),
         without_healthcheck=no_healthcheck,
@@ -143,7 +131,7 @@ def _adding(many: Many, *names: str) -> Any:
 
 
 def _removing(many: Many) -> Any:
-    return repeated_option(f"--{many.name}-rm NAME", f"Remove one: {many.name}. Repeatable.")
+    return repeated_option(f"--{many.name}-rm NAME", f"Undo --{many.adding}. Repeatable.")
 
 
 _SETTINGS = (
@@ -209,7 +197,7 @@ def create(  # noqa: PLR0913 - one for each option
     args: tuple[str, ...],
     name: str,
     mode: str,
-    changes: _Changes,
+    changes: Changes,
     env_files: tuple[str, ...],
     images: ImageOptions,
     waiting: _Waiting,
@@ -221,7 +209,9 @@ def create(  # noqa: PLR0913 - one for each option
     spec: Json = {"TaskTemplate": {"ContainerSpec": container}}
     if name:
         spec["Name"] = name
-    variables = (*_variables_of(env_files), *changes.added.get("env", ()))
+    files = (read_raw_env_text(read_text(file), file, os.environ.get) for file in env_files)
+    variables = [f"{key}={value}" for one in files for key, value in one.items()]
+    variables += changes.added.get("env", ())  # later ones win
     changes = msgspec.structs.replace(changes, added={**changes.added, "env": variables})
     spec = _resolved(client, changed_spec(spec, changes))
     spec["Mode"] = _mode(mode, changes.replicas, changes.max_concurrent)
@@ -254,7 +244,7 @@ def update(  # noqa: PLR0913 - one for each option
     arguments: str | None,
     force: bool,
     is_rollback: bool,
-    changes: _Changes,
+    changes: Changes,
     images: ImageOptions,
     waiting: _Waiting,
 ) -> None:
@@ -263,7 +253,7 @@ def update(  # noqa: PLR0913 - one for each option
     Its update policy controls how tasks are replaced. Only a new image is resolved to a digest.
     --with-registry-auth alone replaces the login.
     """
-    is_change = changes != _Changes() or images.with_login or force
+    is_change = changes != Changes() or images.with_login or force
     is_change = is_change or image is not None or arguments is not None
     if is_rollback and is_change:
         raise UsageError("--rollback cannot be combined with other changes")
@@ -341,25 +331,24 @@ def _has_run(client: EngineClient, before: Service, error: NotConverged) -> bool
 
 def _show_failures(event: AnyEvent) -> None:
     if not isinstance(event, ObjectEvent | ServiceEvent):
-        Lines().show(event)
+        Output().show(event)
 
 
 def _mode(mode: str, number: int | None, max_concurrent: int | None) -> Json:
     if max_concurrent is not None and mode != "replicated-job":
         raise UsageError("--max-concurrent requires --mode replicated-job")
-    match mode:
-        case "replicated":
-            return {"Replicated": {"Replicas": 1 if number is None else number}}
-        case "replicated-job":
-            total = 1 if number is None else number
-            most = total if max_concurrent is None else max_concurrent
-            return {"ReplicatedJob": {"MaxConcurrent": most, "TotalCompletions": total}}
+    total = 1 if number is None else number
+    if mode == "replicated":
+        return {"Replicated": {"Replicas": total}}
+    if mode == "replicated-job":
+        most = max_concurrent or total
+        return {"ReplicatedJob": {"MaxConcurrent": most, "TotalCompletions": total}}
     if number is not None:
         raise UsageError(f"--replicas cannot be used with --mode {mode}")
     return {"Global": {}} if mode == "global" else {"GlobalJob": {}}
 
 
-def _counted(service: str, mode: Json, changes: _Changes) -> Json:
+def _counted(service: str, mode: Json, changes: Changes) -> Json:
     """Change the number of tasks in a mode."""
     job = mode.get("ReplicatedJob")
     if changes.replicas is not None:
@@ -374,14 +363,6 @@ def _counted(service: str, mode: Json, changes: _Changes) -> Json:
             raise StackError(f"--max-concurrent: {service} is not a replicated job")
         job["MaxConcurrent"] = changes.max_concurrent
     return mode
-
-
-def _variables_of(files: Sequence[str]) -> list[str]:
-    """Read environment files into a list of NAME=VALUE; later files win."""
-    found: dict[str, str] = {}
-    for file in files:
-        found |= read_raw_env_text(read_text(file), file, os.environ.get)
-    return [f"{name}={value}" for name, value in found.items()]
 
 
 def _resolved(client: EngineClient, spec: Json) -> Json:

@@ -3,9 +3,9 @@
 import click
 import msgspec
 
-from stack.cli.stack_argument import stack_argument
 from stack.console.command_context import pass_client, print_warnings
 from stack.console.output.tables import Listing, format_options
+from stack.console.project_choice import stack_argument
 from stack.console.terminal import say
 from stack.deploy import deployment_status
 from stack.deploy.converge import read_progress

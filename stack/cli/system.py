@@ -1,11 +1,13 @@
-"""``stack system dial-stdio``: connects ``stack -H ssh://HOST`` to the API on that host."""
+"""``stack system dial-stdio`` and ``stack completion``: the commands that ssh and shells call."""
 
 import os
 from contextlib import closing
 
 import click
+from click.shell_completion import BashComplete, FishComplete, ZshComplete
 
 from stack.console.command_context import given_context, given_host
+from stack.console.terminal import say
 from stack.engine.dial import become_root, connect_streams
 from stack.engine.endpoint import STACKD_SOCKET, find_address
 from stack.engine.transport import open_socket
@@ -40,3 +42,23 @@ def dial_stdio(ctx: click.Context) -> None:
         raise EngineUnreachable(
             f"cannot connect to {endpoint.url}: {error.strerror or error} (is stackd running?)"
         ) from None
+
+
+VARIABLE = "_STACK_COMPLETE"
+"""The environment variable with which the script requests completions from click."""
+
+_PLACES = """\b
+bash  eval "$(stack completion bash)"     in ~/.bashrc
+zsh   eval "$(stack completion zsh)"      in ~/.zshrc
+fish  stack completion fish | source      in ~/.config/fish/config.fish
+"""
+
+
+@click.command("completion", epilog=_PLACES)
+@click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
+def completion(shell: str) -> None:
+    """Print a completion script for SHELL."""
+    kind = {"bash": BashComplete, "zsh": ZshComplete, "fish": FishComplete}[shell]
+    # only the template: click's own method would run the shell to get its version
+    made = kind(click.get_current_context().find_root().command, {}, "stack", VARIABLE)
+    say(made.source_template % made.source_vars())

@@ -3,6 +3,7 @@
 import os
 import socket
 import sys
+import webbrowser
 from contextlib import suppress
 from getpass import getuser
 
@@ -11,6 +12,7 @@ import click
 from stack.console.command_context import pass_client
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
+from stack.engine.dashboard_relay import DashboardRelay
 from stack.errors import NotFound, StackError
 
 
@@ -31,8 +33,6 @@ def ui(client: EngineClient, *, port: int, no_browser: bool) -> None:
     that it connects with. The printed address works once, in one browser. Root has to open it by
     hand. End with Ctrl-C.
     """
-    from stack.engine.dashboard_relay import DashboardRelay  # imports an HTTP server
-
     try:
         with client:
             client.dashboard_session()
@@ -50,8 +50,6 @@ def ui(client: EngineClient, *, port: int, no_browser: bool) -> None:
         if tunnel := _tunnel(relay.server_port):
             say(tunnel, err=True)
         elif not no_browser and _has_browser():
-            import webbrowser  # only who has a browser needs it
-
             webbrowser.open(relay.url)
         with suppress(KeyboardInterrupt):  # the usual end
             relay.serve_forever()

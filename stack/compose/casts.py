@@ -61,10 +61,8 @@ def _number(text: str) -> ScalarValue:
 
 
 def _boolean(text: str) -> ScalarValue:
-    if text.lower() in TRUE:
-        return True
-    if text.lower() in FALSE:
-        return False
+    if text.lower() in TRUE + FALSE:
+        return text.lower() in TRUE
     raise ValueError(f"must be a boolean, not {text!r}")
 
 

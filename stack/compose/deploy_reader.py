@@ -5,6 +5,7 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
+from stack.compose.quantities import nano_cpus
 from stack.compose.reader import Reader
 from stack.compose.tree import Notice
 from stack.compose.types import (
@@ -72,7 +73,7 @@ def _resources(reader: Reader, service: Reader, older: tuple[str, str, str]) -> 
     if not reader.is_given and not any(map(service.has, older)):
         return None
     return Resources(
-        nano_cpus=reader.cpus("cpus") or service.cpus(cpus),
+        nano_cpus=reader.parsed("cpus", nano_cpus, 0) or service.parsed(cpus, nano_cpus, 0),
         memory_bytes=reader.size("memory") or service.size(memory),
         pids=reader.integer("pids", -1) or service.integer(pids, -1) or 0,
         generic_resources=tuple(

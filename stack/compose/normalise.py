@@ -36,7 +36,7 @@ def _with_defaults(service: Mapping) -> Mapping:
 
 
 def required_by_default(dependency: Mapping) -> Mapping:
-    """Add the default of an entry of ``depends_on``."""
+    """Add the default of an entry of ``depends_on`` or ``env_file``."""
     return _missing(dependency, required=True)
 
 

@@ -19,7 +19,7 @@ import msgspec
 from stack.compose.casts import FALSE, TRUE
 from stack.compose.keys import ANY, Key, Value
 from stack.compose.own_keys import near_key, usage
-from stack.compose.quantities import duration_ns, nano_cpus, size_bytes
+from stack.compose.quantities import duration_ns, size_bytes
 from stack.compose.shell_words import split_words
 from stack.compose.structure import one_of
 from stack.compose.tree import (
@@ -156,10 +156,6 @@ class Reader:
             raise self.fail(key, f"must be a number, not {number}")
         return number
 
-    def duration(self, key: str) -> int | None:
-        """A duration in nanoseconds; None if missing."""
-        return self.parsed(key, duration_ns, None)
-
     def schedule(self, key: str) -> str:
         """A schedule in the form that the managers know, who check it; "" if missing."""
         text = usual_schedule(self.string(key))
@@ -173,10 +169,6 @@ class Reader:
     def size(self, key: str) -> int:
         """A size in bytes; 0 if missing."""
         return self.parsed(key, size_bytes, 0)
-
-    def cpus(self, key: str) -> int:
-        """A number of CPUs in billionths; 0 if missing."""
-        return self.parsed(key, nano_cpus, 0)
 
     def strings(self, key: str) -> tuple[str, ...]:
         """A list of strings; () if missing."""
@@ -239,7 +231,7 @@ _READ: AbstractMapping[Value, Callable[[Reader, str], Any]] = {
     "text": Reader.string,
     "boolean": Reader.boolean,
     "size": Reader.size,
-    "duration": Reader.duration,
+    "duration": lambda reader, key: reader.parsed(key, duration_ns, None),
     "texts": Reader.strings,
     "text_map": Reader.string_map,
     "option_map": Reader.string_map,

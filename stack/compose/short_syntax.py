@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from stack.compose.interpolation import Unfilled
 from stack.compose.keys import ALL_GPUS, MAX_ITEMS, ROOT, Form, Key
+from stack.compose.normalise import required_by_default
 from stack.compose.tree import (
     RESET,
     Entry,
@@ -89,10 +90,6 @@ def _key_values(node: Node, path: str) -> Node:
     return Mapping(entries, node.mark, node.tag)
 
 
-def _required(item: Mapping) -> Mapping:
-    return item if "required" in item.entries else item.with_values({"required": True})
-
-
 def _names_with(node: Node, path: str, value: Fields) -> Node:
     """Turn a list of names into a mapping of the names to `value`."""
     if not isinstance(node, Sequence):
@@ -138,7 +135,7 @@ def _each(
 
 
 def _env_files(node: Node, path: str) -> Node:
-    return _each(lambda text: ({"path": text},))(node, path).change_maps("*", _required)
+    return _each(lambda text: ({"path": text},))(node, path).change_maps("*", required_by_default)
 
 
 def _mounts(node: Node, path: str) -> Node:
@@ -268,7 +265,7 @@ def volume_entries(text: str) -> Iterator[Fields]:
     if 0 < len(text) <= 2:
         yield {"type": "volume", "target": _clean(text)}
         return
-    parts = _split_volume(text)
+    parts = re.findall(r":((?:[^\W\d_]:)?[^:]*)", f":{text}")  # a drive keeps its colon
     if not all(parts) or len(parts) > 3:
         raise ValueError(f"invalid volume {text!r}: expected [source:]target[:options]")
     if len(parts) == 1:
@@ -293,22 +290,9 @@ def volume_entries(text: str) -> Iterator[Fields]:
         yield {"type": "volume", **fields, "volume": volume, **({"bind": bind} if bind else {})}
 
 
-def _split_volume(text: str) -> list[str]:
-    parts: list[str] = []
-    start = 0
-    for index, character in enumerate(text):
-        if character == ":" and not (index - start == 1 and text[start].isalpha()):
-            parts.append(text[start:index])
-            start = index + 1
-    return [*parts, text[start:]]
-
-
 def _clean(path: str) -> str:
     """Normalize a container path: no ``.``, no ``..``, no double slashes."""
-    if not path:
-        return path
-    normal = posixpath.normpath(path)
-    return normal[1:] if normal.startswith("//") else normal
+    return path and posixpath.normpath(path).replace("//", "/")
 
 
 def _is_drive(text: str) -> bool:

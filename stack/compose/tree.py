@@ -196,15 +196,11 @@ _NOT_FINITE = {"nan": "NaN", "inf": "+Inf", "-inf": "-Inf"}
 
 def go_text(value: ScalarValue) -> str:
     """Format a scalar like Go's ``fmt.Sprint``: 1.0 is "1", 1e6 is "1e+06"."""
-    match value:
-        case None:
-            return ""
-        case bool():
-            return "true" if value else "false"
-        case int() | str():
-            return str(value)
-        case float():
-            return _NOT_FINITE.get(repr(value)) or float_text(value)
+    if isinstance(value, float):
+        return _NOT_FINITE.get(repr(value)) or float_text(value)
+    if isinstance(value, bool):
+        return "true" if value else "false"
+    return "" if value is None else str(value)
 
 
 def fail(mark: Mark, path: str, problem: str) -> ComposeError:

@@ -275,13 +275,9 @@ _WORDS: dict[str, ScalarValue] = {
     **dict.fromkeys((".inf", ".Inf", ".INF", "+.inf", "+.Inf", "+.INF"), float("inf")),
     **dict.fromkeys(("-.inf", "-.Inf", "-.INF"), float("-inf")),
 }
-_INTEGER = re.compile(
-    r"[-+]?(?:(?P<hex>0[xX][0-9a-fA-F]+)|(?P<bin>0[bB][01]+)|0[oO](?P<oct>[0-7]+)"
-    r"|0(?P<old>[0-7]+)|(?P<dec>0|[1-9][0-9]*))"
-)
+_INTEGER = re.compile(r"[-+]?(?:0[xX][0-9a-fA-F]+|0[bB][01]+|0[oO][0-7]+|(0[0-7]*)|[1-9][0-9]*)")
 _FLOAT = re.compile(r"[-+]?(?:\.[0-9]+|[0-9]+(?:\.[0-9]*)?)(?:[eE][-+]?[0-9]+)?")
 _MAX_DIGITS = 100  # more than 64 bits in every base
-_BASES = {"hex": 16, "bin": 2, "oct": 8, "old": 8, "dec": 10}
 
 
 def plain_scalar(text: str) -> ScalarValue:
@@ -292,9 +288,8 @@ def plain_scalar(text: str) -> ScalarValue:
         return text
     digits = text.replace("_", "") if text[0] != "." else text
     whole = _INTEGER.fullmatch(digits)
-    if whole and whole.lastgroup and len(digits) <= _MAX_DIGITS:
-        number = int(whole[whole.lastgroup], _BASES[whole.lastgroup])
-        number = -number if digits[0] == "-" else number
+    if whole and len(digits) <= _MAX_DIGITS:
+        number = int(digits, 8 if whole[1] else 0)
         if -(2**63) <= number < 2**64:
             return number
     if _FLOAT.fullmatch(digits):

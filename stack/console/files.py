@@ -40,10 +40,13 @@ def write_private(path: str, content: bytes) -> None:
     """Write a file that only its owner may read; an existing one is replaced.
 
     Raises:
-        OSError: the file cannot be written.
+        UsageError: the file cannot be written.
     """
-    with open(path, "wb", opener=_open_private) as file:
-        file.write(content)
+    try:
+        with open(path, "wb", opener=_open_private) as file:
+            file.write(content)
+    except OSError as error:
+        raise UsageError(f"{path}: cannot be written: {error.strerror}") from None
 
 
 def _open_private(path: str, flags: int) -> int:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import functools
 import os
 from typing import TYPE_CHECKING, Any
 
 import click
 
+from stack.console.option_groups import Function
 from stack.errors import ComposeError, UsageError
 
 if TYPE_CHECKING:
@@ -49,3 +51,15 @@ def stack_here(advice: str = "name a STACK") -> str:
         if reason.startswith("no compose file found"):
             reason = "there is no compose file here to take it from"
         raise UsageError(f"{advice}, as 'stack ls' lists them: {reason}") from None
+
+
+def stack_argument(command: Function) -> Function:
+    """Declare the argument of a command. An empty one stays empty, as of a variable not set."""
+
+    @functools.wraps(command)
+    def run(*arguments: Any, stack: str | None, **options: Any) -> Any:
+        return command(*arguments, stack=stack_here() if stack is None else stack, **options)
+
+    if run.__doc__:
+        run.__doc__ += "\n\n    STACK defaults to that of the compose project in this directory."
+    return click.argument("stack", required=False, default=None)(run)

@@ -1,6 +1,7 @@
 """Collects details of failed tasks: the node, and the last lines of the log."""
 
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 
 from stack.deploy.events import FailureEvent
 from stack.deploy.progress import FailedTask
@@ -27,12 +28,9 @@ def failure_events(client: EngineClient, failed: Iterable[FailedTask]) -> Iterat
 
 
 def _node_name(client: EngineClient, node_id: str) -> str:
-    if not node_id:
-        return ""
-    try:
-        return node_name(client.node(node_id))
-    except (EngineError, EngineUnreachable):
-        return node_id
+    with suppress(EngineError, EngineUnreachable):
+        return node_id and node_name(client.node(node_id))
+    return node_id
 
 
 def _last_lines(client: EngineClient, task: FailedTask) -> tuple[str, ...]:

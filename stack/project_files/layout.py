@@ -13,6 +13,7 @@ from stack.compose.tree import Mark
 from stack.compose.types import Compose, Volume
 from stack.engine_api.host_paths import PATH_LABEL, is_within, overlap
 from stack.engine_api.project_files import Entry, shown_path
+from stack.engine_api.wording import name_some
 from stack.project_files.content import Content, Disk
 from stack.project_files.facts import Facts
 from stack.project_files.names import relative_path, volume_key
@@ -160,6 +161,4 @@ class Layout:
 
 def some(names: Iterable[str]) -> str:
     """List the first few of some names."""
-    listed = list(dict.fromkeys(names))
-    more = len(listed) - _MOST_NAMED
-    return ", ".join(listed[:_MOST_NAMED]) + f" and {more} more" * (more > 0)
+    return name_some(dict.fromkeys(names), _MOST_NAMED)

@@ -28,13 +28,10 @@ def whole(text: str) -> int:
     return int(text)
 
 
-_WORST_SCORE = 1000
-
-
 def oom_score(text: str) -> int:
     """A whole number from -1000 to 1000."""
     number = whole(text.removeprefix("-"))
-    if number > _WORST_SCORE:
+    if number > 1000:
         raise ValueError(f"{text!r} is not from -1000 to 1000")
     return -number if text.startswith("-") else number
 
@@ -139,11 +136,7 @@ _RECURSIVE: Mapping[str, Json] = {"enabled": {}, **RECURSIVE}
 def mount(text: str) -> Json:
     """``type=volume,source=data,target=/data,readonly``; labels and options may be repeated."""
     fields = _fields(text, _MOUNT_FIELDS)
-    pairs: dict[str, dict[str, str]] = {name: {} for name in _PAIRS}
-    for part in _split(text):
-        name, _, value = part.partition("=")
-        if name in pairs:
-            pairs[name].update([pair(value)])
+    pairs = {name: dict(map(pair, _repeated(text, name))) for name in _PAIRS}
     target = fields.get("target") or fields.get("dst") or fields.get("destination")
     if not target:
         raise ValueError(f"{text!r} has no target=PATH")
@@ -202,21 +195,10 @@ def network(text: str) -> Json:
     """A network: ``name`` or ``name=front,alias=www,driver-opt=key=value``."""
     if "=" not in text:
         return {"Target": text}
-    target, aliases = "", []
-    options: dict[str, str] = {}
-    for key, value in map(pair, _split(text)):
-        if key == "name":
-            target = value
-        elif key == "alias":
-            aliases.append(value)
-        elif key == "driver-opt":
-            options.update([pair(value)])
-        else:
-            raise ValueError(f"{text!r}: {key} is none of name, alias, driver-opt")
-    if not target:
+    if not (target := _fields(text, ("name", "alias", "driver-opt")).get("name")):
         raise ValueError(f"{text!r} has no name=NETWORK")
-    found: Json = {"Target": target, "Aliases": aliases}
-    return found | ({"DriverOpts": options} if options else {})
+    options = filled({"DriverOpts": dict(map(pair, _repeated(text, "driver-opt")))})
+    return {"Target": target, "Aliases": _repeated(text, "alias"), **options}
 
 
 duration, size, cpus = duration_ns, size_bytes, nano_cpus
@@ -230,6 +212,10 @@ def _fields(text: str, names: Sequence[str]) -> dict[str, str]:
             raise ValueError(f"{text!r}: {key!r} is none of {', '.join(names)}")
         found[key] = value
     return found
+
+
+def _repeated(text: str, name: str) -> list[str]:
+    return [value for key, value in map(pair, _split(text)) if key == name]
 
 
 def _octal(text: str, mode: str) -> int:

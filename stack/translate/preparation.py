@@ -8,11 +8,9 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from stack.compose.short_syntax import is_address
-from stack.compose.types import Compose, Port, RestartPolicy, Service
+from stack.compose.types import Compose, RestartPolicy, Service
 from stack.engine_api.extensions import Dependency
 from stack.errors import ComposeError
-from stack.translate.secrets_configs import credential_config
-from stack.translate.security import privileges
 
 
 def prepared(compose: Compose) -> tuple[Compose, tuple[str, ...]]:
@@ -26,9 +24,13 @@ def prepared(compose: Compose) -> tuple[Compose, tuple[str, ...]]:
     for service in compose.services:
         for container in (service, *(step.container for step in service.pre_start)):
             _refuse_shared_namespaces(container)
-            _check_rare_settings(compose, container)
         for port in sorted(service.ports, key=lambda port: port.published):
-            _check_port(service, port)
+            if port.mode == "host" and port.published_end:
+                raise ComposeError(
+                    f"services.{service.name}.ports: {port.published}-{port.published_end}:"
+                    f"{port.target}: a cluster cannot choose one port of a range on a node: "
+                    "name one, or leave mode: host out"
+                )
     return compose, tuple(
         f"services.{service.name}.{key}: {text}"
         for service in compose.services
@@ -49,29 +51,21 @@ def _with_pre_deploy(compose: Compose) -> Compose:
     if not first:
         return compose
     by_name = {service.name: service for service in compose.services}
-    needed = set(first)
-    pending = list(first)
-    while pending:
-        for name in by_name[pending.pop()].depends_on:
-            if name in by_name and name not in needed:
-                needed.add(name)
-                pending.append(name)
+    needed = list(first)
+    for name in needed:  # grows
+        needed += (by_name[name].depends_on.keys() & by_name.keys()) - set(needed)
 
     def changed(service: Service) -> Service:
         if service.pre_deploy:
-            return _as_job(service)
+            deploy = replace(_run_once(service).deploy, update_config=None, rollback_config=None)
+            if deploy.mode == "replicated":
+                deploy = replace(deploy, mode="replicated-job", replicas=1)
+            return replace(service, deploy=deploy)
         if service.name in needed:
             return service
         return replace(service, depends_on=dict.fromkeys(first, _AFTER) | dict(service.depends_on))
 
     return replace(compose, services=tuple(map(changed, compose.services)))
-
-
-def _as_job(service: Service) -> Service:
-    deploy = _run_once(service).deploy
-    if deploy.mode == "replicated":
-        deploy = replace(deploy, mode="replicated-job", replicas=1)
-    return replace(service, deploy=replace(deploy, update_config=None, rollback_config=None))
 
 
 def _with_ending_services(compose: Compose) -> Compose:
@@ -115,23 +109,6 @@ def _refuse_shared_namespaces(service: Service) -> None:
                 f"services.{service.name}.{key}: {namespace}: tasks of two services may be on "
                 "different nodes and cannot share a namespace: put both programs into one image"
             )
-
-
-def _check_rare_settings(compose: Compose, service: Service) -> None:
-    """Translate those of which the translation itself finds the errors."""
-    if service.container.security_opt:
-        privileges(service.name, service.container.security_opt)
-    if service.credential_spec is not None:
-        credential_config(compose, service)
-
-
-def _check_port(service: Service, port: Port) -> None:
-    if port.mode == "host" and port.published_end:
-        raise ComposeError(
-            f"services.{service.name}.ports: {port.published}-{port.published_end}:{port.target}: "
-            "a cluster cannot choose one port of a range on a node: name one, or leave mode: host "
-            "out"
-        )
 
 
 _NETWORK_MODES = ("", "bridge", "default", "host", "none")

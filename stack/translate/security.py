@@ -1,6 +1,7 @@
 """Translates what a container may do: ``security_opt``, and its capabilities."""
 
 import base64
+import re
 from collections.abc import Iterable
 
 from stack.engine.payloads import Json
@@ -28,7 +29,7 @@ def privileges(service: str, options: Iterable[str]) -> tuple[Json, tuple[str, .
     selinux: Json = {}
     rest = []
     for option in options:
-        name, value = _split(option)
+        name, value, *_ = *re.split("[=:]", option, maxsplit=1), ""  # a colon is the old spelling
         match name, value:
             case "no-new-privileges", "" | "true" | "false":
                 made["NoNewPrivileges"] = value != "false"
@@ -49,13 +50,6 @@ def privileges(service: str, options: Iterable[str]) -> tuple[Json, tuple[str, .
     if not made.get("Seccomp", True):
         del made["Seccomp"]
     return made, tuple(rest)
-
-
-def _split(option: str) -> tuple[str, str]:
-    """Name and value; the old spelling has a colon between them."""
-    equals, colon = option.find("="), option.find(":")
-    at = equals if colon < 0 or 0 <= equals < colon else colon
-    return (option, "") if at < 0 else (option[:at], option[at + 1 :])
 
 
 def _seccomp(service: str, value: str) -> Json:

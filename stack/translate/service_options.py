@@ -36,14 +36,6 @@ class Setting(msgspec.Struct, frozen=True):
     metavar: str
     help: str
     choices: tuple[str, ...] = ()
-
-
-class Switch(msgspec.Struct, frozen=True):
-    """An option that is on or off."""
-
-    name: str
-    path: str
-    help: str
     short: str = ""
 
 
@@ -166,9 +158,9 @@ SETTINGS: Final[tuple[Setting, ...]] = (
 )  # fmt: skip
 
 SWITCHES: Final = (
-    Switch("init", f"{_CONTAINER}.Init", "Run an init process in the container."),
-    Switch("tty", f"{_CONTAINER}.TTY", "Give it a terminal.", "-t"),
-    Switch("read-only", f"{_CONTAINER}.ReadOnly", "Mount the root file system read-only."),
+    Setting("init", f"{_CONTAINER}.Init", bool, "", "Run an init process in the container."),
+    Setting("tty", f"{_CONTAINER}.TTY", bool, "", "Allocate a terminal.", short="-t"),
+    Setting("read-only", f"{_CONTAINER}.ReadOnly", bool, "", "Make the root filesystem read-only."),
 )
 
 LISTS: Final[tuple[Many, ...]] = (
@@ -220,11 +212,12 @@ LISTS: Final[tuple[Many, ...]] = (
 class Changes(msgspec.Struct, frozen=True):
     """The given options: values by the name of the option."""
 
-    settings: Mapping[str, str] = {}
-    switches: Mapping[str, bool] = {}
+    settings: Mapping[str, Any] = {}  # text, or a boolean for one of `SWITCHES`
     added: Mapping[str, Sequence[str]] = {}
     removed: Mapping[str, Sequence[str]] = {}
     without_healthcheck: bool = False
+    replicas: int | None = None  # the caller applies these two, which depend on the mode
+    max_concurrent: int | None = None
 
 
 def changed_spec(spec: Json, changes: Changes) -> Json:
@@ -237,27 +230,20 @@ def changed_spec(spec: Json, changes: Changes) -> Json:
     """
     spec = deepcopy(spec)
     _begin_anew(spec, changes)
-    for setting in SETTINGS:
+    for setting in (*SETTINGS, *SWITCHES):
         if setting.name in changes.settings:
             value = read_option(setting.name, setting.read, changes.settings[setting.name])
             set_member(spec, setting.path, value)
     for policy in filter(None, map(spec.get, ("UpdateConfig", "RollbackConfig"))):
         policy.setdefault("Parallelism", 1)  # without it the API replaces all at once
-    for switch in SWITCHES:
-        if switch.name in changes.switches:
-            set_member(spec, switch.path, changes.switches[switch.name])
     _change_capabilities(spec, changes)
     for many in LISTS:
-        added = [
-            one
-            for text in changes.added.get(many.name, ())
-            if many.path not in (_ADDED, _DROPPED)
-            for one in _entries(read_option(many.name, many.read, text))
-        ]
+        texts = () if many.path in (_ADDED, _DROPPED) else changes.added.get(many.name, ())
+        values = (read_option(many.name, many.read, text) for text in texts)
+        added = [one for each in values for one in (each if isinstance(each, list) else [each])]
         removed = changes.removed.get(many.name, ())
         if added or removed:
-            change = _changed_mapping if many.is_mapping else _changed_list
-            set_member(spec, many.path, change(many, member_at(spec, many.path), added, removed))
+            set_member(spec, many.path, _changed(many, member_at(spec, many.path), added, removed))
     return spec
 
 
@@ -284,24 +270,8 @@ def _change_capabilities(spec: Json, changes: Changes) -> None:
             set_member(spec, path, names)
 
 
-def _entries(found: Any) -> Sequence[Any]:
-    return found if isinstance(found, list) else [found]
-
-
-def _changed_mapping(
-    many: Many, present: Any, added: Sequence[tuple[str, str]], removed: Sequence[str]
-) -> dict[str, str]:
-    found = dict(present or {})
-    for key in removed:
-        if found.pop(key, None) is None:
-            raise UsageError(f"--{many.name}-rm {key}: there is none")
-    return found | dict(added)
-
-
-def _changed_list(
-    many: Many, present: Any, added: Sequence[Any], removed: Sequence[str]
-) -> list[Any]:
-    found = {many.identity(item): item for item in present or ()}
+def _changed(many: Many, present: Any, added: Sequence[Any], removed: Sequence[str]) -> Any:
+    found = dict(present or {}) if many.is_mapping else {many.identity(i): i for i in present or ()}
     for key in removed:
         named = [one for one, item in found.items() if key in (one, *many.other_names(item))]
         for one in named:
@@ -309,6 +279,8 @@ def _changed_list(
         if not named:
             there = f"; there are: {', '.join(found)}" if found else ""
             raise UsageError(f"--{many.name}-rm {key}: there is none{there}")
+    if many.is_mapping:
+        return found | dict(added)
     return [*(found | {many.identity(item): item for item in added}).values()]
 
 

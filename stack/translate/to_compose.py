@@ -17,7 +17,7 @@ from stack.engine.payloads import Json, Named, Network
 from stack.engine_api.host_paths import normal_path, same_paths_in
 from stack.engine_api.project_files import TARGETS, shown_path
 from stack.engine_api.well_known import IMAGE_LABEL, NAMESPACE_LABEL
-from stack.translate.json_members import without_empty
+from stack.translate.json_members import filled, without_empty
 from stack.translate.service_to_compose import beyond_the_api, mount_entry, service_entry
 
 
@@ -51,9 +51,7 @@ def to_compose(
         )
     compose: Json = {"name": stack} if stack else {}
     compose["services"] = services
-    for name, section in writer.sections.items():
-        if section:
-            compose[name] = section
+    compose |= filled(writer.sections)
     return Imported(escaped(compose), writer.files, tuple(writer.notes))
 
 

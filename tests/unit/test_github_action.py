@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from stack.console.output.deploy_output import Lines
+from stack.console.output.deploy_output import Output
 from stack.deploy.events import AddressEvent
 from tests.support.github_action import ACTION, ROOT, Job, run_action
 
@@ -34,7 +34,7 @@ def test_addresses_are_in_the_summary_and_the_outputs(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     for url in ("https://a.test", "https://b.test/api"):
-        Lines().show(AddressEvent(service="shop_web", url=url, target="port 80"))
+        Output().show(AddressEvent(service="shop_web", url=url, target="port 80"))
     done = job(tmp_path, f"printf '{capsys.readouterr().out}'", stack="shop")
     assert done.summary == "## Deployed: shop\n\n- <https://a.test>\n- <https://b.test/api>\n"
     assert done.outputs == "url=https://a.test\nexit-code=0\n"

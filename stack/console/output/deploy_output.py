@@ -44,11 +44,10 @@ _RESULTS: dict[int, Result] = {
 
 
 class Output:
-    """Shows the events of a deployment."""
+    """Shows a deployment as a line per state change; warnings and failures go to standard error."""
 
-    def show(self, event: AnyEvent) -> None:
-        """Show an event."""
-        raise NotImplementedError
+    def __init__(self) -> None:
+        self._printed: dict[str, str] = {}  # the last line of each service
 
     def tick(self) -> None:
         """Bring times up to date; called every moment while a command waits."""
@@ -80,13 +79,6 @@ class Output:
         """Show the last event of a deployment that has succeeded."""
         self.show(EndEvent(result="accepted" if is_detached else "converged", exit_code=0))
 
-
-class Lines(Output):
-    """Prints a line per state change; warnings and failures go to standard error."""
-
-    def __init__(self) -> None:
-        self._printed: dict[str, str] = {}  # the last line of each service
-
     def show(self, event: AnyEvent) -> None:
         """Print an event."""
         match event:
@@ -117,7 +109,7 @@ class LiveView(Output):
     def __init__(self, now: Callable[[], float] = time.monotonic) -> None:
         self._now = now
         self._began = self._drawn_at = now()
-        self._lines = Lines()
+        super().__init__()
         self._services: dict[str, tuple[ServiceEvent, float]] = {}  # each with its time
         self._drawn = 0
 
@@ -135,9 +127,9 @@ class LiveView(Output):
                 self._draw(is_last=True)
                 self._drawn = 0  # so that it is not erased
                 self._services.clear()
-                self._lines.show(event)
+                super().show(event)
             case _:
-                self._lines.show(event)
+                super().show(event)
                 self._draw()
 
     def tick(self) -> None:
@@ -210,7 +202,7 @@ def output_of(form: str = "auto") -> Output:
         return JsonLines()
     if form == "auto" and terminal.is_capable(sys.stdout):
         return LiveView()
-    return Lines()
+    return Output()
 
 
 output_option = click.option(

@@ -7,7 +7,7 @@ import termios
 import time
 import tty
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 
 import click
@@ -91,7 +91,7 @@ def _missing(usage: Json) -> list[str]:
 def _follow(client: EngineClient, usage: Json, view: _View) -> None:
     """Redraw until the user quits; what cannot be read for a while is shown as it was."""
     problem, read_s = "", time.monotonic()
-    with _full_screen(), _single_keys() as has_keys:
+    with _full_screen() as has_keys:
         while True:
             _draw(usage, view, problem, has_keys=has_keys)
             key = _next_key(read_s + _INTERVAL_S - time.monotonic(), has_keys=has_keys)
@@ -148,30 +148,20 @@ def _summary(usage: Json, view: _View) -> str:
 
 
 @contextmanager
-def _full_screen() -> Iterator[None]:
-    """Use the terminal's other screen; Ctrl-C ends it as ``q`` does."""
+def _full_screen() -> Iterator[bool]:
+    """Use the terminal's other screen until Ctrl-C; yield whether single keys can be read."""
+    before = termios.tcgetattr(sys.stdin) if sys.stdin.isatty() else None
     sys.stdout.write(_OPEN)
     try:
-        yield
-    except KeyboardInterrupt:
-        pass
+        if before:
+            tty.setcbreak(sys.stdin)
+        with suppress(KeyboardInterrupt):
+            yield bool(before)
     finally:
+        if before:
+            termios.tcsetattr(sys.stdin, termios.TCSADRAIN, before)
         sys.stdout.write(_CLOSE)
         sys.stdout.flush()
-
-
-@contextmanager
-def _single_keys() -> Iterator[bool]:
-    """Read keys without Enter and do not show them; False if standard input is no terminal."""
-    if not sys.stdin.isatty():
-        yield False
-        return
-    before = termios.tcgetattr(sys.stdin)
-    try:
-        tty.setcbreak(sys.stdin)
-        yield True
-    finally:
-        termios.tcsetattr(sys.stdin, termios.TCSADRAIN, before)
 
 
 def _next_key(seconds: float, *, has_keys: bool) -> str:
@@ -179,11 +169,7 @@ def _next_key(seconds: float, *, has_keys: bool) -> str:
 
     Arrows, which the mouse wheel sends too, arrive as several characters that begin with Escape.
     """
-    seconds = max(0.0, seconds)
-    if not has_keys:
-        time.sleep(seconds)
-        return ""
-    if not select.select([sys.stdin], [], [], seconds)[0]:
+    if not select.select([sys.stdin] if has_keys else [], [], [], max(0.0, seconds))[0]:
         return ""
     pressed = os.read(sys.stdin.fileno(), 16).decode(errors="replace")
     return pressed if pressed.startswith("\x1b") else pressed[:1] or "q"

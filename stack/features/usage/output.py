@@ -1,6 +1,6 @@
 """Makes the rows of ``stack top`` from what the API reports, and lays them out; pure."""
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 from stack.console.output.listings import natural_order
 from stack.console.output.terminal_table import shortened
@@ -8,17 +8,10 @@ from stack.console.terminal import one_line, text_width
 from stack.engine.payloads import Json
 
 GROUPS = ("node", "stack", "service", "task")
-SORTS = ("cpu", "memory", "network", "name")
+_TRAFFIC = ("ReceivedBytesPerS", "SentBytesPerS")
+SORTS = {"cpu": ("CpuCores",), "memory": ("MemoryBytes",), "network": _TRAFFIC, "name": ()}
 
-_SUMS = (
-    "CpuCores",
-    "MemoryBytes",
-    "ReceivedBytesPerS",
-    "SentBytesPerS",
-    "ReadBytesPerS",
-    "WrittenBytesPerS",
-    "Processes",
-)
+_SUMS = ("CpuCores", "MemoryBytes", *_TRAFFIC, "ReadBytesPerS", "WrittenBytesPerS", "Processes")
 _USED = {
     "CPU": "CPU %",
     "Memory": "MEMORY",
@@ -74,7 +67,8 @@ def usage_rows(usage: Json, by: str, sort: str, *, is_whole: bool) -> list[Json]
         rows = [_host(node, tasks) for node in usage["Nodes"]]
     else:
         rows = _groups(tasks, {"node": "Node", "stack": "Stack", "service": "Service"}[by])
-    return sorted(rows, key=_sort_key(sort))
+    rows.sort(key=lambda row: natural_order(row["Name"]))
+    return sorted(rows, key=lambda row: -sum(row[member] for member in SORTS[sort]))
 
 
 def with_texts(row: Json) -> Json:
@@ -163,16 +157,6 @@ def _groups(tasks: Iterable[Json], key: str) -> list[Json]:
     for group in groups.values():
         group["CpuCores"] = round(group["CpuCores"], 4)
     return list(groups.values())
-
-
-def _sort_key(sort: str) -> Callable[[Json], tuple[float, list[tuple[int, str]]]]:
-    figures: dict[str, Callable[[Json], float]] = {
-        "cpu": lambda row: row["CpuCores"],
-        "memory": lambda row: row["MemoryBytes"],
-        "network": lambda row: row["ReceivedBytesPerS"] + row["SentBytesPerS"],
-        "name": lambda _: 0,
-    }
-    return lambda row: (-figures[sort](row), natural_order(row["Name"]))
 
 
 def _scaled(size: float, base: int, units: Sequence[str]) -> str:

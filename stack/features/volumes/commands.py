@@ -15,6 +15,7 @@ from stack.engine.payloads import Json
 from stack.engine_api.host_paths import normal_path
 from stack.engine_api.spare_volumes import Listed, unused_volumes
 from stack.errors import NotFound, StackError, UsageError
+from stack.features.backups.commands import remove_backups
 from stack.features.backups.output import add_backups, backup_warnings, size_text, verified_text
 from stack.features.volumes.transfers import is_path, load, move, save
 
@@ -137,8 +138,6 @@ def rm(
     files stay.
     """
     if backups or stale_backups:  # the former way to write `stack backup rm`
-        from stack.features.backups.commands import remove_backups
-
         if node:
             raise UsageError("backups are removed from all nodes: leave out --node")
         remove_backups(client, names, only_stale=stale_backups, yes=yes)

@@ -20,11 +20,13 @@ from stack.console.files import whole_file
 from stack.console.terminal import say
 from stack.console.volume_jobs import follow_job
 from stack.deploy.poller import INTERVAL_S, Poller
+from stack.deploy.volume_upload import send_archive
 from stack.engine.client import EngineClient
 from stack.engine.engine_volumes import engine_archives
 from stack.engine.payloads import Json
 from stack.engine_api.volume_archive import DamagedArchive, split_archives
 from stack.errors import EngineUnreachable, NotFound, StackError, Unavailable, UsageError
+from stack.features.volumes.archives import plain_chunks, saved_chunks
 
 _ATTEMPTS = 5
 _DAY_S = 24 * 3600
@@ -221,9 +223,6 @@ def load(
     Nothing changes until all data has arrived and its checksum is right. Then the services that use
     the volume stop for a moment.
     """
-    from stack.deploy.volume_upload import send_archive
-    from stack.features.volumes.archives import plain_chunks, saved_chunks
-
     if source is None and sys.stdin.isatty():
         raise UsageError("no archive: name a file with -i, or use a pipe")
     standard = contextlib.nullcontext(cast("BufferedReader", sys.stdin.buffer))

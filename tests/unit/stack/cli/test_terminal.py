@@ -12,7 +12,7 @@ from contextlib import redirect_stdout
 
 import pytest
 
-from stack.console.output.deploy_output import Lines, LiveView
+from stack.console.output.deploy_output import LiveView, Output
 from stack.console.output.terminal_table import fitted, shortened, terminal_table
 from stack.console.terminal import RED, harmless, paint, text_width
 from stack.deploy.events import EndEvent, FailureEvent, ServiceEvent
@@ -190,7 +190,7 @@ def test_control_characters_of_others_are_escaped(hostile: Cli, command: str) ->
 
 
 def test_the_reason_of_a_failure_stays_on_one_line(capsys: pytest.CaptureFixture[str]) -> None:
-    Lines().show(FailureEvent(task="web.1", service="web", node="h1", reason=HOSTILE, exit_code=1))
+    Output().show(FailureEvent(task="web.1", service="web", node="h1", reason=HOSTILE, exit_code=1))
     [line] = capsys.readouterr().err.splitlines()
     assert line.endswith(r"b error: forged\u009b31m\u202ec\u007f")
 

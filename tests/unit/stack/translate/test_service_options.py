@@ -22,8 +22,8 @@ def test_settings_are_changed_and_others_are_kept() -> None:
                 "rollback-max-failure-ratio": "0.25",
                 "entrypoint": "sh -c 'a b'",
                 "health-cmd": "true",
-            },
-            switches={"init": True, "tty": False},
+            }
+            | {"init": True, "tty": False},
         ),
     )
     container = spec["TaskTemplate"]["ContainerSpec"]
