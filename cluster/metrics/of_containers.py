@@ -20,27 +20,25 @@ _LABELS: Final = (
     "container_label_com_docker_stack_namespace",
 )
 
-LAST_SEEN: Final = gauge("container_last_seen", "When its counters were read.", *_LABELS)
+LAST_SEEN: Final = gauge("container_last_seen", "When the container was last seen.", *_LABELS)
 COUNTERS: Final[Mapping[str, Metric]] = {
     member: metric._replace(name=f"container_{metric.name}", labels=(*_LABELS, *metric.labels))
     for member, metric in {
-        "started_at": gauge("start_time_seconds", "When it started."),
+        "started_at": gauge("start_time_seconds", "When the container started."),
         "cpu_s": counter(
-            "cpu_usage_seconds_total", 'CPU time that it has used; the only cpu is "total".', "cpu"
+            "cpu_usage_seconds_total", 'CPU time used; the cpu label is always "total".', "cpu"
         ),
-        "cpu_user_s": counter("cpu_user_seconds_total", "CPU time in its programs."),
-        "cpu_system_s": counter(
-            "cpu_system_seconds_total", "CPU time in the kernel on their behalf."
-        ),
-        "memory_usage_bytes": gauge("memory_usage_bytes", "Memory, with all file cache."),
+        "cpu_user_s": counter("cpu_user_seconds_total", "CPU time in user mode."),
+        "cpu_system_s": counter("cpu_system_seconds_total", "CPU time in kernel mode."),
+        "memory_usage_bytes": gauge("memory_usage_bytes", "Memory, including file cache."),
         "memory_bytes": gauge(
             "memory_working_set_bytes",
-            "Memory without inactive file cache, as docker stats has it.",
+            "Memory without inactive file cache, as in docker stats.",
         ),
         "memory_rss_bytes": gauge("memory_rss", "Memory of processes, without files."),
         "memory_cache_bytes": gauge("memory_cache", "File cache."),
         "memory_limit_bytes": gauge(
-            "spec_memory_limit_bytes", "Memory that it may use; 0 without a limit."
+            "spec_memory_limit_bytes", "The memory limit, or 0 if there is none."
         ),
         "received_bytes": counter("network_receive_bytes_total", "Bytes received.", "interface"),
         "received_packets": counter(
@@ -58,19 +56,19 @@ COUNTERS: Final[Mapping[str, Metric]] = {
 
 DISK_USED: Final = gauge(
     "container_fs_usage_bytes",
-    "Of the host: bytes in use on the disk with the engine's data.",
+    "Bytes used on the host disk that holds Docker's data.",
     *_LABELS,
     "device",
 )
 DISK_SIZE: Final = gauge(
-    "container_fs_limit_bytes", "Of the host: the size of that disk.", *_LABELS, "device"
+    "container_fs_limit_bytes", "The size of Docker's data disk.", *_LABELS, "device"
 )
 TASKS_STATE: Final = gauge(
     "container_tasks_state",
-    'Threads; the only state is "all", as the kernel counts no others.',
+    'The number of threads; the state label is always "all".',
     *_LABELS,
     "state",
 )
 MACHINE_CORES: Final = gauge("machine_cpu_cores", "CPU cores of the host.")
 MACHINE_MEMORY: Final = gauge("machine_memory_bytes", "Memory of the host.")
-HOST_LOAD: Final = gauge("stackyard_host_load1", "The host's load of the last minute.")
+HOST_LOAD: Final = gauge("stackyard_host_load1", "The host's one-minute load average.")

@@ -8,7 +8,7 @@ _SERVICE: Final = ("service", "stack")
 _NODE: Final = ("node_id", "node_name")
 LEADER: Final = gauge("swarm_manager_leader", "Whether this manager leads.")
 NODES: Final = gauge("swarm_manager_nodes", "Nodes by state.", "state")
-TASKS: Final = gauge("swarm_manager_tasks_total", "Tasks by state, ended ones too.", "state")
+TASKS: Final = gauge("swarm_manager_tasks_total", "Tasks by state, including ended.", "state")
 SERVICES: Final = gauge("swarm_manager_services_total", "Services.")
 NETWORKS: Final = gauge("swarm_manager_networks_total", "Networks of the cluster.")
 SECRETS: Final = gauge("swarm_manager_secrets_total", "Secrets.")
@@ -42,11 +42,11 @@ BACKUP_TIME: Final = gauge(
 )
 BACKUP_MAX_AGE: Final = gauge(
     "stackyard_volume_copy_max_age_seconds",
-    "The age beyond which that backup is too old.",
+    "The age at which a volume's backup is overdue.",
     "volume",
 )
 BACKUPS_MISSING: Final = gauge(
-    "stackyard_volume_copies_missing", "Backups that a volume asks for and does not have.", "volume"
+    "stackyard_volume_copies_missing", "How many of a volume's backups are missing.", "volume"
 )
 OFFSITE_TIME: Final = gauge(
     "stackyard_elsewhere_timestamp_seconds",
@@ -55,7 +55,7 @@ OFFSITE_TIME: Final = gauge(
 )
 OFFSITE_MAX_AGE: Final = gauge(
     "stackyard_elsewhere_max_age_seconds",
-    "The age beyond which that snapshot is too old.",
+    "The age at which an off-site backup is overdue.",
     "volume",
 )
 OFFSITE_FAILING: Final = gauge(
@@ -65,12 +65,12 @@ OFFSITE_FAILING: Final = gauge(
 )
 REPLICAS_WANTED: Final = gauge(
     "stackyard_service_replicas_wanted",
-    "Tasks that a service is to run, without those that have completed; for global services, one "
+    "Tasks that a service should run, without those that have completed; for global services, one "
     "for each suitable node.",
     *_SERVICE,
 )
 REPLICAS_RUNNING: Final = gauge(
-    "stackyard_service_replicas_running", "Tasks of a service that run.", *_SERVICE
+    "stackyard_service_replicas_running", "Running tasks of a service.", *_SERVICE
 )
 REPLICAS_COMPLETED: Final = gauge(
     "stackyard_service_replicas_completed",
@@ -78,7 +78,7 @@ REPLICAS_COMPLETED: Final = gauge(
     *_SERVICE,
 )
 JOB_WANTED: Final = gauge(
-    "stackyard_job_completions_wanted", "Tasks of a job that are to complete.", *_SERVICE
+    "stackyard_job_completions_wanted", "Tasks that a job must complete.", *_SERVICE
 )
 JOB_COMPLETED: Final = gauge(
     "stackyard_job_completions", "Tasks of a job that have completed.", *_SERVICE

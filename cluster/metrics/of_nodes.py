@@ -33,7 +33,7 @@ PROCESS_MAX_FILES: Final = gauge("process_max_fds", "Files that stackd may open.
 ENGINE_UP: Final = gauge("stackyard_engine_up", "Whether the local engine responds.")
 ENGINE_INFO: Final = gauge(
     "engine_daemon_engine_info",
-    "Always 1; the local engine.",
+    "Always 1; the labels describe Docker.",
     "version",
     "commit",
     "architecture",
@@ -50,7 +50,7 @@ ENGINE_MEMORY: Final = gauge(
 )
 ENGINE_CONTAINERS: Final = gauge(
     "engine_daemon_container_states_containers",
-    "Containers of the local engine, of the cluster or not, by state.",
+    "All containers on this host by state, including standalone ones.",
     "state",
 )
 ENGINE_IMAGES: Final = gauge("stackyard_engine_images", "Images of the local engine.")
@@ -68,12 +68,12 @@ NETWORK_RECEIVED: Final = counter(
 )
 TUNNEL_SENT: Final = counter(
     "stackyard_network_tunnel_sent_bytes_total",
-    "Bytes of a network that went to other nodes.",
+    "Bytes sent to other nodes over a network.",
     "network",
 )
 TUNNEL_RECEIVED: Final = counter(
     "stackyard_network_tunnel_received_bytes_total",
-    "Bytes of a network that came from other nodes.",
+    "Bytes received from other nodes over a network.",
     "network",
 )
 FORGED_PACKETS: Final = counter(
