@@ -17,7 +17,7 @@ TRIAL = "e2e/test_trust.py::test_a_party_can_do_what_its_row_says"
 
 CANNOT = {
     "a manager's disk; for 7 days also that of a former manager": {
-        "with the lock: read the state without the unlock key": (
+        "read a locked manager's state without the unlock key": (
             f"{UNIT}daemon/test_autolock.py::test_no_secret_is_on_disk_in_plain_text",
             f"{UNIT}daemon/test_state_archive.py::test_the_kept_state_of_a_locked_manager_stays_locked",
         ),
@@ -27,7 +27,7 @@ CANNOT = {
             f"{UNIT}dispatcher/test_assignments.py::test_a_node_gets_only_the_files_that_its_tasks_need",
             f"{UNIT}dispatcher/test_assignments.py::test_registry_credentials_are_sent_to_nodes_with_tasks_of_the_service",
         ),
-        "make backups": (TRIAL,),
+        "download a cluster backup": (TRIAL,),
         "delete off-site backups": (
             f"{UNIT}features/backups/test_offsite_steps.py::test_a_worker_gets_no_credentials_and_cannot_choose_the_time",
         ),
@@ -35,7 +35,7 @@ CANNOT = {
             f"{UNIT}rpc/test_authorization.py::test_workers_may_call_only_what_a_node_needs",
             f"{UNIT}rpc/test_authorization.py::test_the_state_decides_who_is_a_manager",
         ),
-        "write to another node's disk with a volume that moves there": (
+        "use a volume move to overwrite other files on another node": (
             f"{UNIT}features/volumes/test_files.py::test_a_second_archive_does_not_write_through_a_link_of_the_first",
             f"{UNIT}features/volumes/test_files.py::test_programs_see_nothing_of_the_host_but_its_programs",
             f"{UNIT}features/volumes/test_mirror.py::test_patches_of_another_node_stay_in_their_directory",
@@ -73,12 +73,12 @@ CANNOT = {
             f"{UNIT}features/registry/test_routes.py::test_an_image_pushed_by_a_token_is_used_only_by_its_stacks",
             f"{UNIT}features/registry/test_routes.py::test_an_image_that_another_stack_runs_is_not_replaced",
         ),
-        "reach into the nodes": (
+        "access the hosts": (
             f"{UNIT}commands/test_token_policy.py::test_a_setting_that_reaches_beyond_the_container_needs_its_permission",
             f"{UNIT}commands/test_token_policy.py::test_a_member_that_was_not_judged_is_refused",
             f"{UNIT}api/test_token_access.py::test_only_the_intended_routes_are_open_to_tokens",
         ),
-        "wear the managers out": (
+        "exhaust the managers' resources": (
             f"{UNIT}api/test_token_access.py::test_repeated_writes_of_a_token_are_limited",
             f"{UNIT}api/test_token_access.py::test_the_number_of_tasks_of_a_token_is_limited",
             f"{UNIT}daemon/test_memory_limit.py::test_requests_of_a_deploy_token_do_not_fill_the_memory_of_a_manager",
@@ -123,12 +123,12 @@ CANNOT = {
         "reach their unpublished ports, with few exceptions": (
             "e2e/test_isolation.py::test_containers_reach_their_own_stack_and_no_other_container",
         ),
-        "get files of the node into a copy of its volume": (
+        "trick a backup into including files from the host": (
             f"{UNIT}features/volumes/test_files.py::test_nothing_outside_of_a_volume_is_packed_while_a_container_swaps_directories",
         ),
     },
     "the network between nodes": {
-        "read or change what nodes send each other": (
+        "read or change control traffic": (
             f"{UNIT}rpc/test_server.py::test_a_caller_of_another_ca_is_refused",
             f"{UNIT}rpc/test_server.py::test_a_server_of_another_ca_is_rejected",
         ),
@@ -161,7 +161,7 @@ IMAGES_SHOWN_BY = {
     "a node": (
         f"{UNIT}features/registry/test_replication.py::test_a_node_downloads_from_the_next_manager_if_one_fails",
     ),
-    "local users and containers in the host's network, who reach the port from which the engine pulls": (
+    "local users and host-network containers on a node": (
         f"{UNIT}features/registry/test_replication.py::test_only_the_engine_can_pull_from_the_registry",
     ),
     "other users of the machine on which `stack` pushes": (

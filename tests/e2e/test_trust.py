@@ -621,7 +621,7 @@ def _(stage: Stage, trial: Trial) -> None:
     trial.calls(stage.allowed(removed), frozenset())
 
 
-@party("what was revoked after a backup that is then restored")
+@party("a credential that was revoked after a backup, once that backup is restored")
 def _(stage: Stage, trial: Trial) -> None:
     cluster, copy = stage.cluster, str(stage.backup)
     revoked = {"STACK_TOKEN": (stage.directory / "revoked.token").read_text()}
