@@ -84,16 +84,15 @@ class StackPinning:
         self._supply = supply
         self._supplied: Mapping[str, image_digests.Distribution] = {}
         self.logins = choice.logins
-        self._choice = choice
+        self._choice = msgspec.structs.replace(choice, with_login=True) if choice.stores else choice
         self._client = client
-        self._lookup: image_digests.Lookup | None = None
-        self._local = image_digests.engine_lookup(client)
+        self.refresh()
         self._who = image_digests.pusher_lookup(client)
         self._printed: set[str] = set()
 
     def refresh(self) -> None:
         """Clear the cached digests, as tags may have moved."""
-        self._lookup = None
+        self._lookup: image_digests.Lookup | None = None
         self._local = image_digests.engine_lookup(self._client)
 
     def pinned(self, wanted: StackSpec, observed: ObservedStack) -> StackSpec:
@@ -106,8 +105,6 @@ class StackPinning:
             StackError: an image has no digest.
         """
         choice = self._choice
-        if choice.stores:
-            choice = msgspec.structs.replace(choice, with_login=True)
         if self._supplied:
             from stack.deploy.build import pin_images  # most deployments build nothing
 

@@ -351,10 +351,7 @@ def _digest_of(spec: Json, image: str) -> str:
 
 def short_name(image: str) -> str:
     """The image's name without tag and digest, as engines show it."""
-    name = image.partition("@")[0]
-    directory, slash, last = name.rpartition("/")
-    name = f"{directory}{slash}{last.partition(':')[0]}"
-    return name.removeprefix("docker.io/").removeprefix("library/")
+    return full_image(image.partition("@")[0]).rpartition(":")[0]
 
 
 def image_of(spec: Json) -> str:

@@ -162,7 +162,8 @@ def test_a_stored_image_outlasts_its_login_its_registry_and_its_node(
     cluster: Cluster, registry: Registry
 ) -> None:
     push_index(cluster, registry)
-    made = cluster.stack("token", "create", "storing", "--stack", "kept").stdout
+    rights = ("--stack", "kept", "--allow", "host-namespaces")
+    made = cluster.stack("token", "create", "storing", *rights).stdout
     env = {
         "STACK_TOKEN": next(word for word in made.split() if word.startswith("stk_")),
         "STACK_INSECURE_REGISTRIES": registry.address,

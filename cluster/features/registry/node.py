@@ -109,21 +109,16 @@ class PullRegistry:
             return _error(404, "NAME_UNKNOWN", "images are known by digest only")
         try:
             if match["kind"] == "manifests":
-                return await self._manifest(match["digest"])
+                content = await self._manifest_of(match["digest"])
+                kind = read_manifest(content).media_type
+                headers = {"Content-Type": kind, "Docker-Content-Digest": match["digest"]}
+                return web.Response(body=content, headers=headers)
             return await self._blob(request, match["digest"])
         except NotFound as error:
             return _error(404, "BLOB_UNKNOWN", str(error))
         except ClusterError as error:
             log.warning("cannot serve an image to the engine", error=str(error))
             return _error(503, "UNAVAILABLE", str(error))
-
-    async def _manifest(self, digest: str) -> web.Response:
-        content = await self._manifest_of(digest)
-        headers = {
-            "Content-Type": read_manifest(content).media_type,
-            "Docker-Content-Digest": digest,
-        }
-        return web.Response(body=content, headers=headers)
 
     async def _blob(self, request: web.BaseRequest, digest: str) -> web.StreamResponse:
         """Stream a blob; an engine that lost the connection continues with ``Range``.

@@ -84,7 +84,7 @@ async def blob_state(api: RequestContext, request: ApiRequest) -> web.StreamResp
         if api.caller.token is not None:
             await images.files.check_room(api.caller.token.name)
     newest = max(pushed, key=lambda one: one.pushed_at, default=None)
-    state = await images.files.blob(digest, _token_name(api), _push_id(request))
+    state = await images.files.blob(digest, *_sender(api, request))
     content = {"Received": state.received_bytes, "Complete": state.is_complete}
     return json_response({**content, "PushedBy": newest.author} if newest else content)
 
@@ -102,7 +102,7 @@ async def write_blob(api: RequestContext, request: ApiRequest) -> web.StreamResp
     size = read_number("size", request.query.get("size", ""), "a number of bytes")
     digest = check_digest(request.parameter("digest"))
     body = await request.body(is_json=False)
-    work = images.write(digest, offset, size, body, _token_name(api), _push_id(request))
+    work = images.write(digest, offset, size, body, *_sender(api, request))
     state = await api.run_to_completion(work)
     return json_response({"Received": state.received_bytes, "Complete": state.is_complete})
 
@@ -209,12 +209,9 @@ def _check_name(api: RequestContext, name: str) -> None:
         check_push(api.caller.token, state, images, name)
 
 
-def _push_id(request: ApiRequest) -> str:
-    return request.query.get("push", "")[:_LONGEST_PUSH_ID]
-
-
-def _token_name(api: RequestContext) -> str:
-    return api.caller.token.name if api.caller.token is not None else ""
+def _sender(api: RequestContext, request: ApiRequest) -> tuple[str, str]:
+    token = api.caller.token
+    return token.name if token else "", request.query.get("push", "")[:_LONGEST_PUSH_ID]
 
 
 def _image_json(image: PushedImage) -> dict[str, Any]:

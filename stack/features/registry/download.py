@@ -27,7 +27,7 @@ class Repository:
     def __init__(self, image: str) -> None:
         host = registry_of(image)
         self._login = RegistryLogins(os.environ).login(host)
-        path = short_name(image.removeprefix("index.docker.io/")).removeprefix(f"{host}/")
+        path = short_name(image).removeprefix(f"{host}/")
         if host == DOCKER_HUB:
             host, path = "registry-1.docker.io", path if "/" in path else f"library/{path}"
         self._scheme = "http" if host in os.environ.get(INSECURE, "").split(",") else "https"

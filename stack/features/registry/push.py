@@ -6,7 +6,6 @@ sent. A dry run has the engine push in the same way, which alone gives the diges
 nothing.
 """
 
-import hashlib
 import json
 import os
 import re
@@ -23,7 +22,8 @@ from stack.engine.local_engine import LocalEngine
 from stack.engine.payloads import Json
 from stack.engine_api.wording import format_size
 from stack.errors import EngineError, EngineUnreachable, StackError, Unavailable, UsageError
-from stack.features.registry.relay import PushRegistry
+from stack.features.registry.relay import PushRegistry, digest_of
+from stack.translate.object_names import pinned_image
 
 CHUNK_BYTES: Final = 4 * 1024 * 1024
 CONNECTIONS: Final = 3
@@ -113,20 +113,15 @@ class BlobSender:
             self._clients.put(client)
 
 
-class _NoSender:
+class _NoSender(BlobSender):
     """Drops blobs. It says which ones the cluster has, as a manifest may depend on that."""
 
     def __init__(self, client: EngineClient) -> None:
-        self._client = client
-        self._sharing = Lock()
+        super().__init__(client, lambda _: None)
         self._sizes: dict[str, int] = {}
 
     def size_of(self, digest: str) -> int | None:
-        if digest in self._sizes:
-            return self._sizes[digest]
-        with self._sharing:
-            found = _patiently(lambda: self._client.pushed_blob(digest))
-        return found["Received"] if found["Complete"] else None
+        return self._sizes[digest] if digest in self._sizes else super().size_of(digest)
 
     def send(self, digest: str, size: int, content: BinaryIO) -> None:  # noqa: ARG002 (of `Target`)
         self._sizes[digest] = size
@@ -187,17 +182,10 @@ def as_if_pushed(
     return found
 
 
-def digest_of(manifest: bytes) -> str:
-    """Return the digest by which registries know a manifest."""
-    return f"sha256:{hashlib.sha256(manifest).hexdigest()}"
-
-
 def _push(engine: LocalEngine, registry: PushRegistry, image: str) -> bytes:
     """Have the engine push an image; returns its manifest."""
-    directory, slash, last = image.rpartition("/")
-    name, _, tag = last.partition(":")
-    tag = tag or "latest"
-    path = _NOT_IN_PATHS.sub("-", f"{directory}{slash}{name}".lower()).strip("-")
+    name, _, tag = pinned_image(image, "").removesuffix("@").rpartition(":")
+    path = _NOT_IN_PATHS.sub("-", name.lower()).strip("-")
     repository = f"{registry.address}/{path}"
     engine.tag(image, repository, tag)
     try:

@@ -17,11 +17,12 @@ import secrets
 import socket
 import tempfile
 import threading
-from collections.abc import Iterator
+from collections import deque
+from collections.abc import Iterable, Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import BinaryIO, Final, Protocol, Self
-from urllib.parse import SplitResult, parse_qs, urlsplit
+from urllib.parse import parse_qs, urlsplit
 
 from stack.errors import EngineError, StackError, Unavailable
 
@@ -33,9 +34,7 @@ _USER: Final = "stack"
 _TLS_HANDSHAKE: Final = b"\x16"
 _CHUNK_BYTES: Final = 1024 * 1024
 _MAX_MANIFEST_BYTES: Final = 4 * 1024 * 1024
-_BLOB: Final = re.compile(r"/v2/(.+)/blobs/(sha256:[0-9a-f]{64})")
-_UPLOADS: Final = re.compile(r"/v2/(.+)/blobs/uploads/([0-9a-f]*)")
-_MANIFEST: Final = re.compile(r"/v2/(.+)/manifests/([^/]+)")
+_ROUTE: Final = re.compile(r"/v2/(.+)/(blobs/uploads|blobs|manifests)/([\w.:-]*)")
 
 
 class Target(Protocol):
@@ -61,9 +60,9 @@ class PushRegistry(ThreadingHTTPServer):
         self.manifests: dict[str, bytes] = {}  # by "name:tag"
         self.was_reached = False  # by anybody
         self._password = secrets.token_urlsafe(32)
-        self._directory = tempfile.TemporaryDirectory(prefix="stack-push-")
+        self.directory = tempfile.TemporaryDirectory(prefix="stack-push-")
         login = base64.b64encode(f"{_USER}:{self._password}".encode()).decode()
-        self._authorization = f"Basic {login}".encode()
+        self.authorization = f"Basic {login}".encode()
         try:
             super().__init__((HOST, PORT), _Handler)
         except OSError:  # another push is running
@@ -87,18 +86,15 @@ class PushRegistry(ThreadingHTTPServer):
     def __exit__(self, *_: object) -> None:
         self.shutdown()
         self.server_close()
-        self._directory.cleanup()
+        self.directory.cleanup()
 
     def handle_error(self, request: object, client_address: object) -> None:
         """Ignore engines that hang up."""
 
-    def accepts(self, authorization: str) -> bool:
-        """Whether a request has the password."""
-        return hmac.compare_digest(authorization.encode(), self._authorization)
 
-    def upload(self, number: str) -> Path:
-        """Return the file of an upload."""
-        return Path(self._directory.name) / number
+def digest_of(manifest: bytes) -> str:
+    """Return the digest by which registries know a manifest."""
+    return f"sha256:{hashlib.sha256(manifest).hexdigest()}"
 
 
 class _Handler(BaseHTTPRequestHandler):
@@ -117,83 +113,57 @@ class _Handler(BaseHTTPRequestHandler):
     def log_message(self, format: str, *args: object) -> None:  # noqa: A002 (its name there)
         """Print nothing."""
 
-    def parse_request(self) -> bool:
-        """Refuse requests without the password."""
-        if not super().parse_request():
-            return False
-        if self.server.accepts(self.headers.get("Authorization", "")):
-            return True
-        self._skip_body()
-        self._respond(401, {"WWW-Authenticate": 'Basic realm="stack"'})
-        return False
+    def _serve(self) -> None:
+        """Respond to a request of the push half of the registry API."""
+        url = urlsplit(self.path)
+        route = _ROUTE.fullmatch(url.path)
+        name, kind, last = route.groups() if route else ("", "", "")
+        sent = self.headers.get("Authorization", "").encode()
+        is_known = hmac.compare_digest(sent, self.server.authorization)
+        if not (is_known and route and self.command in {"PATCH", "PUT"}):
+            deque(self._body(), 0)  # so that the connection can take another request
+        match self.command, kind:
+            case _ if not is_known:
+                self._respond(401, {"WWW-Authenticate": 'Basic realm="stack"'})
+            case "HEAD", "blobs":
+                self._show_blob(last)
+            case "POST", "blobs/uploads":
+                self._upload(name, secrets.token_hex(16), ())
+            case "GET" | "PATCH" | "PUT", "blobs/uploads" if last.isalnum():
+                self._upload(name, last, self._body(), parse_qs(url.query).get("digest", [""])[0])
+            case "PUT", "manifests":
+                content = b"".join(self._body())[:_MAX_MANIFEST_BYTES]
+                self.server.manifests[f"{name}:{last}"] = content
+                self._upload(name, secrets.token_hex(16), [content], digest_of(content))
+            case _:  # also for manifests, which are always sent
+                self._respond(200 if url.path == "/v2/" else 404)
 
-    def do_GET(self) -> None:
-        """Answer the engine's first request, and return the progress of an upload."""
-        if self._parts.path == "/v2/":
-            self._respond(200, {})
-        elif match := _UPLOADS.fullmatch(self._parts.path):
-            self._accept_upload(match[1], match[2], 204)
-        else:
-            self._respond(404)
+    do_GET = do_HEAD = do_POST = do_PATCH = do_PUT = _serve  # noqa: N815 (their names there)
 
-    def do_HEAD(self) -> None:
-        """Say whether the cluster has a blob; manifests are always sent."""
-        match = _BLOB.fullmatch(self._parts.path)
+    def _show_blob(self, digest: str) -> None:
         try:
-            size = self.server.target.size_of(match[2]) if match else None
+            size = self.server.target.size_of(digest)
         except StackError as error:
             self.server.error = error
             return self._respond(500)
-        if match is None or size is None:
+        if size is None:
             return self._respond(404)
-        return self._respond(200, {"Docker-Content-Digest": match[2]}, length=size)
+        return self._respond(200, {"Docker-Content-Digest": digest}, length=size)
 
-    def do_POST(self) -> None:
-        """Begin an upload."""
-        self._skip_body()
-        match = _UPLOADS.fullmatch(self._parts.path)
-        if match is None:
-            return self._respond(404)
-        number = secrets.token_hex(16)
-        self.server.upload(number).touch()
-        return self._accept_upload(match[1], number, 202)
-
-    def do_PATCH(self) -> None:
-        """Take a part of an upload."""
-        match = _UPLOADS.fullmatch(self._parts.path)
-        if match is None or not match[2]:
-            self._skip_body()
-            return self._respond(404)
-        self._append(match[2])
-        return self._accept_upload(match[1], match[2], 202)
-
-    def do_PUT(self) -> None:
-        """End an upload, or take a manifest."""
-        if match := _MANIFEST.fullmatch(self._parts.path):
-            return self._take_manifest(match[1], match[2])
-        match = _UPLOADS.fullmatch(self._parts.path)
-        digest = parse_qs(self._parts.query).get("digest", [""])[0]
-        if match is None or not match[2] or not digest:
-            self._skip_body()
-            return self._respond(404)
-        self._append(match[2])
-        path = self.server.upload(match[2])
-        try:
-            return self._send(digest, path)
-        finally:
-            path.unlink(missing_ok=True)
-
-    @property
-    def _parts(self) -> SplitResult:
-        return urlsplit(self.path)
-
-    def _take_manifest(self, name: str, reference: str) -> None:
-        content = b"".join(self._body())[:_MAX_MANIFEST_BYTES]
-        digest = f"sha256:{hashlib.sha256(content).hexdigest()}"
-        path = self.server.upload(secrets.token_hex(16))
-        path.write_bytes(content)
-        self.server.manifests[f"{name}:{reference}"] = content
-        self._send(digest, path)
+    def _upload(self, name: str, number: str, chunks: Iterable[bytes], digest: str = "") -> None:
+        """Add to an upload, and respond with its progress; a `digest` ends it."""
+        path = Path(self.server.directory.name, number)
+        with path.open("ab") as file:
+            file.writelines(chunks)
+        if digest:
+            self._send(digest, path)
+            return path.unlink(missing_ok=True)
+        headers = {
+            "Location": f"/v2/{name}/blobs/uploads/{number}",
+            "Docker-Upload-UUID": number,
+            "Range": f"0-{max(0, path.stat().st_size - 1)}",
+        }
+        return self._respond(204 if self.command == "GET" else 202, headers)
 
     def _send(self, digest: str, path: Path) -> None:
         try:
@@ -206,23 +176,6 @@ class _Handler(BaseHTTPRequestHandler):
         else:
             place = f"/v2/blobs/{digest}"
             self._respond(201, {"Location": place, "Docker-Content-Digest": digest})
-
-    def _append(self, number: str) -> None:
-        with self.server.upload(number).open("ab") as file:
-            file.writelines(self._body())
-
-    def _accept_upload(self, name: str, number: str, status: int) -> None:
-        size = self.server.upload(number).stat().st_size
-        headers = {
-            "Location": f"/v2/{name}/blobs/uploads/{number}",
-            "Docker-Upload-UUID": number,
-            "Range": f"0-{max(0, size - 1)}",
-        }
-        self._respond(status, headers)
-
-    def _skip_body(self) -> None:
-        for _ in self._body():
-            pass
 
     def _body(self) -> Iterator[bytes]:
         if "chunked" in self.headers.get("Transfer-Encoding", "").lower():

@@ -20,7 +20,8 @@ from stack.engine.payloads import Json
 from stack.engine_api.wording import format_size
 from stack.errors import EngineError, StackError
 from stack.features.registry.download import INSECURE, Repository
-from stack.features.registry.push import CHUNK_BYTES, BlobSender, digest_of, name_image
+from stack.features.registry.push import CHUNK_BYTES, BlobSender, name_image
+from stack.features.registry.relay import digest_of
 
 
 def store_images(client: EngineClient, steps: Sequence[Step]) -> None:

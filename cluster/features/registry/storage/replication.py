@@ -163,15 +163,12 @@ class ImageReplication:
 
     # -- between managers --------------------------------------------------------------------
 
-    async def blob(
-        self, caller: NodeIdentity, request: BlobRequest
-    ) -> AsyncGenerator[BlobChunk, None]:
+    async def blob(self, _: NodeIdentity, request: BlobRequest) -> AsyncGenerator[BlobChunk, None]:
         """Stream a blob to a node, which must know its digest.
 
         Raises:
             NotFound: this manager does not have it.
         """
-        del caller
         offset = request.offset
         async with self._streams:
             while True:
@@ -181,9 +178,8 @@ class ImageReplication:
                 if offset >= size or not data:
                     return
 
-    async def exchange(self, caller: NodeIdentity, request: ImagesRequest) -> ImagesResponse:
+    async def exchange(self, _: NodeIdentity, request: ImagesRequest) -> ImagesResponse:
         """Merge the records of another manager, and fetch what that one has more."""
-        del caller
         await self.files.merge(request.images)
         await self.files.sweep()
         await wait_at_most(FETCH_WAIT_S, self._fetch_missing())
