@@ -11,7 +11,7 @@ A group raises a failure only when all its tasks have ended, which may be never.
 import asyncio
 import contextlib
 import sys
-from collections.abc import AsyncIterator, Awaitable, Coroutine
+from collections.abc import AsyncIterator, Awaitable, Coroutine, Iterable
 from contextvars import ContextVar
 from types import TracebackType
 from typing import Any, Protocol, TypeVar
@@ -94,6 +94,13 @@ async def run_beside(work: Awaitable[T], *beside: Coroutine[Any, Any, object]) -
     except ExceptionGroup as failures:
         raise failures.exceptions[0] from None
     return result
+
+
+async def results_of(works: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
+    """Run all at once in a `TaskGroup`, and return their results in order."""
+    async with TaskGroup() as group:
+        tasks = [group.create_task(work) for work in works]
+    return [task.result() for task in tasks]
 
 
 def errors_in(group: BaseExceptionGroup[E]) -> list[E]:

@@ -63,14 +63,11 @@ class Reporter:
 
     async def _send_all(self, send: Send) -> None:
         for _ in range(math.ceil(len(self._unsent) / BATCH)):
-            await self._send_some(send)
-
-    async def _send_some(self, send: Send) -> None:
-        batch = {task_id: self.newest[task_id] for task_id in list(self._unsent)[:BATCH]}
-        await send(tuple(TaskStatusUpdate(task_id=t, status=s) for t, s in batch.items()))
-        for task_id, status in batch.items():
-            if self.newest.get(task_id) is status:
-                self._unsent.pop(task_id, None)
+            batch = {task_id: self.newest[task_id] for task_id in list(self._unsent)[:BATCH]}
+            await send(tuple(TaskStatusUpdate(task_id=t, status=s) for t, s in batch.items()))
+            for task_id, status in batch.items():
+                if self.newest.get(task_id) is status:
+                    self._unsent.pop(task_id, None)
 
 
 def _is_passing(status: TaskStatus) -> bool:

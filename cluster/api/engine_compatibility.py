@@ -8,20 +8,20 @@ version 1.44 (`versions`), so what they would do for an engine that is older is 
 
 import re
 from collections.abc import Iterator, Mapping
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import quote
 
-import aiohttp
 import msgspec
 from aiohttp import web
-from yarl import URL
 
-from cluster.api.error_response import JSON
+from cluster.api.error_response import raw_json_response
 from cluster.api.payloads.decoding import members_in
 from cluster.api.request import ApiRequest
 from cluster.engine.api_version import ApiVersion
-from cluster.errors import InvalidArgument, Unavailable
+from cluster.engine.client import EngineClient
+from cluster.errors import InvalidArgument
 from cluster.model.spec_struct import Json
 
 _PARAMETERS: Final = (
@@ -132,31 +132,18 @@ async def create_in_networks(
         Unavailable: this node's API did not complete a request.
     """
     query = request.http.rel_url.raw_query_string
-    api = f"http://localhost/v{engine}"
-    connector = aiohttp.UnixConnector(str(own_socket), force_close=True)
-    timeout = aiohttp.ClientTimeout(total=None)
-    try:
-        async with aiohttp.ClientSession(connector=connector, timeout=timeout) as session:
-            created = await _post(session, f"{api}/containers/create?{query}", await request.body())
-            if created.status != 201:
-                return created
-            container = msgspec.json.decode(created.body)["Id"]  # type: ignore[arg-type]
-            for name, settings in others.items():
-                wanted = {"Container": container, "EndpointConfig": settings}
-                url = f"{api}/networks/{quote(name, safe='')}/connect"
-                connected = await _post(session, url, msgspec.json.encode(wanted))
-                if connected.status >= 300:
-                    async with session.delete(f"{api}/containers/{container}?force=1&v=1"):
-                        return connected
-            return created
-    except (aiohttp.ClientError, OSError) as error:
-        raise Unavailable(f"this node's API did not complete a request: {error}") from error
-
-
-async def _post(session: aiohttp.ClientSession, url: str, body: bytes) -> web.Response:
-    headers = {"Content-Type": JSON}
-    async with session.post(URL(url, encoded=True), data=body, headers=headers) as answer:
-        return web.Response(status=answer.status, body=await answer.read(), headers=headers)
+    async with EngineClient(own_socket) as client:
+        content = msgspec.Raw(await request.body())
+        send = partial(client.request, timeout_s=None)
+        created = await send("POST", f"/v{engine}/containers/create?{query}", content=content)
+        for name, settings in others.items() if created.status == 201 else ():
+            container = created.json()["Id"]
+            wanted = {"Container": container, "EndpointConfig": settings}
+            path = f"/v{engine}/networks/{quote(name, safe='')}/connect"
+            if (connected := await send("POST", path, content=wanted)).status >= 300:
+                await send("DELETE", f"/v{engine}/containers/{container}?force=1&v=1")
+                return raw_json_response(connected.body, status=connected.status)
+    return raw_json_response(created.body, status=created.status)
 
 
 def _endpoint_addresses(tree: Json) -> list[str]:

@@ -6,6 +6,7 @@ that request past events.
 """
 
 import asyncio
+import math
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import contextmanager
@@ -25,7 +26,6 @@ from cluster.engine.api_version import ApiVersion
 from cluster.engine.client import EngineClient, lines_of
 from cluster.errors import NotManager, Unavailable
 from cluster.model.token import DeployToken
-from cluster.model.units import Timestamp
 from cluster.store.change import StoredObject
 from cluster.store.transaction import ClusterStore
 from cluster.task_group import TaskGroup, wait_at_most
@@ -155,19 +155,23 @@ async def serve_events(
                 content_type = {"Content-Type": answer.headers.get("Content-Type", "")}
                 body = await answer.read()
                 return web.Response(status=answer.status, body=body, headers=content_type)
-            window = _Window(request.query.get("since"), request.query.get("until"))
+            since, until = (
+                read_timestamp(one, request.query.get(one)) for one in ("since", "until")
+            )
+            end = math.inf if until is None else until
             kind = _content_type(request) or answer.headers.get("Content-Type", "application/json")
             response = web.StreamResponse(headers={"Content-Type": kind})
             await request.start(response)
             lines = lines_of(answer.content.iter_any())  # whole, so that streams can be merged
             if redact is not None:
                 lines = (redact(line) async for line in lines)
-            earlier = [e for e in past if window.includes_past(e.at) and e.fits(filters)]
+            asked = [] if since is None and until is None else past
+            earlier = [e for e in asked if (since or 0) <= e.at <= end and e.fits(filters)]
             try:
-                if window.is_over(clock.now()):
+                if end <= clock.now():
                     await _write_past(response, earlier, lines)
                 else:
-                    later = (e async for e in queue if window.may_hold(e.at) and e.fits(filters))
+                    later = (e async for e in queue if e.at <= end and e.fits(filters))
                     await _write_both(response, earlier, later, lines, answer.close)
             except* aiohttp.ClientError:  # the engine ended early
                 request.abort()
@@ -187,26 +191,6 @@ def _content_type(request: ApiRequest) -> str:
 async def _write(response: web.StreamResponse, line: bytes) -> None:
     is_record = line and response.content_type == _SEQUENCE
     await response.write(b"\x1e" + line if is_record else line)
-
-
-class _Window:
-    """The period that a client requests."""
-
-    def __init__(self, since: str | None, until: str | None) -> None:
-        self._since = read_timestamp("since", since)
-        self._until = read_timestamp("until", until)
-
-    def includes_past(self, at: Timestamp) -> bool:
-        """Whether a past event is requested; without `since` and `until` none is."""
-        if self._since is None and self._until is None:
-            return False
-        return at >= (self._since or 0) and self.may_hold(at)
-
-    def may_hold(self, at: Timestamp) -> bool:
-        return self._until is None or at <= self._until
-
-    def is_over(self, now: Timestamp) -> bool:
-        return self._until is not None and self._until <= now
 
 
 async def _write_past(

@@ -48,16 +48,11 @@ def server_context(
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.verify_mode = ssl.CERT_OPTIONAL if accepts_tokens else ssl.CERT_REQUIRED
-    try:
+    with InvalidArgument.wraps(f"{authority}: cannot load the CA's certificates", OSError):
         context.load_verify_locations(cafile=str(authority))
-    except (OSError, ssl.SSLError) as error:
-        raise InvalidArgument(f"{authority}: cannot load the CA's certificates: {error}") from None
-    try:
+    invalid = f"{certificate} and {key}: not a valid certificate and its key"
+    with InvalidArgument.wraps(invalid, OSError):
         context.load_cert_chain(str(certificate), str(key))
-    except (OSError, ssl.SSLError) as error:
-        raise InvalidArgument(
-            f"{certificate} and {key}: not a valid certificate and its key: {error}"
-        ) from None
     return context
 
 

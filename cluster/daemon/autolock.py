@@ -6,7 +6,6 @@ from dataclasses import dataclass, field
 
 from cluster.ca.node_lock import NodeLock
 from cluster.log import log
-from cluster.model.cluster import Cluster
 from cluster.replication.driver import Driver
 from cluster.store.transaction import ClusterStore
 
@@ -31,10 +30,7 @@ class Autolock:
                 await self.apply(feed.start.cluster.unlock_key)
             self.settled.set()
             async for committed in feed:
-                cluster = committed.state.cluster
-                if cluster is not None and any(
-                    isinstance(change.item, Cluster) for change in committed.changes
-                ):
+                if (cluster := committed.state.cluster) is not None:
                     await self.apply(cluster.unlock_key)
 
     async def apply(self, unlock_key: str) -> None:

@@ -20,7 +20,7 @@ from cluster.raft.quorum import majority
 from cluster.rpc import methods
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import Empty
-from cluster.task_group import TaskGroup
+from cluster.task_group import results_of
 
 if TYPE_CHECKING:
     from cluster.replication.replicated_store import ReplicatedStore
@@ -39,13 +39,9 @@ async def diagnose_managers(
     nodes, own_id, voters = store.view().nodes, store.driver.raft_id, store.driver.conf.voters
     managers = {node.manager_status.raft_id: node for node in nodes if node.manager_status}
     own = managers.get(own_id)
-    async with TaskGroup() as group:
-        checks = {
-            raft_id: group.create_task(_check(node, connect))
-            for raft_id, node in managers.items()
-            if raft_id != own_id
-        }
-    errors = {raft_id: check.result() for raft_id, check in checks.items()}
+    others = [raft_id for raft_id in managers if raft_id != own_id]
+    checks = await results_of(_check(managers[raft_id], connect) for raft_id in others)
+    errors = dict(zip(others, checks, strict=True))
     found = [
         manager_error(node.id, node.shown_name, f"does not respond as a manager: {error}", _START)
         for raft_id, node in managers.items()
@@ -67,12 +63,10 @@ async def diagnose_managers(
 async def diagnose_locked(locked: Membership, hostname: str) -> tuple[Finding, ...]:
     """Return what a locked manager can say: it cannot read the cluster's state."""
     others = [addr for addr in locked.managers if addr != locked.manager_addr]
-    async with TaskGroup() as group:
-        checks = [group.create_task(connection_error(addr)) for addr in others]
     text = "is locked, and takes no part in the cluster" + NOT_CHECKED
     found = [manager_error(locked.node_id, hostname, text, "'stack cluster unlock' here")]
-    for addr, check in zip(others, checks, strict=True):
-        if error := check.result():
+    for addr, error in zip(others, await results_of(map(connection_error, others)), strict=True):
+        if error:
             text = f"cannot connect to the manager at {addr}: {error}"
             found.append(manager_error(locked.node_id, hostname, text, _START))
     return tuple(found)
@@ -108,12 +102,10 @@ async def check_majority_lost(
     others = [voter for voter in voters if voter != own_id]
     if not others:
         return
-    async with TaskGroup() as group:
-        leading = group.create_task(_leads(store))
-        asked = [group.create_task(knows_leader(address_of(other), connect)) for other in others]
-    answers = [one.result() for one in asked]
+    asked = [knows_leader(address_of(other), connect) for other in others]
+    leads, *answers = await results_of([_leads(store), *asked])
     count = 1 + sum(answer is not None for answer in answers)
-    if leading.result() or True in answers:
+    if leads or True in answers:
         why = "one of them leads"
     elif count >= majority(len(voters)):
         why = "they can elect a leader"

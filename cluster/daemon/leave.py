@@ -7,7 +7,6 @@ knowing it. So every node that leaves sends the request, whatever role it thinks
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
@@ -79,15 +78,11 @@ class LeaveHandler:
     async def _demote(self, node: Node) -> None:
         await self._check_demotion(node)
         await self._store.update(lambda tx: _request_worker(tx, node.id))
-        async with self._store.subscribe() as feed:
-            if _is_released(feed.start.node(node.id)):
-                return
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(DEMOTION_TIMEOUT_S):
-                    async for committed in feed:
-                        if _is_released(committed.state.node(node.id)):
-                            return
-        raise Unavailable(f"node {node.id} is not demoted yet: {LOSS_OF_QUORUM}?")
+        late = f"node {node.id} is not demoted yet: {LOSS_OF_QUORUM}?"
+        async with self._store.subscribe() as feed, unavailable_after(DEMOTION_TIMEOUT_S, late):
+            changes = aiter(feed)
+            while not _is_released(self._store.view().node(node.id)):
+                await anext(changes)
 
 
 async def request_demotion(

@@ -16,7 +16,7 @@ from cluster.api.forwarding import ForwardedRequests
 from cluster.api.local_node import LAST_MANAGER_LEAVES, MANAGER_LEAVES, TOO_FEW_LEFT, LeaderRequired
 from cluster.ca.credentials import NodeCredentials
 from cluster.ca.identity import NodeIdentity
-from cluster.ca.issuer import CertificateIssuer, next_raft_id
+from cluster.ca.issuer import CertificateIssuer
 from cluster.ca.root_rotation import accepted_roots
 from cluster.control.change_counts import ChangeCounts
 from cluster.control.controller import Controller
@@ -134,7 +134,7 @@ class ManagerRole:
             clock=clock,
             rng=context.rng,
             new_id=new_id,
-            lagging=self.raft.lagging,
+            lagging=self.raft.tracker.lagging,
             is_shut_out=clock.shuts_out,
             responds=host_responds,
         )
@@ -177,7 +177,7 @@ class ManagerRole:
         )
         self.server.handle(methods.LEAVE, LeaveHandler(self.store, self.check_demotion).release)
         ForwardedRequests(context.config.socket, lambda: self.store.is_leader).serve_on(self.server)
-        roles = RoleManager(self.store, self.raft, next_raft_id)
+        roles = RoleManager(self.store, self.raft)
         hand_over = partial(hand_over_if_wrong, clock, self.store, self.raft, itertools.count())
         self._duties: Callable[[], Sequence[Duty]] = lambda: (
             Controller(self.store, all_reconcilers(context.features), clock, new_id).run,
@@ -231,7 +231,7 @@ class ManagerRole:
         if node.manager_status is None:
             return None
         raft_id = node.manager_status.raft_id
-        lagging = self.raft.lagging() if self.store.is_leader else self._lagging
+        lagging = self.raft.tracker.lagging() if self.store.is_leader else self._lagging
         return next((lag for lag in lagging if lag.raft_id == raft_id), None)
 
     def pushed_images(self, name: str) -> tuple[PushedImage, ...]:

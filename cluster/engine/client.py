@@ -175,7 +175,7 @@ class EngineClient:
         path: str,
         *,
         content: Any = None,
-        timeout_s: float = REQUEST_TIMEOUT_S,
+        timeout_s: float | None = REQUEST_TIMEOUT_S,
     ) -> EngineResponse:
         """Send a request and return the complete response, whatever its status.
 

@@ -14,6 +14,7 @@ from typing import Final, TypeVar
 
 import msgspec
 
+from cluster.engine.errors import response_message
 from cluster.engine.single_request import single_request
 from cluster.errors import ClusterError, Unavailable
 from cluster.model.diagnosis import DiagnosisOrder, NetworkDiagnosis
@@ -42,10 +43,6 @@ class _Applied(msgspec.Struct):
 
     problems: dict[str, str] = {}
     has_ipv6: bool = False  # an older process passes over a network's IPv6 without a word
-
-
-class _Failure(msgspec.Struct):
-    message: str
 
 
 class NetworkProcessFailure(ClusterError):
@@ -176,10 +173,7 @@ class NetworkProcessClient:
             reason = f"cannot reach the network process: {error.strerror or error}"
             raise Unavailable(f"{self._socket}: {reason}") from error
         if status != _OK:
-            try:
-                text = msgspec.json.decode(body, type=_Failure).message[:500]
-            except msgspec.DecodeError:
-                text = body.decode(errors="replace").strip()[:500]
+            text = response_message(status, body)[:500]
             if text.startswith("unknown request: "):
                 raise NetworkProcessFailure(_IS_OLDER)
             raise NetworkProcessFailure(

@@ -30,6 +30,12 @@ def homes_of(state: ClusterState) -> Mapping[str, VolumeHome]:
     return state.cluster.volume_homes if state.cluster is not None else {}
 
 
+def home_node(state: ClusterState, name: str) -> Node | None:
+    """Return the node that is the home of a volume, if it is still in the cluster."""
+    home = homes_of(state).get(name)
+    return None if home is None else state.node(home.node_id)
+
+
 def left_volumes(state: ClusterState) -> Iterator[tuple[LeftVolume, Node]]:
     """Yield the volumes that recoveries have left behind, with their nodes or hosts if members."""
     for left in state.cluster.left_volumes if state.cluster is not None else ():

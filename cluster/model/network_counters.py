@@ -3,16 +3,16 @@
 Statistics are not stored. All counters restart at zero when a node recreates its links or rules.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from cluster.model.ids import NetworkId, NodeId
+from cluster.model.ids import NetworkId
 from cluster.model.spec_struct import ObjectStruct
 
 
-class Traffic(msgspec.Struct, frozen=True, kw_only=True):
-    """Traffic between the containers of a node and a network."""
+class Traffic(msgspec.Struct, frozen=True):
+    """Traffic of a device, or between the containers of a node and a network."""
 
     sent_bytes: int = 0
     sent_packets: int = 0
@@ -69,26 +69,16 @@ class CountersReport(ObjectStruct, frozen=True, kw_only=True, gc=False):
     error: str = ""
 
 
-class CountedOnNode(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """A network's counters on a node; only the ingress network has `ports`."""
-
-    node_id: NodeId
-    node: str
-    counters: NetworkCounters
-    refused_tunnel_packets: int
-    ports: Mapping[str, int] = {}
-
-
-class Uncounted(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """A node in the network without counters, and the reason."""
-
-    node_id: NodeId
-    node: str
-    reason: str
+def device_traffic(content: bytes) -> dict[str, Traffic]:
+    """Return the counters of each device in ``/proc/net/dev``."""
+    devices = {}
+    for line in content.splitlines()[2:]:
+        name, _, numbers = line.partition(b":")
+        fields = numbers.split()
+        devices[name.strip().decode()] = Traffic(*map(int, fields[8:10] + fields[:2]))
+    return devices
 
 
-class NetworkCount(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """The counters of a network on all its nodes."""
-
-    nodes: tuple[CountedOnNode, ...] = ()
-    missing: tuple[Uncounted, ...] = ()
+def total_traffic(devices: Iterable[Traffic]) -> Traffic:
+    """Return the sum of the counters of devices."""
+    return Traffic(*map(sum, zip(*map(msgspec.structs.astuple, devices), strict=True)))

@@ -151,6 +151,10 @@ class Node(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="node", tag_fi
         """Whether its stackd knows something that the first release did not."""
         return self.description is not None and feature in self.description.features
 
+    def has_volume(self, name: str) -> bool:
+        """Whether it has reported a volume of this name."""
+        return any(volume.name == name for volume in self.volumes or ())
+
     @property
     def wireguard(self) -> WireGuardInfo:
         """What it has reported of its WireGuard."""

@@ -8,7 +8,7 @@ Nothing here is stored in the cluster's state.
 from collections.abc import Mapping
 from typing import Final
 
-from cluster.model.ids import NodeId, ServiceId, TaskId
+from cluster.model.ids import ServiceId, TaskId
 from cluster.model.spec_struct import ObjectStruct
 
 FEATURE: Final = "usage"
@@ -172,34 +172,3 @@ class UsageReport(ObjectStruct, frozen=True, kw_only=True, gc=False):
     sample: UsageSample | None = None
     history: UsageSeries | None = None
     error: str = ""
-
-
-class UsedOnNode(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """The newest sample of a node."""
-
-    node_id: NodeId
-    hostname: str
-    sample: UsageSample
-
-
-class Unmeasured(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """A node without a sample, and the reason."""
-
-    node_id: NodeId
-    hostname: str
-    reason: str
-
-
-class ClusterUsage(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """The newest samples of all nodes that responded, and the nodes that did not."""
-
-    nodes: tuple[UsedOnNode, ...] = ()
-    missing: tuple[Unmeasured, ...] = ()
-
-
-class UsageHistories(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """Histories over the same times, and the nodes whose part in them is missing."""
-
-    times: UsageTimes
-    series: tuple[UsageSeries, ...] = ()
-    missing: tuple[Unmeasured, ...] = ()

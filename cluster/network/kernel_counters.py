@@ -10,11 +10,11 @@ for each container.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
-from cluster.model.network_counters import NetworkCounters, Traffic
+from cluster.model.network_counters import NetworkCounters, Traffic, device_traffic, total_traffic
 from cluster.model.network_view import NetworkView
 from cluster.network import namespaces, source_guard
 from cluster.network.balancer import Balancer
@@ -29,7 +29,7 @@ def network_counters(
 ) -> NetworkCounters:
     """Return the counters of one network."""
     with namespaces.inside(overlay.name):
-        links = parse_links((_NET / "dev").read_text())
+        links = device_traffic((_NET / "dev").read_bytes())
         netstat = (_NET / "netstat").read_text()
     counted = Counter[str]()
     for balancer in balancers:
@@ -49,24 +49,6 @@ def network_counters(
     )
 
 
-def parse_links(text: str) -> Mapping[str, Traffic]:
-    """Return the traffic in /proc/net/dev by link.
-
-    Source: `dev_seq_printf_stats` of Linux. What was received comes first.
-    """
-    found = {}
-    for line in text.splitlines()[2:]:
-        name, _, values = line.partition(":")
-        numbers = [int(number) for number in values.split()]
-        found[name.strip()] = Traffic(
-            received_bytes=numbers[0],
-            received_packets=numbers[1],
-            sent_bytes=numbers[8],
-            sent_packets=numbers[9],
-        )
-    return found
-
-
 def parse_netstat(text: str, name: str) -> int:
     """Return one value of /proc/net/netstat, 0 if it has none; names and values alternate by line.
 
@@ -79,10 +61,5 @@ def parse_netstat(text: str, name: str) -> int:
 
 def traffic_of(links: Iterable[Traffic]) -> Traffic:
     """Sum up the router's ends of containers' links, which receive what the containers send."""
-    ends = list(links)
-    return Traffic(
-        sent_bytes=sum(end.received_bytes for end in ends),
-        sent_packets=sum(end.received_packets for end in ends),
-        received_bytes=sum(end.sent_bytes for end in ends),
-        received_packets=sum(end.sent_packets for end in ends),
-    )
+    ends = total_traffic(links)
+    return Traffic(ends.received_bytes, ends.received_packets, ends.sent_bytes, ends.sent_packets)

@@ -101,7 +101,7 @@ class NetworkProcess:
             try:
                 return await plugin.handle(request)
             finally:
-                if network.is_partial:
+                if network.state.is_partial:
                     self._must_adopt.set()
 
         async with contextlib.AsyncExitStack() as stack:
@@ -146,7 +146,7 @@ class NetworkProcess:
                 await self._wait_settled(network)
                 return Response(200, b"{}")
             case "GET", "/view":
-                return _json(network.view)
+                return _json(network.state.view)
             case "GET" | "PUT", "/key":
                 if request.method == "PUT":
                     await self._call(network.set_key, _decoded(request, NodeKey, "key"))
@@ -215,7 +215,7 @@ class NetworkProcess:
         self._has_applied.set()
         self._may_expect_keys.set()
         async with self._names_lock:
-            if (view := network.view) is not None:
+            if (view := network.state.view) is not None:
                 self._name_problems = await dns.update(view)
 
     async def _verify(self, network: NodeNetwork, dns: DnsServer) -> None:
@@ -284,10 +284,10 @@ class NetworkProcess:
                 await self._sweep_once(network)
 
     async def _sweep_once(self, network: NodeNetwork) -> None:
-        endpoints = await self._call(network.endpoints)
-        networks = await self._call(network.engine_networks)
+        state = network.state
+        endpoints = {key: known.engine_network for key, known in state.endpoints.items()}
         listed = await engine_listing(self._engine_socket)
-        unlisted = listed.lacks(endpoints, networks)
+        unlisted = listed.lacks(endpoints, frozenset(state.engine_networks))
         for endpoint_id in sorted(unlisted.endpoints & self._missing.endpoints):
             log.info("removed an orphaned endpoint", endpoint=endpoint_id[:12])
             await self._call(network.remove_endpoint, endpoint_id)
@@ -299,7 +299,7 @@ class NetworkProcess:
     async def _adopt(self, network: NodeNetwork) -> None:
         """Complete the state from the engine whenever something may be missing."""
         while True:
-            while network.is_partial:
+            while network.state.is_partial:
                 with contextlib.suppress(Unavailable):
                     await self._call(network.adopt, await read_engine_state(self._engine_socket))
                 await asyncio.sleep(RETRY_INTERVAL_S)

@@ -87,7 +87,7 @@ class NodeNetwork:
             FatalStorageError: it cannot be read.
         """
         self._directory = directory
-        self._state = stored_state.load(directory)
+        self.state = stored_state.load(directory)  # replaced as a whole, so any thread may read it
         self._host = Netlink()
         self._host_rules = Nftables()
         self.underlay = Underlay(self._host, directory)
@@ -104,11 +104,6 @@ class NodeNetwork:
 
     # ---- calls of the agent
 
-    @property
-    def view(self) -> NodeView | None:
-        """The current view."""
-        return self._state.view
-
     def set_view(self, view: NodeView) -> dict[str, str]:
         """Store a new view and apply it.
 
@@ -118,7 +113,7 @@ class NodeNetwork:
         Raises:
             FatalStorageError: the view could not be stored.
         """
-        old = self._state.view
+        old = self.state.view
         retained: tuple[str, ...] = ()
         if not view.own_index:  # the node leaves its cluster
             self.underlay.set_key(None)
@@ -142,7 +137,7 @@ class NodeNetwork:
 
     def reconcile(self) -> dict[str, str]:
         """Apply the stored view and return the problems as `set_view` does."""
-        view = self._state.view
+        view = self.state.view
         if view is None:
             return {}
         self._problems = {}
@@ -205,7 +200,7 @@ class NodeNetwork:
 
     def status(self) -> dict[str, Any]:
         """Return the networks with their links and endpoints, and all problems."""
-        view = self._state.view
+        view = self.state.view
         return {
             "revision": view.revision if view else 0,
             "problems": dict(self._problems),
@@ -250,7 +245,7 @@ class NodeNetwork:
 
     def add_engine_network(self, engine_network: str, network_id: str) -> None:
         """Store which network of the cluster an engine's network is."""
-        self._save(engine_networks={**self._state.engine_networks, engine_network: network_id})
+        self._save(engine_networks={**self.state.engine_networks, engine_network: network_id})
 
     def remove_engine_network(self, engine_network: str) -> None:
         """Remove an engine's network.
@@ -258,17 +253,13 @@ class NodeNetwork:
         The engine does that only when it is empty. An endpoint that remains here is one that the
         engine has lost, for example when it was killed.
         """
-        for endpoint_id, its_network in self.endpoints().items():
-            if its_network == engine_network:
+        for endpoint_id, endpoint in self.state.endpoints.items():
+            if endpoint.engine_network == engine_network:
                 log.info("removed an orphaned endpoint", endpoint=endpoint_id[:12])
                 self._delete_endpoint(endpoint_id)
-        kept = {k: v for k, v in self._state.engine_networks.items() if k != engine_network}
+        kept = {k: v for k, v in self.state.engine_networks.items() if k != engine_network}
         self._save(engine_networks=kept)
         self._remove_unused()
-
-    def engine_networks(self) -> frozenset[str]:
-        """Return the engine's IDs of its networks."""
-        return frozenset(self._state.engine_networks)
 
     def engine_network(self, engine_network: str) -> str:
         """Return the cluster's ID of an engine's network.
@@ -276,7 +267,7 @@ class NodeNetwork:
         Raises:
             NotFound: the network is unknown; `is_partial` is set, in case the engine knows it.
         """
-        found = self._state.engine_networks.get(engine_network)
+        found = self.state.engine_networks.get(engine_network)
         if found is None:
             self._save(is_partial=True)
             raise NotFound(
@@ -285,16 +276,11 @@ class NodeNetwork:
             )
         return found
 
-    @property
-    def is_partial(self) -> bool:
-        """Whether the engine may have networks and endpoints that are missing here."""
-        return self._state.is_partial
-
     def adopt(self, engine_state: StoredState) -> None:
         """Add what the engine has; what its calls have set since then takes precedence."""
         self._save(
-            engine_networks={**engine_state.engine_networks, **self._state.engine_networks},
-            endpoints={**engine_state.endpoints, **self._state.endpoints},
+            engine_networks={**engine_state.engine_networks, **self.state.engine_networks},
+            endpoints={**engine_state.endpoints, **self.state.endpoints},
             is_partial=False,
         )
         self.reconcile()
@@ -307,7 +293,7 @@ class NodeNetwork:
             InvalidArgument: another container uses the address.
         """
         self._overlay(endpoint.network_id)
-        for other_id, other in self._state.endpoints.items():
+        for other_id, other in self.state.endpoints.items():
             taken = (other.network_id, other.address) == (endpoint.network_id, endpoint.address)
             if taken and other_id != endpoint_id:
                 if other.is_joined and self._has_link(other_id, other):
@@ -316,7 +302,7 @@ class NodeNetwork:
                     )
                 self._delete_endpoint(other_id)
                 break
-        self._save(endpoints={**self._state.endpoints, endpoint_id: endpoint})
+        self._save(endpoints={**self.state.endpoints, endpoint_id: endpoint})
 
     def join(self, endpoint_id: str, sandbox: str) -> tuple[str, str, str]:
         """Create a container's link; return its name, the name in the container, and the gateway.
@@ -332,8 +318,8 @@ class NodeNetwork:
             endpoint_id, endpoint.address, endpoint.mac, endpoint.address6.partition("/")[0]
         )
         joined = replace(endpoint, sandbox=sandbox)
-        self._save(endpoints={**self._state.endpoints, endpoint_id: joined})
-        host_mode_ports(self._state.endpoints)  # raises for invalid ports
+        self._save(endpoints={**self.state.endpoints, endpoint_id: joined})
+        host_mode_ports(self.state.endpoints)  # raises for invalid ports
         gateway = self._network(endpoint.network_id).gateway if endpoint.is_gateway else ""
         if gateway and self._ingress is not None:
             self._attempt(HOST, self._ingress.firewall.accept_ports)
@@ -350,28 +336,19 @@ class NodeNetwork:
 
     def leave(self, endpoint_id: str) -> None:
         """Remove a container's link, if it has one."""
-        endpoint = self._state.endpoints.get(endpoint_id)
+        endpoint = self.state.endpoints.get(endpoint_id)
         if endpoint is None:
             return
         if (overlay := self._overlays.get(endpoint.network_id)) is not None:
             overlay.detach(endpoint_id)
         left = replace(endpoint, sandbox="")
-        self._save(endpoints={**self._state.endpoints, endpoint_id: left})
+        self._save(endpoints={**self.state.endpoints, endpoint_id: left})
 
     def remove_endpoint(self, endpoint_id: str) -> None:
         """Remove a container's endpoint, and its network if that was only kept for it."""
-        if endpoint_id in self._state.endpoints:
+        if endpoint_id in self.state.endpoints:
             self._delete_endpoint(endpoint_id)
             self._remove_unused()
-
-    def endpoints(self) -> dict[str, str]:
-        """Return the engine's IDs of all endpoints, each with that of its network."""
-        return {key: known.engine_network for key, known in self._state.endpoints.items()}
-
-    @property
-    def joined(self) -> list[EngineEndpoint]:
-        """The endpoints that have a container, oldest first."""
-        return [endpoint for endpoint in self._state.endpoints.values() if endpoint.is_joined]
 
     # ---- diagnosis
 
@@ -420,7 +397,7 @@ class NodeNetwork:
     @property
     def _is_complete(self) -> bool:
         """Whether a link or namespace that is unknown here is orphaned."""
-        return self._state.view is not None and not self._state.is_partial
+        return self.state.view is not None and not self.state.is_partial
 
     # ---- internal
 
@@ -437,7 +414,7 @@ class NodeNetwork:
         self._settled[network.id] = network
 
     def _apply_ingress(self, ingress: IngressView, view: NodeView, mtu: int) -> None:
-        host_mode = host_mode_ports(self._state.endpoints)
+        host_mode = host_mode_ports(self.state.endpoints)
         is_current = self._ingress is not None and not self._ingress.is_outdated
         if is_current and self._settled.get(ingress.network.id) == (ingress, host_mode):
             return
@@ -490,7 +467,7 @@ class NodeNetwork:
         return {key: one for key, one in self._balancers.items() if key[0] == network_id}
 
     def _find_orphans(self) -> tuple[list[tuple[Overlay, str]], list[str]]:
-        return find_orphans(self._overlays, self._state.endpoints, is_probing=bool(self._probes))
+        return find_orphans(self._overlays, self.state.endpoints, is_probing=bool(self._probes))
 
     def _remove_orphans(self) -> None:
         """Remove orphaned links and namespaces, as after calls that the engine has lost."""
@@ -503,17 +480,17 @@ class NodeNetwork:
             namespaces.remove(name)
 
     def _delete_endpoint(self, endpoint_id: str) -> None:
-        endpoint = self._state.endpoints[endpoint_id]
+        endpoint = self.state.endpoints[endpoint_id]
         if (overlay := self._overlays.get(endpoint.network_id)) is not None:
             overlay.detach(endpoint_id)
-        kept = {k: v for k, v in self._state.endpoints.items() if k != endpoint_id}
+        kept = {k: v for k, v in self.state.endpoints.items() if k != endpoint_id}
         self._save(endpoints=kept)
         if endpoint.ports or endpoint.is_gateway:
             self.reconcile()
 
     def _remove_unused(self) -> None:
-        view, used = self._state.view, self._used_networks()
-        unused = set(self._state.retained) - used
+        view, used = self.state.view, self._used_networks()
+        unused = set(self.state.retained) - used
         if view is None or not unused:
             return
         ingress = view.ingress
@@ -522,12 +499,12 @@ class NodeNetwork:
         networks = tuple(n for n in view.networks if n.id not in unused)
         self._save(
             view=replace(view, networks=networks, ingress=ingress),
-            retained=tuple(i for i in self._state.retained if i in used),
+            retained=tuple(i for i in self.state.retained if i in used),
         )
         self.reconcile()
 
     def _used_networks(self) -> set[str]:
-        return {endpoint.network_id for endpoint in self._state.endpoints.values()}
+        return {endpoint.network_id for endpoint in self.state.endpoints.values()}
 
     def _has_link(self, endpoint_id: str, endpoint: EngineEndpoint) -> bool:
         overlay = self._overlays.get(endpoint.network_id)
@@ -537,7 +514,7 @@ class NodeNetwork:
         network, overlay = self._network(network_id), self._overlays[network_id]
         links = overlay.netlink.links()
         tunnel = links.get(TUNNEL)
-        mine = {k: e for k, e in self._state.endpoints.items() if e.network_id == network_id}
+        mine = {k: e for k, e in self.state.endpoints.items() if e.network_id == network_id}
         return {
             "id": network_id,
             "name": network.name,
@@ -568,22 +545,22 @@ class NodeNetwork:
         return found
 
     def _network(self, network_id: str) -> NetworkView:
-        for network in all_networks(self._state.view) if self._state.view else ():
+        for network in all_networks(self.state.view) if self.state.view else ():
             if network.id == network_id:
                 return network
         raise NotFound(f"network {network_id} is not on this node")
 
     def _endpoint(self, endpoint_id: str) -> EngineEndpoint:
-        found = self._state.endpoints.get(endpoint_id)
+        found = self.state.endpoints.get(endpoint_id)
         if found is None:
             raise NotFound(f"endpoint {endpoint_id[:12]} is unknown: start the container again")
         return found
 
     def _save(self, **changes: Any) -> None:
-        state: StoredState = replace(self._state, **changes)
-        if state != self._state:
+        state: StoredState = replace(self.state, **changes)
+        if state != self.state:
             stored_state.save(self._directory, state)
-            self._state = state
+            self.state = state
 
 
 def retain_used_networks(

@@ -15,7 +15,7 @@ import struct
 import subprocess
 import time
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import closing
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
@@ -249,22 +249,17 @@ def _start_program() -> None:
 
 
 def _is_program_running() -> bool:
-    try:
-        _connect().close()
-    except (FileNotFoundError, ConnectionRefusedError):
-        return False
-    return True
+    with suppress(FileNotFoundError, ConnectionRefusedError), _connect():
+        return True
+    return False
 
 
-def _connect() -> socket.socket:
-    connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-    try:
+@contextmanager
+def _connect() -> Iterator[socket.socket]:
+    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:
         connection.settimeout(TIMEOUT_S)
         connection.connect(str(CONTROL_SOCKET))
-    except OSError:
-        connection.close()
-        raise
-    return connection
+        yield connection
 
 
 def _attempts(failure: str) -> Iterator[None]:

@@ -106,17 +106,13 @@ class RaftCore:
             entries: all entries after the snapshot.
         """
         log = RaftLog(snapshot, entries, hard.commit)
+        self.id = config.id
         self._state = RaftState(config, hard, log, Membership(snapshot, entries), rng)
         self._outstanding: Ready | None = None
         self._last_soft = SoftState(Role.FOLLOWER, 0, hard.term)
         self._last_hard = self._state.hard
 
     # -- state -------------------------------------------------------------------------------
-
-    @property
-    def id(self) -> int:
-        """This member's Raft ID."""
-        return self._state.id
 
     @property
     def soft(self) -> SoftState:

@@ -43,6 +43,7 @@ class RaftState:
         rng: RandomSource,
     ) -> None:
         self.config = config
+        self.id = config.id
         self.log = log  # in memory
         self.membership = membership  # the configurations in the log
         self.term = hard.term
@@ -63,11 +64,6 @@ class RaftState:
         self.read_states: list[ReadState] = []  # confirmed reads
         self._rng = rng
         self.reset(self.term)  # sets the state that belongs to a role
-
-    @property
-    def id(self) -> int:
-        """This member's Raft ID."""
-        return self.config.id
 
     @property
     def conf(self) -> ConfState:

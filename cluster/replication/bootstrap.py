@@ -17,7 +17,7 @@ from cluster.raft.core import RaftCore
 from cluster.raft.entry import ConfState, Entry, HardState, Snapshot
 from cluster.raft.membership import Membership, encode_conf
 from cluster.raft.raft_config import RaftConfig
-from cluster.replication.driver import Driver, DriverOptions, NoPeers, Peers
+from cluster.replication.driver import Driver, DriverOptions, Peers
 from cluster.replication.replicated_store import ReplicatedStore
 from cluster.replication.storage import RaftStorage
 from cluster.store.codec import decode_entry, decode_snapshot, encode_entry, encode_snapshot
@@ -132,7 +132,7 @@ def open_store(
     clock: Clock,
     *,
     raft_id: int = FIRST_RAFT_ID,
-    peers: Peers | None = None,
+    peers: Peers,
     options: DriverOptions = DriverOptions(),  # noqa: B008 - it is frozen
     lock: NodeLock | None = None,
 ) -> ReplicatedStore:
@@ -142,7 +142,7 @@ def open_store(
         directory: of the member.
         clock: gives changes their timestamps.
         raft_id: Raft ID of this manager.
-        peers: transport to the other members, None for a single voter.
+        peers: transport to the other members.
         options: settings of the driver.
         lock: wraps the data keys.
 
@@ -168,5 +168,5 @@ def open_store(
     except ValueError as error:
         opened.close()
         raise FatalStorageError(f"{directory}: {error}") from error
-    driver = Driver(core, opened, peers or NoPeers(), options)
+    driver = Driver(core, opened, peers, options)
     return ReplicatedStore(driver, clock, state)

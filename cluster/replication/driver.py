@@ -53,7 +53,6 @@ from cluster.errors import (
 )
 from cluster.log import log
 from cluster.metrics.histogram import Histogram
-from cluster.model.manager_lag import ManagerLag
 from cluster.raft.core import ProposalDropped, RaftCore
 from cluster.raft.entry import ConfState, Entry, HardState, Snapshot
 from cluster.raft.messages import InstallSnapshot, Message
@@ -106,14 +105,6 @@ class Peers(Protocol):
         """
 
 
-class NoPeers:
-    """The transport of a single member."""
-
-    def send(self, messages: Sequence[Message]) -> None:
-        """Fail if there is anything to send."""
-        assert not messages, f"a single member must not send {messages[0]}"
-
-
 class DriverOptions(msgspec.Struct, frozen=True, kw_only=True):
     """Settings of a driver."""
 
@@ -134,6 +125,12 @@ class Driver:
         options: DriverOptions,
     ) -> None:
         """Create a driver; `core` must come from what `storage` has recovered."""
+        self.raft_id = core.id
+        self.sync_times = storage.sync_times
+        # What the transport finds out about a member needs no new turn of `run`.
+        self.report_transit = core.report_transit
+        self.report_unreachable = core.report_unreachable
+        self.report_refused = core.report_refused
         self._core = core
         self._storage = storage
         self._peers = peers
@@ -147,13 +144,12 @@ class Driver:
         self._is_saving = False
         self._is_snapshot_due = False
         self._is_stopped = False
-        self._failure: Exception | None = None  # that a caller has met, and `run` raises
-        self._has_failed = asyncio.Event()
+        self._failures = asyncio.Queue[Exception]()  # that callers have met; `run` raises the first
         self._reads: dict[int, asyncio.Future[int]] = {}
         self._waiting_for_apply: deque[tuple[int, asyncio.Future[int]]] = deque()
         self._waiting_for_index: list[tuple[int, asyncio.Future[int]]] = []
         self._conf_changes: list[tuple[int, asyncio.Future[None]]] = []
-        self._tracker = MemberTracker(core)
+        self.tracker = MemberTracker(core)
         self._machine_of_write: StateMachine | None = None  # set while a `Ready` is processed
         self._logged_conf = ConfState()
         # Two threads, so that the log does not wait for a snapshot.
@@ -164,11 +160,6 @@ class Driver:
     def soft(self) -> SoftState:
         """Role, leader and term."""
         return self._core.soft
-
-    @property
-    def raft_id(self) -> int:
-        """This member's Raft ID."""
-        return self._core.id
 
     @property
     def conf(self) -> ConfState:
@@ -185,11 +176,6 @@ class Driver:
         """The index of the newest entry in this member's state."""
         return self._core.log.applied
 
-    @property
-    def sync_times(self) -> Histogram:
-        """How long the disk took to sync each write of the log."""
-        return self._storage.sync_times
-
     def missing_entries(self) -> dict[int, int]:
         """Return how many committed entries the others lack; empty unless this one leads."""
         if self._core.soft.role is not Role.LEADER:
@@ -201,39 +187,19 @@ class Driver:
             if member != core.id
         }
 
-    def reachable(self) -> frozenset[int]:
-        """Return the members that are active and do not lag, including this one."""
-        return self._tracker.reachable(asyncio.get_running_loop().time())
-
-    def lagging(self) -> tuple[ManagerLag, ...]:
-        """Return the members that lag too far to be of use; empty unless this one leads."""
-        return self._tracker.lagging(asyncio.get_running_loop().time())
-
-    def without_newest_entry(self) -> tuple[ManagerLag, ...]:
-        """Return the members that lack the newest entry, if this one leads."""
-        return self._tracker.without_newest_entry(asyncio.get_running_loop().time())
-
-    def stalled_s(self) -> float:
-        """Return for how many seconds replication has made no progress, if this member leads."""
-        return self._tracker.stalled_s(asyncio.get_running_loop().time())
-
     async def responding(self) -> frozenset[int]:
         """Return the members that respond now and do not lag; it takes a heartbeat or two.
 
-        Other than in `reachable`, a member that has just died is not among them.
+        Other than in `tracker.reachable`, a member that has just died is not among them.
         """
         loop = asyncio.get_running_loop()
         began_s = loop.time()
         while True:
-            found = self._tracker.active_since(began_s)
+            found = self.tracker.active_since(began_s)
             is_late = loop.time() - began_s >= REPLY_TIMEOUT_S
             if len(found) == len(self._core.conf.members) or is_late:
-                return found & self.reachable()
+                return found & self.tracker.reachable()
             await asyncio.sleep(POLL_INTERVAL_S)
-
-    def caught_up(self) -> frozenset[int]:
-        """Return the learners that can become voters; empty unless this member leads."""
-        return self._tracker.caught_up(asyncio.get_running_loop().time())
 
     async def change_members(self, conf: ConfState) -> None:
         """Change one member of the group and wait until that is committed (Raft thesis, 4.1).
@@ -427,28 +393,10 @@ class Driver:
         """Report how long the link to a member may be silent although it works."""
         self._core.report_silence(peer, seconds / self._options.tick_s)
 
-    def report_transit(self, peer: int, *, is_busy: bool) -> None:
-        """Report whether the transport still carries entries to a member."""
-        self._core.report_transit(peer, is_busy=is_busy)
-
-    def report_progress(self) -> None:
-        """Report that a part of a large transfer has arrived at a member."""
-        self._tracker.record_progress(asyncio.get_running_loop().time())
-
-    def report_unreachable(self, peer: int) -> None:
-        """Report that messages to a member were lost."""
-        self._core.report_unreachable(peer)
-
-    def report_refused(self, peer: int) -> None:
-        """Report that a member takes no connections."""
-        self._core.report_refused(peer)
-
     # -- the loop ----------------------------------------------------------------------------
 
     async def _raise_failure(self) -> None:
-        await self._has_failed.wait()
-        assert self._failure is not None
-        raise self._failure
+        raise await self._failures.get()
 
     async def _tick(self) -> None:
         while True:
@@ -457,7 +405,7 @@ class Driver:
             self._core.tick()
             if self._core.transferee and not before:
                 log.warning("slow disk, handing over leadership", to=self._core.transferee)
-            self._tracker.update(asyncio.get_running_loop().time())
+            self.tracker.update()
             self._handle_while_writing()
             if self._core.has_ready():
                 self._wake.set()
@@ -623,7 +571,7 @@ class Driver:
     def _step(self, message: Message) -> None:
         if self._is_stopped:
             return
-        self._tracker.record_message(message.sender, asyncio.get_running_loop().time())
+        self.tracker.record_message(message.sender)
         try:
             self._core.step(message)
         except LostEntries as error:
@@ -654,8 +602,7 @@ class Driver:
     def _fail(self, error: Exception) -> None:
         """Take no more messages, and end `run`: the RPC server would only log the error."""
         self._is_stopped = True
-        self._failure = self._failure or error
-        self._has_failed.set()
+        self._failures.put_nowait(error)
 
 
 def fail_all(futures: Iterable[asyncio.Future[Any]], kind: type[Unavailable], why: str) -> None:

@@ -256,7 +256,7 @@ class MemberLink:
             self._failures, self._is_busy = 0, False
             log.info("raft member reached", member=self._raft_id)
         if self._is_sending_whole:
-            self._member.report_progress()
+            self._member.tracker.record_progress()
         self._step_all(response.messages)
         return True
 
@@ -338,7 +338,7 @@ class MemberLink:
                 methods.RAFT_BATCH_CHUNK, chunk, timeout_s=call_timeout_s(size_bytes)
             )
             self.chunk_sizer.record(size_bytes, loop.time() - began_s)
-            self._member.report_progress()
+            self._member.tracker.record_progress()
             offset = response.received
             self._step_all(response.messages)
 

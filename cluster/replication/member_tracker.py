@@ -2,9 +2,10 @@
 
 A member that replies to heartbeats is active. It is reachable only if it also gets the committed
 entries. On a link that carries heartbeats and no entries, it would be of no use in a majority.
-`driver` feeds the tracker and publishes what it finds.
+`driver` feeds the tracker.
 """
 
+import asyncio
 from dataclasses import dataclass
 from typing import Final
 
@@ -40,13 +41,13 @@ class MemberTracker:
         self._last_indexes: tuple[int, ...] = ()
         self._last_progress_s = 0.0
 
-    def record_message(self, member: int, now_s: float) -> None:
+    def record_message(self, member: int) -> None:
         """Record that a member has sent a message."""
-        self._last_message_s[member] = now_s
+        self._last_message_s[member] = _now_s()
 
-    def update(self, now_s: float) -> None:
+    def update(self) -> None:
         """Check the progress of all members; to be called once a tick."""
-        core = self._core
+        core, now_s = self._core, _now_s()
         if core.soft.role is not Role.LEADER:
             self._targets.clear()
             return
@@ -66,28 +67,28 @@ class MemberTracker:
         indexes = (commit, *(known.match for known in progress.values()))
         if indexes != self._last_indexes:
             self._last_indexes = indexes
-            self.record_progress(now_s)
+            self.record_progress()
 
-    def record_progress(self, now_s: float) -> None:
+    def record_progress(self) -> None:
         """Record that replication has made progress."""
-        self._last_progress_s = now_s
+        self._last_progress_s = _now_s()
 
     def active_since(self, since_s: float) -> frozenset[int]:
         """Return the members that have sent a message after `since_s`, and this one."""
         active = {member for member, at_s in self._last_message_s.items() if at_s > since_s}
         return frozenset(active | {self._core.id}) & frozenset(self._core.conf.members)
 
-    def reachable(self, now_s: float) -> frozenset[int]:
+    def reachable(self) -> frozenset[int]:
         """Return the members that are active and, as far as is known, do not lag."""
-        lagging = {lag.raft_id for lag in self.lagging(now_s)}
-        return self.active_since(now_s - ACTIVE_S) - lagging
+        lagging = {lag.raft_id for lag in self.lagging()}
+        return self.active_since(_now_s() - ACTIVE_S) - lagging
 
-    def caught_up(self, now_s: float) -> frozenset[int]:
+    def caught_up(self) -> frozenset[int]:
         """Return the learners that can become voters: reachable, with all that was committed."""
         core = self._core
         if core.soft.role is not Role.LEADER:
             return frozenset()
-        reachable = self.reachable(now_s)
+        reachable = self.reachable()
         return frozenset(
             learner
             for learner in core.conf.learners
@@ -97,9 +98,9 @@ class MemberTracker:
             and target.was_reached
         )
 
-    def lagging(self, now_s: float) -> tuple[ManagerLag, ...]:
+    def lagging(self) -> tuple[ManagerLag, ...]:
         """Return the members that have lacked a committed entry for `MAX_LAG_S`."""
-        progress, commit = self._core.progress, self._core.log.commit
+        progress, commit, now_s = self._core.progress, self._core.log.commit, _now_s()
         return tuple(
             self._lag(member, commit, now_s - target.set_at_s)
             for member, target in self._targets.items()
@@ -108,18 +109,18 @@ class MemberTracker:
             and now_s - target.set_at_s >= MAX_LAG_S
         )
 
-    def without_newest_entry(self, now_s: float) -> tuple[ManagerLag, ...]:
+    def without_newest_entry(self) -> tuple[ManagerLag, ...]:
         """Return the members that lack the newest entry, committed or not."""
-        last, stalled_s = self._core.log.last_index, self.stalled_s(now_s)
+        last, stalled_s = self._core.log.last_index, self.stalled_s()
         return tuple(
             self._lag(member, last, stalled_s)
             for member, known in self._core.progress.items()
             if known.match < last
         )
 
-    def stalled_s(self, now_s: float) -> float:
+    def stalled_s(self) -> float:
         """Return for how many seconds replication has made no progress, on the leader."""
-        return now_s - self._last_progress_s
+        return _now_s() - self._last_progress_s
 
     def _lag(self, member: int, last: int, seconds: float) -> ManagerLag:
         log, match = self._core.log, self._core.progress[member].match
@@ -128,3 +129,7 @@ class MemberTracker:
         return ManagerLag(
             raft_id=member, entries=last - match, size_bytes=size_bytes, seconds=int(seconds)
         )
+
+
+def _now_s() -> float:
+    return asyncio.get_running_loop().time()

@@ -238,7 +238,7 @@ class RaftPeers:
             size_bytes, began_s = len(chunk.data), loop.time()
             timeout_s = call_timeout_s(size_bytes, INSTALL_TIMEOUT_S)
             response = await channel.call(methods.RAFT_SNAPSHOT, chunk, timeout_s=timeout_s)
-            self._member.report_progress()
+            self._member.tracker.record_progress()
             if response.received >= len(data):
                 return
             chunk_sizer.record(size_bytes, loop.time() - began_s)
@@ -281,10 +281,8 @@ class RaftPeers:
         if not buffer.add(request.offset, request.data):
             return BatchProgress(received=len(buffer.data))
         del self._buffers[request.sender, False]
-        try:
+        with InvalidArgument.wraps("cannot decode the batch", msgspec.DecodeError):
             batch = msgspec.msgpack.decode(buffer.data, type=RaftBatch)
-        except msgspec.DecodeError as error:
-            raise InvalidArgument(f"cannot decode the batch: {error}") from error
         response = await self.handle_messages(caller, batch)
         return BatchProgress(received=request.total, messages=response.messages)
 
@@ -321,7 +319,9 @@ class RaftPeers:
         Raises:
             NotLeader: a majority has not confirmed that this manager leads.
         """
-        return ReadIndex(index=await self._member.read_barrier(), lagging=self._member.lagging())
+        return ReadIndex(
+            index=await self._member.read_barrier(), lagging=self._member.tracker.lagging()
+        )
 
     def _check(self, caller: NodeIdentity, sender: int, to: int, sender_addr: str) -> None:
         theirs, mine = generation_of(sender), generation_of(self._raft_id)

@@ -323,13 +323,14 @@ class ReplicatedStore:
         self._watch = None
         if not self._proposed:
             return
-        stalled_s = self.driver.stalled_s()
+        stalled_s = self.driver.tracker.stalled_s()
         if stalled_s < STALL_TIMEOUT_S:
             loop = asyncio.get_running_loop()
             self._watch = loop.call_later(STALL_TIMEOUT_S - stalled_s, self._check_progress)
             return
         lags = "; ".join(
-            f"{self._name_of(lag.raft_id)} is {lag}" for lag in self.driver.without_newest_entry()
+            f"{self._name_of(lag.raft_id)} is {lag}"
+            for lag in self.driver.tracker.without_newest_entry()
         )
         why = (
             f"the change does not reach a majority of the managers: {lags}; it may still take "

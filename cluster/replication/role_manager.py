@@ -1,12 +1,12 @@
 """Promotes and demotes managers: carries out the steps that `role_changes` decides."""
 
 import asyncio
-from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
 import msgspec
 
+from cluster.ca.issuer import next_raft_id
 from cluster.ca.revocation import revoke_manager_certificates
 from cluster.errors import FailedPrecondition, NotLeader, Unavailable
 from cluster.log import log
@@ -40,8 +40,8 @@ def group_of(raft: Driver) -> Group:
     return Group(
         own_id=raft.raft_id,
         conf=raft.conf,
-        reachable=raft.reachable(),
-        caught_up=raft.caught_up(),
+        reachable=raft.tracker.reachable(),
+        caught_up=raft.tracker.caught_up(),
     )
 
 
@@ -51,7 +51,6 @@ class RoleManager:
 
     _store: ClusterStore
     _raft: Driver
-    _new_raft_id: Callable[[Transaction], int]  # returns an ID that was never used
     _logged: str = ""
 
     async def run(self) -> None:
@@ -91,7 +90,7 @@ class RoleManager:
     async def _carry_out(self, step: Step) -> None:
         match step:
             case BecomeManager(node_id=node_id):
-                await self._store.update(lambda tx: _become_manager(tx, node_id, self._new_raft_id))
+                await self._store.update(lambda tx: _become_manager(tx, node_id))
                 log.info("node promoted", node=node_id)
             case BecomeWorker(node_id=node_id):
                 await self._store.update(lambda tx: _become_worker(tx, node_id))
@@ -127,13 +126,11 @@ def _may_concern(change: Change) -> bool:
     )
 
 
-def _become_manager(
-    tx: Transaction, node_id: NodeId, new_raft_id: Callable[[Transaction], int]
-) -> None:
+def _become_manager(tx: Transaction, node_id: NodeId) -> None:
     node = tx.state.node(node_id)
     if node is None or node.spec.role != "manager" or node.manager_status is not None:
         return
-    status = ManagerStatus(raft_id=new_raft_id(tx), addr=node.manager_addr)
+    status = ManagerStatus(raft_id=next_raft_id(tx), addr=node.manager_addr)
     tx.update(msgspec.structs.replace(node, role="manager", manager_status=status))
 
 

@@ -3,14 +3,15 @@
 `cluster.rpc.multiplexer` chooses the handler of a connection by it.
 """
 
+from io import BytesIO
 from typing import Final
 
 RECORD_HEADER_BYTES: Final = 5
 
 _HANDSHAKE: Final = 22
 _CLIENT_HELLO: Final = 1
-_SERVER_NAME: Final = 0
-_HOST_NAME: Final = 0
+_SERVER_NAME: Final = b"\0\0"
+_HOST_NAME: Final = b"\0"
 _MAX_RECORD_BYTES: Final = 16384 + 256
 
 
@@ -40,58 +41,32 @@ def server_name(record: bytes) -> str:
     Raises:
         NotTls: the record holds no ClientHello.
     """
-    try:
-        return _server_name(_Reader(record[RECORD_HEADER_BYTES:]))
-    except IndexError as error:
-        raise NotTls("the TLS ClientHello is truncated") from error
-
-
-class _Reader:
-    def __init__(self, data: bytes) -> None:
-        self._data = data
-        self._at = 0
-
-    @property
-    def is_at_end(self) -> bool:
-        return self._at >= len(self._data)
-
-    def number(self, size: int) -> int:
-        return int.from_bytes(self.take(size), "big")
-
-    def take(self, size: int) -> bytes:
-        end = self._at + size
-        if end > len(self._data):
-            raise IndexError
-        taken = self._data[self._at : end]
-        self._at = end
-        return taken
-
-    def vector(self, size_of_length: int) -> bytes:
-        return self.take(self.number(size_of_length))
-
-
-def _server_name(hello: _Reader) -> str:
-    if hello.number(1) != _CLIENT_HELLO:
+    hello = BytesIO(record[RECORD_HEADER_BYTES:])
+    if _take(hello, 1)[0] != _CLIENT_HELLO:
         raise NotTls("the connection does not begin with a TLS ClientHello")
-    hello.take(3 + 2 + 32)  # length, version, random
-    hello.vector(1)  # session
-    hello.vector(2)  # cipher suites
-    hello.vector(1)  # compression
-    if hello.is_at_end:
-        return ""
-    extensions = _Reader(hello.vector(2))
-    while not extensions.is_at_end:
-        kind = extensions.number(2)
-        body = extensions.vector(2)
-        if kind == _SERVER_NAME:
-            return _host_name(_Reader(_Reader(body).vector(2)))
-    return ""
+    _take(hello, 3 + 2 + 32)  # length, version, random
+    for length_bytes in (1, 2, 1):  # session, cipher suites, compression
+        _vector(hello, length_bytes)
+    rest = hello.read()
+    names = _find(rest, _SERVER_NAME) if rest else None
+    return "" if names is None else (_find(names, _HOST_NAME) or b"").decode("ascii", "replace")
 
 
-def _host_name(names: _Reader) -> str:
-    while not names.is_at_end:
-        kind = names.number(1)
-        name = names.vector(2)
-        if kind == _HOST_NAME:
-            return name.decode("ascii", "replace")
-    return ""
+def _find(data: bytes, kind: bytes) -> bytes | None:
+    """Return the content of the first item of a kind, in the list that `data` begins with."""
+    items = BytesIO(_vector(BytesIO(data), 2))
+    while found := items.read(len(kind)):
+        content = _vector(items, 2)
+        if found == kind:
+            return content
+    return None
+
+
+def _vector(source: BytesIO, length_bytes: int) -> bytes:
+    return _take(source, int.from_bytes(_take(source, length_bytes), "big"))
+
+
+def _take(source: BytesIO, size: int) -> bytes:
+    if len(taken := source.read(size)) < size:
+        raise NotTls("the TLS ClientHello is truncated")
+    return taken

@@ -6,7 +6,7 @@ is `cluster.rpc.join_server`.
 
 import asyncio
 import ssl
-from typing import Final
+from typing import Final, TypeVar
 
 from cluster.ca.credentials import Issued
 from cluster.ca.identity import identity_of
@@ -30,6 +30,9 @@ from cluster.rpc.join_messages import (
 from cluster.rpc.settings import JOIN_SERVER_NAME
 from cluster.rpc.tls_context import client_context, unverified_client_context
 from cluster.store.formats import NEWEST_FORMAT
+from cluster.task_group import unavailable_after
+
+Response = TypeVar("Response", bound=JoinResponse)
 
 _REDIRECTS: Final = 3
 _TIMEOUT_S: Final = 10.0
@@ -46,14 +49,7 @@ async def fetch_root_ca(addr: str, token: str) -> str:
         Unavailable: it cannot be reached.
     """
     parsed = parse_join_token(token)
-    response = await _send(addr, unverified_client_context(), GetRootCa())
-    match response:
-        case RootCaResponse():
-            pass
-        case ErrorResponse():
-            raise _error_of(response, addr)
-        case IssuedResponse():
-            raise _unexpected(addr)
+    response = await _send(addr, unverified_client_context(), GetRootCa(), RootCaResponse)
     if not is_root_of(parsed, response.root_ca_pem):
         raise Unauthenticated(
             f"the manager at {addr} is of another cluster than the token: the digest of its root"
@@ -101,29 +97,30 @@ async def request_certificate(
         newest_format=NEWEST_FORMAT,
     )
     context = client_context(root_ca_pem)
-    target = addr
     for _ in range(_REDIRECTS):
-        response = await _send(target, context, request)
-        if isinstance(response, IssuedResponse):
-            return response.certificate
-        if isinstance(response, RootCaResponse):
-            raise _unexpected(target)
-        error = _error_of(response, target)
-        if not isinstance(error, LeaderRedirect) or not error.leader_addr:
-            raise error
-        target = error.leader_addr
+        try:
+            return (await _send(addr, context, request, IssuedResponse)).certificate
+        except LeaderRedirect as error:
+            if not (addr := error.leader_addr):
+                raise
     raise LeaderRedirect("the cluster has no leader: try again", "")
 
 
-async def _send(addr: str, context: ssl.SSLContext, request: JoinRequest) -> JoinResponse:
-    try:
-        async with asyncio.timeout(_TIMEOUT_S):
-            return await _exchange(addr, context, request)
-    except TimeoutError as error:
-        raise Unavailable(
-            f"the manager at {addr} did not respond within {_TIMEOUT_S:.0f} s:"
-            " check the address, the port and firewalls between"
-        ) from error
+async def _send(
+    addr: str, context: ssl.SSLContext, request: JoinRequest, expected: type[Response]
+) -> Response:
+    """Return the manager's response, or raise the error that it sends."""
+    late = f"the manager at {addr} did not respond within {_TIMEOUT_S:.0f} s"
+    async with unavailable_after(
+        _TIMEOUT_S, f"{late}: check the address, the port and firewalls between"
+    ):
+        response = await _exchange(addr, context, request)
+    if isinstance(response, ErrorResponse):
+        error = error_of_kind(response.kind, response.message, response.leader_addr)
+        raise error or Unavailable(f"the manager at {addr} refused the request: {response.message}")
+    if not isinstance(response, expected):
+        raise Unavailable(f"the manager at {addr} sent the response to another request")
+    return response
 
 
 async def _exchange(addr: str, context: ssl.SSLContext, request: JoinRequest) -> JoinResponse:
@@ -172,12 +169,3 @@ def _check_is_manager(writer: asyncio.StreamWriter, addr: str) -> None:
     assert certificate is not None, "the handshake required a certificate"
     if identity_of(ssl.DER_cert_to_PEM_cert(certificate)).role != "manager":
         raise PermissionDenied(f"the node at {addr} is not a manager: use the address of a manager")
-
-
-def _error_of(response: ErrorResponse, addr: str) -> Exception:
-    error = error_of_kind(response.kind, response.message, response.leader_addr)
-    return error or Unavailable(f"the manager at {addr} refused the request: {response.message}")
-
-
-def _unexpected(addr: str) -> Exception:
-    return Unavailable(f"the manager at {addr} sent the response to another request")

@@ -9,6 +9,7 @@ import asyncio
 import socket
 import ssl
 from collections.abc import Callable
+from contextlib import closing
 from typing import Final
 
 from cluster.ca.credentials import NodeCredentials
@@ -73,22 +74,19 @@ class JoinServer:
         address = str(connection.getpeername()[0])
         try:
             async with asyncio.timeout(_TIMEOUT_S):
-                await self._exchange(connection, address, client)
+                loop, reader = asyncio.get_running_loop(), asyncio.StreamReader()
+                protocol = asyncio.StreamReaderProtocol(reader)
+                transport, _ = await loop.connect_accepted_socket(
+                    lambda: protocol, connection, ssl=self._context
+                )
+                client.responded()
+                with closing(asyncio.StreamWriter(transport, protocol, reader, loop)) as writer:
+                    request = await read_frame(reader, REQUESTS)
+                    client.received()
+                    await write_frame(writer, await self._respond(request, address))
+                await writer.wait_closed()
         except (InvalidFrame, ssl.SSLError, OSError, TimeoutError) as error:
             log.debug("connection of a joining node failed", peer=address, error=str(error))
-
-    async def _exchange(
-        self, connection: socket.socket, address: str, client: UnauthenticatedClient
-    ) -> None:
-        reader, writer = await _handshake(connection, self._context)
-        client.responded()
-        try:
-            request = await read_frame(reader, REQUESTS)
-            client.received()
-            await write_frame(writer, await self._respond(request, address))
-        finally:
-            writer.close()
-        await writer.wait_closed()
 
     async def _respond(self, request: JoinRequest, address: str) -> JoinResponse:
         try:
@@ -127,14 +125,3 @@ class JoinServer:
         self._limit.succeeded(address)
         log.info("node admitted", node=issued.node_id, peer=address)
         return IssuedResponse(certificate=issued)
-
-
-async def _handshake(
-    connection: socket.socket, context: ssl.SSLContext
-) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    """Do the TLS handshake on an accepted connection."""
-    loop = asyncio.get_running_loop()
-    reader = asyncio.StreamReader()
-    protocol = asyncio.StreamReaderProtocol(reader)
-    transport, _ = await loop.connect_accepted_socket(lambda: protocol, connection, ssl=context)
-    return reader, asyncio.StreamWriter(transport, protocol, reader, loop)

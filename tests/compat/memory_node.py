@@ -51,9 +51,11 @@ from cluster.errors import (
     Unavailable,
 )
 from cluster.features.backups.leader.control import BackupControl
+from cluster.features.doctor.leader import network_stats
 from cluster.features.interface import Feature
 from cluster.features.registry.storage.image_store import ImageStore
 from cluster.features.registry.storage.replication import ImageReplication
+from cluster.features.usage.leader import Reports
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.metrics import of_nodes
 from cluster.metrics.page import MetricsPage
@@ -65,12 +67,11 @@ from cluster.model.manager_lag import ManagerLag
 from cluster.model.meta import Meta
 from cluster.model.network import INGRESS_NAME, NetworkSpec
 from cluster.model.network_counters import (
-    CountedOnNode,
+    CountersReport,
     NameCounts,
-    NetworkCount,
     NetworkCounters,
+    NodeCounters,
     Traffic,
-    Uncounted,
 )
 from cluster.model.network_view import NodeView
 from cluster.model.node import (
@@ -89,7 +90,7 @@ from cluster.model.pushed_image import PushedImage
 from cluster.model.resources import Resources
 from cluster.model.task import Task
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.usage import ClusterUsage, UsageHistories, UsageTimes
+from cluster.model.usage import UsageSeries, UsageTimes
 from cluster.replication.backup_file import encrypt_backup
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import AttachRequest, ForwardPart, ForwardRequest, ManagerAddress
@@ -172,8 +173,8 @@ class MemoryNode:
         self.is_worker = False
         self.joins: list[JoinRequest] = []
         self.printed = PrintedLines()
-        self.used = ClusterUsage()
-        self.histories = UsageHistories(times=UsageTimes(start=0, step_s=15, count=0))
+        self.used: Reports = ()
+        self.histories = UsageTimes(start=0, step_s=15, count=0), (), ()
         self.wanted_history: tuple[dict[NodeId, str], float, int] = ({}, 0, 0)
         self.images_dir = Path("/nonexistent")  # where pushed images are kept
         self.images_clock: Clock = SystemClock()
@@ -269,23 +270,21 @@ class MemoryNode:
     async def diagnose(self, on_leader: object = None) -> tuple[Finding, ...]:
         return ()
 
-    async def count(self, network_id: NetworkId) -> NetworkCount:
-        counted = CountedOnNode(
-            node_id=MANAGER_ID,
-            node="vm",
-            counters=NetworkCounters(
-                id=network_id,
-                name="shop_front",
-                traffic=Traffic(sent_bytes=4096, sent_packets=8),
-                tunnel=Traffic(),
-                connections={"shop_web": 6},
-                forged_packets=1,
-                names=NameCounts(questions=3, unknown=1),
-            ),
-            refused_tunnel_packets=2,
+    async def count(self, network_id: NetworkId) -> dict[str, Any]:
+        counted = NetworkCounters(
+            id=network_id,
+            name="shop_front",
+            traffic=Traffic(sent_bytes=4096, sent_packets=8),
+            tunnel=Traffic(),
+            connections={"shop_web": 6},
+            forged_packets=1,
+            names=NameCounts(questions=3, unknown=1),
         )
-        away = Uncounted(node_id=WORKER_ID, node="worker", reason="it is down")
-        return NetworkCount(nodes=(counted,), missing=(away,))
+        counters = NodeCounters(networks=(counted,), ports={}, refused_tunnel_packets=2)
+        response = SimpleNamespace(content=CountersReport(counters=counters))
+        members = [named_node(MANAGER_ID, "vm", "ready"), named_node(WORKER_ID, "worker", "down")]
+        network = self.replica().view().network(network_id)
+        return network_stats.summary(network, members, {MANAGER_ID: response})
 
     def volumes(self) -> VolumeControl:
         store = self.store()
@@ -336,12 +335,12 @@ class MemoryNode:
         answer = ImagesReport(images=len(tuple(used)), removed=("old:1",) if prune else ())
         return (ImagesOnNode(node_id=MANAGER_ID, node="vm", answer=answer),)
 
-    async def usage(self) -> ClusterUsage:
+    async def usage(self) -> Reports:
         return self.used
 
     async def usage_history(
         self, wanted: Mapping[NodeId, str], since_s: float, points: int
-    ) -> UsageHistories:
+    ) -> tuple[UsageTimes, tuple[UsageSeries, ...], Reports]:
         self.wanted_history = dict(wanted), since_s, points
         return self.histories
 
@@ -375,3 +374,15 @@ class MemoryNode:
     def become_worker(self) -> None:
         self.memory = None
         self.is_worker = True
+
+
+def named_node(node_id: NodeId, hostname: str, state: str) -> Node:
+    description, status = NodeDescription(hostname=hostname), NodeStatus(state=state)
+    return Node(
+        id=node_id,
+        meta=Meta(),
+        spec=NodeSpec(),
+        role="worker",
+        description=description,
+        status=status,
+    )

@@ -9,17 +9,10 @@ from cluster.api.payloads.swap import SWAP_SINCE, with_swap_in_label
 from cluster.engine.api_version import ApiVersion
 from cluster.errors import InvalidArgument, Unimplemented
 from cluster.model.registry_login import RegistryAuth, decode_registry_auth
-from cluster.model.service import ServiceSpec
+from cluster.model.service import ServiceMode, ServiceSpec
 from cluster.model.spec_struct import SpecStruct
 
 _NETWORKS_MOVED = ApiVersion(1, 44)
-
-
-class _OtherModes(SpecStruct, frozen=True, kw_only=True, gc=False):
-    replicated: Any = None
-    global_: Any = msgspec.field(default=None, name="Global")
-    replicated_job: Any = None
-    global_job: Any = None
 
 
 class _OtherRuntimes(SpecStruct, frozen=True, kw_only=True, gc=False):
@@ -33,7 +26,7 @@ class _OtherMembers(SpecStruct, frozen=True, kw_only=True, gc=False):
     """Members that a client may send, but that the model's spec does not have."""
 
     task_template: _OtherRuntimes = _OtherRuntimes()
-    mode: _OtherModes = _OtherModes()
+    mode: ServiceMode = ServiceMode()
 
 
 def decode_service_spec(body: bytes, version: ApiVersion) -> ServiceSpec:
@@ -68,7 +61,7 @@ def decode_login(encoded: str) -> RegistryAuth | None:
     return RegistryAuth(encoded=encoded) if has_login else None
 
 
-def _check_mode(mode: _OtherModes) -> None:
+def _check_mode(mode: ServiceMode) -> None:
     members = zip(mode.__struct_fields__, mode.__struct_encode_fields__, strict=True)
     given = [encoded for name, encoded in members if getattr(mode, name) is not None]
     if len(given) > 1:

@@ -81,7 +81,7 @@ async def create_container(api: RequestContext, request: ApiRequest) -> web.Stre
         _insert(body, places, (await api.engine.running()).newest)
         answer = await _post(api, request.http.raw_path, body)
     except ClusterError:
-        await _release(api, places.values())
+        await _settle(api, places.values(), is_made=False)
         raise
     await _settle(api, places.values(), is_made=answer.status == 201)
     return _engine_response(answer)
@@ -104,7 +104,7 @@ async def connect_network(api: RequestContext, request: ApiRequest) -> web.Strea
         body["EndpointConfig"] = _with_place(settings, place, (await api.engine.running()).newest)
         answer = await _post(api, f"/networks/{place.network_name}/connect", body)
     except ClusterError:
-        await _release(api, [place])
+        await _settle(api, [place], is_made=False)
         raise
     await _settle(api, [place], is_made=answer.status == 200)
     return _engine_response(answer)
@@ -183,7 +183,7 @@ async def _place(api: RequestContext, network: str, settings: Json) -> PlainAtta
     except NotFound:
         return None  # neither has it: the engine reports that
     if ipv6 and not place.address6:
-        await _release(api, [place])
+        await _settle(api, [place], is_made=False)
         raise InvalidArgument(
             f"network {place.network_name}: no address {ipv6}: the leader knows only IPv4 "
             "addresses; upgrade stackd there, or leave it out (--ip6)"
@@ -226,16 +226,11 @@ def _with_place(settings: Json, place: PlainAttachment, version: ApiVersion) -> 
 
 async def _settle(api: RequestContext, places: Iterable[PlainAttachment], *, is_made: bool) -> None:
     """Confirm the places of a container that was created, release those of one that was not."""
-    if not is_made:
-        await _release(api, places)
-        return
     for place in places:
-        api.node.attachments().confirm(place.attachment_id)
-
-
-async def _release(api: RequestContext, places: Iterable[PlainAttachment]) -> None:
-    for place in places:
-        await api.node.attachments().release(place.attachment_id)
+        if is_made:
+            api.node.attachments().confirm(place.attachment_id)
+        else:
+            await api.node.attachments().release(place.attachment_id)
 
 
 def _engine_response(answer: EngineResponse) -> web.Response:

@@ -88,7 +88,8 @@ async def _pruned_in_engine(
     for network in answer.json():
         if represents_cluster_network(network) or network["Name"] == _GATEWAY:
             continue
-        is_old = before is None or _timestamp(network["Created"]) < before
+        created_s = int(datetime.datetime.fromisoformat(network["Created"]).timestamp())
+        is_old = before is None or created_s * SECOND_NS < before
         if not (is_old and _labels_fit(filters, network.get("Labels"))):
             continue
         removed = await api.engine.request("DELETE", f"/networks/{network['Id']}")
@@ -135,18 +136,11 @@ def _until(filters: Filters, now: Timestamp) -> Timestamp | None:
     if re.fullmatch(r"[0-9]{1,12}(\.[0-9]+)?", text):
         return Timestamp(int(float(text) * SECOND_NS))
     if re.fullmatch(r"(?:[0-9]{1,12}(?:\.[0-9]+)?[hms])+", text):
-        parts = re.split("([hms])", text)  # numbers and units in turn, and nothing after the last
-        numbers, units = parts[:-1:2], parts[1::2]
-        spans = zip(numbers, units, strict=True)
+        spans = (one.groups() for one in re.finditer(r"([0-9.]++)([hms])", text))
         return Timestamp(now - sum(int(float(n) * _UNITS_NS[unit]) for n, unit in spans))
     raise InvalidArgument(
         f"filters: until: {text!r} is neither a duration such as 24h nor seconds since 1970"
     )
-
-
-def _timestamp(text: str) -> Timestamp:
-    """Read a timestamp as the engine prints it, to the second."""
-    return Timestamp(int(datetime.datetime.fromisoformat(text).timestamp()) * SECOND_NS)
 
 
 @ROUTES.add("POST", "/volumes/prune", owner="node", audit=NOT_AUDITED)
@@ -162,8 +156,10 @@ async def prune_volumes(api: RequestContext, request: ApiRequest) -> web.StreamR
     if has_same_rules or (engine is not None and engine >= _ANONYMOUS_ONLY_SINCE):
         return await pass_through(api.engine, request)
     filters = Filters.parse(request.query.get("filters"), _VOLUME_FILTERS)
-    if filters.flag("all"):
-        return await _prune_all(api.engine, request, filters)
+    if filters.flag("all"):  # which this engine does, without knowing the filter
+        kept = {key: filters.get(key) for key in _VOLUME_FILTERS if key != "all" and key in filters}
+        path = request.path_with({"filters": msgspec.json.encode(kept).decode()})
+        return await pass_through(api.engine, request, path)
     sizes = await _unused_sizes(api.engine, filters)
     removed = []
     for name in sizes:
@@ -172,16 +168,6 @@ async def prune_volumes(api: RequestContext, request: ApiRequest) -> web.StreamR
             removed.append(name)
     freed = sum(sizes[name] for name in removed)
     return json_response({"VolumesDeleted": removed or None, "SpaceReclaimed": freed})
-
-
-async def _prune_all(
-    engine: EngineClient, request: ApiRequest, filters: Filters
-) -> web.StreamResponse:
-    """Let the engine remove all volumes; it does not know the filter ``all``."""
-    kept = {key: filters.get(key) for key in _VOLUME_FILTERS if key != "all" and key in filters}
-    path = request.path_with({"filters": msgspec.json.encode(kept).decode()})
-    answer = await engine.request("POST", await engine.path_for(path), timeout_s=_SIZES_TIMEOUT_S)
-    return json_response(answer.json(), status=answer.status)
 
 
 async def _unused_sizes(engine: EngineClient, filters: Filters) -> dict[str, int]:

@@ -1,7 +1,5 @@
 """Handles requests to diagnose all nodes, and for network statistics, an extension of the API."""
 
-from typing import Any
-
 from aiohttp import web
 
 from cluster.api.context import RequestContext
@@ -11,7 +9,6 @@ from cluster.api.request import ApiRequest
 from cluster.api.routing import NOT_AUDITED, Routes
 from cluster.commands.lookup import find_network
 from cluster.features.doctor.leader.queries import Doctor
-from cluster.model.network_counters import CountedOnNode
 
 ROUTES = Routes()
 
@@ -27,13 +24,4 @@ async def diagnose(api: RequestContext, request: ApiRequest) -> web.StreamRespon
 async def show_counters(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Query the nodes in a network for its statistics, and list those that did not respond."""
     network = find_network(api.state, request.parameter("id"))
-    count = await api.node.leading_part(Doctor).count(network.id)
-    missing = [all_members(one) for one in count.missing]
-    return json_response({"Nodes": [_counted(one) for one in count.nodes], "Missing": missing})
-
-
-def _counted(one: CountedOnNode) -> dict[str, Any]:
-    shown = all_members(one)
-    counters = shown.pop("Counters")
-    del counters["ID"], counters["Name"]  # of the network
-    return {**shown, **counters}
+    return json_response(await api.node.leading_part(Doctor).count(network.id))

@@ -24,14 +24,10 @@ from cluster.model.usage import (
     SERIES_MEMBERS,
     SHORT_HISTORY_S,
     STEP_S,
-    ClusterUsage,
-    Unmeasured,
-    UsageHistories,
     UsageOrder,
     UsageReport,
     UsageSeries,
     UsageTimes,
-    UsedOnNode,
 )
 from cluster.store.transaction import ClusterStore
 from cluster.task_group import TaskGroup
@@ -49,7 +45,7 @@ SHARED_S: Final = 1.0
 REPORT_DELAY_S: Final = 3
 """A step is requested only when all nodes have recorded it."""
 
-_Reports = Sequence[tuple[Node, UsageReport]]  # with an error for a node that has not responded
+Reports = Sequence[tuple[Node, UsageReport]]  # with an error for a node that has not responded
 
 
 @dataclass(eq=False, repr=False)
@@ -62,28 +58,22 @@ class UsageQueries:
     _new_id: NewId
     _running: asyncio.Lock = field(default_factory=asyncio.Lock)
     _silent: dict[NodeId, float] = field(default_factory=dict)  # until when, monotonic
-    _newest: ClusterUsage = field(default_factory=ClusterUsage)
+    _newest: Reports = ()
     _collected_s: float = -SHARED_S  # monotonic
 
-    async def usage(self) -> ClusterUsage:
+    async def usage(self) -> Reports:
         """Return the samples of all nodes, at most a second old."""
         nodes = sorted(self._store.view().nodes, key=lambda node: (node.hostname, node.id))
         async with self._running:
             if self._clock.monotonic_s() - self._collected_s >= SHARED_S:
                 order = UsageOrder(id=self._new_id())
-                reports = await self._run({node.id: order for node in nodes}, nodes)
-                used = tuple(
-                    UsedOnNode(node_id=node.id, hostname=node.shown_name, sample=report.sample)
-                    for node, report in reports
-                    if report.sample is not None
-                )
-                self._newest = ClusterUsage(nodes=used, missing=_missing(reports))
+                self._newest = await self._run({node.id: order for node in nodes}, nodes)
                 self._collected_s = self._clock.monotonic_s()
             return self._newest
 
     async def usage_history(
         self, wanted: Mapping[NodeId, str], since_s: float, points: int
-    ) -> UsageHistories:
+    ) -> tuple[UsageTimes, Sequence[UsageSeries], Reports]:
         """Return histories from the nodes that have a part in them.
 
         Args:
@@ -105,9 +95,9 @@ class UsageQueries:
             if (series := report.history) is not None:
                 known = found.get(series.id)
                 found[series.id] = series if known is None else _sum(known, series)
-        return UsageHistories(times=times, series=tuple(found.values()), missing=_missing(reports))
+        return times, tuple(found.values()), reports
 
-    async def _run(self, orders: Mapping[NodeId, UsageOrder], nodes: Sequence[Node]) -> _Reports:
+    async def _run(self, orders: Mapping[NodeId, UsageOrder], nodes: Sequence[Node]) -> Reports:
         able = {
             node.id for node in nodes if node.supports(FEATURE) and node.status.state == "ready"
         }
@@ -148,14 +138,6 @@ def times_of(now_s: float, since_s: float, points: int) -> UsageTimes:
     end = ceil(until // STEP_S * STEP_S / step) * step
     count = min(points, (end - since // step * step) // step)
     return UsageTimes(start=end - count * step, step_s=step, count=count)
-
-
-def _missing(reports: _Reports) -> tuple[Unmeasured, ...]:
-    return tuple(
-        Unmeasured(node_id=node.id, hostname=node.shown_name, reason=report.error)
-        for node, report in reports
-        if report.error
-    )
 
 
 def _absence(node: Node) -> str:

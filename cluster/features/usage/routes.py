@@ -18,12 +18,13 @@ from cluster.api.routing import Routes
 from cluster.commands.lookup import find_node, find_service, find_task
 from cluster.commands.token_scope import denied, stack_of_task
 from cluster.errors import InvalidArgument, NotFound
-from cluster.features.usage.leader import UsageQueries
+from cluster.features.usage.leader import Reports, UsageQueries
 from cluster.model.ids import NodeId
+from cluster.model.node import Node
 from cluster.model.stack import stack_of
 from cluster.model.task import Task
 from cluster.model.units import SECOND_NS
-from cluster.model.usage import NodeUsage, TaskUsage, UsedOnNode
+from cluster.model.usage import NodeUsage, TaskUsage, UsageSample
 
 ROUTES = Routes()
 
@@ -42,19 +43,20 @@ async def show_usage(api: RequestContext, request: ApiRequest) -> web.StreamResp
     if stack and not any(stack_of(one.spec.labels) == stack for one in state.services):
         raise NotFound(f"stack {stack} not found")
     used = await api.node.leading_part(UsageQueries).usage()
-    nodes = [one for one in used.nodes if node_id in {None, one.node_id}]
+    reports = [(node, report) for node, report in used if node_id in {None, node.id}]
+    samples = [(node, report.sample) for node, report in reports if report.sample is not None]
     return json_response(
         {
-            "Nodes": [_node(one, is_limited=api.is_limited) for one in nodes],
+            "Nodes": [_node(node, sample, is_limited=api.is_limited) for node, sample in samples],
             "Tasks": [
                 _task(task, stack_of_task(state, task), usage)
-                for one in nodes
-                for usage in one.sample.tasks
+                for _, sample in samples
+                for usage in sample.tasks
                 if (task := state.task(usage.task_id)) is not None
                 if service_id in {None, task.service_id}
                 and stack in {"", stack_of_task(state, task)}
             ],
-            "Missing": [all_members(one) for one in used.missing if node_id in {None, one.node_id}],
+            "Missing": _missing(reports),
         }
     )
 
@@ -68,15 +70,13 @@ async def show_history(api: RequestContext, request: ApiRequest) -> web.StreamRe
     since_s = default_s if since is None else since / SECOND_NS
     text = request.query.get("points") or str(DEFAULT_POINTS)
     points = read_number("points", text, f"1 to {MAX_POINTS}", low=1, high=MAX_POINTS)
-    found = await api.node.leading_part(UsageQueries).usage_history(wanted, since_s, points)
-    times = found.times
+    queries = api.node.leading_part(UsageQueries)
+    times, series, reports = await queries.usage_history(wanted, since_s, points)
     return json_response(
         {
             "Times": [times.start + step * times.step_s for step in range(times.count)],
-            "Series": [
-                {"Name": names.get(one.id, one.id), **all_members(one)} for one in found.series
-            ],
-            "Missing": [all_members(one) for one in found.missing],
+            "Series": [{"Name": names.get(one.id, one.id), **all_members(one)} for one in series],
+            "Missing": _missing(reports),
         }
     )
 
@@ -102,9 +102,14 @@ def _series(
     return {node.id: node.id for node in nodes}, {node.id: node.shown_name for node in nodes}
 
 
-def _node(one: UsedOnNode, *, is_limited: bool) -> dict[str, Any]:
-    named = {"NodeID": one.node_id, "Hostname": one.hostname, "At": round(one.sample.at, 3)}
-    return named if is_limited else named | _rounded(one.sample.node)
+def _node(node: Node, sample: UsageSample, *, is_limited: bool) -> dict[str, Any]:
+    named = {"NodeID": node.id, "Hostname": node.shown_name, "At": round(sample.at, 3)}
+    return named if is_limited else named | _rounded(sample.node)
+
+
+def _missing(reports: Reports) -> list[dict[str, str]]:
+    failed = ((node, report.error) for node, report in reports if report.error)
+    return [{"NodeID": node.id, "Hostname": node.shown_name, "Reason": why} for node, why in failed]
 
 
 def _rounded(usage: NodeUsage | TaskUsage) -> dict[str, Any]:

@@ -22,7 +22,7 @@ from cluster.features.volumes.convert import Sizes, paths_json, volumes_json
 from cluster.features.volumes.first_fills import FirstFill
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.paths import forget_path, use_path
-from cluster.locality.homes import forget_home, homes_of, load_target, use_volume
+from cluster.locality.homes import forget_home, home_node, homes_of, load_target, use_volume
 from cluster.model.audit import Deed
 from cluster.model.node import Node
 from cluster.model.stack import stack_of
@@ -65,19 +65,19 @@ async def delete_volume(api: RequestContext, request: ApiRequest) -> web.StreamR
     With ``spare`` no user has named the volume, so it is refused unless a prune may take it.
     """
     store, name = api.store, request.parameter("name")
-    home = homes_of(store.view()).get(name)
+    home, node = homes_of(store.view()).get(name), home_node(store.view(), name)
     node_text = request.query.get("node", "")
     if lenient_flag(request.query, "spare"):
         listed = volumes_json(store.view(), api.clock.now(), {})
         unused = unused_volumes([one for one in listed if one["Name"] == name])
         if not any(one["NodeID"] == node_text and not reason for one, reason in unused):
             raise FailedPrecondition(f"volume {name} has changed meanwhile, and was not removed")
-    if home is not None and home.node_id == node_text and not _has(store.view(), name, node_text):
+    if home is not None and home.node_id == node_text and not (node and node.has_volume(name)):
         await store.update(lambda tx: forget_home(tx, name, home.node_id))
         await record(api, name, "removed", None)
         return empty_response(204)
     node = find_node(store.view(), node_text)
-    if not _has(store.view(), name, node.id):
+    if not node.has_volume(name):
         raise NotFound(f"node {node.shown_name} has no volume {name}")
     await api.node.leading_part(VolumeControl).remove(name, node)
     await record(api, name, "removed", node)
@@ -132,9 +132,9 @@ async def move_volume(api: RequestContext, request: ApiRequest) -> web.StreamRes
     """
     state, name = api.store.view(), request.parameter("name")
     target = named_node(state, request)
-    if name not in homes_of(state) and not any(_has(state, name, node.id) for node in state.nodes):
+    if name not in homes_of(state) and not any(node.has_volume(name) for node in state.nodes):
         raise NotFound(f"volume {name} not found")
-    home = _home(api, name)
+    home = home_node(state, name)
     if home is not None and request.query.get("from", home.id) != home.id:
         target = home
     job_id = api.node.leading_part(VolumeControl).move(
@@ -165,7 +165,7 @@ async def save_volume(api: RequestContext, request: ApiRequest) -> web.StreamRes
         try:
             if not response.prepared:
                 for name in names:
-                    await record(api, name, "updated", _home(api, name))
+                    await record(api, name, "updated", home_node(api.store.view(), name))
                 await request.start(response)
             await response.write(data)
         except ConnectionError as error:
@@ -266,18 +266,6 @@ async def job_begun(
 def named_node(state: ClusterState, request: ApiRequest) -> Node | None:
     """Return the ``node`` of a request, None if it names none."""
     return find_node(state, text) if (text := request.query.get("node")) else None
-
-
-def _home(api: RequestContext, name: str) -> Node | None:
-    """Return the node whose data of a volume is used, None if that is not known."""
-    state = api.store.view()
-    home = homes_of(state).get(name)
-    return None if home is None else state.node(home.node_id)
-
-
-def _has(state: ClusterState, name: str, node_id: str) -> bool:
-    node = state.nodes.get(node_id)
-    return node is not None and any(volume.name == name for volume in node.volumes or ())
 
 
 def _part(api: RequestContext, state: ClusterState, token: DeployToken) -> dict[str, Any]:

@@ -88,7 +88,7 @@ def source_of(state: ClusterState, name: str, now: Timestamp) -> Node:
             f"services use volume {name} on several nodes, each with its own data: give each"
             " service a volume with a name of its own"
         )
-    having = [node for node in state.nodes if any(v.name == name for v in node.volumes or ())]
+    having = [node for node in state.nodes if node.has_volume(name)]
     if home is None and len(having) > 1:
         names = ", ".join(sorted(one.shown_name for one in having))
         raise FailedPrecondition(
@@ -100,7 +100,7 @@ def source_of(state: ClusterState, name: str, now: Timestamp) -> Node:
         raise NotFound(f"volume {name} not found")
     if node.status.state != "ready":
         raise Unavailable(f"volume {name} is on {node.shown_name}, which is {node.status.state}")
-    if all(volume.name != name for volume in node.volumes or ()):
+    if not node.has_volume(name):
         raise NotFound(f"volume {name} is missing on {node.shown_name}")
     check_release(node)
     return node
@@ -302,8 +302,7 @@ def _unmade_on(state: ClusterState, name: str) -> Node | None:
     node = state.node(home.node_id) if home is not None and home.may_create else None
     if node is None or node.status.state != "ready" or node.volumes is None:
         return None
-    is_made = any(one.name == name for one in node.volumes) or users_on(state, name, node.id)
-    return None if is_made else node
+    return None if node.has_volume(name) or users_on(state, name, node.id) else node
 
 
 def _check_restart(service: Service) -> None:
@@ -385,7 +384,7 @@ def _other_data(state: ClusterState, node: Node, name: str) -> str:
     home = homes_of(state).get(name)
     if home is not None and node.id in home.former_nodes:
         return ""
-    if all(volume.name != name for volume in node.volumes or ()):
+    if not node.has_volume(name):
         return ""
     return (
         f"it has a volume {name} with data of its own, which may be nowhere else: choose another"

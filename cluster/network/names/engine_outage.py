@@ -60,8 +60,10 @@ async def answer_without_engine(
                     while await reader.read(1 << 16):
                         await opened.aclose()
                         tried.clear()
-            for endpoint in network.joined:
-                if endpoint.sandbox not in tried and not endpoint.is_gateway:  # ingress: no names
+            for endpoint in network.state.endpoints.values():
+                if (
+                    endpoint.is_joined and endpoint.sandbox not in tried and not endpoint.is_gateway
+                ):  # ingress: no names
                     tried.add(endpoint.sandbox)
                     try:
                         await redirect(endpoint)

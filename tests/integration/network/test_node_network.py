@@ -147,10 +147,10 @@ def test_links_of_containers_known_only_to_the_engine_are_kept(tmp_path: Path) -
 def test_an_unknown_network_is_read_from_the_engine(tmp_path: Path) -> None:
     def act(network: NodeNetwork) -> None:
         network.adopt(StoredState(engine_networks={}, endpoints={}))
-        assert not network.is_partial
+        assert not network.state.is_partial
         with pytest.raises(NotFound, match="it is being read from the engine"):
             network.engine_network("e")
-        assert network.is_partial
+        assert network.state.is_partial
 
     in_own_world(tmp_path, act)
 

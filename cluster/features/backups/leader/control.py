@@ -53,11 +53,6 @@ class BackupControl:
         """Begin a restore test of the newest backups of a volume."""
         return self._volumes.start((), partial(self._tests.verify, name))
 
-    def recover(self, name: str, node: Node | None) -> str:
-        """Begin to replace a lost volume by its newest backup, or by the one on `node`."""
-        work = partial(self.recovery.recover, name, node)
-        return self._volumes.start(lost_with(self._store.view(), name), work)
-
     def _fail_over(self, name: str) -> None:
         async def work(report: Report) -> None:
             async with self.runs.turns.failovers.turn((name,)):
@@ -75,9 +70,9 @@ class BackupControl:
         return chosen, chosen.node, consequences
 
     def restore(self, name: str, backup_id: str, node: Node) -> str:
-        """Begin to restore a backup on `node` as planned, whether its volume is lost or not."""
+        """Begin to restore a backup on `node` as planned; without an ID only of a lost volume."""
         state = self._store.view()
-        if node_with_data(state, name):
+        if backup_id and node_with_data(state, name):
             work = partial(self._restores.restore, name, backup_id, node)
         else:
             work = partial(self.recovery.recover, name, node, backup_id=backup_id)

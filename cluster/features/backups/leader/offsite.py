@@ -46,7 +46,7 @@ from cluster.replication.backup_file import decrypt_backup, encrypt_backup
 from cluster.store.formats import use_format
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Transaction
-from cluster.task_group import TaskGroup
+from cluster.task_group import TaskGroup, results_of
 
 LOOK_S: Final = 2.0
 CHECK_TIMEOUT_S: Final = 30.0
@@ -193,9 +193,7 @@ class OffsiteBackups:
                 return str(error)
             return ""
 
-        async with TaskGroup() as group:
-            checks = [group.create_task(check(node)) for node in self._store.view().nodes]
-        return sorted(filter(None, (one.result() for one in checks)))
+        return sorted(filter(None, await results_of(map(check, self._store.view().nodes))))
 
     def begin_save(self, names: Sequence[str]) -> str:
         """Begin `save_now`, and return the ID of the job."""
@@ -217,10 +215,7 @@ class OffsiteBackups:
             report(f"uploading {what}")
             return await self._attempt(job, report, is_ordered=True)
 
-        groups = rules.groups_with(self._store.view(), names)
-        async with TaskGroup() as tasks:
-            saves = [tasks.create_task(save(group)) for group in groups]
-        errors = [one.result() for one in saves]
+        errors = await results_of(map(save, rules.groups_with(self._store.view(), names)))
         if not names:
             errors.append(await save(rules.ClusterBackup()))
         if any(errors):
@@ -419,7 +414,7 @@ def _node_for(state: ClusterState, names: Sequence[str]) -> Node:
     homes, ready = homes_of(state), [n for n in state.nodes if n.status.state == "ready"]
     tried = {node_id for name in names if name in homes for node_id in homes[name].former_nodes}
     for name in names:
-        having = (n for n in ready if any(one.name == name for one in n.volumes or ()))
+        having = (n for n in ready if n.has_volume(name))
         if words := [name_for_commands(state, node) for node in having if node.id not in tried]:
             take = " or ".join(f"`stack volume use {name} {word}`" for word in words[:3])
             raise FailedPrecondition(

@@ -20,7 +20,7 @@ from cluster.features.backups.rules.lost_volumes import lost_with, users_of
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S, pipe
 from cluster.features.volumes.leader.transfers import Report, VolumeTransfers
 from cluster.features.volumes.steps import Stage, TransferStep
-from cluster.locality.homes import check_free, homes_of, set_home
+from cluster.locality.homes import check_free, home_node, homes_of, set_home
 from cluster.locality.restored import check_certain
 from cluster.locality.storage import Storage, storage_map
 from cluster.model.cron import time_text
@@ -103,10 +103,8 @@ class BackupRestores(msgspec.Struct, frozen=True):
 
 def node_with_data(state: ClusterState, name: str) -> Node | None:
     """Return the node that is ready and has the data of a volume; None if the volume is lost."""
-    home = homes_of(state).get(name)
-    node = state.node(home.node_id) if home is not None else None
-    is_there = node is not None and any(one.name == name for one in node.volumes or ())
-    return node if node is not None and is_there and node.status.state == "ready" else None
+    node = home_node(state, name)
+    return node if node and node.has_volume(name) and node.status.state == "ready" else None
 
 
 def plan_restore(

@@ -30,13 +30,8 @@ async def clone_tree(source: Path, target: Path) -> None:
                 f" {format_size(room)}: free some"
             )
     with open(os.memfd_create("messages"), "rb") as errors:  # noqa: PTH123, ASYNC230 - in memory
-        process = ChildProcess((*_CP, str(source), str(target)), errors, env=ENVIRONMENT)
-        try:
-            status = await process.wait()
-        finally:
-            process.kill()
-            process.close()
-            await process.wait()
+        async with ChildProcess((*_CP, str(source), str(target)), errors, env=ENVIRONMENT) as cp:
+            status = await cp.wait()
         if status:
             said = " ".join(os.pread(errors.fileno(), 300, 0).decode(errors="replace").split())
             raise FailedPrecondition(f"the backup cannot be cloned: {said or status}")

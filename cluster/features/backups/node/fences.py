@@ -133,10 +133,9 @@ class VolumeFences:
 
     async def _guard_all(self) -> None:
         for task_id in tuple(self._fenced):
-            try:
+            failures = OSError, subprocess.SubprocessError
+            with log.warning_on(*failures, event="cannot start the guard of a lease", task=task_id):
                 await asyncio.to_thread(self._guard, task_id)
-            except (OSError, subprocess.SubprocessError) as error:
-                log.warning("cannot start the guard of a lease", task=task_id, error=str(error))
 
     def _write(self, task_id: TaskId, fenced: _Fenced, asked_s: float) -> None:
         self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)

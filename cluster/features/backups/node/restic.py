@@ -214,12 +214,8 @@ class Restic:
             process = ChildProcess(
                 (*entering, *command), errors, pass_fds=(namespace,), env=variables
             )
-            stack.callback(process.close)
-            try:
+            async with process:
                 yield process, errors
-            finally:
-                process.kill()
-                await process.wait()
 
     async def _run(
         self,

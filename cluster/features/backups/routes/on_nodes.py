@@ -52,13 +52,6 @@ async def plan_recovery(api: RequestContext, request: ApiRequest) -> web.StreamR
 
 
 @ROUTES.add("POST", "/stackyard/volumes/{name}/recover", audit="volume recover")
-async def recover_volume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Begin to let backups take the place of a lost volume and its companions."""
-    chosen, _, _ = _recovery(api, request)
-    job_id = api.node.leading_part(BackupControl).recover(request.parameter("name"), chosen.node)
-    return await job_begun(api, job_id, chosen.names, chosen.node)
-
-
 @ROUTES.add("POST", "/stackyard/volumes/{name}/backups/{id}/restore", audit="backup restore")
 async def restore_backup(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Begin to replace the data of a volume and its group by the backups of one moment."""

@@ -14,7 +14,7 @@ from typing import Final, Literal
 from cluster.errors import FailedPrecondition
 from cluster.features.backups.rules.lost_volumes import lost_with, stops_after_s
 from cluster.features.volumes.rules import users_on, why_not_on
-from cluster.locality.homes import homes_of
+from cluster.locality.homes import home_node, homes_of
 from cluster.locality.places import VolumePlaces
 from cluster.locality.restored import doubt_about
 from cluster.locality.storage import Storage, storage_map
@@ -50,8 +50,7 @@ def due_volumes(state: ClusterState, seen: SeenDown, now_s: float) -> list[str]:
 
 def is_due(state: ClusterState, name: str, seen: SeenDown, now_s: float) -> bool:
     """Whether every lease for a volume has run out, and its containers have ended."""
-    home = homes_of(state).get(name)
-    node = state.node(home.node_id) if home is not None else None
+    node = home_node(state, name)
     if node is None or node.status.state != "down" or doubt_about(state, name):
         return False
     down_s = now_s - seen.get((node.id, node.status.since), now_s)

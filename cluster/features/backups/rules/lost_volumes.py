@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from cluster.errors import FailedPrecondition, NotFound
 from cluster.features.backups.rules import groups
 from cluster.features.backups.rules.health import max_age_ns
-from cluster.locality.homes import check_free, homes_of
+from cluster.locality.homes import check_free, home_node, homes_of
 from cluster.locality.paths import is_on_network
 from cluster.locality.places import VolumePlaces
 from cluster.locality.policies import policies_of
@@ -56,9 +56,8 @@ def check_lost(state: ClusterState, name: str, names: Sequence[str], target: Nod
     """
     home = homes_of(state).get(name)
     for node in state.nodes:
-        has_it = any(volume.name == name for volume in node.volumes or ())
         is_home = node.id == home.node_id if home is not None else node.id != target.id
-        if has_it and is_home and node.status.state != "down":
+        if node.has_volume(name) and is_home and node.status.state != "down":
             if node.status.state != "ready":
                 raise FailedPrecondition(
                     f"volume {name} is on {node.shown_name}, which has not registered yet: retry"
@@ -123,9 +122,8 @@ def stops_after_s(state: ClusterState, name: str) -> int:
         FailedPrecondition: its policy asks for that, but it is not safe, the node was switched off
             on purpose, or the service could not start on the backup.
     """
-    group, home = groups.group_of(state, name), homes_of(state).get(name)
+    group, node = groups.group_of(state, name), home_node(state, name)
     members = group.members if group is not None else {}
-    node = state.node(home.node_id) if home is not None else None
     if node is None or name not in members or not members[name].policy.failover_after_s:
         return 0
     names = lost_with(state, name)

@@ -4,12 +4,13 @@
 """
 
 from collections.abc import Mapping
-from typing import Final
+from typing import Any, Final
 
+from cluster.api.convert.objects import all_members
 from cluster.dispatcher.node_queries import Response, why_missing
 from cluster.model.ids import NodeId
 from cluster.model.network import Network
-from cluster.model.network_counters import CountedOnNode, CountersReport, NetworkCount, Uncounted
+from cluster.model.network_counters import CountersReport
 from cluster.model.node import Node
 from cluster.store.state import ClusterState
 
@@ -29,27 +30,21 @@ def members_of(network: Network, state: ClusterState) -> list[Node]:
 
 def summary(
     network: Network, members: list[Node], responses: Mapping[NodeId, Response[CountersReport]]
-) -> NetworkCount:
-    """Combine the responses of a network's members, sorted by hostname."""
-    nodes: list[CountedOnNode] = []
-    missing: list[Uncounted] = []
+) -> dict[str, Any]:
+    """Return the JSON of a network's counters on each node, and why those of others are missing."""
+    nodes, missing = [], []
     for node in sorted(members, key=lambda node: (node.hostname, node.id)):
-        response = responses.get(node.id)
-        answer = None if response is None else response.content
-        if answer is not None and answer.counters is not None:
-            nodes += (
-                CountedOnNode(
-                    node_id=node.id,
-                    node=node.shown_name,
-                    counters=counters,
-                    refused_tunnel_packets=answer.counters.refused_tunnel_packets,
-                    ports=answer.counters.ports if network.spec.ingress else {},
-                )
-                for counters in answer.counters.networks
-            )
+        answer = responses[node.id].content if node.id in responses else None
+        named = {"NodeID": node.id, "Node": node.shown_name}
+        if answer is not None and (counters := answer.counters) is not None:
+            ports = counters.ports if network.spec.ingress else {}
+            of_node = {"RefusedTunnelPackets": counters.refused_tunnel_packets, "Ports": ports}
+            for shown in map(all_members, counters.networks):
+                del shown["ID"], shown["Name"]
+                nodes.append(named | of_node | shown)
         if reason := _missing(network, node, answer):
-            missing.append(Uncounted(node_id=node.id, node=node.shown_name, reason=reason))
-    return NetworkCount(nodes=tuple(nodes), missing=tuple(missing))
+            missing.append(named | {"Reason": reason})
+    return {"Nodes": nodes, "Missing": missing}
 
 
 def _missing(network: Network, node: Node, answer: CountersReport | None) -> str:

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import Any
 
 from cluster.clock import Clock
 from cluster.dispatcher.dispatcher import Dispatcher
@@ -13,7 +14,7 @@ from cluster.features.doctor.leader import network_stats
 from cluster.features.interface import Findings, Loop, Monitor
 from cluster.model.diagnosis import Finding, NodeDiagnosis
 from cluster.model.ids import NetworkId, NewId, NodeId
-from cluster.model.network_counters import CountersOrder, CountersReport, NetworkCount
+from cluster.model.network_counters import CountersOrder, CountersReport
 from cluster.store.transaction import ClusterStore
 from cluster.task_group import TaskGroup
 
@@ -79,7 +80,7 @@ class Doctor:
         further = [one for find in self._of_features for one in find(state, now)]
         return diagnosis.findings(state, responses, now, self._dispatcher.lagging(), hosts, further)
 
-    async def count(self, network_id: NetworkId) -> NetworkCount:
+    async def count(self, network_id: NetworkId) -> dict[str, Any]:
         """Query the nodes in a network for its statistics.
 
         Raises:

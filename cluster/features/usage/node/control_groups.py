@@ -7,6 +7,7 @@ its files, or the files are missing; then the value is 0.
 References: ``Documentation/admin-guide/cgroup-v1`` and ``cgroup-v2.rst`` of Linux.
 """
 
+import io
 import os
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
@@ -73,18 +74,16 @@ def group_directories(
     return found
 
 
-def read_group(directories: Mapping[str, str], *, for_rates: bool = False) -> Counters:
+def read_group(directories: Mapping[str, str]) -> Counters:
     """Read the counters of a control group.
-
-    With `for_rates` it reads only what usage is computed from.
 
     Raises:
         OSError: it does not exist any more.
     """
     if "memory" in directories or "cpuacct" in directories:
-        return _read_version_1(directories, for_rates=for_rates)
+        return _read_version_1(directories)
     if UNIFIED in directories:
-        return _read_version_2(directories[UNIFIED], for_rates=for_rates)
+        return _read_version_2(directories[UNIFIED])
     return {}
 
 
@@ -93,14 +92,8 @@ def read_file(path: str) -> bytes:
 
     Of lists, such as network devices and mounts, it returns at most 4 KiB at a time.
     """
-    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        content = b""
-        while part := os.read(descriptor, _READ_BYTES):
-            content += part
-        return content
-    finally:
-        os.close(descriptor)
+    with io.FileIO(path) as file:
+        return file.readall()
 
 
 def _container_group(path: str, container_id: str) -> str:
@@ -108,18 +101,16 @@ def _container_group(path: str, container_id: str) -> str:
     return before + found + after.partition("/")[0] if found else path
 
 
-def _read_version_1(directories: Mapping[str, str], *, for_rates: bool) -> Counters:
+def _read_version_1(directories: Mapping[str, str]) -> Counters:
     cpu, memory = directories.get("cpuacct", ""), directories.get("memory", "")
     disk, processes = directories.get("blkio", ""), directories.get("pids", "")
     usage = int(read_file(f"{cpu}/cpuacct.usage")) if cpu else 0
-    times = _pairs(read_file(f"{cpu}/cpuacct.stat")) if cpu and not for_rates else {}
+    times = _pairs(read_file(f"{cpu}/cpuacct.stat")) if cpu else {}
     used = int(read_file(f"{memory}/memory.usage_in_bytes")) if memory else 0
     stat = _pairs(read_file(f"{memory}/memory.stat")) if memory else {}
     limit = int(stat.get(b"hierarchical_memory_limit", 0))
     transferred = _operations(f"{disk}/blkio.throttle.io_service_bytes_recursive") if disk else {}
-    operations: _ByDisk = {}
-    if disk and not for_rates:
-        operations = _operations(f"{disk}/blkio.throttle.io_serviced_recursive")
+    operations = _operations(f"{disk}/blkio.throttle.io_serviced_recursive") if disk else {}
     return {
         "cpu_s": usage / 1e9,
         "cpu_user_s": int(times.get(b"user", 0)) / _TICKS_PER_S,
@@ -135,16 +126,16 @@ def _read_version_1(directories: Mapping[str, str], *, for_rates: bool) -> Count
             reads=operations.get(b"Read", {}),
             writes=operations.get(b"Write", {}),
         ),
-        "processes": _number(f"{processes}/pids.current") if processes and not for_rates else 0,
+        "processes": _number(f"{processes}/pids.current") if processes else 0,
     }
 
 
-def _read_version_2(directory: str, *, for_rates: bool) -> Counters:
+def _read_version_2(directory: str) -> Counters:
     used = _number(f"{directory}/memory.current")
-    limit = 0 if for_rates else _number(f"{directory}/memory.max")
+    limit = _number(f"{directory}/memory.max")
     stat = _pairs(_optional(f"{directory}/memory.stat"))
     disk = _device_counters(_optional(f"{directory}/io.stat"))
-    processes = 0 if for_rates else _number(f"{directory}/pids.current")
+    processes = _number(f"{directory}/pids.current")
     # every group has this file: if it is still there, none of the others was missing for its end
     times = _pairs(read_file(f"{directory}/cpu.stat"))
     return {

@@ -14,6 +14,8 @@ from functools import cache, partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from msgspec.structs import asdict
+
 from cluster.features.usage.node.control_groups import (
     GroupMount,
     group_directories,
@@ -21,6 +23,7 @@ from cluster.features.usage.node.control_groups import (
     read_file,
     read_group,
 )
+from cluster.model.network_counters import Traffic, device_traffic, total_traffic
 from cluster.model.observed_container import RunningContainer
 from cluster.model.usage import HostCounters, TaskCounters, UsageCounters
 
@@ -67,18 +70,11 @@ class UsageReader:
         self._mounts: dict[str, GroupMount] = {}
         self._places: dict[RunningContainer, _Place] = {}
 
-    def read(
-        self,
-        containers: Iterable[RunningContainer],
-        disk: str,
-        now: float,
-        *,
-        for_rates: bool = False,
-    ) -> UsageCounters:
+    def read(self, containers: Iterable[RunningContainer], disk: str, now: float) -> UsageCounters:
         """Read the counters of the host and of the containers that still run.
 
         `disk` is a directory on the disk that is reported for the host, `now` the time in seconds
-        since 1970. `for_rates` is that of `read_group`, and a third less work.
+        since 1970.
 
         Raises:
             OSError: ``/proc`` cannot be read.
@@ -91,7 +87,7 @@ class UsageReader:
         for container in containers:
             try:
                 place = self._places.get(container) or self._find(container, now)
-                tasks.append(self._read_task(container, place, for_rates=for_rates))
+                tasks.append(self._read_task(container, place))
             except (OSError, ValueError):  # it has ended meanwhile, perhaps during the read
                 continue
             places[container] = place
@@ -113,39 +109,24 @@ class UsageReader:
             != Path(f"{self._root}/proc/self/ns/net").readlink(),
         )
 
-    def _read_task(
-        self, container: RunningContainer, place: _Place, *, for_rates: bool
-    ) -> TaskCounters:
+    def _read_task(self, container: RunningContainer, place: _Place) -> TaskCounters:
         # the network first: if the group still exists after that, the process ID was not reused
-        interfaces = self._interfaces(container.pid) if place.has_network else {}
-        group = read_group(place.directories, for_rates=for_rates)
+        devices = f"{self._root}/proc/{container.pid}/net/dev"
+        interfaces = device_traffic(read_file(devices)) if place.has_network else {}
+        interfaces.pop("lo", None)
+        group = read_group(place.directories)
         disks = {
             member: {self._disk_name(number): value for number, value in parts.items()}
             for member, parts in group.pop("by_device", {}).items()
-            if not for_rates
         }
         return TaskCounters(
             task_id=container.task_id,
             container_id=container.container_id,
             started_at=place.started_at,
-            by_device={} if for_rates else disks | _by_interface(interfaces),
-            **total_traffic(interfaces.values())._asdict(),
+            by_device=disks | _by_interface(interfaces),
+            **asdict(total_traffic(interfaces.values())),
             **group,
         )
-
-    def _interfaces(self, pid: int) -> dict[str, Traffic]:
-        devices = device_traffic(read_file(f"{self._root}/proc/{pid}/net/dev"))
-        devices.pop("lo", None)
-        return devices
-
-
-class Traffic(NamedTuple):
-    """What one or more network devices have received and sent."""
-
-    received_bytes: int = 0
-    received_packets: int = 0
-    sent_bytes: int = 0
-    sent_packets: int = 0
 
 
 class HostReader:
@@ -211,29 +192,12 @@ class HostReader:
         }
 
 
-def device_traffic(content: bytes) -> dict[str, Traffic]:
-    """Read ``/proc/PID/net/dev``, by device."""
-    devices = {}
-    for line in content.splitlines()[2:]:
-        name, _, numbers = line.partition(b":")
-        fields = numbers.split()
-        devices[name.strip().decode()] = Traffic(
-            int(fields[0]), int(fields[1]), int(fields[8]), int(fields[9])
-        )
-    return devices
-
-
-def total_traffic(devices: Iterable[Traffic]) -> Traffic:
-    """Return the sum of any number of devices."""
-    return Traffic(*map(sum, zip(Traffic(), *devices, strict=True)))
-
-
 def _by_interface(interfaces: Mapping[str, Traffic]) -> dict[str, dict[str, int]]:
     if len(interfaces) > _MOST_INTERFACES:
         return {}
     return {
-        member: {name: traffic[index] for name, traffic in interfaces.items()}
-        for index, member in enumerate(Traffic._fields)
+        member: {name: getattr(traffic, member) for name, traffic in interfaces.items()}
+        for member in Traffic.__struct_fields__
     }
 
 

@@ -40,7 +40,6 @@ SHORTEST_S: Final = 0.01
 class _Reading(NamedTuple):
     read_s: float  # monotonic
     counters: UsageCounters
-    is_for_rates: bool  # see `control_groups.read_group`
 
 
 @dataclass(eq=False, repr=False)
@@ -64,7 +63,7 @@ class UsageSampler:
         problem = ""
         while True:
             try:
-                newest = await self._read(for_rates=True)
+                newest = await self._read()
             except OSError as error:
                 if str(error) != problem:
                     problem = str(error)
@@ -101,22 +100,19 @@ class UsageSampler:
         except OSError as error:
             return UsageReport(error=f"it cannot read its kernel's counters: {error}")
 
-    async def _read(self, *, for_rates: bool = False) -> _Reading:
+    async def _read(self) -> _Reading:
         async with self._reading:
             newest = self._newest
-            is_fresh = newest is not None and self._clock.monotonic_s() - newest.read_s < SHARED_S
-            if newest is not None and is_fresh and (for_rates or not newest.is_for_rates):
+            if newest is not None and self._clock.monotonic_s() - newest.read_s < SHARED_S:
                 return newest
             counters = await asyncio.to_thread(
                 self._reader.read,
                 tuple(self._containers()),
                 self._engine_directory(),
                 self._clock.now() / SECOND_NS,
-                for_rates=for_rates,
             )
-            if not is_fresh:
-                self._previous = newest
-            self._newest = newest = _Reading(self._clock.monotonic_s(), counters, for_rates)
+            self._previous = newest
+            self._newest = newest = _Reading(self._clock.monotonic_s(), counters)
             return newest
 
     def _usage(self, before: _Reading | None, after: _Reading) -> UsageSample:

@@ -32,7 +32,7 @@ from cluster.model.volume import SaveOptions, VolumeJob
 from cluster.rpc.bounded_stream import BoundedStream
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
-from cluster.task_group import TaskGroup
+from cluster.task_group import TaskGroup, results_of
 
 SIZES_TIMEOUT_S: Final = 60.0
 REMOVE_TIMEOUT_S: Final = 60.0
@@ -94,12 +94,8 @@ class VolumeControl:
             except ClusterError as error:
                 log.info("no sizes of volumes", node=node.id, error=str(error))
 
-        async with TaskGroup() as group:
-            for node in self._store.view().nodes:
-                if node.status.state == "ready" and any(
-                    name in ("", volume.name) for volume in node.volumes or ()
-                ):
-                    group.create_task(query(node))
+        ready = (n for n in self._store.view().nodes if n.status.state == "ready" and n.volumes)
+        await results_of(query(node) for node in ready if not name or node.has_volume(name))
         return found
 
     async def remove(self, name: str, node: Node) -> None:

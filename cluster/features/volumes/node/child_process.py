@@ -11,7 +11,7 @@ import socket
 import subprocess
 from collections.abc import Sequence
 from pathlib import Path
-from typing import IO, Any, Final
+from typing import IO, Any, Final, Self
 
 from cluster.features.volumes.node.files import in_thread
 
@@ -76,11 +76,16 @@ class ChildProcess:
         """Return the exit status."""
         return await in_thread(self._process.wait)
 
-    def kill(self) -> None:
-        """Kill the program and those that it has started, unless it has ended."""
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        """Kill the program and its children, and wait for its end."""
         if self._process.returncode is None:
             with contextlib.suppress(ProcessLookupError):
                 os.killpg(self._process.pid, signal.SIGKILL)
+        self.close()
+        await self.wait()
 
     def close(self) -> None:
         """Close the socket; the program may continue."""

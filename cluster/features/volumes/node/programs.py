@@ -211,12 +211,8 @@ async def _run(
                     await send(data)
             return await process.wait()
 
-        try:
+        async with process:
             status = await run_beside(work(), *([] if send is None else [_feed(process, received)]))
-        finally:
-            process.kill()
-            process.close()
-            await process.wait()
         return _End(status, os.pread(errors.fileno(), _KEPT_BYTES, 0))
 
 

@@ -313,11 +313,9 @@ class VolumeSteps:
 
     async def _remove_unloaded(self, volume: str, root: Path, made: os.stat_result) -> None:
         """Remove a volume that was made for a load, if it is still that empty directory."""
-        try:
+        with log.warning_on(ClusterError, OSError, event="cannot clean up after a transfer"):
             if await in_thread(lambda: os.path.samestat(root.stat(), made) and _is_empty(root)):
-                await self._engine.remove_volume(volume)
-        except (ClusterError, OSError) as error:  # a container has it by now
-            log.warning("cannot clean up after a transfer", error=str(error))
+                await self._engine.remove_volume(volume)  # fails if a container has it by now
 
     async def _keep_staged(self, root: Path, step: steps.Create, send: Send) -> None:
         if await in_thread(root.is_mount):

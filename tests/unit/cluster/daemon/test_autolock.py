@@ -14,12 +14,13 @@ from cluster.daemon.autolock import Autolock
 from cluster.model.ids import SecretId
 from cluster.model.meta import Meta
 from cluster.model.secrets_configs import Secret, SecretSpec
-from cluster.replication.bootstrap import create_cluster, open_store
+from cluster.replication.bootstrap import create_cluster
 from cluster.replication.driver import DriverOptions
 from cluster.replication.replicated_store import ReplicatedStore
 from cluster.store.change import Created
 from cluster.store.state import ClusterState
 from tests.support.identities import cluster_object, credentials
+from tests.support.single_member import open_store
 
 CANARY = "canary-that-must-not-be-found"
 ME = credentials("n1", "manager")

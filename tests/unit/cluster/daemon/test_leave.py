@@ -9,7 +9,6 @@ from contextlib import asynccontextmanager
 import pytest
 from msgspec.structs import replace
 
-from cluster.ca.issuer import next_raft_id
 from cluster.commands.nodes import remove_node
 from cluster.daemon import leave
 from cluster.daemon.leave import LeaveHandler, request_demotion
@@ -32,6 +31,10 @@ class Group:
     def __init__(self, conf: ConfState) -> None:
         self.raft_id = LEADER
         self.conf = conf
+
+    @property
+    def tracker(self):
+        return self
 
     def reachable(self) -> frozenset[int]:
         return frozenset(self.conf.members)
@@ -65,7 +68,7 @@ class Managers:
 
     @asynccontextmanager
     async def at_work(self) -> AsyncIterator[None]:
-        duty = RoleManager(self.store, self.group, next_raft_id)
+        duty = RoleManager(self.store, self.group)
         async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
             running = tasks.create_task(duty.run())
             yield

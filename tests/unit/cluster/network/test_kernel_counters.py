@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from cluster.model.network_counters import Traffic
+from cluster.model.network_counters import Traffic, device_traffic
 from cluster.network.kernel_counters import (
-    parse_links,
     parse_netstat,
     traffic_of,
 )
@@ -50,7 +49,7 @@ def test_a_value_of_netstat_is_found_by_its_name() -> None:
 
 
 def test_traffic_is_counted_from_the_containers_side() -> None:
-    links = parse_links(DEV)
+    links = device_traffic(DEV.encode())
     assert traffic_of([links["va"], links["vb"]]) == Traffic(
         sent_bytes=300, sent_packets=2, received_bytes=30, received_packets=4
     )

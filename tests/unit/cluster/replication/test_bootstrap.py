@@ -10,7 +10,6 @@ from cluster.raft.entry import ConfState, Entry, HardState, Snapshot
 from cluster.replication.bootstrap import (
     create_cluster,
     create_joiner,
-    open_store,
     restart_alone,
 )
 from cluster.replication.storage import RaftStorage, holds_member
@@ -19,6 +18,7 @@ from cluster.store.codec import encode_entry, encode_snapshot
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from tests.support.manual_clock import ManualClock
+from tests.support.single_member import open_store
 from tests.unit.cluster.replication.cluster_in_one_process import create, names, network
 
 

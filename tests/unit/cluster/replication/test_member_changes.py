@@ -37,7 +37,7 @@ async def test_no_member_is_removed_while_another_one_is_down(tmp_path: Path) ->
         dead, other = (i for i in group.ids if i != own)
         await leader.update(create("before"))
         await group.stop(dead)
-        assert dead in leader.driver.reachable()  # its loss is not noticed yet
+        assert dead in leader.driver.tracker.reachable()  # its loss is not noticed yet
         assert dead not in await leader.driver.responding()
         with pytest.raises(FailedPrecondition, match="loss of quorum"):
             await leader.driver.change_members(ConfState(tuple(sorted((own, dead)))))

@@ -35,10 +35,10 @@ def test_a_member_that_gets_no_entries_is_not_reachable(tmp_path: Path) -> None:
             starve(group, {slow})
             await leader.update(create("b"))
             await asyncio.sleep(5)
-            assert leader.driver.reachable() == {1, 2, 3}
+            assert leader.driver.tracker.reachable() == {1, 2, 3}
             await asyncio.sleep(10)
-            assert leader.driver.reachable() == {1, 2, 3} - {slow}
-            [lag] = leader.driver.lagging()
+            assert leader.driver.tracker.reachable() == {1, 2, 3} - {slow}
+            [lag] = leader.driver.tracker.lagging()
             assert (lag.raft_id, lag.entries) == (slow, 1)
             assert 14 <= lag.seconds <= 16
             [other] = set(group.ids) - {slow, group.id_of(leader)}

@@ -66,7 +66,11 @@ class Inbox:
     def report_transit(self, peer: int, *, is_busy: bool) -> None:
         pass
 
-    def report_progress(self) -> None:
+    @property
+    def tracker(self):
+        return self
+
+    def record_progress(self) -> None:
         pass
 
     def report_silence(self, peer: int, seconds: float) -> None:

@@ -7,7 +7,6 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from cluster.ca.issuer import next_raft_id
 from cluster.clock import SystemClock
 from cluster.errors import Unavailable
 from cluster.model.node import IssuedCertificate, ManagerStatus, Node
@@ -26,6 +25,7 @@ class Group:
 
     def __init__(self) -> None:
         self.raft_id = 1
+        self.tracker = self
         self.looks = 0
         self._conf = ConfState((1,))
 
@@ -82,7 +82,7 @@ async def test_changes_of_workers_are_ignored(
     monkeypatch.setattr(role_manager, "IDLE_INTERVAL_S", 600.0)
     group = Group()
     async with asyncio.TaskGroup() as tasks:
-        running = tasks.create_task(RoleManager(store, group, next_raft_id).run())
+        running = tasks.create_task(RoleManager(store, group).run())
         await until(lambda: group.looks == 1)
         for number in range(5):
             worker = make_node(f"w{number}")
@@ -113,7 +113,7 @@ async def test_certificates_of_a_demoted_manager_are_revoked_until_they_expire()
     wanted = replace(other, spec=replace(other.spec, role="worker"))
     store = MemoryStore(replace(make_cluster(), last_raft_id=2), LEADER, wanted)
     async with asyncio.TaskGroup() as tasks:
-        running = tasks.create_task(RoleManager(store, Group(), next_raft_id).run())
+        running = tasks.create_task(RoleManager(store, Group()).run())
         await until(lambda: store.view().node("other").role == "worker")
         running.cancel()
     cluster = store.view().cluster
@@ -129,6 +129,6 @@ async def test_an_update_is_retried_while_the_store_is_busy() -> None:
     store = BusyStore(replace(make_cluster(), last_raft_id=1), LEADER, wanted)
     group = Group()
     async with asyncio.TaskGroup() as tasks:
-        running = tasks.create_task(RoleManager(store, group, next_raft_id).run())
+        running = tasks.create_task(RoleManager(store, group).run())
         await until(lambda: 2 in group.conf.voters)
         running.cancel()

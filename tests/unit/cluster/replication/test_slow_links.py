@@ -41,4 +41,4 @@ async def test_a_large_entry_does_not_depose_the_leader(
         assert leader.driver.soft.term == term
         while any(names(store.view()) != ["a", "b"] for store in managers.stores.values()):
             await asyncio.sleep(0.05)
-        assert leader.driver.reachable() == {1, 2, 3}
+        assert leader.driver.tracker.reachable() == {1, 2, 3}

@@ -9,7 +9,7 @@ from cluster.api.convert.objects import all_members, rfc3339
 from cluster.model.ids import NodeId
 from cluster.model.network_counters import NetworkCounters, Traffic
 from cluster.model.units import Timestamp
-from cluster.model.usage import Unmeasured
+from cluster.rpc.messages import ManagerAddress
 
 
 def test_a_fraction_has_no_trailing_zeros() -> None:
@@ -29,8 +29,8 @@ def test_dates_are_those_of_the_calendar(second: int) -> None:
 
 
 def test_members_have_the_names_of_the_api() -> None:
-    unmeasured = Unmeasured(node_id=NodeId("n"), hostname="h", reason="")
-    assert all_members(unmeasured) == {"NodeID": "n", "Hostname": "h", "Reason": ""}
+    address = ManagerAddress(node_id=NodeId("n"), addr="")
+    assert all_members(address) == {"NodeID": "n", "Addr": ""}
     counted = all_members(
         NetworkCounters(
             id="i",

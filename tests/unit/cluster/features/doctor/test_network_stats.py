@@ -110,10 +110,10 @@ async def test_only_members_of_the_network_are_queried(store, dispatcher) -> Non
     began = asyncio.get_running_loop().time()
     [count] = await count_all(dispatcher, peers, FRONT)
     assert asyncio.get_running_loop().time() - began < 1
-    assert [one.node for one in count.nodes] == ["host-w1", "host-w3"]
-    assert [one.counters.connections["shop_web"] for one in count.nodes] == [1, 3]
-    assert [(one.ports, one.refused_tunnel_packets) for one in count.nodes] == [({}, 2)] * 2
-    assert count.missing == ()
+    assert [one["Node"] for one in count["Nodes"]] == ["host-w1", "host-w3"]
+    assert [one["Connections"]["shop_web"] for one in count["Nodes"]] == [1, 3]
+    assert [(one["Ports"], one["RefusedTunnelPackets"]) for one in count["Nodes"]] == [({}, 2)] * 2
+    assert count["Missing"] == []
     assert [len(peer.orders) for peer in peers] == [1, 0, 1]
 
 
@@ -129,8 +129,8 @@ async def test_nodes_that_do_not_respond_are_listed_after_the_timeout(store, dis
     began = asyncio.get_running_loop().time()
     [count] = await count_all(dispatcher, peers, FRONT)
     assert TIMEOUT_S <= asyncio.get_running_loop().time() - began < TIMEOUT_S + 1
-    assert [one.node for one in count.nodes] == ["host-w1"]
-    assert {one.node: one.reason for one in count.missing} == {
+    assert [one["Node"] for one in count["Nodes"]] == ["host-w1"]
+    assert {one["Node"]: one["Reason"] for one in count["Missing"]} == {
         "host-w2": "it did not respond within 10 s",
         "host-w3": "stack-netd does not run",
         "host-w4": "it has not set up the network yet",
@@ -143,9 +143,9 @@ async def test_queries_may_run_at_the_same_time(store, dispatcher) -> None:
     peers = [Counter(dispatcher, "w1", counters(FRONT, 4)), Counter(dispatcher, "w2", NOT_THERE)]
     first, second, ingress = await count_all(dispatcher, peers, FRONT, FRONT, INGRESS)
     assert first == second
-    assert [one.node for one in first.nodes] == ["host-w1"]
-    assert [one.ports for one in ingress.nodes] == [{"80/tcp": 7}]
-    assert ingress.missing == ()  # a node without published ports needs no ingress network
+    assert [one["Node"] for one in first["Nodes"]] == ["host-w1"]
+    assert [one["Ports"] for one in ingress["Nodes"]] == [{"80/tcp": 7}]
+    assert ingress["Missing"] == []  # a node without published ports needs no ingress network
     assert [len(peer.orders) for peer in peers] == [3, 1]
 
 
@@ -163,7 +163,7 @@ async def test_a_node_that_opens_another_session_gets_its_order_again(store, dis
         life = group.create_task(again.run())
         count = await asked
         life.cancel()
-    assert [one.counters.connections for one in count.nodes] == [{"shop_web": 9}]
+    assert [one["Connections"] for one in count["Nodes"]] == [{"shop_web": 9}]
     assert again.orders == silent.orders
 
 
@@ -180,7 +180,7 @@ async def test_unsolicited_responses_are_ignored(store, dispatcher) -> None:
         count = await asked
         for life in lives:
             life.cancel()
-    assert count.nodes == ()
+    assert count["Nodes"] == []
 
 
 @leading()

@@ -107,8 +107,10 @@ async def test_nodes_without_a_sample_are_listed_with_the_reason(store, dispatch
     began = asyncio.get_running_loop().time()
     used = await while_running(peers, usage_of(dispatcher).usage)
     assert TIMEOUT_S <= asyncio.get_running_loop().time() - began < TIMEOUT_S + 1
-    assert [(one.hostname, one.sample.node.cores) for one in used.nodes] == [("host-w1", 4)]
-    assert {one.hostname: one.reason for one in used.missing} == {
+    assert [(n.hostname, one.sample.node.cores) for n, one in used if one.sample] == [
+        ("host-w1", 4)
+    ]
+    assert {n.shown_name: one.error for n, one in used if one.error} == {
         "host-w2": "it did not respond within 3 s",
         "host-w3": "its stackd is too old to report usage: upgrade stackd there",
         "host-w4": "it cannot read",
@@ -144,9 +146,10 @@ async def test_the_history_of_a_service_is_the_sum_over_nodes(store, dispatcher)
     ]
     wanted = {NodeId(f"w{i}"): "web" for i in (1, 2, 3)}
     found = await while_running(peers, lambda: usage_of(dispatcher).usage_history(wanted, 0, 3))
-    [series] = found.series
-    assert (series.id, series.cpu_cores, found.missing) == ("web", (1.5, 2.0, None), ())
-    assert {peer.orders[0].times for peer in peers} == {found.times}
+    times, [series], reports = found
+    assert not any(one.error for _, one in reports)
+    assert (series.id, series.cpu_cores) == ("web", (1.5, 2.0, None))
+    assert {peer.orders[0].times for peer in peers} == {times}
 
 
 NOW = 1_700_000_000
@@ -185,7 +188,7 @@ async def test_a_hanging_node_delays_others_only_occasionally(store, dispatcher)
         for _ in range(4):
             began = now()
             used = await usage_of(dispatcher).usage()
-            found.append((round(now() - began), len(used.nodes)))
+            found.append((round(now() - began), sum(bool(one.sample) for _, one in used)))
             await asyncio.sleep(SHARED_S)
             if len(found) == 2:
                 hanging.says = sample(2)  # it responds again

@@ -89,18 +89,6 @@ def test_cgroup_version_2_is_read(tmp_path: Path) -> None:
     )
 
 
-@pytest.mark.parametrize("files", [VERSION_1, VERSION_2], ids=["version 1", "version 2"])
-def test_a_reading_for_rates_gives_the_same_usage(tmp_path: Path, files: Mapping[str, str]) -> None:
-    write_host(tmp_path, files)
-    reader = UsageReader(tmp_path, lambda: UPTIME_S)
-    [whole], [brief] = (
-        reader.read([RUNNING], "", NOW, for_rates=for_rates).tasks for for_rates in (False, True)
-    )
-    for name in ("cpu_s", "memory_bytes", "received_bytes", "sent_bytes", "read_bytes"):
-        assert getattr(brief, name) == getattr(whole, name) > 0, name
-    assert (whole.processes, brief.processes) == (3, 0)
-
-
 def test_a_host_counts_only_its_physical_devices(tmp_path: Path) -> None:
     write_host(tmp_path, VERSION_1)
     host = UsageReader(tmp_path).read([], str(tmp_path), NOW).host

@@ -10,18 +10,15 @@ import pytest
 
 from cluster.model.ids import NodeId, ServiceId, TaskId
 from cluster.model.usage import (
-    ClusterUsage,
     NodeUsage,
     TaskUsage,
-    Unmeasured,
-    UsageHistories,
+    UsageReport,
     UsageSample,
     UsageSeries,
     UsageTimes,
-    UsedOnNode,
 )
 from stack.engine_api.well_known import NAMESPACE_LABEL
-from tests.compat.memory_node import MANAGER_ID, WORKER_ID, MemoryNode
+from tests.compat.memory_node import MANAGER_ID, WORKER_ID, MemoryNode, named_node
 from tests.support.builders import make_task
 from tests.support.manual_clock import START, ManualClock
 from tests.unit.cluster.api.api_client import HeaderClient, cluster_client
@@ -66,20 +63,15 @@ async def api(node: MemoryNode, tmp_path: Path) -> AsyncIterator[HeaderClient]:
             assert service is not None
             task = make_task(one.task_id, service, node=MANAGER_ID)
             await node.memory.update(lambda tx, task=task: tx.create(task))
-        node.used = ClusterUsage(
-            nodes=(
-                UsedOnNode(
-                    node_id=MANAGER_ID,
-                    hostname="vm",
-                    sample=UsageSample(
-                        at=NOW_S + 0.12345,
-                        node=NodeUsage(cores=2, cpu_cores=1.5, load1=0.5),
-                        tasks=(*tasks, used("removed", "gone")),
-                    ),
-                ),
-            ),
-            missing=(Unmeasured(node_id=WORKER_ID, hostname="worker", reason="it is down"),),
+        sample = UsageSample(
+            at=NOW_S + 0.12345,
+            node=NodeUsage(cores=2, cpu_cores=1.5, load1=0.5),
+            tasks=(*tasks, used("removed", "gone")),
         )
+        node.used = [
+            (named_node(MANAGER_ID, "vm", "ready"), UsageReport(sample=sample)),
+            (named_node(WORKER_ID, "worker", "down"), UsageReport(error="it is down")),
+        ]
         yield client
 
 
@@ -136,9 +128,9 @@ async def test_a_history_has_a_value_or_null_for_each_time(
     api: HeaderClient, node: MemoryNode
 ) -> None:
     _, service = await api("GET", "/services/shop_web")
-    node.histories = UsageHistories(
-        times=UsageTimes(start=600, step_s=30, count=2),
-        series=(
+    node.histories = (
+        UsageTimes(start=600, step_s=30, count=2),
+        (
             UsageSeries(
                 id=service["ID"],
                 cpu_cores=(0.5, None),
@@ -147,6 +139,7 @@ async def test_a_history_has_a_value_or_null_for_each_time(
                 sent_bytes_per_s=(0.0, None),
             ),
         ),
+        (),
     )
     _, shown = await api("GET", "/stackyard/usage/history?service=shop_web&since=500&points=7")
     assert shown == {

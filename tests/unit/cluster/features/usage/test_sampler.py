@@ -32,9 +32,7 @@ class Kernel:
         self.readings = 0
         self.problem = ""
 
-    def read(
-        self, containers: Iterable[RunningContainer], disk: str, now: float, *, for_rates: bool
-    ) -> UsageCounters:
+    def read(self, containers: Iterable[RunningContainer], disk: str, now: float) -> UsageCounters:
         self.readings += 1
         if self.problem:
             raise OSError(self.problem)
@@ -48,7 +46,7 @@ class Kernel:
                     task_id=one.task_id,
                     container_id=one.container_id,
                     cpu_s=used_s,
-                    processes=0 if for_rates else 5,
+                    processes=5,
                 )
                 for one in containers
             ),
