@@ -6,19 +6,24 @@ they may have been upgraded.
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import AbstractAsyncContextManager
 from typing import Final, Protocol
 
+import msgspec
+from msgspec.structs import replace
+
 from cluster.agent.former_volume_orders import refuse_orders
-from cluster.agent.report_size import within_limit
 from cluster.agent.session import Session
 from cluster.errors import ClusterError, Unavailable, Unimplemented
 from cluster.log import log
 from cluster.model.volume import NodeVolume, VolumeBackup
+from cluster.model.volume_recovery import ASIDE_LABEL
 from cluster.rpc import methods
 from cluster.rpc.messages import VolumesReport
+from cluster.rpc.methods import MAX_DESCRIPTION_BYTES
 from cluster.task_group import TaskGroup, wait_at_most
+from stack.engine_api.well_known import NAMESPACE_LABEL, VOLUME_LABEL
 
 CALL_TIMEOUT_S: Final = 10.0
 RETRY_S: Final = 1.0
@@ -28,6 +33,15 @@ REPORT_EVERY_S: Final = 120.0
 
 SETTLE_S: Final = 0.2
 """Volumes of one deployment are reported together."""
+
+BUDGETS: Final = (8192, 1024, 0)
+"""The characters of one volume's labels or options: the first with which the report fits."""
+
+_NEEDED: Final = frozenset({NAMESPACE_LABEL, VOLUME_LABEL, ASIDE_LABEL, "device", "type"})
+"""The labels and options by which the managers decide. They are shortened, but never left out."""
+
+_LONGEST_NEEDED: Final = 255
+_LARGEST_BYTES: Final = MAX_DESCRIPTION_BYTES - 4096
 
 
 class Volumes(Protocol):
@@ -125,6 +139,37 @@ class VolumeReports:
             else:
                 self.error = ""
                 self._removed.difference_update(removed)
+
+
+def within_limit(report: VolumesReport) -> VolumesReport:
+    """Return the report with every volume and backup, and as many of their labels as fit.
+
+    A stack's author chooses the labels and options of its volumes. These must not keep the managers
+    from learning about the volumes of other stacks, so what is too long is left out.
+    """
+    for budget in BUDGETS:
+        volumes = (
+            replace(one, labels=_within(one.labels, budget), options=_within(one.options, budget))
+            for one in report.volumes
+        )
+        backups = (replace(one, labels=_within(one.labels, budget)) for one in report.backups)
+        report = replace(report, volumes=tuple(volumes), backups=tuple(backups))
+        if len(msgspec.msgpack.encode(report)) <= _LARGEST_BYTES:
+            break
+    return report
+
+
+def _within(entries: Mapping[str, str], budget: int) -> Mapping[str, str]:
+    """Keep the needed entries, and the shortest ones of the others."""
+    if sum(len(name) + len(value) for name, value in entries.items()) <= budget:
+        return entries
+    kept = {name: value[:_LONGEST_NEEDED] for name, value in entries.items() if name in _NEEDED}
+    for name in sorted(entries.keys() - _NEEDED, key=lambda n: (len(n) + len(entries[n]), n)):
+        budget -= len(name) + len(entries[name])
+        if budget < 0:
+            break
+        kept[name] = entries[name]
+    return kept
 
 
 async def _no_backups() -> tuple[VolumeBackup, ...]:

@@ -17,7 +17,7 @@ What the worker guarantees:
   again meanwhile, the new runner starts when the old one has ended. So does a task with one of
   its volumes: the managers forget removed tasks of a node that is down, and cannot wait for them.
   The next process continues both the stop and the wait.
-- No container starts while one that it replaces still writes to its storage (`other_writers`).
+- No container starts while one that it replaces still writes to its storage (`former_writers`).
 - After each complete set, and after each start, containers without an assigned task are removed.
   This includes tasks that were removed while this process did not run.
 """
@@ -33,12 +33,12 @@ from cluster.agent.assignments import apply
 from cluster.agent.executor import Executor
 from cluster.agent.local_state import LocalState, SavedState
 from cluster.agent.node_networks import Acknowledge, NodeNetworks
-from cluster.agent.other_writers import common_storage
 from cluster.agent.reporter import Reporter
 from cluster.agent.task_dependencies import TaskDependencies
 from cluster.agent.task_runner import RETRY_PAUSE_S, TaskRunner
 from cluster.clock import Clock
 from cluster.errors import ClusterError, Unavailable
+from cluster.locality.former_writers import common_storage
 from cluster.log import log
 from cluster.model.ids import TaskId
 from cluster.model.logs import LogLine, LogOptions

@@ -34,13 +34,19 @@ import functools
 from collections.abc import Iterable, Sequence
 from typing import Protocol
 
+from msgspec.structs import replace
+
 from cluster.clock import Clock, pause_ns
-from cluster.control.restart_limit import with_limited_restarts
+from cluster.commands.token_quota import WRITES_OF_A_TASK, encoded_bytes
 from cluster.control.work_queue import WorkQueue
 from cluster.errors import ClusterError, NotLeader, Unavailable
 from cluster.log import log
 from cluster.model.ids import NewId
+from cluster.model.stack import stack_of
+from cluster.model.task import Task
+from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp, after
+from cluster.orchestrator.restart_policy import ended_by_itself
 from cluster.rpc.write_limit import WriteLimit
 from cluster.store.change import Change, Created, Deleted, Plan, Updated
 from cluster.store.state import ClusterState
@@ -262,6 +268,36 @@ class Controller:
                 return
             pause_s = None if due is None else min(LONGEST_SLEEP_S, (due - now) / SECOND_NS)
             await wait_at_most(pause_s, self._woken.wait())
+
+
+def with_limited_restarts(
+    plan: Plan, state: ClusterState, rates: WriteLimit, now: Timestamp, monotonic_s: float
+) -> Plan:
+    """Charge the restarts of a plan to `rates`, and let those beyond the limit start later.
+
+    This concerns the stacks of deploy tokens: containers that end again and again need no request,
+    so no quota sees them. Updates and replacements of lost tasks never wait.
+    """
+    if not plan.create or not state.tokens:
+        return plan
+    tasks = (one for one in plan.update if isinstance(one, Task))
+    ended = {(task.place, task.spec_version) for task in tasks if ended_by_itself(task)}
+    created = list(plan.create)
+    for number, task in enumerate(plan.create):
+        if isinstance(task, Task) and (task.restarts or (task.place, task.spec_version) in ended):
+            stack = stack_of(task.service_labels)
+            covering = (one for one in state.tokens if one.covers(stack))
+            # The narrowest pays: a token for all stacks must not make them wait for each other.
+            token = max(covering, key=lambda one: min(map(len, one.stacks)), default=None)
+            if token is None:
+                continue
+            wait_s = rates.wait_s(token.id, monotonic_s)
+            rates.record(token.id, WRITES_OF_A_TASK * encoded_bytes(task), monotonic_s)
+            if wait_s and (due := after(now, int(wait_s * SECOND_NS))) > task.start_after:
+                log.warning("too many restarts, delaying", token=token.name, task=task.name)
+                created[number] = replace(task, desired_state=TaskState.READY, start_after=due)
+                plan = replace(plan, wake_at=min(due, plan.wake_at or due))
+    return replace(plan, create=tuple(created))
 
 
 def _changes_of(plan: Plan) -> tuple[Change, ...]:

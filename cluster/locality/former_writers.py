@@ -3,7 +3,7 @@
 A former writer belongs to a removed service, or to a single-task service whose spec no longer
 writes there. The scheduler lets the successor wait for its end, on whichever node it runs. Nobody
 waits for a node that is down: local data keeps the successor on that node anyway, where
-`cluster.agent.other_writers` guards the start.
+the agent guards the start with `common_storage`.
 """
 
 from collections.abc import Iterator
@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from cluster.locality.storage import PathIndex, Storage, mounted_by, storage_map, uses_of
 from cluster.model.service import Service
 from cluster.model.task import Task
+from cluster.model.task_state import TaskState
 from cluster.model.volume_mounts import is_shared, is_single
 from cluster.store.state import ClusterState, carried_key, place_key
 
@@ -68,6 +69,32 @@ class FormerWriters:
         kept = _written_by(replace(task, spec=spec.task_template))
         alone = (s for s, mount in mounted_by(task) if not (mount.read_only or is_shared(mount)))
         return [storage for storage in alone if not any(map(storage.overlaps, kept))]
+
+
+def common_storage(task: Task, ending: Task) -> str:
+    """Return a volume or path that a task writes to and takes over from one that is to end, or "".
+
+    It may take over from the former task of its slot, and from a removed task of another service.
+    All others run beside it anyway, and may take long to stop.
+
+    The agent keeps the task from starting until then. Managers wait too, but give up on a stop that
+    takes too long, and forget tasks while their node is down.
+    """
+    is_own = ending.service_id == task.service_id
+    if ending.place != task.place if is_own else ending.desired_state < TaskState.REMOVE:
+        return ""
+    written = _written(ending, with_shared=not is_own)
+    own = _written(task, with_shared=not is_own)
+    return next((str(one) for one in own if any(map(one.overlaps, written))), "")
+
+
+def _written(task: Task, *, with_shared: bool) -> list[Storage]:
+    """Return what a task writes to; a path is the same for all stacks, as one may be renamed."""
+    return [
+        storage._replace(stack="")
+        for storage, mount in mounted_by(task)
+        if not mount.read_only and (with_shared or not is_shared(mount))
+    ]
 
 
 def _written_by(task: Task) -> list[Storage]:

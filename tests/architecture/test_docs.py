@@ -19,7 +19,7 @@ import click
 import msgspec
 import pytest
 
-from cluster.api.payloads.member_versions import SINCE
+from cluster.api.payloads.services import SINCE
 from cluster.daemon.feature_list import FEATURES
 from cluster.daemon.leader_duties import all_reconcilers
 from cluster.metrics import of_containers, of_leader, of_managers, of_nodes

@@ -11,8 +11,7 @@ from cluster.api.error_response import empty_response, json_response, raw_json_r
 from cluster.api.filters import Filters
 from cluster.api.json_cache import json_list, with_members
 from cluster.api.log_stream import stream_logs
-from cluster.api.payloads.member_versions import without_newer_members
-from cluster.api.payloads.services import decode_login, decode_service_spec
+from cluster.api.payloads.services import decode_login, decode_service_spec, without_newer_members
 from cluster.api.payloads.swap import SWAP_SINCE
 from cluster.api.query import object_version, strict_flag, wants_rollback
 from cluster.api.request import ApiRequest

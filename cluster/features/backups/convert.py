@@ -5,8 +5,7 @@ from typing import Any
 
 from cluster.api.convert.objects import rfc3339
 from cluster.features.backups.rules.groups import left_backups
-from cluster.features.backups.rules.health import healths
-from cluster.features.backups.rules.offsite_health import offsite_statuses
+from cluster.features.backups.rules.health import healths, offsite_statuses
 from cluster.features.backups.rules.retention import reasons_of, room_warnings, shrink_warning
 from cluster.metrics import of_managers
 from cluster.metrics.page import MetricsPage

@@ -9,10 +9,9 @@ from cluster.features.backups.rules.groups import (
     group_of,
     left_backups,
 )
-from cluster.features.backups.rules.health import healths
+from cluster.features.backups.rules.health import LATE, healths, offsite_statuses
 from cluster.features.backups.rules.lost_volumes import age_of
 from cluster.features.backups.rules.offsite import PAUSED
-from cluster.features.backups.rules.offsite_health import LATE, offsite_statuses
 from cluster.features.backups.rules.plans import lack_of_nodes, targets
 from cluster.features.backups.rules.retention import has_shrunk, room_warnings, shrink_warning
 from cluster.locality.homes import homes_of, left_volumes

@@ -18,7 +18,7 @@ from cluster.api.routing import NOT_AUDITED, Routes
 from cluster.errors import InvalidArgument, NotFound, Unavailable
 from cluster.features.backups.leader.offsite import OffsiteBackups, fetch_cluster
 from cluster.features.backups.rules import offsite as rules
-from cluster.features.backups.rules.offsite_health import offsite_statuses
+from cluster.features.backups.rules.health import offsite_statuses
 from cluster.features.volumes.routes import job_begun, named_node
 from cluster.locality.homes import homes_of, load_target
 from cluster.log import log

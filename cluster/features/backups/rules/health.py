@@ -1,17 +1,23 @@
-"""Judges the health of each volume's backups on nodes, for listings, the diagnosis and metrics."""
+"""Judges the health of backups, on nodes and off-site, for listings, the diagnosis and metrics."""
 
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from cluster.errors import FailedPrecondition
+from cluster.features.backups.rules import offsite
 from cluster.features.backups.rules.groups import BackupSet, Group, backup_sets, group_of, groups_of
 from cluster.locality.homes import homes_of
+from cluster.model.offsite import CLUSTER, Saved
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import VolumeHome
 from cluster.store.state import ClusterState
 
 GRACE_NS: Final = 60 * SECOND_NS
 """A backup is too old when two more should have been made, and this time has passed."""
+
+LATE: Final = "`stack cluster doctor` shows why"
 
 
 class Health(NamedTuple):
@@ -85,3 +91,40 @@ def good_sets(state: ClusterState, group: Group) -> list[BackupSet]:
         for one in backup_sets(state, group.names)
         if one.node.id not in homes and not any(backup.is_damaged for backup in one.backups)
     ]
+
+
+class OffsiteStatus(NamedTuple):
+    """The status of a volume or `CLUSTER`; `trouble` are the words that follow its name."""
+
+    name: str
+    saved: Saved
+    max_age_ns: int
+    trouble: str = ""
+    reason: str = ""
+
+
+def offsite_statuses(state: ClusterState, now: Timestamp) -> Iterator[OffsiteStatus]:
+    """Yield the cluster's backup if there is a destination, and the volumes that ask for one."""
+    setting, homes = offsite.offsite_of(state), homes_of(state)
+    asked = {CLUSTER: (offsite.BACKUP_EVERY_NS, setting.line)} if setting else {}
+    for group in offsite.groups_with(state, ()):
+        asked |= {n: (group.every_ns, w.service.meta.updated_at) for n, w in group.members.items()}
+    for name, (every_ns, asked_at) in asked.items():
+        saved = setting.saved.get(name, Saved()) if setting else Saved()
+        is_awaited = name in homes and homes[name].is_awaited
+        if name and setting and not setting.line and not is_awaited:
+            saved = replace(saved, error="")  # of fetching it, and a user has chosen other data
+        max_age_ns, trouble, reason = 2 * every_ns + GRACE_NS, "", saved.error
+        if setting is None:
+            trouble, reason = "is not backed up off-site", offsite.NOT_SET
+        elif is_awaited:
+            trouble = "is not restored from its off-site backup yet"
+        elif setting.is_paused:
+            trouble, reason = "is not backed up off-site", offsite.PAUSED
+        elif saved.error:
+            trouble = "was not backed up off-site last time"
+        elif (name == CLUSTER or name in homes) and (
+            now - (saved.at or max(asked_at, setting.line)) > max_age_ns
+        ):
+            trouble, reason = "has no recent off-site backup", LATE
+        yield OffsiteStatus(name, saved, max_age_ns, trouble, reason)

@@ -16,8 +16,7 @@ from cluster.dispatcher import node_status
 from cluster.dispatcher.network_views import mtu_of, peer_of, tunnel_ports
 from cluster.dispatcher.node_queries import Response
 from cluster.features.doctor.findings import exposure
-from cluster.features.doctor.findings.limits import limit_findings
-from cluster.features.doctor.findings.services import service_findings
+from cluster.features.doctor.findings.services import limit_findings, service_findings
 from cluster.features.doctor.findings.storage import storage_findings
 from cluster.locality.restored import way_to_reports
 from cluster.model.address_family import ONE_FAMILY, family_of

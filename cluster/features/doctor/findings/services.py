@@ -1,17 +1,20 @@
-"""Finds services whose tasks do not run or fail again and again; pure.
+"""Finds services whose tasks do not run, keep failing, or get poor limits from engines; pure.
 
 `diagnosis` adds these findings to those about nodes. A service is judged by the rules for
 deployments (`cluster.orchestrator.rollout_outcome`), as if it had been deployed ten minutes ago.
 """
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from operator import itemgetter
 from typing import Final
 
+from cluster.dispatcher.node_queries import Response
 from cluster.locality.homes import homes_of
-from cluster.model.diagnosis import Finding, Severity
+from cluster.model.diagnosis import Finding, NodeDiagnosis, Severity, TaskLimits, finding
 from cluster.model.hooks import IS_RUNNING
-from cluster.model.ids import NodeId, TaskId
+from cluster.model.ids import NodeId, ServiceId, TaskId
+from cluster.model.node import Node
 from cluster.model.stack import Rollout, stack_of
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
@@ -46,6 +49,9 @@ _REMEDIES: Final = (
     ("manifest", "check the image's name and tag"),
 )
 
+LARGE_LOG_BYTES: Final = 500_000_000
+"""Engines set no limit by default, so a smaller log is no reason to warn."""
+
 
 def service_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
     """Yield a finding for each service that does not run as requested."""
@@ -73,6 +79,32 @@ def service_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
             text = f"a task has failed {facts.crashes} times within {MINUTES} minutes"
             text += f": {facts.failed[-1].error or facts.failed[-1].message}"
             yield _finding(state, facts, "warning", text, _remedy(facts, text), facts.failed)
+
+
+def limit_findings(
+    state: ClusterState, responses: Mapping[NodeId, Response[NodeDiagnosis]]
+) -> Iterator[Finding]:
+    """Yield warnings about the limits that nodes report of their tasks."""
+    reported: dict[str, list[tuple[Node, TaskLimits]]] = {}
+    for node in sorted(state.nodes, key=lambda node: node.shown_name):
+        limits = responses[node.id].content.limits if node.id in responses else {}
+        for service_id, one in limits.items():
+            if service := state.service(ServiceId(service_id)):
+                reported.setdefault(service.spec.name, []).append((node, one))
+    for name, found in reported.items():
+        for node, one in found:
+            if one.log_bytes >= LARGE_LOG_BYTES:
+                text = f"service {name}: a log has {one.log_bytes // 1_000_000} MB and no limit"
+                remedy = "deploy it with logging: {options: {max-size: 50m}}"
+                yield finding("warning", "engine", node, text, remedy)
+        files = sorted(
+            ((one.open_files, n) for n, one in found if one.open_files), key=itemgetter(0)
+        )
+        if files and files[0][0] != files[-1][0]:
+            (least, node), (most, other) = files[0], files[-1]
+            text = f"service {name}: may open {least} files here, and {most} on {other.shown_name}"
+            remedy = f"deploy it with ulimits: {{nofile: {least}}}"
+            yield finding("warning", "engine", node, text, remedy)
 
 
 def _not_running(state: ClusterState, facts: ServiceFacts) -> Iterator[Finding]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from cluster.agent.other_writers import common_storage
+from cluster.locality.former_writers import common_storage
 from cluster.model.container import Mount
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from cluster.agent.report_size import within_limit
+from cluster.agent.volume_reports import within_limit
 from cluster.executor.node_volumes import MAX_VOLUMES, fair_share
 from cluster.model.volume import NodeVolume, VolumeBackup
 from cluster.rpc.messages import VolumesReport

@@ -5,8 +5,7 @@ from typing import Any
 
 import pytest
 
-from cluster.api.payloads.member_versions import SINCE, without_newer_members
-from cluster.api.payloads.services import decode_service_spec
+from cluster.api.payloads.services import SINCE, decode_service_spec, without_newer_members
 from cluster.api.versions import NEWEST, OLDEST
 from cluster.engine.api_version import ApiVersion
 from tools.lab.host import ROOT

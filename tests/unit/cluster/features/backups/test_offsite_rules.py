@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
 from cluster.features.backups.rules import offsite as rules
 from cluster.features.backups.rules.groups import desired_backups
-from cluster.features.backups.rules.offsite_health import offsite_statuses
+from cluster.features.backups.rules.health import offsite_statuses
 from cluster.locality.homes import homes_of, report_volumes, use_volume
 from cluster.model.container import ContainerSpec, Mount, VolumeOptions
 from cluster.model.node import Node, NodeDescription
