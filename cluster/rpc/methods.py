@@ -66,120 +66,93 @@ class Method(Generic[Request, Response]):
         return self.name == "Images/Exchange"
 
 
-SESSION = Method(
+@dataclass(frozen=True, eq=False, kw_only=True)
+class NodeMethod(Method[Request, Response]):
+    """A method that workers may call too."""
+
+    roles: frozenset[Role] = ANY_NODE
+
+
+@dataclass(frozen=True, eq=False, kw_only=True)
+class StoredMethod(NodeMethod[Request, Response]):
+    """A method by which any node writes to the replicated state."""
+
+    is_stored: bool = True
+
+
+SESSION = StoredMethod(
     "Dispatcher/Session",
     messages.SessionRequest,
     messages.SessionMessage,
-    roles=ANY_NODE,
-    is_stored=True,
     is_streaming=True,
     max_request_bytes=MAX_DESCRIPTION_BYTES,
 )
-HEARTBEAT = Method(
-    "Dispatcher/Heartbeat", messages.HeartbeatRequest, messages.HeartbeatResponse, roles=ANY_NODE
+HEARTBEAT = NodeMethod(
+    "Dispatcher/Heartbeat", messages.HeartbeatRequest, messages.HeartbeatResponse
 )
-ASSIGNMENTS = Method(
+ASSIGNMENTS = NodeMethod(
     "Dispatcher/Assignments",
     messages.AssignmentsRequest,
     messages.AssignmentsMessage,
-    roles=ANY_NODE,
     is_streaming=True,
 )
-UPDATE_TASK_STATUS = Method(
-    "Dispatcher/UpdateTaskStatus",
-    messages.UpdateTaskStatusRequest,
-    messages.Empty,
-    roles=ANY_NODE,
-    is_stored=True,
+UPDATE_TASK_STATUS = StoredMethod(
+    "Dispatcher/UpdateTaskStatus", messages.UpdateTaskStatusRequest, messages.Empty
 )
-ACKNOWLEDGE_VIEW = Method(
-    "Dispatcher/AcknowledgeView", messages.AcknowledgeViewRequest, messages.Empty, roles=ANY_NODE
+ACKNOWLEDGE_VIEW = NodeMethod(
+    "Dispatcher/AcknowledgeView", messages.AcknowledgeViewRequest, messages.Empty
 )
-GOODBYE = Method(
-    "Dispatcher/Goodbye", messages.GoodbyeRequest, messages.Empty, roles=ANY_NODE, is_stored=True
+GOODBYE = StoredMethod("Dispatcher/Goodbye", messages.GoodbyeRequest, messages.Empty)
+ANNOUNCE_RESTART = StoredMethod(
+    "Dispatcher/AnnounceRestart", messages.RestartRequest, messages.Empty
 )
-ANNOUNCE_RESTART = Method(
-    "Dispatcher/AnnounceRestart",
-    messages.RestartRequest,
-    messages.Empty,
-    roles=ANY_NODE,
-    is_stored=True,
+REPORT_OUTAGE = StoredMethod("Dispatcher/ReportOutage", messages.OutageRequest, messages.Empty)
+REPORT_DIAGNOSIS = NodeMethod(
+    "Dispatcher/ReportDiagnosis", messages.DiagnosisRequest, messages.Empty
 )
-REPORT_OUTAGE = Method(
-    "Dispatcher/ReportOutage",
-    messages.OutageRequest,
-    messages.Empty,
-    roles=ANY_NODE,
-    is_stored=True,
+REPORT_COUNTERS = NodeMethod(
+    "Dispatcher/ReportCounters", messages.ReportRequest[CountersReport], messages.Empty
 )
-REPORT_DIAGNOSIS = Method(
-    "Dispatcher/ReportDiagnosis", messages.DiagnosisRequest, messages.Empty, roles=ANY_NODE
+REPORT_IMAGES = NodeMethod(
+    "Dispatcher/ReportImages", messages.ReportRequest[ImagesReport], messages.Empty
 )
-REPORT_COUNTERS = Method(
-    "Dispatcher/ReportCounters",
-    messages.ReportRequest[CountersReport],
-    messages.Empty,
-    roles=ANY_NODE,
+REPORT_PATHS = NodeMethod(
+    "Dispatcher/ReportPaths", messages.ReportRequest[PathsReport], messages.Empty
 )
-REPORT_IMAGES = Method(
-    "Dispatcher/ReportImages", messages.ReportRequest[ImagesReport], messages.Empty, roles=ANY_NODE
+REPORT_USAGE = NodeMethod(
+    "Dispatcher/ReportUsage", messages.ReportRequest[UsageReport], messages.Empty
 )
-REPORT_PATHS = Method(
-    "Dispatcher/ReportPaths", messages.ReportRequest[PathsReport], messages.Empty, roles=ANY_NODE
-)
-REPORT_USAGE = Method(
-    "Dispatcher/ReportUsage", messages.ReportRequest[UsageReport], messages.Empty, roles=ANY_NODE
-)
-ATTACH = Method(
-    "Networks/Attach",
-    messages.AttachRequest,
-    messages.AttachResponse,
-    roles=ANY_NODE,
-    is_stored=True,
-)
-PLAIN_CONTAINERS = Method(
+ATTACH = StoredMethod("Networks/Attach", messages.AttachRequest, messages.AttachResponse)
+PLAIN_CONTAINERS = StoredMethod(
     "Networks/PlainContainers",
     messages.PlainContainersRequest,
     messages.PlainContainersResponse,
-    roles=ANY_NODE,
-    is_stored=True,
     max_request_bytes=MAX_DESCRIPTION_BYTES,
 )
-LOGS = Method("Logs/Orders", messages.Empty, messages.LogOrder, roles=ANY_NODE, is_streaming=True)
-PUBLISH_LOGS = Method(
-    "Logs/Publish", messages.PublishLogsRequest, messages.PublishLogsResponse, roles=ANY_NODE
-)
-REPORT_VOLUMES = Method(
+LOGS = NodeMethod("Logs/Orders", messages.Empty, messages.LogOrder, is_streaming=True)
+PUBLISH_LOGS = NodeMethod("Logs/Publish", messages.PublishLogsRequest, messages.PublishLogsResponse)
+REPORT_VOLUMES = StoredMethod(
     "Volumes/Report",
     messages.VolumesReport,
     messages.Empty,
-    roles=ANY_NODE,
-    is_stored=True,
     max_request_bytes=MAX_DESCRIPTION_BYTES,
 )
-RENEW_LEASE = Method(
-    "Volumes/RenewLease", Lease, Lease, roles=ANY_NODE, max_request_bytes=MAX_DESCRIPTION_BYTES
+RENEW_LEASE = NodeMethod(
+    "Volumes/RenewLease", Lease, Lease, max_request_bytes=MAX_DESCRIPTION_BYTES
 )
 ORDER_LINE = Method("Containers/OrderLine", messages.LineRequest, messages.Empty)
-OPEN_LINE = Method(
-    "Containers/Line", messages.Empty, messages.RequestOrder, roles=ANY_NODE, is_streaming=True
-)
-NODE_REQUEST = Method(
+OPEN_LINE = NodeMethod("Containers/Line", messages.Empty, messages.RequestOrder, is_streaming=True)
+NODE_REQUEST = NodeMethod(
     "Containers/Request",
     messages.ResponsePart,
     messages.RequestPart,
-    roles=ANY_NODE,
     is_streaming=True,
     is_duplex=True,
 )
 RECORD_ACCESS = Method("Containers/Record", messages.AccessRecord, messages.Empty)
-RENEW_CERTIFICATE = Method(
-    "Certificates/Renew", messages.RenewCertificateRequest, Issued, roles=ANY_NODE, is_stored=True
-)
+RENEW_CERTIFICATE = StoredMethod("Certificates/Renew", messages.RenewCertificateRequest, Issued)
 
-IMAGES_BLOB = Method(
-    "Images/Blob", messages.BlobRequest, messages.BlobChunk, roles=ANY_NODE, is_streaming=True
-)
+IMAGES_BLOB = NodeMethod("Images/Blob", messages.BlobRequest, messages.BlobChunk, is_streaming=True)
 IMAGES_EXCHANGE = Method("Images/Exchange", messages.ImagesRequest, messages.ImagesResponse)
 
 RAFT_MESSAGES = Method("Raft/Messages", messages.RaftBatch, messages.RaftBatch)
@@ -187,6 +160,6 @@ RAFT_BATCH_CHUNK = Method("Raft/Piece", messages.BatchChunk, messages.BatchProgr
 RAFT_SNAPSHOT = Method("Raft/Snapshot", messages.SnapshotChunk, messages.SnapshotProgress)
 RAFT_READ_INDEX = Method("Raft/ReadIndex", messages.Empty, messages.ReadIndex)
 FORWARD = Method("Api/Forward", messages.ForwardRequest, messages.ForwardPart, is_streaming=True)
-LEAVE = Method("Managers/Leave", messages.Empty, messages.Empty, roles=ANY_NODE, is_stored=True)
+LEAVE = StoredMethod("Managers/Leave", messages.Empty, messages.Empty)
 
 ALL_METHODS: Final = tuple(value for value in vars().values() if isinstance(value, Method))

@@ -63,6 +63,12 @@ class ExpectBackups(GroupStep, frozen=True, kw_only=True, tag="expect"):
     """Keeps a directory for the new backup of each volume until the request ends."""
 
 
+class BackupStep(TransferStep, frozen=True, kw_only=True):
+    """A step on one backup."""
+
+    record: VolumeBackup
+
+
 class ReceiveBackup(PipedStep, frozen=True, kw_only=True, tag="copy"):
     """Runs the receiving end of rsync."""
 
@@ -71,30 +77,23 @@ class ReceiveBackup(PipedStep, frozen=True, kw_only=True, tag="copy"):
     attempt: int = 0  # after the first one, files are compared by content
 
 
-class SumBackup(TransferStep, frozen=True, kw_only=True, tag="sums"):
+class SumBackup(BackupStep, frozen=True, kw_only=True, tag="sums"):
     """Writes the checksums of what `ReceiveBackup` has received, and returns their digest."""
 
-    record: VolumeBackup
     replaces: tuple[str, ...] = ()
     attempt: int = 0
 
 
-class PublishBackup(TransferStep, frozen=True, kw_only=True, tag="publish"):
+class PublishBackup(BackupStep, frozen=True, kw_only=True, tag="publish"):
     """Makes a complete backup of what was received."""
 
-    record: VolumeBackup
 
-
-class RenewBackup(TransferStep, frozen=True, kw_only=True, tag="renew"):
+class RenewBackup(BackupStep, frozen=True, kw_only=True, tag="renew"):
     """Gives the backup of the run `transfer_id` a later time, as the volume has not changed."""
 
-    record: VolumeBackup
 
-
-class DropBackup(TransferStep, frozen=True, kw_only=True, tag="drop"):
+class DropBackup(BackupStep, frozen=True, kw_only=True, tag="drop"):
     """Removes a backup."""
-
-    record: VolumeBackup
 
 
 class VerifyChecksums(NodeStep, frozen=True, kw_only=True, tag="verify"):
@@ -111,10 +110,9 @@ class RunRestoreTest(NodeStep, frozen=True, kw_only=True, tag="prove"):
 # -- restores --------------------------------------------------------------------------------
 
 
-class RestoreBackup(TransferStep, frozen=True, kw_only=True, tag="recover"):
+class RestoreBackup(BackupStep, frozen=True, kw_only=True, tag="recover"):
     """Fills the staging directory from a backup that the node keeps."""
 
-    record: VolumeBackup
     service: str = ""  # the name of the service that restores a dump; "" for any
     paths: tuple[str, ...] = ()  # that the node must have, as the service mounts them
 
@@ -125,10 +123,9 @@ class SendBackup(PipedStep, frozen=True, kw_only=True, tag="send backup"):
     record: VolumeBackup
 
 
-class CheckRestored(TransferStep, frozen=True, kw_only=True, tag="check restored"):
+class CheckRestored(BackupStep, frozen=True, kw_only=True, tag="check restored"):
     """Compares the staging directory with the digest of the backup that `SendBackup` has sent."""
 
-    record: VolumeBackup
     service: str = ""
 
 
