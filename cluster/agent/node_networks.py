@@ -114,7 +114,7 @@ class NodeNetworks:
         self._drained.pop(task_id, None)
 
     def network(self, network_id: NetworkId) -> NetworkView | None:
-        networks = _all_networks(self.applied_view) if self.applied_view is not None else ()
+        networks = self.applied_view.all_networks if self.applied_view is not None else ()
         return next((network for network in networks if network.id == network_id), None)
 
     def is_ingress(self, network_id: NetworkId) -> bool:
@@ -225,7 +225,7 @@ class NodeNetworks:
                 continue
             self._is_unsent = not is_available
             self.applied_view = view
-            failed = tuple(n.id for n in _all_networks(view) if n.id in self._problems)
+            failed = tuple(n.id for n in view.all_networks if n.id in self._problems)
             self._carried_out = view.revision, failed
             self._settling_due.set()
             self._progress.set()
@@ -344,8 +344,4 @@ class NodeNetworks:
 
 
 def _ids(view: NodeView) -> set[str]:
-    return {network.id for network in _all_networks(view)}
-
-
-def _all_networks(view: NodeView) -> tuple[NetworkView, ...]:
-    return (*view.networks, view.ingress.network) if view.ingress is not None else view.networks
+    return {network.id for network in view.all_networks}

@@ -54,17 +54,12 @@ class ScrapeCache:
             async with asyncio.timeout(ENGINE_TIMEOUT_S):
                 answer = await client.request("GET", "/info")
                 info = answer.json()
-                commit = await self._commit_of(client)
+                running = await client.running()
+                if self._commit is None or self._commit[0] is not running:  # once per start
+                    version = await client.version()
+                    self._commit = (await client.running(), str(version.get("GitCommit") or ""))
         except (ClusterError, TimeoutError):
             return None
         if answer.status != 200 or not isinstance(info, dict):
             return None
-        return {**info, "GitCommit": commit}
-
-    async def _commit_of(self, client: EngineClient) -> str:
-        """Return the commit that the engine was built from; it is asked once per start."""
-        running = await client.running()
-        if self._commit is None or self._commit[0] is not running:
-            version = await client.version()
-            self._commit = (await client.running(), str(version.get("GitCommit") or ""))
-        return self._commit[1]
+        return {**info, "GitCommit": self._commit[1]}

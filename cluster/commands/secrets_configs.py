@@ -11,7 +11,7 @@ Old versions stay while a kept revision of the stack or the previous spec of a s
 `service_validation` checks the references that services have to files.
 """
 
-from typing import Any, Final
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -105,7 +105,7 @@ def update_file(tx: Transaction, text: str, version: int, spec: FileSpec, new_id
     if stack_of(labels):  # Docker's client does not know the labels of versions
         own = {n: value for n, value in (old.labels or {}).items() if n in _OWN_LABELS}
         labels = {**own, **(labels or {})}
-    tx.update(_with_spec(file, replace(old, labels=labels)), expected_version=version)
+    tx.update(replace(file, spec=replace(old, labels=labels)), expected_version=version)
 
 
 def _new_version(file: File, spec: FileSpec, version: int) -> FileSpec:
@@ -130,7 +130,7 @@ def _rotate(tx: Transaction, before: File, wanted: FileSpec, new_id: NewId) -> N
     same = [v for v in _versions(tx.state, before) if (v.spec.data, v.spec.templating) == content]
     _rename_by_digest(tx, before)
     if same:
-        tx.update(_with_spec(same[0], wanted))
+        tx.update(replace(same[0], spec=wanted))
     else:
         create_file(tx, wanted, new_id())
     [target] = files_of_kind(tx.state, kind).find("name", wanted.name.lower())
@@ -157,12 +157,7 @@ def _rename_by_digest(tx: Transaction, file: File) -> None:
     base, digest = file.spec.name, digest_of(file.spec)
     labels = {**(file.spec.labels or {}), CONTENT_LABEL: digest, VERSION_LABEL: base}
     spec = replace(file.spec, name=versioned_name(base, digest), labels=labels)
-    tx.update(_with_spec(file, spec))
-
-
-def _with_spec(file: Any, spec: FileSpec) -> File:
-    changed: File = replace(file, spec=spec)
-    return changed
+    tx.update(replace(file, spec=spec))
 
 
 def _update_services(tx: Transaction, kind: FileKind, before_id: str, target: File) -> None:

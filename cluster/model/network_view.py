@@ -228,3 +228,8 @@ class NodeView(ObjectStruct, frozen=True, kw_only=True, gc=False):
     data_port: int = DEFAULT_DATA_PORT
     encryption_port: int = 0
     revision: int = 0
+
+    @property
+    def all_networks(self) -> tuple[NetworkView, ...]:
+        """The networks, and last that of published ports."""
+        return self.networks if self.ingress is None else (*self.networks, self.ingress.network)

@@ -124,8 +124,8 @@ class Netlink:
             + attribute(VXLAN_LEARNING, b"\0")
             + attribute(VXLAN_PORT, struct.pack("!H", tunnel.port))
         )
-        with _open_namespace(inside.namespace) as descriptor:
-            placed = _mac(IFLA_ADDRESS, tunnel.mac) + _u32(IFLA_NET_NS_FD, descriptor)
+        with (namespaces.NAMESPACES / inside.namespace).open() as target:
+            placed = _mac(IFLA_ADDRESS, tunnel.mac) + _u32(IFLA_NET_NS_FD, target.fileno())
             self._add_link(_link(temporary) + placed, b"vxlan", settings)
         renamed = _link(TUNNEL, inside._known(temporary), IFF_UP) + _u32(IFLA_MTU, tunnel.mtu)
         inside._socket.request(RTM_LINK + SET, renamed)
@@ -150,8 +150,8 @@ class Netlink:
     ) -> None:
         """Create a veth pair, with the peer in another namespace."""
         size = _u32(IFLA_MTU, mtu)
-        with _open_namespace(peer_namespace) as descriptor:
-            placed = _mac(IFLA_ADDRESS, peer_mac) + _u32(IFLA_NET_NS_FD, descriptor)
+        with (namespaces.NAMESPACES / peer_namespace).open() as target:
+            placed = _mac(IFLA_ADDRESS, peer_mac) + _u32(IFLA_NET_NS_FD, target.fileno())
             settings = attribute(VETH_INFO_PEER, _link(peer) + size + placed)
             self._add_link(_link(name) + size, b"veth", settings)
 
@@ -166,8 +166,10 @@ class Netlink:
 
     def move_link(self, name: str, namespace: str) -> None:
         """Move a device to another namespace."""
-        with _open_namespace(namespace) as descriptor:
-            self._socket.request(RTM_LINK + SET, _link(name) + _u32(IFLA_NET_NS_FD, descriptor))
+        with (namespaces.NAMESPACES / namespace).open() as target:
+            self._socket.request(
+                RTM_LINK + SET, _link(name) + _u32(IFLA_NET_NS_FD, target.fileno())
+            )
 
     def set_up(self, name: str, *, mtu: int = 0) -> None:
         """Bring a device up."""
@@ -411,12 +413,6 @@ def _number(has: dict[int, bytes], kind: int) -> int:
 def _address(has: dict[int, bytes], kind: int) -> str:
     value = has.get(kind)
     return socket.inet_ntop(AF_INET if len(value) == 4 else AF_INET6, value) if value else ""
-
-
-@contextmanager
-def _open_namespace(name: str) -> Iterator[int]:
-    with (namespaces.NAMESPACES / name).open() as file:
-        yield file.fileno()
 
 
 @contextmanager

@@ -63,7 +63,6 @@ from cluster.network.probe import ProbeNetwork
 from cluster.network.stored_state import EngineEndpoint, StoredState
 from cluster.network.underlay import Underlay
 from cluster.network.underlay_plan import (
-    all_networks,
     encrypted_networks,
     inner_order,
     inner_view,
@@ -164,7 +163,7 @@ class NodeNetwork:
             self._ingress.remove()
             self._ingress = None
         self._attempt(HOST, lambda: self.guards.follow(view, None if ingress else ()))
-        for network_id in self._overlays.keys() - {network.id for network in all_networks(view)}:
+        for network_id in self._overlays.keys() - {network.id for network in view.all_networks}:
             self._attempt(network_id, lambda i=network_id: self._remove_network(i))
         if problem := self._problems.pop(_UNDERLAY, ""):
             self._problems.update(dict.fromkeys(encrypted or [HOST], problem))
@@ -545,7 +544,7 @@ class NodeNetwork:
         return found
 
     def _network(self, network_id: str) -> NetworkView:
-        for network in all_networks(self.state.view) if self.state.view else ():
+        for network in self.state.view.all_networks if self.state.view else ():
             if network.id == network_id:
                 return network
         raise NotFound(f"network {network_id} is not on this node")

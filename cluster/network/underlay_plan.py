@@ -41,14 +41,9 @@ class UnderlayPlan(msgspec.Struct, frozen=True, kw_only=True):
     next_keys: Mapping[bytes, bytes]
 
 
-def all_networks(view: NodeView) -> tuple[NetworkView, ...]:
-    """Return the networks of a view, the ingress network too."""
-    return view.networks if view.ingress is None else (*view.networks, view.ingress.network)
-
-
 def encrypted_networks(view: NodeView) -> Iterator[NetworkView]:
     """Yield the encrypted networks of a view, the ingress network too."""
-    return (network for network in all_networks(view) if is_encrypted(network.vni))
+    return (network for network in view.all_networks if is_encrypted(network.vni))
 
 
 def plan_underlay(view: NodeView, mtu: int) -> UnderlayPlan:

@@ -24,7 +24,6 @@ from cluster.replication.role_changes import (
     Wait,
     next_step,
 )
-from cluster.store.change import Change
 from cluster.store.transaction import ClusterStore, Subscription, Transaction
 from cluster.task_group import TaskGroup, wait_at_most
 
@@ -114,16 +113,9 @@ class RoleManager:
 
 async def _watch(feed: Subscription, changed: asyncio.Event) -> None:
     async for committed in feed:
-        if any(_may_concern(change) for change in committed.changes):
+        nodes = (change.item for change in committed.changes if isinstance(change.item, Node))
+        if any("manager" in (one.spec.role, one.role) or one.manager_status for one in nodes):
             changed.set()
-
-
-def _may_concern(change: Change) -> bool:
-    """Whether a role may have to change; most changes of workers cannot."""
-    node = change.item
-    return isinstance(node, Node) and (
-        node.spec.role != "worker" or node.role != "worker" or node.manager_status is not None
-    )
 
 
 def _become_manager(tx: Transaction, node_id: NodeId) -> None:

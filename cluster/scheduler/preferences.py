@@ -59,7 +59,7 @@ class GroupPicker:
         self.counts = counts
         self._group = group
         self._choices: list[NodePicker] = []
-        self._root = self.enter(tree, ())
+        self.pick = self.enter(tree, ()).pick
 
     def __enter__(self) -> GroupPicker:
         return self
@@ -67,10 +67,6 @@ class GroupPicker:
     def __exit__(self, *_: object) -> None:
         for choice in self._choices:
             choice.close()
-
-    def pick(self, accepts: Accepts) -> NodeLoad | None:
-        """Return a node that accepts the next task; the caller counts the task there at once."""
-        return self._root.pick(accepts)
 
     def enter(self, tree: Tree, path: Path) -> BranchPicker | NodePicker:
         """Return the picker for a part of the tree."""

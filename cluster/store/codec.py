@@ -6,17 +6,12 @@ may have members that this version would ignore, and the managers' states would 
 decides which one is written.
 """
 
-import functools
-from typing import TypeVar
-
 import msgspec
 
 from cluster.model.spec_struct import ObjectStruct
 from cluster.store.change import Change, Created, LogEntry, StoredObject
 from cluster.store.formats import NEWEST_FORMAT, format_of
 from cluster.store.state import ClusterState
-
-T = TypeVar("T")
 
 
 class NewerFormat(ValueError):
@@ -28,18 +23,9 @@ class _Snapshot(ObjectStruct, frozen=True, kw_only=True, gc=False):
     objects: tuple[StoredObject, ...]
 
 
-_encoder = msgspec.msgpack.Encoder()
-
-
-@functools.cache
-def _decoder(kind: type[T]) -> msgspec.msgpack.Decoder[T]:
-    """Return the decoder of a type; workers need none, and to make one takes a while."""
-    return msgspec.msgpack.Decoder(kind)
-
-
 def encode_entry(changes: tuple[Change, ...], state: ClusterState) -> bytes:
     """Encode a log entry, in the format of the state after it."""
-    return bytes((format_of(state),)) + _encoder.encode(LogEntry(changes=changes))
+    return bytes((format_of(state),)) + msgspec.msgpack.encode(LogEntry(changes=changes))
 
 
 def decode_entry(data: bytes) -> tuple[Change, ...]:
@@ -49,14 +35,13 @@ def decode_entry(data: bytes) -> tuple[Change, ...]:
         NewerFormat: a newer version has written it.
         ValueError: the data is damaged.
     """
-    entry: LogEntry = _decoder(LogEntry).decode(_body(data))
-    return entry.changes
+    return msgspec.msgpack.decode(_body(data), type=LogEntry).changes
 
 
 def encode_snapshot(state: ClusterState) -> bytes:
     """Encode the whole state."""
     snapshot = _Snapshot(revision=state.revision, objects=tuple(state.everything()))
-    return bytes((format_of(state),)) + _encoder.encode(snapshot)
+    return bytes((format_of(state),)) + msgspec.msgpack.encode(snapshot)
 
 
 def decode_snapshot(data: bytes) -> ClusterState:
@@ -66,7 +51,7 @@ def decode_snapshot(data: bytes) -> ClusterState:
         NewerFormat: a newer version has written it.
         ValueError: the data is damaged.
     """
-    snapshot: _Snapshot = _decoder(_Snapshot).decode(_body(data))
+    snapshot = msgspec.msgpack.decode(_body(data), type=_Snapshot)
     changes = (Created(item) for item in snapshot.objects)
     return ClusterState().preview(changes, snapshot.revision)
 

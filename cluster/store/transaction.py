@@ -76,14 +76,9 @@ class Transaction:
         self.revision = base.revision + 1  # of the state after the commit
         self.guard: Callable[[Service], None] = lambda _: None  # may refuse each new spec
         self._base = base
-        self._state = base
+        self.state = base  # with the changes so far
         self._format = format_of(base)
         self._changes: dict[tuple[type, str], Change] = {}
-
-    @property
-    def state(self) -> ClusterState:
-        """The state with this transaction's changes."""
-        return self._state
 
     @property
     def changes(self) -> tuple[Change, ...]:
@@ -96,7 +91,7 @@ class Transaction:
         Raises:
             AlreadyExists: an object of its kind has this ID or name.
         """
-        if item.id in self._state.table_of(item):
+        if item.id in self.state.table_of(item):
             raise AlreadyExists(f"object {item.id} already exists")
         self._check_name(item)
         if isinstance(item, Service):
@@ -138,7 +133,7 @@ class Transaction:
         `create` and `update` call it for each new spec. Commands call it too, once they know which
         services of the stack are `leaving`.
         """
-        for one in self._state.admission:
+        for one in self.state.admission:
             one.check(self, spec, leaving)
 
     def delete(self, item: StoredObject) -> None:
@@ -166,7 +161,7 @@ class Transaction:
         return msgspec.structs.replace(service, follows_storage=has_mounts)
 
     def _stored(self, item: StoredObject) -> Any:
-        found = self._state.table_of(item).get(item.id)
+        found = self.state.table_of(item).get(item.id)
         if found is None:
             raise NotFound(f"{type(item).__name__.lower()} {item.id} not found")
         return found
@@ -174,7 +169,7 @@ class Transaction:
     def _check_name(self, item: StoredObject) -> None:
         if not isinstance(item, Service | Network | Secret | Config):
             return
-        table: Any = self._state.table_of(item)
+        table: Any = self.state.table_of(item)
         for other in table.find("name", item.spec.name.lower()):
             if other.id != item.id:
                 raise AlreadyExists(f"{_TAKEN[type(item)]} {item.spec.name} already exists")
@@ -186,7 +181,7 @@ class Transaction:
             return item
         if self._format < NEWEST_FORMAT and (added := max(additions_in(item), default=None)):
             use_format(self, *added)
-        if isinstance(item, Cluster) and (now := self._state.cluster) is not None:
+        if isinstance(item, Cluster) and (now := self.state.cluster) is not None:
             return msgspec.structs.replace(
                 item, stored_format=now.stored_format, format_reason=now.format_reason
             )
@@ -194,7 +189,7 @@ class Transaction:
 
     def _record(self, change: Change) -> None:
         key = (type(change.item), change.item.id)
-        self._state = self._state.preview((change,), self._base.revision)
+        self.state = self.state.preview((change,), self._base.revision)
         earlier = self._changes.get(key)
         match earlier, change:
             case Created(), Updated():

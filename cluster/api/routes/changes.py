@@ -7,6 +7,7 @@ can be seen while there is none.
 
 import asyncio
 from collections.abc import Mapping
+from functools import partial
 from typing import Final
 
 import msgspec
@@ -28,7 +29,6 @@ from cluster.api.routing import Routes
 from cluster.api.viewers import NOTHING_SEEN, Seen, TaskChanges, task_changes
 from cluster.model.ids import NodeId
 from cluster.model.service import Service
-from cluster.model.task import Task
 from cluster.store.state import ClusterState
 
 ROUTES = Routes()
@@ -54,7 +54,11 @@ async def show_changes(api: RequestContext, request: ApiRequest) -> web.StreamRe
     while True:
         state = api.state
         tasks = task_changes(before.state if before else None, state)
-        seen = _seen(api, state, before, tasks)
+        nodes = {
+            one.id: encoded_node(api, one, node_overview_json, _VARIANT) for one in state.nodes
+        }
+        has_leader = api.node.leader_id() is not None
+        seen = Seen(state, has_leader, nodes, _services(api, state, before, tasks))
         news = _news(api, before, seen, tasks)
         if before is None or news or api.clock.monotonic_s() >= ends_at_s:
             break
@@ -87,27 +91,12 @@ def _news(
     return {
         "Nodes": json_list(nodes),
         "Services": json_list(services),
-        "Tasks": json_list(_task(api, task) for task in tasks.changed),
+        "Tasks": json_list(
+            api.json_cache.encode(one, partial(task_overview_json, one), _VARIANT)
+            for one in tasks.changed
+        ),
         "Removed": msgspec.json.encode(gone),
     }
-
-
-def _seen(
-    api: RequestContext, state: ClusterState, before: Seen | None, tasks: TaskChanges
-) -> Seen:
-    """Return what there is to see now, made from `before` where nothing has changed."""
-    return Seen(
-        state=state,
-        has_leader=api.node.leader_id() is not None,
-        nodes={
-            node.id: encoded_node(api, node, node_overview_json, _VARIANT) for node in state.nodes
-        },
-        services=_services(api, state, before, tasks),
-    )
-
-
-def _task(api: RequestContext, task: Task) -> bytes:
-    return api.json_cache.encode(task, lambda: task_overview_json(task), _VARIANT)
 
 
 def _services(

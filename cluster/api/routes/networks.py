@@ -31,7 +31,6 @@ from cluster.api.worker_networks import (
 )
 from cluster.commands.lookup import find_network
 from cluster.commands.networks import create_network, remove_network
-from cluster.engine.api_version import ApiVersion
 from cluster.errors import AlreadyExists, InvalidArgument, NotFound, PermissionDenied
 from cluster.model.ids import NetworkId
 from cluster.model.network import Network
@@ -78,7 +77,9 @@ async def inspect_network(api: RequestContext, request: ApiRequest) -> web.Strea
     if state is None and scope != "local":
         own = find_worker_network(_own_networks(api), text)
         if own is not None:
-            return await _inspect_own(api, own, request.version)
+            answer = await api.engine.request("GET", f"/networks/{quote(own.spec.name, safe='')}")
+            found = answer.json().get("Containers") if answer.status == 200 else None
+            return json_response(network_json(own, request.version) | {"Containers": found or None})
     if state is None or scope == "local":
         _check_engine_is_visible(api, text)
         return await _show_local(api, request)
@@ -124,15 +125,6 @@ async def _show_local(api: RequestContext, request: ApiRequest) -> web.StreamRes
         return await pass_through(api.engine, request)
     answer = await api.engine.request("GET", await api.engine.path_for(request.http.raw_path))
     return raw_json_response(answer.body, status=answer.status)
-
-
-async def _inspect_own(
-    api: RequestContext, network: Network, version: ApiVersion
-) -> web.StreamResponse:
-    """Show a network from a worker's view, with the containers that the local engine lists."""
-    answer = await api.engine.request("GET", f"/networks/{quote(network.spec.name, safe='')}")
-    containers = answer.json().get("Containers") if answer.status == 200 else None
-    return json_response({**network_json(network, version), "Containers": containers or None})
 
 
 @ROUTES.add("POST", "/networks/create", owner="both", audit="network create", tokens="stack")

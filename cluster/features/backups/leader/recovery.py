@@ -177,10 +177,10 @@ class VolumeRecovery:
     async def _set_aside(self) -> None:
         while True:
             for left, node in left_volumes(self._store.view()):
-                try:
+                with log.warning_on(
+                    ClusterError, event="cannot set a volume aside", volume=left.name
+                ):
                     await self._settle_left(left, node)
-                except ClusterError as error:
-                    log.warning("cannot set a volume aside", volume=left.name, error=str(error))
             await asyncio.sleep(LOOK_S)
 
     async def _settle_left(self, left: LeftVolume, node: Node) -> None:

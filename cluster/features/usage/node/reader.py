@@ -65,7 +65,10 @@ class UsageReader:
         """Read below `root`, in which are ``proc`` and ``sys``; `uptime` as `uptime_s`."""
         self._root = str(root).rstrip("/")
         self._uptime = uptime
-        self._host = HostReader(root)
+        self._proc = f"{self._root}/proc"
+        self._devices = root / "sys/class/net"
+        self._is_hardware: dict[str, bool] = {}
+        self._device_of = cache(partial(_mounted_device, f"{self._proc}/self/mountinfo"))
         self._disk_name = cache(partial(_disk_name, root))
         self._mounts: dict[str, GroupMount] = {}
         self._places: dict[RunningContainer, _Place] = {}
@@ -80,8 +83,8 @@ class UsageReader:
             OSError: ``/proc`` cannot be read.
         """
         if not self._mounts:
-            self._mounts = group_mounts(read_file(f"{self._root}/proc/self/mountinfo").decode())
-        host = self._host.read(disk)
+            self._mounts = group_mounts(read_file(f"{self._proc}/self/mountinfo").decode())
+        host = self._read_host(disk)
         places: dict[RunningContainer, _Place] = {}
         tasks = []
         for container in containers:
@@ -95,7 +98,7 @@ class UsageReader:
         return UsageCounters(at=now, host=host, tasks=tuple(tasks))
 
     def _find(self, container: RunningContainer, now: float) -> _Place:
-        process = f"{self._root}/proc/{container.pid}"
+        process = f"{self._proc}/{container.pid}"
         groups = read_file(f"{process}/cgroup").decode()
         if container.container_id not in groups:  # it ended while the engine was silent
             raise ProcessLookupError(f"process {container.pid} is of another container or none")
@@ -105,13 +108,12 @@ class UsageReader:
         return _Place(
             {key: self._root + directory for key, directory in directories.items()},
             now - max(age_s, 0.0),
-            Path(f"{process}/ns/net").readlink()
-            != Path(f"{self._root}/proc/self/ns/net").readlink(),
+            Path(f"{process}/ns/net").readlink() != Path(f"{self._proc}/self/ns/net").readlink(),
         )
 
     def _read_task(self, container: RunningContainer, place: _Place) -> TaskCounters:
         # the network first: if the group still exists after that, the process ID was not reused
-        devices = f"{self._root}/proc/{container.pid}/net/dev"
+        devices = f"{self._proc}/{container.pid}/net/dev"
         interfaces = device_traffic(read_file(devices)) if place.has_network else {}
         interfaces.pop("lo", None)
         group = read_group(place.directories)
@@ -128,18 +130,7 @@ class UsageReader:
             **group,
         )
 
-
-class HostReader:
-    """Reads the counters of the host; it remembers which network devices are hardware."""
-
-    def __init__(self, root: Path) -> None:
-        """Read below `root`, in which are ``proc`` and ``sys``."""
-        self._proc = f"{str(root).rstrip('/')}/proc"
-        self._devices = root / "sys/class/net"
-        self._is_hardware: dict[str, bool] = {}
-        self._device_of = cache(partial(_mounted_device, f"{self._proc}/self/mountinfo"))
-
-    def read(self, disk: str) -> HostCounters:
+    def _read_host(self, disk: str) -> HostCounters:
         """Read all; `disk` is a directory on the disk to report, "" for none.
 
         Raises:
