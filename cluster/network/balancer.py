@@ -10,15 +10,7 @@ import socket
 from collections.abc import Collection
 
 from cluster.model.network_view import NetworkView
-from cluster.network import namespaces
-from cluster.network.balancer_rules import (
-    SERVICE,
-    UNSERVED,
-    Balancing,
-    plan_balancing,
-    render_change,
-    render_table,
-)
+from cluster.network import balancer_rules, namespaces
 from cluster.network.conntrack import Connection, Conntrack, keep_half_closed
 from cluster.network.device_names import TABLE
 from cluster.network.half_open_connections import HalfOpenConnections
@@ -34,29 +26,29 @@ class Balancer:
         with namespaces.inside(namespace):
             self._conntrack = Conntrack(socket.AF_INET6 if family == "ip6" else socket.AF_INET)
         self.half_open = HalfOpenConnections(self._conntrack)
-        self._applied: Balancing | None = None
+        self._applied: balancer_rules.Balancing | None = None
         self._changes = 0
 
     def apply(self, network: NetworkView, own_index: int) -> None:
         """Apply a view of `by_family` to the rules, then delete connections to removed tasks."""
-        wanted = plan_balancing(network, own_index)
-        added = vips_of(wanted) - vips_of(self._applied or Balancing())
+        wanted = balancer_rules.plan_balancing(network, own_index)
+        added = vips_of(wanted) - vips_of(self._applied or balancer_rules.Balancing())
         self._changes += 1
         turn = f"{own_index} {self._changes}"
         if self._applied is None:
             # without virtual addresses there is no table, which would cost connection tracking
             if wanted.chains or self._nftables.has_table(self._family, TABLE):
-                self._nftables.run(render_table(wanted, network.gateway, turn))
+                self._nftables.run(balancer_rules.render_table(wanted, network.gateway, turn))
                 keep_half_closed(self._namespace)
                 self._applied = wanted
                 vips = {service.vip for service in network.services}  # the counter starts anew
                 self._conntrack.delete_if(lambda flow: was_refused(flow, vips))
-        elif text := render_change(self._applied, wanted, turn, self._family):
+        elif text := balancer_rules.render_change(self._applied, wanted, turn, self._family):
             self._applied = None  # until the change has succeeded
             self._nftables.run(text)
             self._applied = wanted
         # The counter saves a listing, for which the kernel walks through all namespaces' entries.
-        if added and self._nftables.counter(self._family, TABLE, UNSERVED):
+        if added and self._nftables.counter(self._family, TABLE, balancer_rules.UNSERVED):
             self._conntrack.delete_if(lambda flow: was_refused(flow, added))
         if self.half_open.follow(network.tasks):
             self._conntrack.delete_if(self._is_stale)
@@ -73,7 +65,7 @@ class Balancer:
         """Return the number of connections to each service with tasks, by its ID."""
         counted = self._nftables.counters(self._family, TABLE)
         chains = self._applied.chains if self._applied is not None else {}
-        return {name.removeprefix(SERVICE): counted.get(name, 0) for name in chains}
+        return {name.removeprefix(balancer_rules.SERVICE): counted.get(name, 0) for name in chains}
 
     def close(self) -> None:
         """Close all sockets and leave the rules in place."""
@@ -89,7 +81,7 @@ class Balancer:
         return self.half_open.has_ended(task) or (is_udp and not self.half_open.is_serving(task))
 
 
-def vips_of(balancing: Balancing) -> frozenset[str]:
+def vips_of(balancing: balancer_rules.Balancing) -> frozenset[str]:
     """Return the virtual addresses that have backends."""
     return frozenset(vip for chain in balancing.chains.values() for _, vip in chain.entries)
 

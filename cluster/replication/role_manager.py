@@ -12,18 +12,8 @@ from cluster.errors import FailedPrecondition, NotLeader, Unavailable
 from cluster.log import log
 from cluster.model.ids import NodeId
 from cluster.model.node import ManagerStatus, Node
+from cluster.replication import role_changes
 from cluster.replication.driver import Driver
-from cluster.replication.role_changes import (
-    BecomeManager,
-    BecomeWorker,
-    ChangeMembers,
-    Group,
-    Step,
-    TransferLeadership,
-    UpdateAddress,
-    Wait,
-    next_step,
-)
 from cluster.store.transaction import ClusterStore, Subscription, Transaction
 from cluster.task_group import TaskGroup, wait_at_most
 
@@ -34,9 +24,9 @@ IDLE_INTERVAL_S: Final = 5.0
 """The polling interval while there is nothing to do."""
 
 
-def group_of(raft: Driver) -> Group:
+def group_of(raft: Driver) -> role_changes.Group:
     """Return the current state of the group."""
-    return Group(
+    return role_changes.Group(
         own_id=raft.raft_id,
         conf=raft.conf,
         reachable=raft.tracker.reachable(),
@@ -69,11 +59,11 @@ class RoleManager:
 
     async def _advance(self) -> float:
         """Carry out the next step, if there is one; return how long to wait for a change."""
-        step = next_step(self._store.view(), group_of(self._raft))
+        step = role_changes.next_step(self._store.view(), group_of(self._raft))
         if step is None:
             self._log_waiting("")
             return IDLE_INTERVAL_S
-        if isinstance(step, Wait):
+        if isinstance(step, role_changes.Wait):
             self._log_waiting(step.reason)
             return POLL_INTERVAL_S
         try:
@@ -84,24 +74,24 @@ class RoleManager:
             self._log_waiting(str(error))
             return POLL_INTERVAL_S
         # An election takes some time; all other steps take effect at once.
-        return POLL_INTERVAL_S if isinstance(step, TransferLeadership) else 0.0
+        return POLL_INTERVAL_S if isinstance(step, role_changes.TransferLeadership) else 0.0
 
-    async def _carry_out(self, step: Step) -> None:
+    async def _carry_out(self, step: role_changes.Step) -> None:
         match step:
-            case BecomeManager(node_id=node_id):
+            case role_changes.BecomeManager(node_id=node_id):
                 await self._store.update(lambda tx: _become_manager(tx, node_id))
                 log.info("node promoted", node=node_id)
-            case BecomeWorker(node_id=node_id):
+            case role_changes.BecomeWorker(node_id=node_id):
                 await self._store.update(lambda tx: _become_worker(tx, node_id))
                 log.info("node demoted", node=node_id)
-            case UpdateAddress(node_id=node_id):
+            case role_changes.UpdateAddress(node_id=node_id):
                 await self._store.update(lambda tx: _update_address(tx, node_id))
-            case ChangeMembers(conf=conf):
+            case role_changes.ChangeMembers(conf=conf):
                 await self._raft.change_members(conf)
-            case TransferLeadership(to=to):
+            case role_changes.TransferLeadership(to=to):
                 log.info("transferring leadership", to=to)
                 self._raft.transfer_leadership(to)
-            case Wait():
+            case role_changes.Wait():
                 pass
 
     def _log_waiting(self, reason: str) -> None:

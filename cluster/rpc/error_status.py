@@ -9,51 +9,36 @@ from typing import Final
 
 import grpc
 
-from cluster.errors import (
-    AlreadyExists,
-    ClusterError,
-    Contested,
-    FailedPrecondition,
-    InvalidArgument,
-    NotFound,
-    NotLeader,
-    NotManager,
-    OutOfSequence,
-    PermissionDenied,
-    Superseded,
-    Unauthenticated,
-    Unavailable,
-    Unimplemented,
-)
+from cluster import errors
 
 KIND_KEY: Final = "stackyard-error"
 LEADER_KEY: Final = "stackyard-leader"
 
-_CODES: Final[dict[type[ClusterError], grpc.StatusCode]] = {
-    InvalidArgument: grpc.StatusCode.INVALID_ARGUMENT,
-    FailedPrecondition: grpc.StatusCode.FAILED_PRECONDITION,
-    Superseded: grpc.StatusCode.FAILED_PRECONDITION,
-    Contested: grpc.StatusCode.FAILED_PRECONDITION,
-    NotFound: grpc.StatusCode.NOT_FOUND,
-    AlreadyExists: grpc.StatusCode.ALREADY_EXISTS,
-    PermissionDenied: grpc.StatusCode.PERMISSION_DENIED,
-    Unauthenticated: grpc.StatusCode.UNAUTHENTICATED,
-    Unimplemented: grpc.StatusCode.UNIMPLEMENTED,
-    OutOfSequence: grpc.StatusCode.ABORTED,
-    Unavailable: grpc.StatusCode.UNAVAILABLE,
-    NotManager: grpc.StatusCode.UNAVAILABLE,
-    NotLeader: grpc.StatusCode.UNAVAILABLE,
+_CODES: Final[dict[type[errors.ClusterError], grpc.StatusCode]] = {
+    errors.InvalidArgument: grpc.StatusCode.INVALID_ARGUMENT,
+    errors.FailedPrecondition: grpc.StatusCode.FAILED_PRECONDITION,
+    errors.Superseded: grpc.StatusCode.FAILED_PRECONDITION,
+    errors.Contested: grpc.StatusCode.FAILED_PRECONDITION,
+    errors.NotFound: grpc.StatusCode.NOT_FOUND,
+    errors.AlreadyExists: grpc.StatusCode.ALREADY_EXISTS,
+    errors.PermissionDenied: grpc.StatusCode.PERMISSION_DENIED,
+    errors.Unauthenticated: grpc.StatusCode.UNAUTHENTICATED,
+    errors.Unimplemented: grpc.StatusCode.UNIMPLEMENTED,
+    errors.OutOfSequence: grpc.StatusCode.ABORTED,
+    errors.Unavailable: grpc.StatusCode.UNAVAILABLE,
+    errors.NotManager: grpc.StatusCode.UNAVAILABLE,
+    errors.NotLeader: grpc.StatusCode.UNAVAILABLE,
 }
 _KINDS: Final = {kind.__name__: kind for kind in _CODES}
 _BY_CODE: Final = {
     code: kind
     for kind, code in _CODES.items()
-    if kind not in {NotManager, NotLeader, Superseded, Contested}
+    if kind not in {errors.NotManager, errors.NotLeader, errors.Superseded, errors.Contested}
 }
 _NO_CONNECTION: Final = "failed to connect"  # gRPC has no code of its own for it
 
 
-class LeaderRedirect(NotLeader):
+class LeaderRedirect(errors.NotLeader):
     """The manager is not the leader; `leader_addr` (host:port) is, "" if it knows none."""
 
     def __init__(self, message: str, leader_addr: str) -> None:
@@ -62,35 +47,35 @@ class LeaderRedirect(NotLeader):
         self.leader_addr = leader_addr
 
 
-class NotConnected(Unavailable):
+class NotConnected(errors.Unavailable):
     """The connection could not be opened, so the request was not sent."""
 
 
-class DeadlineExceeded(Unavailable):
+class DeadlineExceeded(errors.Unavailable):
     """The connection is open, but there was no response within the timeout."""
 
 
-def kind_of(error: ClusterError) -> str:
+def kind_of(error: errors.ClusterError) -> str:
     """Return the name of an error's kind on the wire."""
     return _kind(error).__name__
 
 
-def code_of(error: ClusterError) -> grpc.StatusCode:
+def code_of(error: errors.ClusterError) -> grpc.StatusCode:
     """Return the gRPC status code of an error."""
     return _CODES[_kind(error)]
 
 
-def error_of_kind(kind: str, message: str, leader_addr: str) -> ClusterError | None:
+def error_of_kind(kind: str, message: str, leader_addr: str) -> errors.ClusterError | None:
     """Return an error of the kind with that name, None if this version does not know it."""
     known = _KINDS.get(kind)
     if known is None:
         return None
-    if known is NotLeader:
+    if known is errors.NotLeader:
         return LeaderRedirect(message, leader_addr)
-    return OutOfSequence() if known is OutOfSequence else known(message)
+    return errors.OutOfSequence() if known is errors.OutOfSequence else known(message)
 
 
-def error_of_call(error: grpc.aio.AioRpcError, addr: str) -> ClusterError:
+def error_of_call(error: grpc.aio.AioRpcError, addr: str) -> errors.ClusterError:
     """Return the `ClusterError` for a failed call to the manager at `addr`."""
     details = error.details() or error.code().name
     metadata = {str(k): str(v) for k, v in error.trailing_metadata() or ()}
@@ -102,10 +87,14 @@ def error_of_call(error: grpc.aio.AioRpcError, addr: str) -> ClusterError:
     if error.code() is grpc.StatusCode.UNAVAILABLE:
         if details.startswith(_NO_CONNECTION):
             return NotConnected(f"manager {addr} cannot be reached: {details}")
-        return Unavailable(f"manager {addr} cannot be reached: {details}")
-    kind = _BY_CODE.get(error.code(), Unavailable)
-    return OutOfSequence() if kind is OutOfSequence else kind(f"manager {addr}: {details}")
+        return errors.Unavailable(f"manager {addr} cannot be reached: {details}")
+    kind = _BY_CODE.get(error.code(), errors.Unavailable)
+    return (
+        errors.OutOfSequence()
+        if kind is errors.OutOfSequence
+        else kind(f"manager {addr}: {details}")
+    )
 
 
-def _kind(error: ClusterError) -> type[ClusterError]:
-    return next((kind for kind in type(error).__mro__ if kind in _CODES), Unavailable)
+def _kind(error: errors.ClusterError) -> type[errors.ClusterError]:
+    return next((kind for kind in type(error).__mro__ if kind in _CODES), errors.Unavailable)

@@ -13,26 +13,14 @@ from cluster.ca.identity import identity_of
 from cluster.ca.join_token import is_root_of, parse_join_token
 from cluster.errors import InvalidArgument, PermissionDenied, Unauthenticated, Unavailable
 from cluster.model.node import Availability
+from cluster.rpc import join_messages
 from cluster.rpc.error_status import LeaderRedirect, error_of_kind
-from cluster.rpc.join_messages import (
-    RESPONSES,
-    ErrorResponse,
-    GetRootCa,
-    InvalidFrame,
-    IssueCertificate,
-    IssuedResponse,
-    JoinRequest,
-    JoinResponse,
-    RootCaResponse,
-    read_frame,
-    write_frame,
-)
 from cluster.rpc.settings import JOIN_SERVER_NAME
 from cluster.rpc.tls_context import client_context, unverified_client_context
 from cluster.store.formats import NEWEST_FORMAT
 from cluster.task_group import unavailable_after
 
-Response = TypeVar("Response", bound=JoinResponse)
+Response = TypeVar("Response", bound=join_messages.JoinResponse)
 
 _REDIRECTS: Final = 3
 _TIMEOUT_S: Final = 10.0
@@ -49,7 +37,9 @@ async def fetch_root_ca(addr: str, token: str) -> str:
         Unavailable: it cannot be reached.
     """
     parsed = parse_join_token(token)
-    response = await _send(addr, unverified_client_context(), GetRootCa(), RootCaResponse)
+    response = await _send(
+        addr, unverified_client_context(), join_messages.GetRootCa(), join_messages.RootCaResponse
+    )
     if not is_root_of(parsed, response.root_ca_pem):
         raise Unauthenticated(
             f"the manager at {addr} is of another cluster than the token: the digest of its root"
@@ -88,7 +78,7 @@ async def request_certificate(
         Unauthenticated: the manager's certificate is not valid in the cluster.
         Unavailable: it cannot be reached, or there were too many failed attempts.
     """
-    request = IssueCertificate(
+    request = join_messages.IssueCertificate(
         token=token.strip(),
         csr_pem=csr_pem,
         availability=availability,
@@ -99,7 +89,7 @@ async def request_certificate(
     context = client_context(root_ca_pem)
     for _ in range(_REDIRECTS):
         try:
-            return (await _send(addr, context, request, IssuedResponse)).certificate
+            return (await _send(addr, context, request, join_messages.IssuedResponse)).certificate
         except LeaderRedirect as error:
             if not (addr := error.leader_addr):
                 raise
@@ -107,7 +97,7 @@ async def request_certificate(
 
 
 async def _send(
-    addr: str, context: ssl.SSLContext, request: JoinRequest, expected: type[Response]
+    addr: str, context: ssl.SSLContext, request: join_messages.JoinRequest, expected: type[Response]
 ) -> Response:
     """Return the manager's response, or raise the error that it sends."""
     late = f"the manager at {addr} did not respond within {_TIMEOUT_S:.0f} s"
@@ -115,7 +105,7 @@ async def _send(
         _TIMEOUT_S, f"{late}: check the address, the port and firewalls between"
     ):
         response = await _exchange(addr, context, request)
-    if isinstance(response, ErrorResponse):
+    if isinstance(response, join_messages.ErrorResponse):
         error = error_of_kind(response.kind, response.message, response.leader_addr)
         raise error or Unavailable(f"the manager at {addr} refused the request: {response.message}")
     if not isinstance(response, expected):
@@ -123,7 +113,9 @@ async def _send(
     return response
 
 
-async def _exchange(addr: str, context: ssl.SSLContext, request: JoinRequest) -> JoinResponse:
+async def _exchange(
+    addr: str, context: ssl.SSLContext, request: join_messages.JoinRequest
+) -> join_messages.JoinResponse:
     host, port = split_addr(addr)
     try:
         reader, writer = await asyncio.open_connection(
@@ -143,9 +135,9 @@ async def _exchange(addr: str, context: ssl.SSLContext, request: JoinRequest) ->
     try:
         if context.verify_mode is ssl.CERT_REQUIRED:
             _check_is_manager(writer, addr)
-        await write_frame(writer, request)
-        return await read_frame(reader, RESPONSES)
-    except (OSError, InvalidFrame) as error:
+        await join_messages.write_frame(writer, request)
+        return await join_messages.read_frame(reader, join_messages.RESPONSES)
+    except (OSError, join_messages.InvalidFrame) as error:
         raise Unavailable(f"the exchange with the manager at {addr} failed: {error}") from error
     finally:
         writer.close()

@@ -17,22 +17,10 @@ from cluster.ca.issuer import CertificateIssuer
 from cluster.clock import Clock
 from cluster.errors import ClusterError, InvalidArgument, NotLeader, Unavailable
 from cluster.log import log
+from cluster.rpc import join_messages
 from cluster.rpc.attempt_limit import AttemptLimit
 from cluster.rpc.connection_limit import UnauthenticatedClient
 from cluster.rpc.error_status import LeaderRedirect, kind_of
-from cluster.rpc.join_messages import (
-    REQUESTS,
-    ErrorResponse,
-    GetRootCa,
-    InvalidFrame,
-    IssueCertificate,
-    IssuedResponse,
-    JoinRequest,
-    JoinResponse,
-    RootCaResponse,
-    read_frame,
-    write_frame,
-)
 from cluster.rpc.tls_context import server_context
 
 _TIMEOUT_S: Final = 20.0
@@ -81,28 +69,34 @@ class JoinServer:
                 )
                 client.responded()
                 with closing(asyncio.StreamWriter(transport, protocol, reader, loop)) as writer:
-                    request = await read_frame(reader, REQUESTS)
+                    request = await join_messages.read_frame(reader, join_messages.REQUESTS)
                     client.received()
-                    await write_frame(writer, await self._respond(request, address))
+                    await join_messages.write_frame(writer, await self._respond(request, address))
                 await writer.wait_closed()
-        except (InvalidFrame, ssl.SSLError, OSError, TimeoutError) as error:
+        except (join_messages.InvalidFrame, ssl.SSLError, OSError, TimeoutError) as error:
             log.debug("connection of a joining node failed", peer=address, error=str(error))
 
-    async def _respond(self, request: JoinRequest, address: str) -> JoinResponse:
+    async def _respond(
+        self, request: join_messages.JoinRequest, address: str
+    ) -> join_messages.JoinResponse:
         try:
             match request:
-                case GetRootCa():
-                    return RootCaResponse(root_ca_pem=self._issuer.root_ca_pem())
-                case IssueCertificate():
+                case join_messages.GetRootCa():
+                    return join_messages.RootCaResponse(root_ca_pem=self._issuer.root_ca_pem())
+                case join_messages.IssueCertificate():
                     return await self._admit(request, address)
         except ClusterError as error:
             leader = ""
             if isinstance(error, NotLeader):
                 known = error.leader_addr if isinstance(error, LeaderRedirect) else ""
                 leader = known or self._leader_addr()
-            return ErrorResponse(kind=kind_of(error), message=str(error), leader_addr=leader)
+            return join_messages.ErrorResponse(
+                kind=kind_of(error), message=str(error), leader_addr=leader
+            )
 
-    async def _admit(self, request: IssueCertificate, address: str) -> JoinResponse:
+    async def _admit(
+        self, request: join_messages.IssueCertificate, address: str
+    ) -> join_messages.JoinResponse:
         now_s = self._clock.monotonic_s()
         wait_s = self._limit.wait_s(address, now_s)
         if wait_s > 0:
@@ -124,4 +118,4 @@ class JoinServer:
             raise
         self._limit.succeeded(address)
         log.info("node admitted", node=issued.node_id, peer=address)
-        return IssuedResponse(certificate=issued)
+        return join_messages.IssuedResponse(certificate=issued)

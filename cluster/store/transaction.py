@@ -35,7 +35,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager
 from typing import Any, Final, Protocol, TypeVar
 
-import msgspec
+from msgspec.structs import replace
 
 from cluster.errors import AlreadyExists, NotFound, OutOfSequence
 from cluster.model.attachment import Attachment
@@ -98,7 +98,7 @@ class Transaction:
             item = self._admitted(item)
         item = self._in_format(item)
         meta = Meta(version=self.revision, created_at=self.now, updated_at=self.now)
-        self._record(Created(msgspec.structs.replace(item, meta=meta)))
+        self._record(Created(replace(item, meta=meta)))
 
     def update(self, item: StoredObject, *, expected_version: int | None = None) -> None:
         """Replace an object; an equal one changes nothing.
@@ -119,13 +119,13 @@ class Transaction:
             item = self._admitted(item)
         item = self._in_format(item)
         is_users = expected_version is not None
-        if not is_users and msgspec.structs.replace(item, meta=old.meta) == old:
+        if not is_users and replace(item, meta=old.meta) == old:
             return
         self._check_name(item)
         is_new = is_users or _users_could_conflict(old, item)
         version = self.revision if is_new else old.meta.version
         meta = Meta(version=version, created_at=old.meta.created_at, updated_at=self.now)
-        self._record(Updated(msgspec.structs.replace(item, meta=meta)))
+        self._record(Updated(replace(item, meta=meta)))
 
     def admit(self, spec: ServiceSpec, leaving: Leaving = ()) -> None:
         """Run the checks of features on a spec, and raise what they raise.
@@ -158,7 +158,7 @@ class Transaction:
         self.guard(service)
         self.admit(service.spec, None)
         has_mounts = bool(all_mounts(service.spec.task_template))
-        return msgspec.structs.replace(service, follows_storage=has_mounts)
+        return replace(service, follows_storage=has_mounts)
 
     def _stored(self, item: StoredObject) -> Any:
         found = self.state.table_of(item).get(item.id)
@@ -182,9 +182,7 @@ class Transaction:
         if self._format < NEWEST_FORMAT and (added := max(additions_in(item), default=None)):
             use_format(self, *added)
         if isinstance(item, Cluster) and (now := self.state.cluster) is not None:
-            return msgspec.structs.replace(
-                item, stored_format=now.stored_format, format_reason=now.format_reason
-            )
+            return replace(item, stored_format=now.stored_format, format_reason=now.format_reason)
         return item
 
     def _record(self, change: Change) -> None:

@@ -54,7 +54,7 @@ async def show_changes(api: RequestContext, request: ApiRequest) -> web.StreamRe
     while True:
         state = api.state
         tasks = task_changes(before.state if before else None, state)
-        nodes = {
+        nodes: dict[str, bytes] = {
             one.id: encoded_node(api, one, node_overview_json, _VARIANT) for one in state.nodes
         }
         has_leader = api.node.leader_id() is not None
