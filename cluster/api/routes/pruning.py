@@ -136,7 +136,8 @@ def _until(filters: Filters, now: Timestamp) -> Timestamp | None:
     if re.fullmatch(r"[0-9]{1,12}(\.[0-9]+)?", text):
         return Timestamp(int(float(text) * SECOND_NS))
     if re.fullmatch(r"(?:[0-9]{1,12}(?:\.[0-9]+)?[hms])+", text):
-        spans = (one.groups() for one in re.finditer(r"([0-9.]++)([hms])", text))
+        parts = re.split("([hms])", text)  # numbers and units in turn, and nothing after the last
+        spans = zip(parts[:-1:2], parts[1::2], strict=True)
         return Timestamp(now - sum(int(float(n) * _UNITS_NS[unit]) for n, unit in spans))
     raise InvalidArgument(
         f"filters: until: {text!r} is neither a duration such as 24h nor seconds since 1970"
