@@ -1,4 +1,4 @@
-"""Prints a remote token with the managers' addresses, and opens their firewalls for it.
+"""Prints a remote token with the managers' addresses, opens their firewalls, and tries it.
 
 `stack.engine.endpoint` reads the text: ``stk_ID_SECRET.FINGERPRINT@HOST+HOST``.
 """
@@ -7,10 +7,12 @@ import ipaddress
 
 from stack.cli.node_hosts import open_fleet
 from stack.console.command_context import print_warnings
+from stack.console.remembered_manager import FollowingClient
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.well_known import TOKEN_PORT
+from stack.errors import StackError
 from stack.hosts.destination import address_of, remembered_destination
 from stack.hosts.steps import open_token_port
 
@@ -21,7 +23,8 @@ def hand_out(client: EngineClient, made: Json) -> None:
     logins = [one.host for one in map(remembered_destination, managers) if one]
     known = dict.fromkeys(filter(None, [*filter(_is_public, logins), *map(address_of, managers)]))
     hosts = made["Addresses"] or known
-    say(f"{made['Token']}.{made['Fingerprint']}@{'+'.join(hosts)}")
+    text = f"{made['Token']}.{made['Fingerprint']}@{'+'.join(hosts)}"
+    say(text)
     if not made["Addresses"] and not any(map(_is_public, hosts)):
         remedy = "for a hosted runner, replace them after the @ with public ones"
         print_warnings([f"the managers' addresses are private: {remedy}"])
@@ -38,6 +41,12 @@ def hand_out(client: EngineClient, made: Json) -> None:
         f" provider's firewall{by_hand}.\nStore the token as the pipeline's secret STACK_TOKEN.",
         err=True,
     )
+    try:
+        with FollowingClient.at(None, text) as pipeline:
+            pipeline.request("GET", "/_ping")
+    except StackError as error:
+        remedy = "check firewalls and addresses, then 'journalctl -u stackd' on a manager"
+        print_warnings([f"the token does not work from here yet ({remedy}): {error}"])
 
 
 def _is_public(host: str) -> bool:

@@ -61,7 +61,7 @@ def token() -> None:
     "--remote",
     is_flag=True,
     help="Include the managers' addresses and key fingerprint, so that STACK_TOKEN is all that a "
-    "pipeline needs. Managers then listen on TCP port 2374, which is opened in their firewalls.",
+    "pipeline needs. Managers then listen on TCP port 2372, which is opened in their firewalls.",
 )
 @repeated_option(
     "--address HOST", "With --remote: public name or address of a manager. Repeatable.", "addresses"

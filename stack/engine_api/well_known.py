@@ -44,8 +44,8 @@ ENCRYPTION_PORT_LABEL: Final = "com.stackyard.encryption-port"
 DEFAULT_ENCRYPTION_PORT: Final = 4788
 """Beside the port of plain networks; a host's own WireGuard usually has 51820."""
 
-TOKEN_PORT: Final = 2374
-"""The TCP port on which managers accept remote tokens; 2375 and 2376 are for ``stackd --host``."""
+TOKEN_PORT: Final = 2372
+"""The TCP port on which managers accept remote tokens; 2373 to 2378 have other uses."""
 
 RETIRED_KEY_LABEL: Final = "com.stackyard.retired-key"
 """On a node: a public key for WireGuard that the node replaces if it has it."""

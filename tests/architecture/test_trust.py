@@ -137,7 +137,7 @@ CANNOT = {
             "integration/network/test_encrypted_networks.py::test_tunnel_packets_from_outside_wireguard_do_not_enter",
         ),
     },
-    "TCP 2374, the port for remote tokens, without such a token": {
+    "TCP 2372, the port for remote tokens, without such a token": {
         "read or change anything, even with a certificate or another token": (
             f"{UNIT}api/test_token_port.py::test_the_port_serves_nothing_without_a_remote_token",
             f"{UNIT}api/test_token_port.py::test_the_port_limits_clients_that_have_not_authenticated",

@@ -89,6 +89,11 @@ class Desk:
         assert PASSWORD not in done.stdout + done.stderr
         return done.stdout
 
+    def run_on_manager(self, text: str) -> str:
+        """Run a script that needs the manager's socket, and also its address in the lab."""
+        env = {"DOCKER_HOST": f"unix://{self.cluster.lab.host(MANAGER).stackd_socket}"}
+        return self.run_in(MANAGER, text, env, self.directory)
+
     def _env(self, more: Mapping[str, str]) -> dict[str, str]:
         path = f"{ROOT / '.venv/bin'}:{os.environ['PATH']}"
         return {**environment(), "PATH": path, "DOCKER_CONFIG": str(self.directory), **more}
@@ -152,7 +157,7 @@ def test_the_commands_for_pipelines_work(desk: Desk, tls: Path, tmp_path: Path) 
             desk.edit()
             text = replaced(script(block), words)
             if "token create" in block:
-                token = desk.run(text).split()[-1]
+                token = desk.run_on_manager(text).split()[-1]
             elif "tcp://" in block:
                 put = f"rm -rf /run/ci; mkdir /run/ci; cp -r {tls} /run/ci/tls; echo {token} >/run/ci/token\n"
                 env = {"DB_PASSWORD": PASSWORD}
@@ -178,7 +183,7 @@ def action(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture
 def remote_token(desk: Desk) -> Iterator[str]:
-    yield desk.run(blocks("docs/ci.md", "sh")[0]).strip()
+    yield desk.run_on_manager(blocks("docs/ci.md", "sh")[0]).strip()
     desk.run("stack token rm ci")
 
 

@@ -359,7 +359,7 @@ def test_a_listener_between_the_hosts_reads_nothing_of_networks_ports_or_the_pro
 def test_a_remote_token_opens_the_firewall_and_needs_no_login(site: Site) -> None:
     addresses = [f"--address={site.address(host)}" for host in HOSTS]  # h1 is to come first
     said = site.stack("token", "create", "ci", "--stack", "news", "--remote", *addresses)
-    assert "ufw: opened 2374/tcp to all addresses" in said
+    assert "ufw: opened 2372/tcp to all addresses" in said
     said = site.stack("token", "rotate", "ci")
     assert "ufw" not in said
     (site.hosts.home / "token").write_text(said.splitlines()[0])
@@ -386,7 +386,7 @@ def test_without_the_first_host_the_laptop_deploys_and_one_alert_is_sent_and_res
             try:
                 assert "going on with ssh://cloud@h2" in site.deploy("news", NEWS)
                 listed = site.stack(f"--token-file={hosts.home}/token", "ls")
-                assert f"going on with tcp://{site.address(2)}:2374" in listed
+                assert f"going on with tcp://{site.address(2)}:2372" in listed
                 wait_for("the alert", alerts, limit_s=300)
             finally:
                 hosts.boot(hosts.lab.host(1))
@@ -407,10 +407,10 @@ def test_once_the_cluster_is_complete_the_same_command_adds_workers(site: Site) 
     wait_for("the demotion", lambda: site.roles().get("h3") == "worker", pause_s=1)
     site.hosts.run(3, "stack cluster leave --force --yes")
     site.stack("node", "rm", "--force", "h3")
-    site.hosts.run(1, "ufw delete allow 2374/tcp")
+    site.hosts.run(1, "ufw delete allow 2372/tcp")
     said = site.stack("node", "add", *FOUNDERS)
     assert "copying" not in said  # the build has the same bytes
-    assert "ufw: opened 2374/tcp" in said
+    assert "ufw: opened 2372/tcp" in said
     assert site.roles() == {"h1": "manager", "h2": "manager", "h3": "worker"}
 
 

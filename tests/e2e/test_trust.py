@@ -328,9 +328,10 @@ def _(stage: Stage, trial: Trial) -> None:
         trial.fails(f"{route.method} {route.pattern}", status == 401 and VARIABLE not in text)
 
 
-@party("TCP 2374, the port for remote tokens, without such a token")
+@party("TCP 2372, the port for remote tokens, without such a token")
 def _(stage: Stage, trial: Trial) -> None:
-    remote = stage.token("far", "--stack", "far", "--remote").partition(".")[0]
+    body = {"Name": "far", "Stacks": ["far"], "Remote": True}
+    remote = stage.cluster.api("POST", "/stackyard/tokens/create", body)["Token"]
     local = stage.token("near", "--stack", "far")
     ask = partial(stage.ask, "GET", port=TOKEN_PORT)
     assert ask("/services", token=remote)[0] == 200

@@ -98,8 +98,8 @@ async def port_is(*, is_open: bool) -> None:
 async def test_the_text_alone_deploys_its_stack_and_no_other(shell: Shell) -> None:
     text = await shell.remote()
     assert re.fullmatch(r"[\w.:@+-]+", text), "GitLab masks only these characters"
-    assert "listen on TCP port 2374" in shell.err
-    assert "ufw allow 2374/tcp" in shell.err
+    assert "listen on TCP port 2372" in shell.err
+    assert "ufw allow 2372/tcp" in shell.err
     shell.write("services: {web: {image: i}}")
     assert "shop_web" in await shell.stack(*DEPLOY, "shop", token=text)
     await shell.stack(*DEPLOY, "blog", token=text, code=1)
@@ -139,10 +139,18 @@ async def test_a_manager_that_is_off_or_frozen_is_passed_over(
     monkeypatch.setattr("stack.console.remembered_manager._CONNECT_TIMEOUT_S", 3)
     text = await shell.remote(f"--address={OTHER}")
     await shell.stack("ls", token=text)
-    assert f"refused; going on with tcp://{HOST}:2374" in shell.err
+    assert f"refused; going on with tcp://{HOST}:2372" in shell.err
     with socket.create_server((OTHER, TOKEN_PORT)):
         await shell.stack("ls", token=text)
     assert "timed out; going on" in shell.err
+
+
+async def test_a_port_that_is_taken_is_reported_and_opened_later(shell: Shell) -> None:
+    async with await asyncio.start_server(lambda _, writer: writer.close(), HOST, TOKEN_PORT):
+        text = await shell.remote()
+    assert "the token does not work from here yet" in shell.err
+    await port_is(is_open=True)
+    await shell.stack("ls", token=text)
 
 
 async def test_a_server_with_another_key_gets_no_request(
@@ -228,16 +236,16 @@ async def test_project_files_need_no_grant_and_foreign_secrets_are_named(shell: 
 
 async def test_the_port_is_either_published_or_for_tokens(shell: Shell) -> None:
     local = await shell.stack("token", "create", "local", "--stack=shop")
-    shell.write("services: {web: {image: i, ports: ['2374:80']}}")
+    shell.write("services: {web: {image: i, ports: ['2372:80']}}")
     await shell.stack(f"-Hunix://{shell.directory}/stackd.sock", *DEPLOY, "shop", token=local)
     await shell.remote(code=1)
-    assert "service shop_web publishes port 2374" in shell.err
+    assert "service shop_web publishes port 2372" in shell.err
     await shell.stack("service", "rm", "shop_web")
     await shell.stack(*DEPLOY, "shop", token=await shell.remote(), code=1)
     assert "which is that of remote tokens" in shell.err
 
 
-@pytest.mark.parametrize("address", ["a+b", "host:2374", "https://host", "a..b", "", "[::1]"])
+@pytest.mark.parametrize("address", ["a+b", "host:2372", "https://host", "a..b", "", "[::1]"])
 async def test_an_invalid_address_leaves_no_token(shell: Shell, address: str) -> None:
     await shell.remote(f"--address={address}", code=1)
     assert "use a name or IP address without a port" in shell.err
