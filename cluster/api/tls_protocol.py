@@ -77,7 +77,7 @@ class TlsProtocol(asyncio.BufferedProtocol):
         assert isinstance(transport, asyncio.Transport)
         self._transport = transport
         if is_reserved(transport.get_extra_info("socket").fileno()):
-            self._limit.log_refused(self._peer())
+            self._limit.log_refused(self._peer(), "too many open files")
         else:
             self.unauthenticated = self._limit.admit(self._peer(), transport.abort)
         if self.unauthenticated is None:

@@ -140,6 +140,8 @@ class Heartbeats:
                 if not watched.session_id:
                     watched.spare(math.inf, now_s, period_s)
         late = sorted(n for n, watched in self._nodes.items() if watched.deadline_s <= now_s)
+        if not late:
+            return []
         half_time_s = now_s + GRACE_FACTOR / 2 * period_s
         silent = sum(watched.deadline_s <= half_time_s for watched in self._nodes.values())
         if silent >= max(MANY_AT_ONCE, MUCH_AT_ONCE * len(self._nodes)):

@@ -76,7 +76,7 @@ def next_step(state: ClusterState, group: Group) -> Step | None:
     other nodes.
     """
     waiting: Wait | None = None
-    for node in sorted(state.nodes, key=lambda node: node.id):
+    for node in state.nodes:
         step = _step_for(node, group)
         if isinstance(step, Wait):
             waiting = waiting or step

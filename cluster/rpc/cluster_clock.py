@@ -134,7 +134,8 @@ class ClusterClock:
                 _agree(origin_ns, self._origin_ns),
             )
 
-        elected, now_s = max((host_ns, *others), key=support), self.monotonic_s()
+        elected = max((host_ns, *others), key=support) if others else host_ns
+        now_s = self.monotonic_s()
         is_held = elected < host_ns and not any(_agree(elected, one) for one in managers)
         self._held_until_s = min(self._held_until_s, now_s + HOLD_S) if is_held else math.inf
         return elected if now_s < self._held_until_s else host_ns

@@ -87,13 +87,13 @@ class ConnectionLimit:
                 del self._per_address[client.address]
                 self._searched_at_s.pop(client.address, None)
 
-    def log_refused(self, address: str) -> None:
+    def log_refused(self, address: str, why: str = "too many unauthenticated clients") -> None:
         """Log, at most once a minute, that connections are refused."""
         now_s = asyncio.get_running_loop().time()
         if now_s - self._logged_at_s >= _LOG_INTERVAL_S:
             self._logged_at_s = now_s
             log.warning(
-                "connections are refused: too many unauthenticated clients",
+                f"connections are refused: {why}",
                 peer=address,
                 of_this_address=self._per_address[address],
                 in_all=len(self._clients),

@@ -135,7 +135,7 @@ async def _admit(
     """Serve a connection until it ends or is too slow; close it at once if there are too many."""
     with contextlib.closing(connection):
         if is_reserved(connection.fileno()):
-            limit.log_refused(address)
+            limit.log_refused(address, "too many open files")
             return
         serving = asyncio.current_task()
         assert serving is not None

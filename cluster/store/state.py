@@ -128,6 +128,7 @@ class ClusterState(ObjectStruct, frozen=True, kw_only=True, gc=False, eq=False):
                 if node.status.addr and not node.status.has_left
                 else ()
             ),
+            "state": lambda node: (node.status.state,),
             "unreported": lambda node: ("",) if node.is_unreported else (),
         }
     )

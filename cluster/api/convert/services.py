@@ -61,7 +61,7 @@ def service_json(
 
 def down_nodes(state: ClusterState) -> frozenset[NodeId]:
     """Return the nodes that `service_status` does not count on."""
-    return frozenset(node.id for node in state.nodes if node.status.state == "down")
+    return frozenset(node.id for node in state.nodes.each("state", "down"))
 
 
 def service_status(

@@ -37,7 +37,7 @@ SeenDown = Mapping[tuple[NodeId, Timestamp], float]
 
 def seen_down(state: ClusterState, before: SeenDown, now_s: float) -> SeenDown:
     """Return the present outages; those that were not known `before` are seen now."""
-    down = ((node.id, node.status.since) for node in state.nodes if node.status.state == "down")
+    down = ((node.id, node.status.since) for node in state.nodes.find("state", "down"))
     return {one: before.get(one, now_s) for one in down}
 
 

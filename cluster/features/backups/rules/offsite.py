@@ -237,9 +237,10 @@ def due_jobs(
 
 def circumstances(state: ClusterState) -> object:
     """Return a value that changes when a job that has failed may work, as with a new node."""
-    setting = offsite_of(state)
+    if (setting := offsite_of(state)) is None:
+        return None
     usable = [(n.id, n.spec) for n in state.nodes if n.volumes is not None and n.accepts_tasks]
-    return usable, setting and setting.destination, awaited(state)
+    return usable, setting.destination, awaited(state)
 
 
 def places_of(state: ClusterState) -> object:
@@ -295,8 +296,8 @@ def due_groups(state: ClusterState, now: Timestamp) -> Iterator[Group]:
 def awaited(state: ClusterState) -> list[tuple[str, ...]]:
     """Return the volumes that a restored cluster still lacks, by group."""
     names = {name for name, home in homes_of(state).items() if home.is_awaited}
-    has_begun = any(n.status.state == "ready" and n.volumes is not None for n in state.nodes)
-    groups = groups_with(state, ()) if names and has_begun and offsite_of(state) else ()
+    has_begun = names and any(n.volumes is not None for n in state.nodes.each("state", "ready"))
+    groups = groups_with(state, ()) if has_begun and offsite_of(state) else ()
     return [found for group in groups if (found := tuple(n for n in group.names if n in names))]
 
 
