@@ -1,6 +1,6 @@
 """The services of the soak test of volumes, and clients that write to them from outside of the cluster.
 
-`scripts/bench/moves` uses them too. The servers other than PostgreSQL are in `volume_programs`.
+The servers other than PostgreSQL are in `volume_programs`.
 """
 
 from __future__ import annotations
