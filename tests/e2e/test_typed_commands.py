@@ -31,7 +31,7 @@ DEPLOY = "stack deploy -c docker-compose.yml shop"
 JOIN = "stack cluster join --token SWMTKN-1-... ADDRESS:2377"
 INIT = "stack cluster init --advertise-addr ADDRESS"
 
-ONE_NODE = (Typed(README, 1, "stack cluster init"), Typed(README, 1, DEPLOY))
+ONE_NODE = (Typed(README, 1, DEPLOY),)
 THREE_NODES = (
     Typed(INSTALL, 1, INIT),
     Typed(INSTALL, 1, "stack cluster token worker"),
@@ -306,7 +306,7 @@ def test_the_commands_for_installing_inspecting_and_backups_work(desk: Desk) -> 
     # The published port makes a table of nftables that the last commands delete.
     web = {**idle(placement={"constraints": ["node.role==manager"]}), "ports": ["8080:8080"]}
     (desk.directory / "docker-compose.yml").write_text(json.dumps({"services": {"web": web}}))
-    desk.type(*ONE_NODE)
+    desk.type(Typed(README, 1, "stack cluster init"), *ONE_NODE)
     cluster.stack("cluster", "leave", "--force")
     assert form(desk).count("Ready") >= len(HOSTS)
     cluster.deploy("shop", {"web": web})

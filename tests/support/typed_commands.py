@@ -31,7 +31,7 @@ _SYSTEMD = "a host of the lab has no systemd"
 
 NOT_TYPED: Final = {
     "scripts/demo": "brings up three hosts of its own beside those of the tests",
-    "scripts/test": "runs the tests",
+    "scripts/check": "runs the tests",
     "python3 -m venv /opt/stackyard && sudo /opt/stackyard/bin/pip install .": _INSTALLS,
     "/opt/stackyard/bin/stackd install": _SERVICES,
     "stackd install --log-level debug": _SERVICES,
