@@ -20,10 +20,12 @@ from stack.deploy.poller import Poller
 from stack.deploy.progress import has_ended
 from stack.deploy.stopping import restart_spec, start_spec, stop_spec
 from stack.engine.client import EngineClient, repeated_if_changed
-from stack.engine.payloads import Json
+from stack.engine.payloads import Json, Task
 from stack.engine_api.extensions import dependencies_of
-from stack.errors import EngineError, StackError, TimedOut
+from stack.errors import EngineError, NotFound, StackError, TimedOut
 from stack.translate.object_names import stack_label
+
+_MAX_INSPECTED = 10
 
 services_argument = click.argument("names", nargs=-1, metavar="[SERVICE]...")
 renew_option = click.option(
@@ -83,7 +85,7 @@ def _chosen(client: EngineClient, names: Sequence[str], *, keeps_data: bool = Fa
         if not (found := client.services({"label": stack_label(stack)})):
             raise StackError(f"nothing found in stack: {stack}; 'stack up -d' deploys it")
     for one in found if keeps_data else ():
-        if paths := ", ".join(_anonymous_volumes(client, name := one["Spec"]["Name"])):
+        if paths := ", ".join(_anonymous_volumes(client, one["ID"], name := one["Spec"]["Name"])):
             raise StackError(
                 f"{name} would lose its anonymous volume at {paths}, so nothing was stopped: save"
                 " the data with 'stack cp' and mount a named volume there, or add -V to discard it"
@@ -91,19 +93,36 @@ def _chosen(client: EngineClient, names: Sequence[str], *, keeps_data: bool = Fa
     return in_order(one["Spec"] for one in found)
 
 
-def _anonymous_volumes(client: EngineClient, name: str) -> list[str]:
-    """Return their paths in a running task; only a container shows those of its image."""
-    for task in client.tasks({"service": name, "desired-state": "running"}):
-        container = (task["Status"].get("ContainerStatus") or {}).get("ContainerID")
-        if container and not has_ended(task):
-            try:
-                mounts = client.containers.inspect(container).get("Mounts") or ()
-            except EngineError as error:
-                print_warnings([f"if {name} has anonymous volumes, their data is lost: {error}"])
-                break
-            unnamed = (one for one in mounts if re.fullmatch("[0-9a-f]{64}", one.get("Name", "")))
-            return [one["Destination"] for one in unnamed if one["RW"]]
+def _anonymous_volumes(client: EngineClient, service_id: str, name: str) -> list[str]:
+    """Return their paths in the live tasks, or else in the last one that had a container."""
+    tasks = [one for one in client.tasks({"service": service_id}) if _container_of(one)]
+    tasks.sort(key=lambda one: (not has_ended(one), one["CreatedAt"]), reverse=True)
+    specs = {str(one["Spec"]) for one in tasks if one is tasks[0] or not has_ended(one)}
+    alike = ([one for one in tasks if str(one["Spec"]) == spec] for spec in specs)
+    mounts = (one for each in alike for one in _mounts(client, name, each))
+    unnamed = (one for one in mounts if re.fullmatch("[0-9a-f]{64}", one.get("Name", "")))
+    return sorted({one["Destination"] for one in unnamed if one["RW"]})
+
+
+def _mounts(client: EngineClient, name: str, tasks: list[Task]) -> list[Json]:
+    """Inspect one of some tasks with the same spec: only a container shows its image's volumes."""
+    reason = ""
+    for task in tasks[:_MAX_INSPECTED]:
+        try:
+            return client.containers.inspect(_container_of(task)).get("Mounts") or []
+        except EngineError as error:
+            if not (isinstance(error, NotFound) and has_ended(task) and client.is_stackd()):
+                reason = str(error)  # otherwise the container has been removed
+    if reason:
+        raise StackError(
+            f"cannot check {name} for anonymous volumes, so nothing was stopped ({reason}):"
+            " add -V to continue, which discards the data in any that it has"
+        )
     return []
+
+
+def _container_of(task: Task) -> str:
+    return str((task["Status"].get("ContainerStatus") or {}).get("ContainerID", ""))
 
 
 def _has_tasks(client: EngineClient, name: str) -> bool:

@@ -113,6 +113,20 @@ def test_services_of_all_modes_stop_after_their_dependents_and_start_again(
     assert len(cluster.container_ids("shop_web") - before) == 3
 
 
+def test_a_crashed_service_is_stopped_unless_it_has_an_anonymous_volume(cluster: Cluster) -> None:
+    loop = {**lean(restart_policy={"delay": "1s"}), "command": ["false"]}
+    db = {**lean(restart_policy={"condition": "none"}), "command": ["false"], "volumes": ["/d"]}
+    file = cluster.compose_file({"services": {"loop": loop, "db": db}})
+    cluster.stack("deploy", "-d", "-c", file, "shop")
+
+    def has_failed(name: str) -> bool:
+        return any(task.state == "failed" for task in cluster.tasks(name))
+
+    wait_for("both to fail", lambda: has_failed("shop_loop") and has_failed("shop_db"))
+    assert "volume at /d, so" in cluster.stack("stop", "shop_db", code=1).stderr
+    cluster.stack("stop", "shop_loop")
+
+
 def test_down_asks_before_it_removes_volumes_and_keeps_other_data(
     cluster: Cluster, tmp_path: Path
 ) -> None:

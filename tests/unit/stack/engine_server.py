@@ -40,6 +40,7 @@ class EngineServer:
         self.audit: list[Json] | None = None  # None for a server that has no such log
         self.log_queries: list[dict[str, str]] = []
         self.tasks: list[Json] = []
+        self.mounts: dict[str, list[Json] | int] = {}  # of containers, or the status of an error
         self.volumes: list[Json] = []  # of all nodes
         self.nodes: list[Json] = [
             {
@@ -128,6 +129,10 @@ class EngineServer:
                     "RepoDigests": self.images["/".join(name)],
                     **({"Identity": {"Pull": pulls}} if pulls else {}),
                 }
+            case "GET", ["containers", name, "json"] if name in self.mounts:
+                if isinstance(mounts := self.mounts[name], int):
+                    raise Failure(mounts, f"no access to {name}")
+                return {"Mounts": mounts}
             case "GET", ["services"]:
                 return [
                     self._with_status(one)

@@ -48,6 +48,39 @@ def test_up_deploys_the_named_services_and_what_they_need(
     assert ("shop_conf" in cli("configs", "ls")) == ("web" in deployed)
 
 
+ANONYMOUS = [{"Name": "a" * 64, "Destination": "/data", "RW": True}]
+
+
+@pytest.mark.parametrize(
+    ("state", "containers", "refusal"),
+    [
+        ("running", [403, 403, 403], "cannot check shop_web"),
+        ("running", [404, 404, 404], "cannot check shop_web"),
+        ("failed", [404, 500, 404], "cannot check shop_web"),
+        ("running", [500, ANONYMOUS, 500], "volume at /data"),
+        ("failed", [ANONYMOUS] * 3, "volume at /data"),
+        ("running", [500, [], 500], ""),
+        ("failed", [[], [], []], ""),
+        ("failed", [404, 404, 404], ""),
+    ],
+)
+def test_stop_and_restart_refuse_unless_no_anonymous_volume_can_be_lost(
+    cli: Cli, state: str, containers: list[Any], refusal: str
+) -> None:
+    cli(*UP, "--no-deps", "web")
+    cli.engine.audit = []  # as stackd, which reaches the containers of all nodes
+    for task, mounts in zip(cli.engine.tasks, containers, strict=True):
+        task["Status"] = {"State": state, "ContainerStatus": {"ContainerID": task["ID"]}}
+        cli.engine.mounts[task["ID"]] = mounts
+    before = specs(cli)
+    for verb in ("stop", "restart") if refusal else ():
+        cli(verb, code=1)
+        assert refusal in cli.err
+        assert specs(cli) == before
+    cli("stop", *["-V"] * bool(refusal))
+    assert replicas(cli) == {"shop_web": 0}
+
+
 def test_a_service_is_the_same_alone_as_in_the_whole_project(cli: Cli) -> None:
     cli(*UP, "db")
     alone = specs(cli)["shop_db"]
