@@ -59,7 +59,7 @@ def _bind_absolute(project: Project) -> Found:
                 text += ": it is not created there, as docker compose does (create_host_path)"
             yield mount.place, text
     for service, _, source in _mounts(project, "volume"):
-        options = _volume(project, source).below("driver_opts")
+        options = project.root.below("volumes").below(source).below("driver_opts")
         device, place = options.text("device"), options.at("device")
         is_path = device.startswith("/") and not _is_of_project(options, "device")
         is_bind = not {"bind", "rbind"}.isdisjoint(options.text("o").split(","))
@@ -72,10 +72,6 @@ def _bind_absolute(project: Project) -> Found:
 def _is_of_project(part: Part, key: str) -> bool:
     path = part.get(key)
     return isinstance(path, Scalar) and (path.is_relative or path.text.startswith("."))
-
-
-def _volume(project: Project, key: str) -> Part:
-    return project.volumes.get(key) or project.root.below("volumes").below(key)
 
 
 def _is_known(source: str) -> bool:

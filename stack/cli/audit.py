@@ -4,21 +4,15 @@ import click
 
 from stack.console.command_context import if_unsupported, parse_since, pass_client
 from stack.console.option_groups import text_option
+from stack.console.output.rows import table_columns
 from stack.console.output.tables import Listing, list_options
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.errors import NotFound
 
-_COLUMNS = {
-    "At": "TIME",
-    "Who": "WHO",
-    "Origin": "FROM",
-    "Node": "NODE",
-    "Action": "ACTION",
-    "Stack": "STACK",
-    "Revision": "REVISION",
-    "Changes": "CHANGES",
-}
+_COLUMNS = table_columns(
+    "At=TIME", "Who", "Origin=FROM", "Node", "Action", "Stack", "Revision", "Changes"
+)
 _SHOWN_CHANGES = 3
 
 

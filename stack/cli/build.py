@@ -70,7 +70,7 @@ def built_stack(
     `judge` is called before the build.
 
     Raises:
-        StackHasMoved: `plan` does not fit; nothing was pushed.
+        StackError: `plan` does not fit; nothing was pushed.
     """
     loaded = load_project(project, stack, builds=True)
     wanted = deployable(loaded, lambda: client, strict=project.strict)

@@ -6,7 +6,7 @@ from stack.check.check import check as find
 from stack.check.report import json_report, sarif_report, text_report
 from stack.check.rule import Severity
 from stack.check.rules import RULES, check_ignored
-from stack.console.option_groups import format_choice, repeated_option
+from stack.console.option_groups import choice_option, repeated_option
 from stack.console.project import ProjectOptions, source_options
 from stack.console.terminal import say
 from stack.version import package_version
@@ -22,7 +22,7 @@ Exit codes:
 )
 @click.argument("arguments", metavar="[FILE]...", nargs=-1)
 @source_options
-@format_choice("text", "json", "sarif", text="Output format; code hosts display SARIF 2.1.0.")
+@choice_option("--format", ("text", "json", "sarif"), "Output format.", "form")
 @click.option(
     "--nodes",
     type=click.IntRange(min=1),

@@ -1,6 +1,6 @@
 """``stack cluster``: initialize, join, leave and inspect a cluster.
 
-`stack.cli.cluster_keys`, `cluster_upgrade`, `stack.features.backups` and
+`stack.cli.cluster_keys`, `node_hosts`, `stack.features.backups` and
 `stack.features.doctor` have the other commands.
 """
 
@@ -19,7 +19,7 @@ from stack.cli.cluster_keys import (
     unlock,
     unlock_key,
 )
-from stack.cli.cluster_upgrade import upgrade
+from stack.cli.node_hosts import upgrade
 from stack.console.command_context import api_client, context_of, given_host, pass_client
 from stack.console.confirmation import confirm, yes_option
 from stack.console.files import read_text

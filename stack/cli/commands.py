@@ -87,7 +87,7 @@ SECTIONS = {
     },
     "Tools": {
         "completion": ("cli.system:completion", "Print a shell completion script."),
-        "version": ("cli.versions:version", "Show the versions of client, daemon and engine."),
+        "version": ("cli.system:version", "Show the versions of client, daemon and engine."),
         "system": ("cli.system:system", "Low-level commands for other tools."),
     },
 }

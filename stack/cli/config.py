@@ -20,7 +20,7 @@ from stack.compose.source import Source
 from stack.compose.tree import Notice
 from stack.compose.yaml_output import write_yaml
 from stack.console.files import write_private
-from stack.console.option_groups import format_choice, option_group
+from stack.console.option_groups import choice_option, option_group
 from stack.console.project import ProjectOptions, load_project, project_options, report
 from stack.errors import ComposeError, UsageError
 
@@ -59,7 +59,7 @@ class _Options(msgspec.Struct, frozen=True):
 @click.command()
 @click.argument("stack", required=False, default="")
 @project_options
-@format_choice("yaml", "json", text="Output format.")
+@choice_option("--format", ("yaml", "json"), "Output format.", "form")
 @_list_options
 @click.option(
     "--hash",

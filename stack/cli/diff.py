@@ -11,7 +11,7 @@ from stack.cli.deployable import deployable
 from stack.console.command_context import api_client, print_warnings
 from stack.console.files import write_private
 from stack.console.image_options import ImageOptions, StackPinning, image_options
-from stack.console.option_groups import format_choice, text_option
+from stack.console.option_groups import choice_option, text_option
 from stack.console.project import ProjectOptions, load_project, project_options
 from stack.console.terminal import say
 from stack.deploy.differences import changes_of, text_lines
@@ -40,7 +40,7 @@ Exit codes:
 @project_options
 @click.option("--prune", is_flag=True, help="Include removals, as with stack deploy --prune.")
 @text_option("-o, --out FILE", "Write a plan for deploy --plan.")
-@format_choice("text", "json", text="Output format; json is an array of changes.")
+@choice_option("--format", ("text", "json"), "Output format; json is an array of changes.", "form")
 @image_options
 @click.option(
     "--build",

@@ -9,6 +9,7 @@ import click
 from stack.console.command_context import if_unsupported, pass_client
 from stack.console.image_options import login_option
 from stack.console.output.deploy_output import Output, output_option
+from stack.console.output.rows import table_columns
 from stack.console.output.tables import Listing, age, format_options
 from stack.console.project import report
 from stack.console.project_choice import stack_argument
@@ -32,14 +33,9 @@ from stack.errors import NotFound, StackError
 from stack.translate.object_names import stack_label
 
 _NO_REVISIONS = "the server does not support stack revisions: connect to stackd"
-_COLUMNS = {
-    "Revision": "REVISION",
-    "Age": "AGE",
-    "Author": "BY",
-    "Message": "NOTE",
-    "Services": "SERVICES",
-    "NewImages": "IMAGES",
-}
+_COLUMNS = table_columns(
+    "Revision", "Age", "Author=BY", "Message=NOTE", "Services", "NewImages=IMAGES"
+)
 
 
 @click.command()

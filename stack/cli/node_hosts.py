@@ -1,15 +1,11 @@
-"""``stack node add`` and ``stack node uninstall``, which work on hosts through ssh.
-
-`stack.cli.cluster_upgrade` shares their option --package, their questions and their progress.
-"""
-
-from __future__ import annotations
+"""``stack node add``, ``node uninstall`` and ``cluster upgrade``: work on hosts through ssh."""
 
 import contextlib
 import os
 import shutil
 import sys
-from typing import TYPE_CHECKING
+import time
+from pathlib import Path
 
 import click
 
@@ -18,24 +14,32 @@ from stack.console.command_context import (
     context_of,
     given_context,
     given_host,
+    pass_client,
     print_warnings,
 )
 from stack.console.confirmation import confirm, yes_option
 from stack.console.duration_type import seconds_option
-from stack.console.option_groups import repeated_option
+from stack.console.option_groups import repeated_option, text_option
 from stack.console.remembered_manager import find_manager
 from stack.console.terminal import one_line, say
 from stack.engine.client import EngineClient
 from stack.engine.endpoint import DOCKER_SOCKET
 from stack.engine.own_cluster import cluster_file, own_cluster, remember_cluster
+from stack.engine.payloads import Node
 from stack.errors import EngineUnreachable, StackError, UsageError
+from stack.features.backups.cluster import write_backup
+from stack.features.backups.offsite import passphrase_option
+from stack.features.volumes.transfers import move_volume
+from stack.hosts.adding import Addition, Request
 from stack.hosts.destination import Destination, parse_destination
-from stack.hosts.founding import is_encrypted
-
-if TYPE_CHECKING:
-    from stack.hosts.fleet import Fleet
-    from stack.hosts.host import Host
-
+from stack.hosts.fleet import Fleet
+from stack.hosts.host import PASSWORD_VARIABLE, Host
+from stack.hosts.nodes import is_encrypted
+from stack.hosts.package import Packages
+from stack.hosts.removal import Removal
+from stack.hosts.steps import checked_address
+from stack.hosts.upgrade import Upgrade
+from stack.hosts.upgrade_order import is_older, member_of
 
 _WORKER_VARIABLE = "STACK_WORKER_SUDO_PASSWORD"
 
@@ -89,9 +93,6 @@ def add(
     ADDRESS is where the other nodes reach the host. The password of sudo is asked for once for
     managers and once for workers, or taken from STACK_SUDO_PASSWORD and STACK_WORKER_SUDO_PASSWORD.
     """
-    from stack.hosts.adding import Addition, Request  # slow to import
-    from stack.hosts.package import Packages
-
     addresses = dict(map(_with_address, hosts))
     if managers and managers > len(addresses):
         raise UsageError(f"--managers {managers}: more than the hosts that are named")
@@ -128,9 +129,6 @@ def uninstall(
     Volumes with data are named first, and nothing happens until --volumes says what becomes of
     them. With the last manager the cluster ends. Run it again to finish what has failed.
     """
-    from stack.features.volumes.transfers import move_volume  # slow to import
-    from stack.hosts.removal import Removal
-
     client = _cluster(ctx)
     with open_fleet() as fleet, Removal(fleet, client, names, timeout_s) as removal:
         if removal.name_volumes() and not volumes:
@@ -152,8 +150,6 @@ def uninstall(
 
 
 def _with_address(text: str) -> tuple[Destination, str]:
-    from stack.hosts.steps import checked_address
-
     host, has_address, address = text.partition("=")
     destination = parse_destination(host)
     try:
@@ -197,8 +193,6 @@ def _raise_failures(fleet: Fleet, hosts: list[Host]) -> None:
 
 def open_fleet(*, err: bool = False) -> Fleet:
     """Return a fleet that prints its progress, and asks on the terminal if there is one."""
-    from stack.hosts.fleet import Fleet  # slow to import
-
     return Fleet(
         lambda name, text: say(f"{name}  {one_line(text)}", err=err),
         _password,
@@ -207,8 +201,6 @@ def open_fleet(*, err: bool = False) -> Fleet:
 
 
 def _password(role: str) -> str:
-    from stack.hosts.host import PASSWORD_VARIABLE
-
     has_own = role == "workers" and _WORKER_VARIABLE in os.environ
     variable = _WORKER_VARIABLE if has_own else PASSWORD_VARIABLE
     password = os.environ.get(variable, "")
@@ -218,3 +210,107 @@ def _password(role: str) -> str:
     if "\n" in password:
         raise UsageError(f"{variable} has several lines: expected the password alone")
     return password
+
+
+@click.command("upgrade")
+@package_option
+@click.option("--dry-run", is_flag=True, help="Check the hosts and show the steps; change nothing.")
+@repeated_option("--skip NODE", "Leave a node out; repeatable.")
+@text_option(
+    "--user TEXT",
+    "User for ssh on nodes that 'stack node add' has not added. Default: as in -H, or ssh's.",
+)
+@click.option(
+    "--batch", type=click.IntRange(1, 64), default=5, help="Workers at a time. Default: 5."
+)
+@seconds_option("--timeout", "timeout_s", default=120, text="Time for a node to come back.")
+@click.option(
+    "--backup",
+    type=click.Path(dir_okay=False, path_type=Path),
+    help="File for the backup. Default: stackyard-TIME.backup in this directory.",
+)
+@click.option("--no-backup", is_flag=True, help="Make no backup first.")
+@passphrase_option
+@yes_option
+@pass_client
+def upgrade(  # noqa: PLR0913
+    client: EngineClient,
+    *,
+    packages: tuple[str, ...],
+    dry_run: bool,
+    skip: tuple[str, ...],
+    user: str,
+    batch: int,
+    timeout_s: float,
+    backup: Path | None,
+    no_backup: bool,
+    passphrase_file: Path | None,
+    yes: bool,
+) -> None:
+    """Upgrade all nodes to the release of this command, through ssh.
+
+    Makes a backup, then restarts managers one at a time with the leader last, and workers in
+    batches. Containers keep running. It stops at the first node that does not come back; run it
+    again to go on. With the --package of an older release it goes back.
+    """
+    if backup and no_backup:
+        raise UsageError("--backup and --no-backup exclude each other")
+    if backup and backup.exists():
+        raise UsageError(f"--backup {backup}: file exists: name another")
+    if not client.is_stackd():
+        raise StackError(f"{client.endpoint.url} is not stackd: name a manager with -H")
+    nodes, skipped = client.nodes(), {client.node(name)["ID"] for name in skip}
+    with Packages(packages) as brought, open_fleet() as fleet:
+        _check_release(client, nodes, brought, is_named=bool(packages))
+        run = Upgrade(client, fleet, brought, batch=batch, timeout_s=timeout_s)
+        steps = run.survey(nodes, skipped, user or client.endpoint.user)
+        for number, group in enumerate(steps, 1):
+            shown = (f"{one.name} ({one.role}, {one.version or 'older'})" for one in group)
+            say(one_line(f"Step {number}: {', '.join(shown)}"))
+        if dry_run and steps:
+            say(f"These nodes would get {brought.version}. Nothing was changed.")
+            return
+        if steps:
+            confirm(f"Bring these nodes to {brought.version}?", yes=yes)
+            if not no_backup:
+                file = backup or Path(time.strftime("stackyard-%Y%m%d-%H%M%S.backup"))
+                write_backup(client, file, passphrase_file, "Passphrase for the backup")
+            run.bring()
+        has_older = brought.stored_format == 1 or not all(map(_waits_for_restarts, nodes))
+        before = _running_tasks(client)
+        if not dry_run:
+            with run.rarer_heartbeats(is_needed=has_older and bool(steps)):
+                run.restart_all()
+    but = f" but {', '.join(skip)}" if skip else ""
+    say(f"All nodes{but} run {brought.version}.")
+    if steps and (ended := len(before - _running_tasks(client))):
+        print_warnings([f"{ended} of {len(before)} tasks have ended meanwhile: see 'stack ps'"])
+
+
+def _check_release(
+    client: EngineClient, nodes: list[Node], packages: Packages, *, is_named: bool
+) -> None:
+    """Refuse a release that cannot run the cluster, and going back by accident."""
+    needs = client.cluster().get("StackyardNeeds") or {}
+    if needs.get("Format", 1) > packages.stored_format:
+        raise StackError(
+            f"cannot go back to {packages.version}, which does not know {needs['Feature']}: the"
+            " cluster needs a newer release, unless you restore a backup from before"
+        )
+    for one in () if is_named else map(member_of, nodes):
+        if one.version and is_older(packages.version, one.version):
+            raise StackError(
+                f"node {one.name} runs {one.version}, which is newer than this command"
+                f" ({packages.version}): use that release, or name a --package to go back"
+            )
+
+
+def _waits_for_restarts(node: Node) -> bool:
+    """Whether the node, if it became the leader, would wait for one that restarts."""
+    features = (node.get("Description") or {}).get("Features") or ()
+    return "ManagerStatus" not in node or "restart" in features
+
+
+def _running_tasks(client: EngineClient) -> set[str]:
+    tasks = client.tasks({"desired-state": "running"})
+    return {task["ID"] for task in tasks if task["Status"]["State"] == "running"}

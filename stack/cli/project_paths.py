@@ -15,6 +15,7 @@ from stack.compose.loader import Loaded
 from stack.console.project import report
 from stack.console.terminal import one_line, say
 from stack.engine.client import EngineClient
+from stack.engine.own_node import own_node
 from stack.engine_api.host_paths import may_hold_data
 from stack.errors import ComposeError, EngineError
 from stack.project_files.decision import decide
@@ -102,8 +103,6 @@ class _OwnNode:
         self._inspect = functools.cache(client.node)
 
     def find(self, path: str, constraints: Sequence[str]) -> Node | str:
-        from stack.engine.own_node import own_node  # only new paths need it
-
         found = None
         with contextlib.suppress(EngineError):  # a token that may only read
             found = None if self._is_elsewhere else own_node(self._client, [path])

@@ -17,7 +17,7 @@ from stack.console.command_context import pass_client, print_warnings
 from stack.console.duration_type import seconds_option
 from stack.console.files import read_text
 from stack.console.image_options import IMAGE_OPTIONS, ImageOptions
-from stack.console.option_groups import option_group, repeated_option, text_option
+from stack.console.option_groups import choice_option, option_group, repeated_option, text_option
 from stack.console.output.deploy_output import Output, output_of
 from stack.console.service_names import find_service
 from stack.console.terminal import say
@@ -166,13 +166,7 @@ _SETTINGS = (
 @click.argument("image")
 @click.argument("args", nargs=-1)
 @text_option("--name TEXT", "Service name. Default: a random one.")
-@click.option(
-    "--mode",
-    type=click.Choice(_MODES),
-    default="replicated",
-    show_default=True,
-    help="Service mode.",
-)
+@choice_option("--mode", _MODES, "Service mode.")
 @option_group(
     "changes",
     _changes_of,

@@ -1,4 +1,4 @@
-"""``stack system dial-stdio`` and ``stack completion``: the commands that ssh and shells call."""
+"""``stack system``, ``completion`` and ``version``: the commands that help lists as tools."""
 
 import os
 from contextlib import closing
@@ -6,12 +6,16 @@ from contextlib import closing
 import click
 from click.shell_completion import BashComplete, FishComplete, ZshComplete
 
-from stack.console.command_context import given_context, given_host
+from stack.console.command_context import given_context, given_host, pass_client, print_warnings
+from stack.console.output.rows import Row
+from stack.console.output.tables import Listing, format_options
 from stack.console.terminal import say
+from stack.engine.client import EngineClient
 from stack.engine.dial import become_root, connect_streams
 from stack.engine.endpoint import STACKD_SOCKET, find_address
 from stack.engine.transport import open_socket
 from stack.errors import EngineUnreachable, UsageError
+from stack.version import package_version
 
 
 @click.group()
@@ -62,3 +66,35 @@ def completion(shell: str) -> None:
     # only the template: click's own method would run the shell to get its version
     made = kind(click.get_current_context().find_root().command, {}, "stack", VARIABLE)
     say(made.source_template % made.source_vars())
+
+
+_COLUMNS = {"Name": "PROGRAM", "Version": "VERSION", "ApiVersion": "API VERSION"}
+
+
+@click.command("version")
+@format_options
+@pass_client
+def version(client: EngineClient, *, listing: Listing) -> None:
+    """Show the versions of this client, of the stackd it connects to, and of the engine there."""
+    rows: list[Row] = [{"Name": "stack", "Version": package_version(), "ApiVersion": ""}]
+    try:
+        rows += _server_rows(client)
+    except EngineUnreachable:
+        listing.show(rows, _COLUMNS)
+        raise
+    listing.show(rows, _COLUMNS)
+    if all(row["Name"] != "stackd" for row in rows):
+        print_warnings([f"this is a Docker Engine, not stackd: {client.endpoint.url}"])
+
+
+def _server_rows(client: EngineClient) -> list[Row]:
+    found = client.version()
+    components = {one["Name"]: one["Version"] for one in found.get("Components") or ()}
+    daemon = components.get("stackd")
+    if daemon is None and client.is_stackd():
+        daemon = "0.1.0"  # the only release that does not report its version
+    engine = {"Name": "engine", "Version": found["Version"], "ApiVersion": found["ApiVersion"]}
+    if daemon is None:
+        return [engine]
+    # stackd serves the API in place of the engine, and reports its own version of it
+    return [{**engine, "Name": "stackd", "Version": daemon}, {**engine, "ApiVersion": ""}]

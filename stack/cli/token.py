@@ -6,6 +6,7 @@ import click
 
 from stack.console.command_context import pass_client, print_warnings
 from stack.console.option_groups import repeated_option
+from stack.console.output.rows import table_columns
 from stack.console.output.tables import Listing, age, list_options
 from stack.console.project import ProjectOptions, source_options
 from stack.console.terminal import say
@@ -13,15 +14,7 @@ from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.errors import StackError, UsageError
 
-_COLUMNS = {
-    "Name": "NAME",
-    "Stacks": "STACKS",
-    "Allow": "ALLOW",
-    "Networks": "NETWORKS",
-    "Created": "CREATED",
-    "Expires": "EXPIRES",
-    "Remote": "REMOTE",
-}
+_COLUMNS = table_columns("Name", "Stacks", "Allow", "Networks", "Created", "Expires", "Remote")
 _ROOT = "gives root access to every node to anyone who has the token"
 _AMOUNTS = {
     "privileged": _ROOT,

@@ -109,7 +109,10 @@ def _read(root: Mapping, name: str, environment: AbstractMapping[str, str], warn
         environment=environment,
         ssh=_values(build, "ssh"),
         secrets=_secrets(root, build, f"services.{name}.build.secrets", environment, warn),
-        ulimits=_ulimits(build),
+        ulimits={
+            key: one.value.text or f"{one.value.text_at('soft')}:{one.value.text_at('hard')}"
+            for key, one in build.entries_at("ulimits").items()
+        },
         platforms=build.texts_at("platforms") or ((platform,) if platform else ()),
         extra_hosts=tuple(text.replace("=", ":", 1) for text in build.texts_at("extra_hosts")),
     )
@@ -133,16 +136,6 @@ def _secrets(
             problem = f"variable {variable} is not set: the build gets an empty secret '{source}'"
             warn(Notice(item.mark, f"{path}[{index}]: {problem}"))
         found[item.text_at("target") or source] = f"env={variable}" if variable else f"src={file}"
-    return found
-
-
-def _ulimits(build: Mapping) -> dict[str, str]:
-    found = {}
-    for name, entry in build.entries_at("ulimits").items():
-        if isinstance(entry.value, Scalar):
-            found[name] = entry.value.text
-        else:
-            found[name] = f"{entry.value.text_at('soft')}:{entry.value.text_at('hard')}"
     return found
 
 

@@ -10,8 +10,6 @@ from stack.compose.reader import Reader
 from stack.compose.tree import Notice
 from stack.compose.types import (
     Deploy,
-    DiscreteResource,
-    GenericResource,
     Placement,
     Resources,
     RestartPolicy,
@@ -77,11 +75,12 @@ def _resources(reader: Reader, service: Reader, older: tuple[str, str, str]) -> 
         memory_bytes=reader.size("memory") or service.size(memory),
         pids=reader.integer("pids", -1) or service.integer(pids, -1) or 0,
         generic_resources=tuple(
-            GenericResource(
-                discrete_resource_spec=DiscreteResource(
-                    kind=one.string("kind"), value=one.integer("value") or 0
-                )
-            )
+            {
+                "DiscreteResourceSpec": {
+                    "Kind": one.string("kind"),
+                    "Value": one.integer("value") or 0,
+                }
+            }
             for _, item in reader.maps("generic_resources")
             if (one := item.below("discrete_resource_spec")).is_given
         ),

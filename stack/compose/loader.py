@@ -41,7 +41,6 @@ import msgspec
 
 from stack.compose.builds import Build, read_builds
 from stack.compose.keys import ROOT
-from stack.compose.mount_keys import device_path
 from stack.compose.normalise import with_image_names
 from stack.compose.reader import Reader
 from stack.compose.resolve import Options, Resolved, project_name, resolve
@@ -60,7 +59,7 @@ from stack.compose.types import (
     Volume,
 )
 from stack.compose.unsupported import check_keys, cluster_driver
-from stack.compose.volume_keys import volume_keys, volume_notices
+from stack.compose.volume_keys import device_path, volume_keys, volume_notices
 from stack.errors import UsageError
 
 

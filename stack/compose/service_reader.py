@@ -11,7 +11,6 @@ from stack.compose.deploy_reader import read_deploy
 from stack.compose.http_routes import read_http
 from stack.compose.keys import ROOT, STEP
 from stack.compose.merge import finish, merge_values
-from stack.compose.mount_keys import SAME, mounted_path
 from stack.compose.own_keys import SERVICE_KEYS
 from stack.compose.quantities import size_bytes
 from stack.compose.reader import ANY_INTEGER, Reader
@@ -30,7 +29,7 @@ from stack.compose.types import (
     ServiceNetwork,
     Ulimit,
 )
-from stack.compose.volume_keys import volume_notices
+from stack.compose.volume_keys import SAME, mounted_path, volume_notices
 from stack.engine_api.extensions import (
     BlockIo,
     ContainerExtensions,

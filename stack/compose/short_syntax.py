@@ -284,7 +284,7 @@ def volume_entries(text: str) -> Iterator[Fields]:
             bind["propagation"] = option
         elif option in ("z", "Z"):
             bind["selinux"] = option
-    if source[0] in "./~" or source.startswith("\\\\") or _is_drive(source[:2]):
+    if re.match(r"[./~]|\\\\|[^\W\d_]:", source):
         yield {"type": "bind", **fields, "bind": {**bind, "create_host_path": True}}
     else:
         yield {"type": "volume", **fields, "volume": volume, **({"bind": bind} if bind else {})}
@@ -293,10 +293,6 @@ def volume_entries(text: str) -> Iterator[Fields]:
 def _clean(path: str) -> str:
     """Normalize a container path: no ``.``, no ``..``, no double slashes."""
     return path and posixpath.normpath(path).replace("//", "/")
-
-
-def _is_drive(text: str) -> bool:
-    return len(text) == 2 and text[0].isalpha() and text[1] == ":"
 
 
 def device_entries(text: str) -> Iterator[Fields]:

@@ -242,9 +242,8 @@ def _item_row(key: Key) -> Key | None:
         return key.items
     if key.form == "key_values":
         return _PAIR
-    if key.value in ("texts", "words", "text_map"):
-        return TEXT
-    return TEXT if key.form in ("names", "dependencies") else None
+    has_texts = key.value in ("texts", "words", "text_map") or key.form in ("names", "dependencies")
+    return TEXT if has_texts else None
 
 
 def _must_differ(key: Key) -> bool:

@@ -105,26 +105,13 @@ class ServiceNetwork(_Part, frozen=True, kw_only=True):
     settings: NetworkExtensions = NetworkExtensions()
 
 
-class DiscreteResource(_ApiPart, frozen=True, kw_only=True):
-    """An amount of a resource that nodes name themselves."""
-
-    kind: str
-    value: int
-
-
-class GenericResource(_ApiPart, frozen=True, kw_only=True):
-    """A countable resource; the API knows no other ones."""
-
-    discrete_resource_spec: DiscreteResource
-
-
 class Resources(_ApiPart, frozen=True, kw_only=True):
     """An amount of resources: a limit or a reservation."""
 
     nano_cpus: int = msgspec.field(default=0, name="NanoCPUs")
     memory_bytes: int = 0
     pids: int = 0
-    generic_resources: tuple[GenericResource, ...] = ()
+    generic_resources: tuple[Mapping[str, object], ...] = ()  # as in the API
 
 
 class RestartPolicy(_ApiPart, frozen=True, kw_only=True):

@@ -3,7 +3,7 @@
 import click
 
 from stack.console.command_context import print_warnings
-from stack.console.option_groups import option_group, text_option
+from stack.console.option_groups import choice_option, option_group, text_option
 from stack.engine.payloads import Json
 
 node_options = option_group(
@@ -27,13 +27,11 @@ node_options = option_group(
         metavar="ADDRESS[:PORT]",
         help="Address on which this node listens for other nodes.",
     ),
-    click.option(
+    choice_option(
         "--availability",
+        ["active", "pause", "drain"],
+        "Availability of the node for tasks.",
         "Availability",
-        type=click.Choice(["active", "pause", "drain"]),
-        default="active",
-        show_default=True,
-        help="Availability of the node for tasks.",
     ),
 )
 """The command gets the members of the API's request as `node`."""

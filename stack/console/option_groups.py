@@ -1,7 +1,7 @@
 """Declares the usual kinds of options, and bundles options into one argument of a command."""
 
 import functools
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Any
 
 import click
@@ -36,12 +36,10 @@ def option_group(name: str, kind: Function, *options: Decorator) -> Decorator:
     return add
 
 
-def format_choice(*forms: str, text: str) -> Decorator:
-    """Return the option --format of a command with forms of its own; the first is the default."""
-    kind = click.Choice(forms)
-    return click.option(
-        "--format", "form", type=kind, default=forms[0], show_default=True, help=text
-    )
+def choice_option(flag: str, choices: Collection[str], text: str, name: str = "") -> Decorator:
+    """Return an option whose default is the first of its choices."""
+    kind, first = click.Choice(choices), next(iter(choices))
+    return click.option(flag, *name.split(), type=kind, default=first, show_default=True, help=text)
 
 
 def text_option(usage: str, text: str, name: str = "") -> Decorator:

@@ -89,13 +89,8 @@ def changes_of(
             before, after = _readable(step.current["Spec"], names), _readable(step.request, names)
             paths = tuple(_path_changes(before, after, versions))
             fields = (*paths, *_fields(before, after))
-            because = tuple(
-                dict.fromkeys(
-                    field.path
-                    for field in fields
-                    if field.path.startswith(_OF_THE_TASK) and not field.path.startswith(_PLACEMENT)
-                )
-            )
+            changed = (field.path for field in fields if field.path.startswith(_OF_THE_TASK))
+            because = tuple(dict.fromkeys(one for one in changed if not one.startswith(_PLACEMENT)))
         elif step.action == "update":
             labels = step.current["Spec"].get("Labels") or {}
             fields = tuple(_fields({"Labels": labels}, {"Labels": step.request["Labels"]}))
@@ -213,10 +208,8 @@ def _readable(spec: Json, names: Mapping[str, str]) -> Json:
     found = comparable(spec, names)
     assert isinstance(found, tuple)
     plain: Json = found[0]
-    labels = plain.get("Labels") or {}
-    if EXTENSION_LABEL in labels:
-        document = json.loads(labels[EXTENSION_LABEL])
-        plain = {**plain, "Labels": {**labels, EXTENSION_LABEL: document}}
+    if text := (plain.get("Labels") or {}).get(EXTENSION_LABEL):
+        return {**plain, "Labels": {**plain["Labels"], EXTENSION_LABEL: json.loads(text)}}
     return plain
 
 

@@ -36,7 +36,7 @@ def _node_name(client: EngineClient, node_id: str) -> str:
 def _last_lines(client: EngineClient, task: FailedTask) -> tuple[str, ...]:
     query = {"stdout": 1, "stderr": 1, "details": 1, "tail": LAST_LINES}
     found = []
-    try:
+    with suppress(EngineError, EngineUnreachable):  # the container is gone, or its node
         log = client.logs(
             f"tasks/{task.task_id}",
             query,
@@ -47,6 +47,4 @@ def _last_lines(client: EngineClient, task: FailedTask) -> tuple[str, ...]:
         for lines in log:
             for line in lines:
                 found += line.text.decode(errors="replace").splitlines()
-    except (EngineError, EngineUnreachable):
-        pass  # the container is gone, or its node
     return tuple(found[-LAST_LINES:])

@@ -44,10 +44,6 @@ class PlanFile(msgspec.Struct, frozen=True, kw_only=True):
     changes: tuple[ObjectChange, ...]
 
 
-class StackHasMoved(StackError):
-    """The stack, or the files that describe it, are not what a plan was made from."""
-
-
 def plan_file(
     wanted: StackSpec,
     observed: ObservedStack,
@@ -86,18 +82,18 @@ def check_plan(plan: PlanFile, wanted: StackSpec, observed: ObservedStack) -> No
     """Check that a plan still fits.
 
     Raises:
-        StackHasMoved: it does not; the message says what differs.
+        StackError: it does not; the message says what differs.
     """
     if plan.stack != wanted.name:
-        raise StackHasMoved(f"the plan is for stack {plan.stack}, not {wanted.name}")
+        raise StackError(f"the plan is for stack {plan.stack}, not {wanted.name}")
     if plan.target != _digest(wanted, plan.salt):
-        raise StackHasMoved(
+        raise StackError(
             "the compose files, or variables in them, say something else than when the plan was "
             "made, a mounted file has changed, or registries or builds give other digests for the "
             "images: create a new plan"
         )
     if moved := list(_differences(plan.base, base_of(observed))):
-        raise StackHasMoved(
+        raise StackError(
             f"stack {plan.stack} has moved since the plan was made: {'; '.join(moved)}: "
             "create the plan again"
         )

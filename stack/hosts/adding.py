@@ -16,9 +16,14 @@ from stack.engine_api.well_known import ENCRYPT_LABEL
 from stack.errors import StackError
 from stack.hosts.destination import SSH_LABEL, Destination, address_of
 from stack.hosts.fleet import Fleet
-from stack.hosts.founding import choose_managers, describe, host_names
 from stack.hosts.host import Host, HostError
-from stack.hosts.nodes import change_pending_managers, change_spec
+from stack.hosts.nodes import (
+    change_pending_managers,
+    change_spec,
+    choose_managers,
+    describe,
+    host_names,
+)
 from stack.hosts.package import Packages
 from stack.hosts.ports import CONTROL, VOLUMES, Peer, PortCheck, Ports
 from stack.hosts.steps import apt_step, checked_address, membership, node_of, open_token_port, step

@@ -12,8 +12,8 @@ from typing import Final, NamedTuple
 from stack.engine.payloads import Json
 from stack.engine_api.well_known import DEFAULT_ENCRYPTION_PORT, ENCRYPTION_PORT_LABEL
 from stack.engine_api.wording import name_some
-from stack.hosts.founding import is_encrypted
 from stack.hosts.host import Host, HostError
+from stack.hosts.nodes import is_encrypted
 from stack.hosts.steps import step
 
 CONTROL: Final = "2377/tcp"

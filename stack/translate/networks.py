@@ -1,11 +1,21 @@
-"""Translates networks: the requests that create them, and the attachments of services."""
+"""Translates networks, the attachments of services to them, and published ports."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from typing import cast
 
-from stack.compose.types import Compose, Ipam, Network, Service
+from msgspec.structs import replace
+
+from stack.compose.types import Compose, Ipam, Network, Port, Service
 from stack.engine.payloads import Json
-from stack.engine_api.extensions import NetworkExtensions
-from stack.translate.json_members import plain
+from stack.engine_api.extensions import (
+    EVERY_ADDRESS,
+    LOOPBACK_ONLY,
+    NetworkExtensions,
+    PortExtensions,
+    Protocol,
+)
+from stack.errors import ComposeError
+from stack.translate.json_members import filled, plain
 from stack.translate.object_names import full_name, is_predefined, labelled
 from stack.translate.preparation import is_one
 
@@ -76,4 +86,73 @@ def network_settings(compose: Compose, service: Service) -> dict[str, NetworkExt
         full_name(compose.name, compose.networks[joined.name]): joined.settings
         for joined in service.networks
         if joined.settings != NetworkExtensions()
+    }
+
+
+def endpoint_spec(service: Service) -> Json:
+    """Endpoint mode and published ports, in the order of the published port."""
+    in_order = sorted(_single_ports(service), key=lambda port: port.published)
+    ports = {tuple(payload.items()): payload for payload in map(_port, in_order)}  # each once
+    return filled({"Mode": service.deploy.endpoint_mode, "Ports": list(ports.values())})
+
+
+def port_settings(service: Service) -> tuple[PortExtensions, ...]:
+    """Return the extension label's ``ports``: addresses, allowed sources and hidden clients.
+
+    Raises:
+        ComposeError: entries of one port allow different sources.
+    """
+    by_port: dict[tuple[int, int, str], list[Port]] = {}
+    for port in _single_ports(service):
+        by_port.setdefault((port.target, port.published, port.protocol), []).append(port)
+    settings = []
+    for (target, published, protocol), ports in sorted(by_port.items()):
+        addresses, allow = _addresses([port.host_ip for port in ports]), ports[0].allow
+        if any(set(port.allow) != set(allow) for port in ports):
+            raise ComposeError(
+                f"services.{service.name}.ports: {published}:{target}/{protocol} is listed with "
+                "different x-allow: give all its entries the same"
+            )
+        hides_client = any(port.hide_client for port in ports)
+        if addresses or allow or hides_client:
+            settings.append(
+                PortExtensions(
+                    target=target,
+                    published=published,
+                    protocol=cast("Protocol", protocol),
+                    host_ips=LOOPBACK_ONLY if allow else addresses,
+                    hide_client=hides_client,
+                    allow=allow,
+                    allow_at=addresses if allow else (),
+                )
+            )
+    return tuple(settings)
+
+
+def _addresses(named: list[str]) -> tuple[str, ...]:
+    """Return the addresses without those that ``0.0.0.0`` or ``::`` includes; () for all."""
+    if "" in named:
+        return ()
+    return tuple(a for a in named if a in EVERY_ADDRESS or EVERY_ADDRESS[":" in a] not in named)
+
+
+def _single_ports(service: Service) -> Iterator[Port]:
+    """Yield each port by itself: all of a range are published, as Docker's client does it.
+
+    In mode host a range remains; which port of it is free is known on the node alone.
+    """
+    for port in service.ports:
+        if not port.published_end or port.mode == "host":
+            yield port
+            continue
+        for number in range(port.published, port.published_end + 1):
+            yield replace(port, published=number, published_end=0)
+
+
+def _port(port: Port) -> Json:
+    return {
+        "Protocol": port.protocol,
+        "TargetPort": port.target,
+        **filled({"Name": port.name, "PublishedPort": port.published}),
+        "PublishMode": port.mode,
     }

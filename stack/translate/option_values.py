@@ -47,11 +47,6 @@ def ratio(text: str) -> float:
     return value
 
 
-def shell_check(text: str) -> list[str]:
-    """A health check that a shell runs."""
-    return ["CMD-SHELL", text]
-
-
 def pair(text: str) -> tuple[str, str]:
     """KEY=VALUE; without a value it is empty."""
     key, _, value = text.partition("=")

@@ -14,10 +14,9 @@ from stack.engine_api import extensions
 from stack.engine_api.host_paths import same_paths_labels
 from stack.engine_api.well_known import EARLY_CHECKS_LABEL, EXTENSION_LABEL, IMAGE_LABEL
 from stack.translate.container import container_spec
-from stack.translate.endpoint import endpoint_spec, port_settings
 from stack.translate.json_members import filled, plain
 from stack.translate.mounts import has_shared_volumes, is_shared_memory_mounted
-from stack.translate.networks import attachments, network_settings
+from stack.translate.networks import attachments, endpoint_spec, network_settings, port_settings
 from stack.translate.object_names import labelled, scoped
 from stack.translate.security import privileges
 

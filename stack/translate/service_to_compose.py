@@ -1,7 +1,7 @@
 """Translates a ``ServiceSpec`` of the Engine API back to an entry of a compose file."""
 
 import json
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from stack.compose.quantities import duration_text
@@ -24,10 +24,6 @@ def _variables(pairs: Iterable[str]) -> dict[str, str]:
     return {name: value for name, _, value in (pair.partition("=") for pair in pairs)}
 
 
-def _labels(labels: Mapping[str, str]) -> dict[str, str]:
-    return {name: value for name, value in labels.items() if name != NAMESPACE_LABEL}
-
-
 def _hosts(lines: Iterable[str]) -> list[str]:
     words = (line.split() for line in lines)
     return [f"{name}={address}" for address, *names in words for name in names]
@@ -35,10 +31,6 @@ def _hosts(lines: Iterable[str]) -> list[str]:
 
 def _ulimits(limits: Iterable[Json]) -> Json:
     return {one["Name"]: {"soft": one.get("Soft", 0), "hard": one.get("Hard", 0)} for one in limits}
-
-
-def _security(has_no_new_privileges: bool) -> list[str]:  # noqa: FBT001 (as all of these)
-    return ["no-new-privileges"] if has_no_new_privileges else []
 
 
 def _recursive(options: Json) -> str | None:
@@ -67,7 +59,7 @@ _CONTAINER: _Rows = (
     ("Command", "entrypoint"),
     ("Args", "command"),
     ("Env", "environment", _variables),
-    ("Labels", "labels", _labels),
+    ("Labels", "labels", lambda labels: {k: v for k, v in labels.items() if k != NAMESPACE_LABEL}),
     ("Hostname", "hostname"),
     ("Dir", "working_dir"),
     ("User", "user"),
@@ -93,7 +85,7 @@ _CONTAINER: _Rows = (
     ("Healthcheck.Timeout", "healthcheck.timeout", _pause),
     ("Healthcheck.StartPeriod", "healthcheck.start_period", _pause),
     ("Healthcheck.StartInterval", "healthcheck.start_interval", _pause),
-    ("Privileges.NoNewPrivileges", "security_opt", _security),
+    ("Privileges.NoNewPrivileges", "security_opt", lambda on: ["no-new-privileges"] * on),
 )
 """Members of ``ContainerSpec``, the keys that say the same in a file, and how if not as it is."""
 
@@ -233,7 +225,8 @@ def _port(port: Json, settings: Iterable[Json]) -> Iterator[Json]:
     """One entry for each address that the port is limited to."""
     protocol = port.get("Protocol") or "tcp"
     numbers = (port["TargetPort"], port.get("PublishedPort") or 0, protocol)
-    said: Json = next((one for one in settings if _port_numbers(one) == numbers), {})
+    known = {(s["target"], s.get("published", 0), s.get("protocol", "tcp")): s for s in settings}
+    said = known.get(numbers, {})
     for address in said.get("allow_at" if said.get("allow") else "host_ips") or [""]:
         yield without_empty(
             {
@@ -247,10 +240,6 @@ def _port(port: Json, settings: Iterable[Json]) -> Iterator[Json]:
                 "x-allow": said.get("allow"),
             }
         )
-
-
-def _port_numbers(settings: Json) -> tuple[int, int, str]:
-    return settings["target"], settings.get("published", 0), settings.get("protocol", "tcp")
 
 
 def beyond_the_api(spec: Json) -> Json:

@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterable, Mapping
 
 from stack.console.command_context import print_warnings
-from stack.console.output.rows import is_table
+from stack.console.output.rows import is_table, table_columns
 from stack.console.output.tables import Listing, age, short_id
 from stack.console.terminal import one_line, say
 from stack.deploy.progress import task_warnings
@@ -16,14 +16,7 @@ from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Service, ServiceStatus, Task, node_name
 from stack.engine_api.extensions import PortExtensions, port_settings_of
 
-SERVICE_COLUMNS = {
-    "ID": "ID",
-    "Name": "NAME",
-    "Mode": "MODE",
-    "Replicas": "REPLICAS",
-    "Image": "IMAGE",
-    "Ports": "PORTS",
-}
+SERVICE_COLUMNS = table_columns("ID", "Name", "Mode", "Replicas", "Image", "Ports")
 
 TASK_COLUMNS = {
     "ID": "ID",

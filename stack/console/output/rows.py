@@ -11,6 +11,12 @@ WORDS = ("table", "json", "markdown")
 """The formats that are not templates."""
 
 
+def table_columns(*names: str) -> dict[str, str]:
+    """Return the columns of some members; "Name" has the heading NAME, and "At=TIME" has TIME."""
+    parts = (name.partition("=") for name in names)
+    return {member: heading or member.upper() for member, _, heading in parts}
+
+
 def is_table(form: str) -> bool:
     """Whether the format is a table with headings."""
     return form == "table" or form.startswith("table ")

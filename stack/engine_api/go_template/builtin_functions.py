@@ -14,7 +14,6 @@ from stack.engine_api.go_template.values import (
     UnfitValue,
     Value,
     from_bytes,
-    is_true,
     kind,
     to_bytes,
 )
@@ -86,10 +85,6 @@ def _length(item: Value) -> int:
             return len(item)
 
 
-def _equal(first: Value, *others: Value) -> bool:
-    return any(_is_same(first, other) for other in others)
-
-
 def _is_same(first: Value, other: Value) -> bool:
     if first is None or other is None:
         # A map without entries is Go's nil where it comes from the API.
@@ -144,7 +139,7 @@ ANY: Final = 1_000_000
 """As the number of arguments: as many as are given."""
 
 BUILTINS: Final[Mapping[str, tuple[Callable[..., Value], int, int]]] = {
-    "eq": (_equal, 2, ANY),
+    "eq": (lambda first, *others: any(_is_same(first, other) for other in others), 2, ANY),
     "ge": (lambda first, other: not _is_less(first, other), 2, 2),
     "gt": (lambda first, other: _is_less(other, first), 2, 2),
     "html": (lambda *values: _print(*values).translate(_HTML), 0, ANY),
@@ -154,7 +149,7 @@ BUILTINS: Final[Mapping[str, tuple[Callable[..., Value], int, int]]] = {
     "len": (_length, 1, 1),
     "lt": (_is_less, 2, 2),
     "ne": (lambda first, other: not _is_same(first, other), 2, 2),
-    "not": (lambda value: not is_true(value), 1, 1),
+    "not": (lambda value: not value, 1, 1),
     "print": (_print, 0, ANY),
     "printf": (lambda form, *values: printf(text_of(form), *values), 1, ANY),
     "println": (lambda *values: " ".join(map(shown, values)) + "\n", 0, ANY),

@@ -15,7 +15,6 @@ from stack.engine_api.go_template.values import (
     UnfitValue,
     UnknownFunction,
     Value,
-    is_true,
     kind,
 )
 
@@ -25,7 +24,7 @@ Function = tuple[Callable[..., Value], int, int]
 
 _MAX_DEPTH: Final = 50
 _CONSTANTS: Final[Mapping[str, Value]] = {"true": True, "false": False, "nil": None}
-_LITERALS: Final = frozenset(("text", "character", "number"))
+_OPERANDS: Final = frozenset(("word", "path", "text", "character", "number"))
 _SHORT: Final = frozenset(("and", "or"))
 
 
@@ -150,14 +149,8 @@ class ExpressionReader:
             return self._path(token, [])
         if token.kind == "word" and token.text not in _CONSTANTS:
             return self._call(token, [])
-        value: Value
-        match token.kind:
-            case "text":
-                value = unquoted(token)
-            case "word":
-                value = _CONSTANTS[token.text]
-            case _:
-                value = number(token)
+        read = unquoted if token.kind == "text" else number
+        value = _CONSTANTS[token.text] if token.kind == "word" else read(token)
         return lambda _: value
 
     def _path(self, token: Token, arguments: list[Expression]) -> Expression:
@@ -219,13 +212,7 @@ class ExpressionReader:
 
 
 def _begins_operand(token: Token) -> bool:
-    match token.kind:
-        case "sign":
-            return token.text == "("
-        case "path":
-            return token.text[0] != ")"
-        case kind:
-            return kind == "word" or kind in _LITERALS
+    return token.text[0] != ")" if token.kind in _OPERANDS else token[:2] == ("sign", "(")
 
 
 def _first_of(name: str, arguments: list[Expression]) -> Expression:
@@ -235,7 +222,7 @@ def _first_of(name: str, arguments: list[Expression]) -> Expression:
         value: Value = None
         for argument in arguments:
             value = argument(run)
-            if is_true(value) == (name == "or"):
+            if bool(value) == (name == "or"):
                 break
         return value
 

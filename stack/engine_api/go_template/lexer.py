@@ -3,6 +3,7 @@
 import math
 import re
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 from stack.engine_api.go_template.values import TemplateError, from_bytes, to_bytes
@@ -61,9 +62,8 @@ def tokens(text: str) -> Iterator[Token]:
 
 def _tokens(text: str) -> Iterator[Token]:
     at, is_cut = 0, False
-    while (start := text.find("{{", at)) >= 0:
-        opened = _OPEN.match(text, start)
-        assert opened is not None
+    while opened := _OPEN.search(text, at):
+        start = opened.start()
         plain = text[at:start]
         plain = plain.lstrip(_SPACE) if is_cut else plain
         yield Token("plain", plain.rstrip(_SPACE) if opened["trims"] else plain, at)
@@ -141,17 +141,10 @@ def number(token: Token) -> int | float:
     try:
         value = int(text, 8 if is_octal else 0)
     except ValueError:
-        return _fraction(token, digits)
+        with suppress(ValueError):  # digits alone, as in 089, are no float either
+            if not digits.isdigit() and math.isfinite(real := float(text)):
+                return real
+        raise TemplateError("bad number syntax", token.at) from None
     if not -(1 << 63) <= value < 1 << 63:
         raise TemplateError("a number overflows int", token.at)
     return value
-
-
-def _fraction(token: Token, digits: str) -> float:
-    try:
-        value = math.inf if digits.isdigit() else float(token.text)  # digits alone: as in 089
-    except ValueError:
-        value = math.inf
-    if math.isfinite(value):
-        return value
-    raise TemplateError("bad number syntax", token.at)

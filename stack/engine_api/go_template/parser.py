@@ -17,7 +17,7 @@ from stack.engine_api.go_template.builtin_functions import BUILTINS
 from stack.engine_api.go_template.execution import Execution
 from stack.engine_api.go_template.expressions import ExpressionReader, Function, Pipeline
 from stack.engine_api.go_template.lexer import Token
-from stack.engine_api.go_template.values import Record, TemplateError, Value, is_true, kind
+from stack.engine_api.go_template.values import Record, TemplateError, Value, kind
 
 Action = Callable[[Execution], None]
 
@@ -100,18 +100,21 @@ class _Reader:
 
     def _choice(self, opened: Token) -> Action:
         """Read ``if`` or ``with`` and what follows ``else``."""
-        pipeline, body, end = self._branch(opened)
-        branches = [(pipeline, body)]
-        while end.text == "else" and self._words.takes(opened.text):
-            pipeline, body, end = self._branch(opened)
+        branches = []
+        while True:
+            pipeline = self._words.pipeline()
+            self._words.close()
+            body, end = self._body(opened)
             branches.append((pipeline, body))
+            if not (end.text == "else" and self._words.takes(opened.text)):
+                break
         otherwise = self._otherwise(opened, end)
 
         def run_one(run: Execution) -> None:
             for pipeline, body in branches:
                 run.spend(())
                 value = _assigned(run, pipeline)
-                if is_true(value) or run.tries_all:
+                if value or run.tries_all:
                     with run.at(value if opened.text == "with" else run.dot):
                         body(run)
                     if not run.tries_all:
@@ -119,11 +122,6 @@ class _Reader:
             otherwise(run)
 
         return run_one
-
-    def _branch(self, opened: Token) -> tuple[Pipeline, Action, Token]:
-        pipeline = self._words.pipeline()
-        self._words.close()
-        return pipeline, *self._body(opened)
 
     def _body(self, opened: Token) -> tuple[Action, Token]:
         """Read what stands between the actions of a block, and the word that ends it."""

@@ -84,11 +84,6 @@ def _kind_of_items(items: Iterable[Any]) -> str:
     return "string" if all(isinstance(item, str) for item in items) else "interface {}"
 
 
-def is_true(value: Value) -> bool:
-    """Whether a condition holds: not for false, 0, nil and what is empty."""
-    return isinstance(value, Record) or bool(value)
-
-
 def size(value: Value) -> int:
     """Return about how many characters a value has when it is printed."""
     match value:

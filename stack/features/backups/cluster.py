@@ -9,6 +9,7 @@ from stack.console.command_context import pass_client
 from stack.console.confirmation import read_secret
 from stack.console.files import whole_file
 from stack.console.node_options import node_options, print_address_warnings
+from stack.console.option_groups import text_option
 from stack.console.remembered_manager import follow_restore
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
@@ -68,12 +69,10 @@ def write_backup(
 @click.argument(
     "file", required=False, type=click.Path(exists=True, dir_okay=False, path_type=Path)
 )
-@click.option(
-    "--from",
+@text_option(
+    "--from DESTINATION",
+    "Restore from this off-site destination instead of FILE, with images and volumes.",
     "source",
-    default="",
-    metavar="DESTINATION",
-    help="Restore from this off-site destination instead of FILE, with images and volumes.",
 )
 @offsite.passphrase_option
 @offsite.credential_options

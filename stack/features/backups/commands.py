@@ -10,6 +10,7 @@ import click
 
 from stack.console.command_context import if_unsupported, pass_client, print_warnings
 from stack.console.confirmation import confirm, yes_option
+from stack.console.option_groups import text_option
 from stack.console.output.tables import Listing, list_options
 from stack.console.terminal import say
 from stack.console.volume_jobs import follow_job
@@ -99,11 +100,8 @@ def verify(client: EngineClient, name: str) -> None:
 @click.option("--dry-run", is_flag=True, help="Only show which backup would be used.")
 @click.option("--offsite", "is_offsite", is_flag=True, help="Restore from an off-site snapshot.")
 @snapshot_option
-@click.option(
-    "--node",
-    default="",
-    metavar="NODE",
-    help="With --offsite: the node to restore to, if the volume's own node is lost.",
+@text_option(
+    "--node NODE", "With --offsite: the node to restore to, if the volume's own node is lost."
 )
 @yes_option
 @pass_client

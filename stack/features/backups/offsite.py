@@ -9,7 +9,7 @@ import click
 from stack.console.command_context import pass_client, print_warnings
 from stack.console.confirmation import confirm, read_secret, yes_option
 from stack.console.files import read_text
-from stack.console.option_groups import option_group
+from stack.console.option_groups import option_group, text_option
 from stack.console.output.tables import Listing, list_options
 from stack.console.terminal import say
 from stack.console.volume_jobs import follow_job
@@ -39,9 +39,7 @@ credential_options = option_group(
     ),
     click.option("--ca-cert", "CA_CERT", type=_FILE, help="For S3: a root certificate."),
 )
-snapshot_option = click.option(
-    "--snapshot", default="", metavar="ID", help="Off-site snapshot to use. Default: the newest."
-)
+snapshot_option = text_option("--snapshot ID", "Off-site snapshot to use. Default: the newest.")
 FORMER_OPTIONS = {"token_normalize_func": lambda name: {"generation": "snapshot"}.get(name, name)}
 """Settings for a command with `snapshot_option`, so that it accepts the former name too."""
 

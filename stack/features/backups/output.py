@@ -5,21 +5,15 @@ They are the members ``Copies`` and ``Proof`` in the response of ``GET /stackyar
 
 from collections.abc import Iterator, Sequence
 
+from stack.console.output.rows import table_columns
 from stack.console.output.tables import Listing, age
 from stack.engine.payloads import Json
 from stack.engine_api.backup_policy import ID_CHARACTERS
 from stack.engine_api.wording import format_size
 
-_COLUMNS = {
-    "Volume": "VOLUME",
-    "Location": "LOCATION",
-    "TakenAt": "TAKEN",
-    "Size": "SIZE",
-    "State": "STATE",
-    "Verified": "VERIFIED",
-    "ID": "ID",
-    "KeptAs": "KEPT AS",
-}
+_COLUMNS = table_columns(
+    "Volume", "Location", "TakenAt=TAKEN", "Size", "State", "Verified", "ID", "KeptAs=KEPT AS"
+)
 _LIMITS = {"healthy": "", "started": " (no health check)", "checksums": " (files only)"}
 _WORDS = {word: word for word in ("backups", "off-site", "stale")}
 _WORDS_IN_DATA = {"backups": "copies", "off-site": "elsewhere", "stale": "old"}

@@ -5,6 +5,7 @@ import time
 import click
 
 from stack.console.command_context import pass_client
+from stack.console.output.rows import table_columns
 from stack.console.output.tables import Listing, format_options
 from stack.console.service_names import find_service
 from stack.console.terminal import say
@@ -13,13 +14,7 @@ from stack.engine.client import EngineClient
 from stack.errors import NotFound, StackError
 
 _POLL_S = 0.3
-_COLUMNS = {
-    "Number": "RUN",
-    "DueAt": "DUE",
-    "StartedAt": "STARTED",
-    "EndedAt": "ENDED",
-    "Outcome": "OUTCOME",
-}
+_COLUMNS = table_columns("Number=RUN", "DueAt=DUE", "StartedAt=STARTED", "EndedAt=ENDED", "Outcome")
 
 
 @click.command()

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 import click
 
 from stack.console.command_context import pass_client
+from stack.console.output.rows import table_columns
 from stack.console.output.tables import Listing, list_options
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
@@ -18,13 +19,7 @@ from stack.engine_api.well_known import (
 from stack.engine_api.wording import counted, name_some
 from stack.errors import StackError
 
-_COLUMNS = {
-    "Severity": "SEVERITY",
-    "Check": "CHECK",
-    "Node": "NODE",
-    "Text": "FINDING",
-    "Remedy": "REMEDY",
-}
+_COLUMNS = table_columns("Severity", "Check", "Node", "Text=FINDING", "Remedy")
 
 
 @click.command()

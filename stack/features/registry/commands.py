@@ -6,21 +6,16 @@ import click
 
 from stack.console.command_context import pass_client, print_warnings
 from stack.console.confirmation import confirm, yes_option
+from stack.console.output.rows import table_columns
 from stack.console.output.tables import Listing, age, list_options
 from stack.console.terminal import say, show_progress
 from stack.engine.client import EngineClient
 from stack.engine.local_engine import LocalEngine, find_local_engine
 from stack.engine.payloads import Json
+from stack.features.registry.push import check_server, push_images
 from stack.translate.object_names import pinned_image
 
-_COLUMNS = {
-    "Name": "IMAGE",
-    "Digest": "DIGEST",
-    "Size": "SIZE",
-    "Pushed": "PUSHED",
-    "Author": "BY",
-    "Stacks": "FOR STACKS",
-}
+_COLUMNS = table_columns("Name=IMAGE", "Digest", "Size", "Pushed", "Author=BY", "Stacks=FOR STACKS")
 _NODE_COLUMNS = {"Node": "NODE", "Images": "IMAGES", "Unused": "UNUSED", "Free": "FREE DISK"}
 
 
@@ -40,9 +35,6 @@ def push(client: EngineClient, *, images: tuple[str, ...]) -> None:
 
     Only layers that the cluster lacks are sent. Prints each image with its digest.
     """
-    # these import what listings do not need
-    from stack.features.registry.push import check_server, push_images
-
     check_server(client, images)
     engine = LocalEngine(find_local_engine(os.environ))
     for name, pushed in push_images(engine, client, list(images), show_progress).items():

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 import click
 
 from stack.console.command_context import pass_client, print_warnings
+from stack.console.option_groups import choice_option
 from stack.console.output.tables import Listing, format_options
 from stack.console.terminal import BOLD, DIM, YELLOW, is_capable, one_line, paint, size
 from stack.engine.client import EngineClient
@@ -40,9 +41,7 @@ _HOME, _CLEAR_LINE, _CLEAR_BELOW = "\x1b[H", "\x1b[K", "\x1b[J"
     default=None,
     help="What to add up. Default: service, and task for one stack.",
 )
-@click.option(
-    "--sort", type=click.Choice(output.SORTS), default="cpu", show_default=True, help="Order."
-)
+@choice_option("--sort", output.SORTS, "Order.")
 @click.option("--once", is_flag=True, help="Print once, as without a terminal.")
 @format_options
 @pass_client

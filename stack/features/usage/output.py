@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Mapping, Sequence
 
 from stack.console.output.listings import natural_order
+from stack.console.output.rows import table_columns
 from stack.console.output.terminal_table import shortened
 from stack.console.terminal import one_line, text_width
 from stack.engine.payloads import Json
@@ -12,15 +13,7 @@ _TRAFFIC = ("ReceivedBytesPerS", "SentBytesPerS")
 SORTS = {"cpu": ("CpuCores",), "memory": ("MemoryBytes",), "network": _TRAFFIC, "name": ()}
 
 _SUMS = ("CpuCores", "MemoryBytes", *_TRAFFIC, "ReadBytesPerS", "WrittenBytesPerS", "Processes")
-_USED = {
-    "CPU": "CPU %",
-    "Memory": "MEMORY",
-    "Received": "RECEIVED",
-    "Sent": "SENT",
-    "Read": "READ",
-    "Written": "WRITTEN",
-    "Processes": "PROCESSES",
-}
+_USED = table_columns("CPU=CPU %", "Memory", "Received", "Sent", "Read", "Written", "Processes")
 _TASK_COLUMNS = {"Name": "NAME", "Node": "NODE", **_USED}
 _GROUP_COLUMNS = {"Name": "NAME", "Tasks": "TASKS", **_USED}
 _HOST_COLUMNS = {

@@ -9,6 +9,7 @@ import click
 from stack.console.command_context import pass_client, print_warnings
 from stack.console.confirmation import confirm, yes_option
 from stack.console.output import tables
+from stack.console.output.rows import table_columns
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
@@ -19,13 +20,7 @@ from stack.features.backups.commands import remove_backups
 from stack.features.backups.output import add_backups, backup_warnings, size_text, verified_text
 from stack.features.volumes.transfers import is_path, load, move, save
 
-_COLUMNS = {
-    "Name": "VOLUME NAME",
-    "Driver": "DRIVER",
-    "Node": "NODE",
-    "State": "STATE",
-    "Services": "SERVICES",
-}
+_COLUMNS = table_columns("Name=VOLUME NAME", "Driver", "Node", "State", "Services")
 
 node_option = click.option("--node", default="", metavar="NODE", help="Only on this node.")
 

@@ -1,10 +1,17 @@
-"""``stack volume move``, ``save`` and ``load``: transfer data between nodes and archives."""
+"""``stack volume move``, ``save`` and ``load``: transfer data between nodes and archives.
+
+A plain tar archive gets a checksum here, so nodes unpack only one kind of archive.
+"""
 
 import contextlib
+import gzip
+import io
 import itertools
 import math
 import os
 import sys
+import tarfile
+import zlib
 from collections.abc import Generator, Iterator
 from io import BufferedReader
 from pathlib import Path
@@ -13,7 +20,7 @@ from typing import IO, cast
 
 import click
 
-from stack.console.command_context import pass_client
+from stack.console.command_context import now_s, pass_client
 from stack.console.confirmation import confirm, yes_option
 from stack.console.duration_type import duration
 from stack.console.files import whole_file
@@ -24,9 +31,16 @@ from stack.deploy.volume_upload import send_archive
 from stack.engine.client import EngineClient
 from stack.engine.engine_volumes import engine_archives
 from stack.engine.payloads import Json
-from stack.engine_api.volume_archive import DamagedArchive, split_archives
+from stack.engine_api.volume_archive import (
+    END_OF_TAR,
+    NO_CHECKSUM,
+    TRAILER_BYTES,
+    ArchiveWriter,
+    DamagedArchive,
+    is_trailer,
+    split_archives,
+)
 from stack.errors import EngineUnreachable, NotFound, StackError, Unavailable, UsageError
-from stack.features.volumes.archives import plain_chunks, saved_chunks
 
 _ATTEMPTS = 5
 _DAY_S = 24 * 3600
@@ -237,3 +251,53 @@ def load(
         except DamagedArchive as error:
             raise StackError(f"volume {name} was not loaded: {error}") from None
     follow_job(client, name, job_id)
+
+
+CHUNK_BYTES = 4 * 1024 * 1024
+
+
+def saved_chunks(file: IO[bytes]) -> Iterator[bytes]:
+    """Iterate over an archive of ``stack volume save``.
+
+    Raises:
+        DamagedArchive: before the first chunk, if it is a file that has no checksum.
+    """
+    if file.seekable():
+        start = file.tell()
+        file.seek(max(start, file.seek(0, io.SEEK_END) - TRAILER_BYTES))
+        if not is_trailer(file.read(TRAILER_BYTES)):
+            raise DamagedArchive(NO_CHECKSUM)
+        file.seek(start)
+    yield from iter(lambda: file.read(CHUNK_BYTES), b"")
+
+
+def plain_chunks(file: io.BufferedReader) -> Iterator[bytes]:
+    """Iterate over a tar archive, which may be compressed with gzip, and then over its checksum.
+
+    Raises:
+        DamagedArchive: it is none, or is cut off.
+    """
+    source = gzip.GzipFile(fileobj=file) if file.peek(1).startswith(b"\x1f") else file
+    root = tarfile.TarInfo(".")  # as of a new volume, unless the archive describes its root too
+    root.type, root.mode, root.mtime = tarfile.DIRTYPE, 0o755, int(now_s())
+    written, end = ArchiveWriter(), b""
+    try:
+        data = source.read(CHUNK_BYTES)
+        tarfile.TarInfo.frombuf(data[: tarfile.BLOCKSIZE], "utf-8", "surrogateescape")
+        data = root.tobuf() + data
+        while data:
+            written.add(data)
+            end = (end + data[-len(END_OF_TAR) :])[-len(END_OF_TAR) :]
+            yield data
+            data = source.read(CHUNK_BYTES)
+    except tarfile.HeaderError:
+        raise DamagedArchive(
+            "the data is no tar archive, or an empty one: uncompress it first, unless gzip made it"
+        ) from None
+    except (EOFError, zlib.error, gzip.BadGzipFile) as error:
+        raise DamagedArchive(f"the compressed data is damaged: {error}") from None
+    if is_trailer(end[-TRAILER_BYTES:]):
+        raise DamagedArchive("the archive is from `stack volume save`: load it without --plain")
+    if end != END_OF_TAR or written.size % tarfile.BLOCKSIZE:
+        raise DamagedArchive("the data is incomplete: the end of the tar archive is missing")
+    yield written.trailer()

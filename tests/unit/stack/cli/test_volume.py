@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from stack.engine_api.volume_archive import ArchiveWriter, DamagedArchive
-from stack.features.volumes.archives import plain_chunks
+from stack.features.volumes.transfers import plain_chunks
 from tests.unit.stack.cli.command_line import Cli
 from tests.unit.stack.engine_server import Failure
 

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from stack.hosts.destination import Destination
-from stack.hosts.founding import PENDING_LABEL, choose_managers, describe
+from stack.hosts.nodes import PENDING_LABEL, choose_managers, describe
 
 EXISTING: Any = {"Spec": {"Labels": None}}
 UNFINISHED = {"Spec": {"Labels": {PENDING_LABEL: "c z"}}}

@@ -9,8 +9,6 @@ import pytest
 from stack.compose.types import (
     Compose,
     Deploy,
-    DiscreteResource,
-    GenericResource,
     Ipam,
     IpamConfig,
     Logging,
@@ -73,7 +71,7 @@ def test_a_platform_becomes_a_placement(platform: str, wanted: dict[str, str]) -
 
 
 def test_resources_and_log_drivers_are_translated() -> None:
-    disks = GenericResource(discrete_resource_spec=DiscreteResource(kind="ssd", value=2))
+    disks = {"DiscreteResourceSpec": {"Kind": "ssd", "Value": 2}}
     reserved = Resources(memory_bytes=1024, generic_resources=(disks,))
     made = translate(
         deploy=Deploy(limits=Resources(nano_cpus=5, pids=7), reservations=reserved),

@@ -1,7 +1,7 @@
 """Published ports, even very many."""
 
 from stack.compose.types import Port, Service
-from stack.translate.endpoint import endpoint_spec
+from stack.translate.networks import endpoint_spec
 
 
 def test_all_ports_are_published_once_in_linear_time() -> None:
