@@ -53,9 +53,9 @@ def _healthcheck(project: Project) -> Found:
     "healthcheck-replaces",
     Severity.NOTE,
     "Health check without a start period",
-    "An unhealthy container is stopped and replaced, where docker compose leaves it running. "
-    "Failures count from its start; only a container with a volume has "
-    f"{FIRST_START_S // 60} minutes for its first success.",
+    "An unhealthy container is stopped and replaced, whereas docker compose leaves it running. "
+    f"Failures count from its start; only a container with a volume has {FIRST_START_S // 60} "
+    "minutes for its first success.",
     "set healthcheck.start_period to the longest time that a start may take",
 )
 def _replaces(project: Project) -> Found:
@@ -96,8 +96,9 @@ def _start_interval(service: ServicePart) -> FoundInService:
     "healthcheck-start",
     Severity.NOTE,
     "Database with little time to start",
-    "An unhealthy task is replaced, where docker compose leaves the container running. A database "
-    "whose first start or recovery takes longer than its checks allow is stopped each time.",
+    "An unhealthy task is replaced, whereas docker compose leaves the container running. A "
+    "database whose first start or recovery takes longer than its checks allow is stopped each "
+    "time.",
     "set healthcheck.start_period: 5m, which ends with the first check that passes",
 )
 def _short_start(service: ServicePart) -> FoundInService:
@@ -134,9 +135,10 @@ def _seconds(check: Part, key: str) -> float:
 @RULES.add(
     "healthcheck-inherited",
     Severity.NOTE,
-    "Another program in the image of a server",
+    "Worker that may inherit a server's health check",
     "A HEALTHCHECK of the image applies to every command. It fails for a worker that does not "
-    "serve, and an unhealthy task is replaced, where docker compose leaves the container running.",
+    "serve, and an unhealthy task is replaced, whereas docker compose leaves the container "
+    "running.",
     "give the service a healthcheck of its own, or healthcheck: {disable: true}",
 )
 def _inherited(project: Project) -> Found:
@@ -153,7 +155,7 @@ def _inherited(project: Project) -> Found:
     "healthcheck-worker",
     Severity.WARNING,
     "Worker with the health check of a server",
-    "The HEALTHCHECK of the Dockerfile asks a server in the container. A worker that has none "
+    "The Dockerfile's HEALTHCHECK probes a server in the container. A worker that runs no server "
     "never becomes healthy: it is replaced again and again, and its deployment fails.",
     "give the service a healthcheck of its own, or healthcheck: {disable: true}",
     in_deploy=True,

@@ -185,7 +185,7 @@ def _network_driver(project: Project) -> Found:
     "network-external",
     Severity.NOTE,
     "External network",
-    "The deployment fails unless the cluster has it; one of a single engine does not count.",
+    "The network must exist in the cluster. A local Docker network on one node does not count.",
     "create it first: stack network create NAME, or remove external",
 )
 def _network_external(project: Project) -> Found:
@@ -200,9 +200,9 @@ def _network_external(project: Project) -> Found:
     "network-names",
     Severity.WARNING,
     "Service names in an external network",
-    "Stacks that share a network share its names. Where two have a service of the same name, "
-    "each stack reaches its own, but other stacks and plain containers reach both, and so do "
-    "all in a Docker Swarm. Only found where several services of a stack are in the network.",
+    "Stacks that share a network share its names. If two have a service of the same name, each "
+    "stack reaches its own, but other stacks and plain containers reach both (in Docker Swarm, "
+    "everyone does). Reported only if several services of a stack join the network.",
     "let other stacks use the full name, STACK_SERVICE, or an alias that no other stack has",
 )
 def _network_names(project: Project) -> Found:

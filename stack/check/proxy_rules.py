@@ -51,7 +51,7 @@ def proxy_of(service: ServicePart) -> Proxy | None:
     Severity.WARNING,
     "Labels for a proxy on containers",
     "Traefik's swarm provider and caddy-docker-proxy find the tasks of all nodes by the labels of "
-    "the service. Those under labels are on its containers.",
+    "the service. The key labels sets container labels, which they do not see.",
     "move them to deploy.labels",
     in_deploy=True,
 )
@@ -68,7 +68,7 @@ def _proxy_labels(project: Project) -> Found:
     "proxy-provider",
     Severity.WARNING,
     "Proxy that does not ask a manager for services",
-    "Only the stackd of a manager knows the services. Traefik's docker provider asks for none.",
+    "Only the stackd of a manager knows the services. Traefik's docker provider ignores them.",
     "keep it on managers: deploy.placement.constraints: [node.role == manager]",
     in_deploy=True,
 )
@@ -105,7 +105,7 @@ def _proxy_port(project: Project) -> Found:
     "proxy-network",
     Severity.WARNING,
     "Proxy that may not reach a service",
-    "A proxy answers 502 or 504 if it takes an address in a network that it is not in.",
+    "A proxy answers 502 or 504 if it picks a service's address on a network it has not joined.",
     "put both into one network; for a service with several, name it in the label "
     "traefik.swarm.network, as 'docker network ls' shows it",
     in_deploy=True,

@@ -36,7 +36,7 @@ AGAINST_SPECIFICATION = Rule(
     Severity.ERROR,
     "Violation of the Compose Specification",
     "The file violates the JSON Schema of the Compose Specification. All violations are reported "
-    "at once. They are warnings if stack deploy accepts the file all the same.",
+    "at once. They are warnings if stack deploy accepts the file anyway.",
     "fix the error",
 )
 NOT_APPLIED = Rule(

@@ -26,7 +26,7 @@ def _build_only(service: ServicePart) -> FoundInService:
     Severity.NOTE,
     "build with image",
     "A deployment builds the image if neither the cluster nor its registry has it.",
-    "to run what the project's sources give, deploy with --build",
+    "to rebuild the image from the current sources, deploy with --build",
 )
 def _build(service: ServicePart) -> FoundInService:
     if service.has("build") and service.has("image"):
@@ -135,8 +135,8 @@ def _restart(project: Project) -> Found:
 @RULES.add_for_services(
     "restart-schedule",
     Severity.WARNING,
-    "Cron job with the restart of a server",
-    "While a run is repeated, all later runs are skipped.",
+    "Cron job that restarts forever",
+    "While a failed run is being retried, all later runs are skipped.",
     "remove restart, or limit the attempts with restart: on-failure:3",
     in_deploy=True,
 )

@@ -29,8 +29,8 @@ BIND_RELATIVE = Rule(
     "bind-relative",
     Severity.NOTE,
     "Mount from the project's directory",
-    "What is only read travels to the nodes. What may be written stays and is kept: in a volume, "
-    "or where it is if stack runs on a node. A path that cannot be sent is an error.",
+    "Read-only paths are copied to the nodes. Writable paths become volumes, or stay bind mounts "
+    "if you run stack on a node. A path that cannot be copied is an error.",
     "nothing needs to change; see docs/project-files.md",
 )
 RULES.append(BIND_RELATIVE)  # `stack.project_files` decides
@@ -56,7 +56,7 @@ def _bind_absolute(project: Project) -> Found:
         if not _is_of_project(mount, "source") and not is_safe:
             text = f"{source} is a path on the task's node, which may lack it or have other files"
             if mount.below("bind").is_true("create_host_path"):
-                text += ": it is not created there, as docker compose does (create_host_path)"
+                text += ": unlike with docker compose, it is not created there (create_host_path)"
             yield mount.place, text
     for service, _, source in _mounts(project, "volume"):
         options = project.root.below("volumes").below(source).below("driver_opts")
@@ -64,7 +64,7 @@ def _bind_absolute(project: Project) -> Found:
         is_path = device.startswith("/") and not _is_of_project(options, "device")
         is_bind = not {"bind", "rbind"}.isdisjoint(options.text("o").split(","))
         if is_path and is_bind and not service.is_pinned and not _is_known(device):
-            text = f"{device} is a path on the task's node, and keeps no task with its data"
+            text = f"{device} is a path on the task's node, so a task that moves loses its data"
             instead = "use a named volume without a device, or add deploy.placement.constraints"
             yield place, text, instead
 
@@ -83,7 +83,7 @@ def _is_known(source: str) -> bool:
     "engine-socket",
     Severity.WARNING,
     "Mount of the engine's socket",
-    "An engine has its own containers only. The stackd of a manager serves the whole cluster.",
+    "The Docker socket only shows one node's containers. A manager's stackd shows the cluster.",
     f"{_ON_MANAGERS} let it ask {OF_STACKD}/stackd.sock for services and tasks; a program that "
     "only knows containers needs deploy.mode: global instead",
     in_deploy=True,
@@ -124,8 +124,8 @@ VOLUME_MOVES = Rule(
 STORAGE_GROUP = Rule(
     "storage-group",
     Severity.NOTE,
-    "Services that storage keeps on one node",
-    "Services that share a volume or a writable bind mount, also through others, run on one node.",
+    "Services that must run on one node to share storage",
+    "Services that share a volume or a writable bind mount, even indirectly, run on one node.",
     "nothing, if one node has room for them all; otherwise use a network file system",
 )
 STORAGE_APART = Rule(
@@ -145,7 +145,8 @@ RULES += (VOLUME_REPLICAS, VOLUME_MOVES, STORAGE_GROUP, STORAGE_APART)
     "volume-external",
     Severity.NOTE,
     "External volume",
-    "One task runs where the volume is; several need it on each node. A missing one is empty.",
+    "A single replica runs on the node that has the volume. Several replicas need it on each node. "
+    "Where it is missing, an empty volume is created.",
     "for one task create it on one node only, for several on each; or define its driver here",
 )
 def _volume_external(project: Project) -> Found:
@@ -172,7 +173,7 @@ def _volume_device(project: Project) -> Found:
     "restore-errors",
     Severity.WARNING,
     "Restore command that hides errors",
-    "A restore that exits with 0 counts as whole, and the next backup is made of what it has left.",
+    "A restore that exits with 0 counts as successful, so incomplete data would be backed up next.",
     SAFE_RESTORE,
 )
 def _restore_errors(project: Project) -> Found:
@@ -185,7 +186,7 @@ def _restore_errors(project: Project) -> Found:
     "volume-anonymous",
     Severity.NOTE,
     "Volume without a name",
-    "It is removed with its container; on one machine, docker compose keeps it for the next.",
+    "An anonymous volume is deleted with its container, whereas docker compose reuses it.",
     "name the volume, or use tmpfs if the data may be lost",
 )
 def _volume_anonymous(project: Project) -> Found:

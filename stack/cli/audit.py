@@ -32,10 +32,10 @@ _SHOWN_CHANGES = 3
 @list_options
 @pass_client
 def audit(client: EngineClient, *, stack: str, since: str, limit: int, listing: Listing) -> None:
-    """Show who changed what in the cluster, newest first, with any client.
+    """Show who changed what in the cluster, newest first.
 
-    Rejected requests of deploy tokens are included, at most one per minute. The table has the first
-    changes of each record, --json up to 50. The newest 3000 records are kept.
+    Rejected requests of deploy tokens are included, at most one per minute. The table shows three
+    changes per record, and --json up to 50. The newest 3000 records are kept.
     """
     with if_unsupported(NotFound(404, "the server does not support audit logs: connect to stackd")):
         found = client.audit(stack=stack, since=parse_since(since, client), limit=limit)

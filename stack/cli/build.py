@@ -40,7 +40,7 @@ def build(ctx: click.Context, stack: str, *, project: ProjectOptions, push: bool
     """Build the images of a compose project with the Docker Engine on this machine.
 
     Services with 'build:' and no 'image:' get the image STACK-SERVICE. Docker's client does the
-    build. It uses the engine of $STACK_BUILD_HOST, else its usual one.
+    build. Set $STACK_BUILD_HOST to build on a different Docker Engine.
     """
     loaded = load_project(project, stack, builds=True)
     if misnamed := "\n".join(misnamed_images(loaded.root)):
@@ -136,7 +136,7 @@ def supply_images(
     for image in images:
         show_progress(f"{wanted[image].text}: it is {'built and ' * (image in built)}pushed")
         if "/" in image and wanted[image].kind != "always":
-            print_warnings([f"deployments now take the pushed {image}, not that of its registry"])
+            print_warnings([f"deployments now use the pushed {image} instead of pulling it"])
     build_images(needed, engine.endpoint, show_progress)
     return push_images(engine, client, images, show_progress)
 

@@ -42,9 +42,9 @@ from stack.features.doctor.commands import doctor
 from stack.hosts.destination import parse_destination
 
 _FORCE_QUESTION = (
-    "This manager becomes the only one, with the state it has. Other managers become workers if"
-    " they come back. If they have gone on meanwhile, you will have to choose a side, and the"
-    " other one's changes are lost. Continue?"
+    "This manager becomes the only one, with the state it has. Other managers become workers if "
+    "they come back. If they have kept running as a cluster, you will have to choose one of the "
+    "two and lose the other's changes. Continue?"
 )
 
 
@@ -61,8 +61,8 @@ cluster.add_command(create, "backup")
 def use(host: str) -> None:
     """Send later commands on this machine to a cluster, through ssh.
 
-    Use it after a restore, or on another machine. The other managers are remembered too, and stand
-    in when this one is off. -H, DOCKER_HOST, --context and a stackd on this machine come first.
+    Use it after a restore, or on another machine. The other managers are remembered too, and are
+    used when this one is down. -H, DOCKER_HOST, --context and a local stackd take precedence.
     """
     with EngineClient.at(parse_destination(host).endpoint.url) as client:
         use_manager(client)
@@ -74,7 +74,7 @@ def use(host: str) -> None:
 @click.option(
     "--encrypt",
     is_flag=True,
-    help="Encrypt all networks between nodes with WireGuard, that of published ports too.",
+    help="Encrypt all networks between nodes with WireGuard, including the ingress network.",
 )
 @click.option(
     "--encryption-port",
@@ -91,8 +91,8 @@ def use(host: str) -> None:
 @click.option(
     "--depose-managers",
     is_flag=True,
-    help="With --force-new-cluster: even if the managers still have a majority, or have gone on"
-    " without this one.",
+    help="With --force-new-cluster: continue even if the other managers still have a majority, or "
+    "have kept running without this one.",
 )
 @yes_option
 @click.pass_context
@@ -162,7 +162,7 @@ def join(
 ) -> None:
     """Join a cluster as a worker or manager, depending on the token.
 
-    ADDRESS is that of a manager.
+    ADDRESS is the address of any manager.
     """
     if (token is None) == (token_file is None):
         raise UsageError("pass the token with either --token or --token-file")

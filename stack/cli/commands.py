@@ -11,7 +11,7 @@ HELP = """Deploy Compose files on several hosts, and manage the cluster that run
 
 \b
 To begin:
-  stack node add root@h1 root@h2 root@h3    make hosts a cluster, through ssh
+  stack node add root@h1 root@h2 root@h3    set up a cluster over SSH
   stack deploy -c docker-compose.yml shop   run a compose file as the stack 'shop'
   stack status shop                         see whether it is running
   stack dashboard                           see the cluster in a browser
@@ -40,7 +40,7 @@ SECTIONS = {
         "ls": ("cli.ls:ls", "List stacks."),
         "ps": ("cli.ls:ps", "List the tasks of a stack."),
         "services": ("cli.ls:services", "List the services of a stack."),
-        "top": ("features.usage.commands:top", "Show what nodes, services and tasks use."),
+        "top": ("features.usage.commands:top", "Show CPU, memory and network usage."),
         "logs": ("cli.logs:stack_logs", "Show the logs of a stack, service or task."),
         "run": ("cli.run:run", "Run a command in a new container of a service."),
         "exec": ("cli.exec:exec_", "Run a command in a task, on any node."),
@@ -71,7 +71,7 @@ SECTIONS = {
         "service": ("cli.service:service", "Manage services."),
         "network": ("cli.network:network", "Manage networks."),
         "proxy": ("features.proxy.commands:proxy", "Manage the built-in HTTPS reverse proxy."),
-        "image": ("features.registry.commands:image", "Manage images that the cluster keeps."),
+        "image": ("features.registry.commands:image", "Manage images in the built-in registry."),
         "volume": ("features.volumes.commands:volume", "Manage named volumes."),
         "backup": (
             "features.backups.commands:backup",

@@ -151,4 +151,4 @@ def _key(name: str) -> bytes:
     _, control, letter = name.lower().partition("ctrl-")
     if control and len(letter) == 1 and letter in _WITH_CONTROL:
         return bytes([ord(letter.upper()) & 0x1F])
-    raise UsageError(f"--detach-keys: {name!r} is no key: write such as ctrl-p,ctrl-q")
+    raise UsageError(f"--detach-keys: {name!r} is not a key: write it like ctrl-p,ctrl-q")

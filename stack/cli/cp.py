@@ -30,8 +30,8 @@ _STANDARD: Final = "-"
 @click.command()
 @click.argument("source", metavar="SOURCE")
 @click.argument("destination", metavar="DESTINATION")
-@click.option("-a", "--archive", is_flag=True, help="Keep the numbers of owners and groups.")
-@click.option("-L", "--follow-link", is_flag=True, help="Copy what a link in SOURCE points to.")
+@click.option("-a", "--archive", is_flag=True, help="Preserve user and group IDs.")
+@click.option("-L", "--follow-link", is_flag=True, help="Follow a symbolic link in SOURCE.")
 @click.option("-q", "--quiet", is_flag=True, expose_value=False, help="Ignored: cp prints nothing.")
 @pass_client
 def cp(

@@ -63,7 +63,7 @@ the last lines of its log.
 )
 @text_option(
     "--plan FILE",
-    "Apply a plan of stack diff -o; fails if the stack or the files have changed since.",
+    "Apply a plan from stack diff -o; fails if the stack or the files have changed since.",
     "plan_path",
 )
 @lock_options
@@ -75,14 +75,14 @@ the last lines of its log.
     help="Build images with the Docker Engine on this machine, and push them to the cluster; "
     "--dry-run pushes none. Without it, only images that the cluster lacks are built.",
 )
-@click.option("--no-build", is_flag=True, help="Build no image, even if the cluster lacks it.")
+@click.option("--no-build", is_flag=True, help="Do not build images, even missing ones.")
 @click.option(
     "--store-images",
     "stores",
     is_flag=True,
     help="Copy the images into the cluster, so that no node needs their registries or a login.",
 )
-@repeated_option("--ignore RULE", "Do not warn of a rule of stack check. Repeatable.", "ignored")
+@repeated_option("--ignore RULE", "Silence a rule of stack check. Repeatable.", "ignored")
 @click.pass_context
 def deploy(  # noqa: PLR0913 (one for each group of options)
     ctx: click.Context,

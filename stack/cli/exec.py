@@ -54,13 +54,13 @@ class Process(msgspec.Struct, frozen=True):
 process_options = option_group(
     "process",
     Process,
-    click.option("-d", "--detach", is_flag=True, help="Start the command and leave it alone."),
+    click.option("-d", "--detach", is_flag=True, help="Run the command in the background."),
     repeated_option("-e, --env NAME[=VALUE]", "Set a variable. Repeatable."),
     text_option("-u, --user USER[:GROUP]", "Run as this user."),
     text_option("-w, --workdir PATH", "Run in this directory."),
-    click.option("-T", "--no-tty", "--no-TTY", is_flag=True, help="Give the command no terminal."),
-    click.option("-i", "--interactive", is_flag=True, help="Accepted: input is always connected."),
-    click.option("-t", "--tty", is_flag=True, help="Give it a terminal. Default: if this is one."),
+    click.option("-T", "--no-tty", "--no-TTY", is_flag=True, help="Do not allocate a terminal."),
+    click.option("-i", "--interactive", is_flag=True, help="Ignored: stdin is always connected."),
+    click.option("-t", "--tty", is_flag=True, help="Allocate a terminal even in a script or pipe."),
 )
 
 
@@ -82,8 +82,8 @@ def exec_(
 ) -> int:
     """Run a command in the container of a task, on any node.
 
-    SERVICE means its first running task. The command gets a terminal if this is one, and its exit
-    code is that of 'stack exec'.
+    For a SERVICE, its first running task is used. The command gets a terminal if you run it from
+    one. 'stack exec' exits with the command's exit code.
     """
     found, containers = find_target(client, target), client.containers
     request: Json = {
@@ -104,7 +104,7 @@ def exec_(
     session = Session(containers, f"exec/{exec_id}", process.has_terminal, detach_keys=detach_keys)
     start = partial(containers.start_command, exec_id, tty=process.has_terminal)
     if not session.converse(*_unpaused(found.name, start)):
-        say("\nthe command goes on without this terminal", err=True)
+        say("\nthe command keeps running in the background", err=True)
         return 0
     return exit_code(lambda: containers.command(exec_id)) or 0
 
@@ -118,9 +118,9 @@ def _unpaused(name: str, request: Callable[[], T]) -> T:
             if "is paused" not in str(error):
                 raise
         if not attempt:
-            say(f"{name} is paused, as for a backup or transfer of its volume: waiting", err=True)
+            say(f"{name} is paused, probably for a backup or volume transfer: waiting", err=True)
         time.sleep(0.5)
-    raise StackError(f"{name} is still paused: try again later, or end a 'docker pause' of it")
+    raise StackError(f"{name} is still paused: try again later, or run 'docker unpause' on it")
 
 
 @click.command()
@@ -139,8 +139,8 @@ def attach(
 ) -> int:
     """Connect to the main process of a task, on any node.
 
-    SERVICE means its first running task. If the process ends, its exit code is that of
-    'stack attach'.
+    For a SERVICE, its first running task is used. If the process ends, 'stack attach' exits with
+    the same exit code.
     """
     found = find_target(client, target)
     container, containers = found.container, client.containers
@@ -151,6 +151,6 @@ def attach(
     place, passes_signals = f"containers/{container}", sig_proxy and not has_terminal
     session = Session(containers, place, has_terminal, has_input, passes_signals, detach_keys)
     if not session.converse(*containers.attach(container, detach_keys, has_input=has_input)):
-        say("\nthe task goes on without this terminal", err=True)
+        say("\nthe task keeps running in the background", err=True)
         return 0
     return exit_code(lambda: containers.inspect(container)["State"]) or 0

@@ -46,9 +46,9 @@ _COLUMNS = table_columns(
 def history(client: EngineClient, stack: str, *, revision: int | None, listing: Listing) -> None:
     """List the revisions of a stack, newest first, or show one REVISION as JSON.
 
-    Each deployment that changes something creates a revision. IMAGES are those that the revision
-    before did not have, with the start of their digests. FILES are the mounted paths of the project
-    that are new or edited. Contents of files, secrets and configs are not shown.
+    Each deployment that changes something creates a revision. IMAGES lists the images that changed
+    in the revision, with shortened digests. FILES lists the mounted project paths that were added
+    or edited. Contents of files, secrets and configs are not shown.
     """
     with if_unsupported(NotFound(404, _NO_REVISIONS)):
         if revision is not None:
@@ -117,8 +117,8 @@ def rollback(
     """Roll back a stack to a REVISION, by default the previous one.
 
     Restores the services, secrets, configs, mounted files and images of the revision, and removes
-    services that it does not have. The result is a new revision. Exit codes are those of stack
-    deploy.
+    services that it does not have. The result is a new revision. Exit codes are the same as for
+    stack deploy.
     """
     poller = output.poller()
     with (
@@ -157,8 +157,8 @@ def wait(client: EngineClient, stack: str, *, waiting: WaitOptions, output: Outp
     """Wait until all services of a stack are running, like stack deploy.
 
     Failures from before the command was started count as well, and so does a rollback that has
-    undone a deployment with --detach. If the last one was --atomic, reports its result, even if it
-    has ended already. Exit codes are those of stack deploy.
+    undone a deployment with --detach. If the last deployment used --atomic, its result is reported,
+    even if it has finished. Exit codes are the same as for stack deploy.
     """
     with output.showing_errors(client):
         rollout = last_rollout(client, stack)

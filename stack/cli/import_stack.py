@@ -29,7 +29,7 @@ def import_stack(client: EngineClient, stack: str, *, directory: Path) -> None:
     """Write compose files for a running stack of a Docker Swarm or of stackd.
 
     Contents of secrets cannot be read, so these become external. They are listed, as are settings
-    that have no compose key. Environment variables are included: only you may read the files.
+    that have no compose key. The files contain environment variables, so only you can read them.
     """
     services = client.services({"label": stack_label(stack)})
     if not services:

@@ -64,8 +64,8 @@ _options = option_group(
 def logs(client: EngineClient, name: str, *, shown: _Format) -> None:
     """Show the logs of a service or task.
 
-    Lines are in the order of time, with --follow as they arrive. Those from standard error go to
-    standard error.
+    Lines are sorted by time, or printed as they arrive with --follow. What a container wrote to
+    standard error is printed to standard error.
     """
     _show(client, [_find(client, name)], shown)
 
@@ -77,8 +77,8 @@ def logs(client: EngineClient, name: str, *, shown: _Format) -> None:
 def stack_logs(client: EngineClient, names: tuple[str, ...], *, shown: _Format) -> None:
     """Show the logs of a stack, service or task; by default of the project in this directory.
 
-    Lines are in the order of time, with --follow as they arrive. Those from standard error go to
-    standard error.
+    Lines are sorted by time, or printed as they arrive with --follow. What a container wrote to
+    standard error is printed to standard error.
     """
     sources: list[_Source] = []
     for name in dict.fromkeys(names) or [stack_here()]:

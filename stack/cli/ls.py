@@ -31,7 +31,7 @@ _UPDATES = {
 @list_options
 @pass_client
 def ls(client: EngineClient, *, listing: Listing) -> None:
-    """List stacks, their number of services, and those that do not run as requested."""
+    """List stacks with their number of services and their health."""
     stacks: defaultdict[str, list[Service]] = defaultdict(list)
     for service in client.services({"label": NAMESPACE_LABEL}, status=True):
         stacks[str(service["Spec"]["Labels"][NAMESPACE_LABEL])].append(service)

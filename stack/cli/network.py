@@ -102,12 +102,12 @@ def inspect(
     This includes their services, tasks and nodes. An encrypted network has Encryption, and each of
     its Peers says which WireGuard it uses.
 
-    With --check, Findings has the network problems of the nodes and between them.
+    --check adds the field Findings, which lists network problems on and between nodes.
 
-    With --counters, Counters has the statistics of each node in the network: connections per
-    service, traffic, dropped packets, DNS queries, and for the ingress network connections per
-    published port. They restart from zero when a node recreates its links or rules. Nodes that do
-    not respond within ten seconds are listed under Missing and in a warning.
+    --counters adds the field Counters, with statistics for each node: connections per service,
+    traffic, dropped packets, DNS queries, and for the ingress network connections per published
+    port. They restart from zero when a node recreates its links or rules. Nodes that do not respond
+    within ten seconds are listed under Missing and in a warning.
     """
     found: list[Json] = []
     for name in names:

@@ -205,7 +205,7 @@ To reboot a host, or restart its engine, without an interruption:
 """,
 )
 @click.argument("names", nargs=-1, required=True, metavar="NODE...")
-@click.option("--move-volumes", is_flag=True, help="First move volumes with data of services.")
+@click.option("--move-volumes", is_flag=True, help="First move the services' volumes away.")
 @click.option("--no-mirror", is_flag=True, help="As for 'stack volume move'.")
 @click.option("--wait", is_flag=True, help="Wait until the nodes have no tasks.")
 @seconds_option("--timeout", "timeout_s", default=300.0, text="Timeout of --wait.")
@@ -222,9 +222,8 @@ def drain(
     """Move all tasks of nodes to other nodes, as before a reboot.
 
     A task stops as soon as its replacement is prepared, or with update order start-first as soon as
-    it runs. Tasks that fit no other node stop as well. So do tasks whose data is in a volume of the
-    node, unless --move-volumes takes it to another one, and tasks that a writable bind mount keeps
-    there.
+    it runs. Tasks that cannot run on another node are stopped without a replacement. That includes
+    tasks with a writable bind mount, and tasks with a local volume unless you pass --move-volumes.
     """
     found = [_find(client, name) for name in names]
     if move_volumes:
@@ -295,7 +294,7 @@ def rebalance(client: EngineClient, *, stop: bool, detach: bool, timeout_s: floa
 
 @node.command("rm")
 @click.argument("names", nargs=-1, required=True, metavar="NODE...")
-@click.option("-f", "--force", is_flag=True, help="Remove nodes that are not down, too.")
+@click.option("-f", "--force", is_flag=True, help="Remove a node even if it is still up.")
 @pass_client
 def remove(client: EngineClient, names: tuple[str, ...], *, force: bool) -> None:
     """Remove nodes from the cluster.

@@ -87,15 +87,15 @@ def add(
     """Install hosts through ssh, and add them to the cluster.
 
     Installs the Docker Engine where there is none, opens ufw or firewalld to the other nodes, and
-    tries the ports between the hosts before they join. Without a cluster the first host becomes
-    one, and later commands on this machine go there. Run it again to finish what has failed.
+    tests the ports between the hosts before they join. If there is no cluster yet, it creates one,
+    and later commands on this machine connect to it. After a failure, run it again.
 
     ADDRESS is where the other nodes reach the host. The password of sudo is asked for once for
     managers and once for workers, or taken from STACK_SUDO_PASSWORD and STACK_WORKER_SUDO_PASSWORD.
     """
     addresses = dict(map(_with_address, hosts))
     if managers and managers > len(addresses):
-        raise UsageError(f"--managers {managers}: more than the hosts that are named")
+        raise UsageError(f"--managers {managers}: more than the number of hosts")
     client = _cluster(ctx)
     if client and encrypt is not None and encrypt != is_encrypted(client.cluster()):
         option = "--encrypt" if encrypt else "--no-encrypt"
@@ -115,8 +115,8 @@ def add(
 @click.option(
     "--volumes",
     type=click.Choice(["move", "keep", "delete"]),
-    help="For volumes with data. move: those of services go to other nodes; keep: they stay on the"
-    " host, with its engine.",
+    help="What to do with volumes that contain data: move them to other nodes, keep them on the "
+    "host together with Docker, or delete them.",
 )
 @seconds_option("--timeout", "timeout_s", default=600.0, text="How long to wait for tasks or apt.")
 @yes_option
@@ -126,8 +126,8 @@ def uninstall(
 ) -> None:
     """Drain and remove nodes, and undo 'stack node add' there.
 
-    Volumes with data are named first, and nothing happens until --volumes says what becomes of
-    them. With the last manager the cluster ends. Run it again to finish what has failed.
+    If the nodes have volumes with data, it lists them and changes nothing until you pass --volumes.
+    Removing the last manager deletes the cluster. After a failure, run the command again.
     """
     client = _cluster(ctx)
     with open_fleet() as fleet, Removal(fleet, client, names, timeout_s) as removal:
@@ -173,8 +173,8 @@ def _cluster(ctx: click.Context) -> EngineClient | None:
             return client
     if is_named or given_context(ctx):
         raise UsageError(
-            f"{client.endpoint.url} is a Docker Engine, not stackd: name a manager, or for a new"
-            " cluster neither -H nor DOCKER_HOST nor a context"
+            f"{client.endpoint.url} is a Docker Engine, not stackd: connect to a manager, or unset "
+            "-H, DOCKER_HOST and the context to create a cluster"
         )
     return None
 
@@ -188,7 +188,7 @@ def _remember(manager: Destination | None) -> None:
 
 def _raise_failures(fleet: Fleet, hosts: list[Host]) -> None:
     if failed := [host.name for host in hosts if host in fleet.failures]:
-        raise StackError(f"failed on {', '.join(failed)}: the same command finishes the work")
+        raise StackError(f"failed on {', '.join(failed)}: run the same command again to finish")
 
 
 def open_fleet(*, err: bool = False) -> Fleet:
@@ -218,18 +218,18 @@ def _password(role: str) -> str:
 @repeated_option("--skip NODE", "Leave a node out; repeatable.")
 @text_option(
     "--user TEXT",
-    "User for ssh on nodes that 'stack node add' has not added. Default: as in -H, or ssh's.",
+    "SSH user for nodes not added with 'stack node add'. Default: from -H or your SSH config.",
 )
 @click.option(
     "--batch", type=click.IntRange(1, 64), default=5, help="Workers at a time. Default: 5."
 )
-@seconds_option("--timeout", "timeout_s", default=120, text="Time for a node to come back.")
+@seconds_option("--timeout", "timeout_s", default=120, text="How long to wait for each node.")
 @click.option(
     "--backup",
     type=click.Path(dir_okay=False, path_type=Path),
     help="File for the backup. Default: stackyard-TIME.backup in this directory.",
 )
-@click.option("--no-backup", is_flag=True, help="Make no backup first.")
+@click.option("--no-backup", is_flag=True, help="Do not back up the cluster first.")
 @passphrase_option
 @yes_option
 @pass_client
@@ -247,11 +247,11 @@ def upgrade(  # noqa: PLR0913
     passphrase_file: Path | None,
     yes: bool,
 ) -> None:
-    """Upgrade all nodes to the release of this command, through ssh.
+    """Upgrade all nodes to this client's version, over SSH.
 
     Makes a backup, then restarts managers one at a time with the leader last, and workers in
     batches. Containers keep running. It stops at the first node that does not come back; run it
-    again to go on. With the --package of an older release it goes back.
+    again to continue. To downgrade, pass an older release with --package.
     """
     if backup and no_backup:
         raise UsageError("--backup and --no-backup exclude each other")

@@ -74,7 +74,7 @@ class Preflight(msgspec.Struct):
         if refused:  # with the exit code that the deployment would have ended with
             kind = StackError if "failed" in refused.values() else Unschedulable
             error = kind("\n".join(refused))
-            error.add_note("nothing was deployed; --detach deploys the stack all the same")
+            error.add_note("nothing was deployed; use --detach to deploy the stack anyway")
             raise error
 
 

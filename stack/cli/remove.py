@@ -47,7 +47,7 @@ def rm(
 
 @click.command(params=[one for one in rm.params if one.name != "stacks"])
 @click.option("-v", "--volumes", is_flag=True, help="Also remove the file's volumes; asks first.")
-@click.option("--remove-orphans", is_flag=True, expose_value=False, help="This is always done.")
+@click.option("--remove-orphans", is_flag=True, expose_value=False, help="Always enabled.")
 @pass_client
 def down(client: EngineClient, *, volumes: bool, yes: bool, **times: float) -> None:
     """Remove the stack of the project in this directory, dependents first, as 'stack rm' does.

@@ -51,7 +51,7 @@ _RETRIES = 60  # one a second, while there is no leader
 @click.option("--entrypoint", type=shlex.split, metavar="COMMAND", help="Replace the entrypoint.")
 @repeated_option("-l, --label KEY=VALUE", "Label the container. Repeatable.")
 @repeated_option("-v, --volume SOURCE:TARGET", "Add a mount, as in the file. Repeatable.")
-@click.option("--rm", is_flag=True, expose_value=False, help="Accepted: it is always removed.")
+@click.option("--rm", is_flag=True, expose_value=False, help="Ignored: this is the default.")
 @click.option("--no-deps", is_flag=True, help="Do not start the services that it depends on.")
 @click.option("--build", is_flag=True, help="Build the image first.")
 @click.option("--with-registry-auth", "with_login", is_flag=True, help="Send your registry login.")
@@ -67,8 +67,8 @@ def run(
 ) -> int:
     """Run a command in a new container of a service, on the node that has its data.
 
-    It has the deployed settings. With -c, -v or --build, or if SERVICE is not deployed, it has
-    those of the compose file. The command's exit code is that of 'stack run'.
+    The container uses the deployed service's settings. With -c, -v or --build, or if SERVICE is not
+    deployed, it uses the compose file instead. 'stack run' exits with the command's exit code.
     """
     labels, request = pairs("--label", label), run_request(client, **choice)
     container = request["Services"][0]["Spec"]["TaskTemplate"]["ContainerSpec"]

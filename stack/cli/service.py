@@ -73,7 +73,7 @@ def scale(client: EngineClient, scales: tuple[str, ...]) -> None:
     """Scale replicated services.
 
     For example: stack service scale shop_web=5. 'stack services STACK' has the names. The next
-    'stack deploy' sets the number that the compose file has under 'replicas'.
+    'stack deploy' resets the number to 'replicas' in the compose file.
     """
     for name, replicas in [_parse_scale(text) for text in scales]:
         _scale(client, name, replicas)

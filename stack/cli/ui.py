@@ -29,9 +29,9 @@ from stack.errors import NotFound, StackError
 def ui(client: EngineClient, *, port: int, no_browser: bool) -> None:
     """Open the dashboard in a browser.
 
-    It has the rights of this command: those of the socket, SSH login, client certificate or token
-    that it connects with. The printed address works once, in one browser. Root has to open it by
-    hand. End with Ctrl-C.
+    The dashboard has the same permissions as the socket, SSH login, client certificate or token
+    that you connect with. The printed link works once, in one browser. If you are root, open the
+    link yourself. Press Ctrl-C to quit.
     """
     try:
         with client:

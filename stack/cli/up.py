@@ -25,8 +25,8 @@ _LEFT_OUT = ("stack", "is_detached", "dry_run", "plan_path")
 @click.command(params=[one for one in deploy.params if one.name not in _LEFT_OUT])
 @services_argument
 @click.option("-d", "--detach", "--wait", is_flag=True, help="Return once the services run.")
-@click.option("--no-deps", is_flag=True, help="Leave out the services that they depend on.")
-@click.option("--force-recreate", is_flag=True, help="Also restart the unchanged ones.")
+@click.option("--no-deps", is_flag=True, help="Do not deploy the services' dependencies.")
+@click.option("--force-recreate", is_flag=True, help="Also restart unchanged services.")
 @renew_option
 @click.pass_context
 def up(ctx: click.Context, /, *, detach: bool, force_recreate: bool, **options: Any) -> None:

@@ -568,7 +568,7 @@ _OF_THE_SERVICE = (
 STEP = {
     **{name: row for name, row in SERVICE.items() if name not in _OF_THE_SERVICE},
     **{
-        name: rejected(SERVICE[name], "a step has that of its service")
+        name: rejected(SERVICE[name], "a step inherits this from its service")
         for name in (
             "configs", "credential_spec", "mem_reservation", "network_mode", "networks", "platform",
             "pull_policy", "secrets",

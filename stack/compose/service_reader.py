@@ -114,9 +114,9 @@ def _words(reader: Reader, key: str, context: LoadContext) -> tuple[str, ...]:
     words = reader.words(key)
     problem = ""
     if isinstance(reader.get(key), Scalar) and has_operators(words):
-        problem = "no shell runs this: write [sh, -c, '…'] if one should"
+        problem = "no shell runs this: to use shell operators, write [sh, -c, '…']"
     elif reader.has(key) and not words:
-        problem = "an empty value cannot clear what the image says; it has no effect"
+        problem = "an empty value cannot clear the image's default; it has no effect"
     if problem:
         context.notice(reader.notice(key, problem))
     return words
@@ -171,7 +171,7 @@ def _published(mark: Mark, item: Reader, text: str) -> tuple[int, int]:
     match = re.fullmatch(r"([0-9]{0,9})(?:-([0-9]{1,9}))?", text)
     first, last = (int(match[1] or 0), int(match[2] or 0)) if match else (-1, -1)
     if not 0 <= first <= _HIGHEST_PORT or not (last == 0 or first <= last <= _HIGHEST_PORT):
-        problem = f"{text!r} is no port: write one from 0 (any) to {_HIGHEST_PORT}"
+        problem = f"{text!r} is not a port: write a number from 0 (any) to {_HIGHEST_PORT}"
         raise fail(mark, f"{item.path}.published", problem)
     return first, last
 
@@ -208,7 +208,9 @@ def _tmpfs_mounts(reader: Reader) -> Iterator[Mount]:
                 else:
                     options.append(option)
             except ValueError:
-                problem = f"{text!r}: {value!r} is no {name}: write like /run:size=64m,mode=1777"
+                problem = (
+                    f"{text!r}: {value!r} is not a {name}: write it like /run:size=64m,mode=1777"
+                )
                 raise reader.fail("tmpfs", problem) from None
         yield Mount(type="tmpfs", target=target, size=size, mode=mode, options=tuple(options))
 

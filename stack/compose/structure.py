@@ -109,7 +109,7 @@ def unknown_key(name: str, known: Iterable[str], row: Key | None = None) -> str:
     if name.endswith(BLANKS):
         return odd_blank(f"unknown key {name!r}: it ends with", name[-1])
     if row is ROOT and " " in name:
-        return "text that is no key, as a title or a prompt: remove the line, or add #"
+        return "not a key, perhaps a title or a prompt: remove the line, or add #"
     near = _near_name(name, known, 0.85) or _place_below(name, row)
     if not near and (own := near_key(name)):
         return f"unknown key '{name}' (did you mean {usage(own)}?)"

@@ -46,7 +46,7 @@ def volume_keys(volume: Reader, *others: str) -> tuple[str, BackupPolicy]:
         raise reader.fail(first, "has no effect without backups: add backups: 1, or offsite: true")
     roles = [role for role in _ROLES if reader.boolean(role)]
     if len(roles) > 1:
-        problem = "keeps the data on one node, and scratch gives it up: keep only one of them"
+        problem = "keeps the data on one node, but scratch discards it: keep only one of them"
         raise reader.fail(SHARED, problem)
     return "".join(roles), policy
 
@@ -58,7 +58,7 @@ def volume_notices(volume: Reader) -> Iterator[Notice]:
         yield reader.notice("restore", f"{risk}: {SAFE_RESTORE}", harmless=True)
     for key in ("dump", "restore"):
         if has_operators(reader.words(key)):
-            problem = "no shell runs this: write [bash, -o, pipefail, -c, '…'] if one should"
+            problem = "no shell runs this: for a pipe, write [bash, -o, pipefail, -c, '…']"
             yield reader.notice(key, problem)
     for key in ("verify_at", FORMER_KEYS["verify_at"]):
         if doubt := schedule_doubt(reader.schedule(key)):

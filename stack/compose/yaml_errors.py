@@ -71,7 +71,7 @@ def _foreign_line(read: list[tuple[int, str]], lines: list[str]) -> tuple[int, s
     """Find what came along when the file was copied from a page or a terminal."""
     for number, _ in read[:1] + read[-1:]:
         if lines[number - 1].startswith(("```", "~~~")):
-            return number, "the line is a fence of Markdown: remove it, and its counterpart"
+            return number, "the line is a Markdown code fence: remove both fences"
     for number, line in read:
         if line.startswith(BLANKS):
             return number, odd_blank("the line is indented with", line[0])

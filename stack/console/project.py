@@ -40,7 +40,7 @@ _SOURCE_OPTIONS = (
     ),
     text_option(
         "--project-directory DIRECTORY",
-        "Base directory of relative paths and of .env. Default: that of the first file.",
+        "Base directory of relative paths and of .env. Default: the first file's directory.",
         "directory",
     ),
 )

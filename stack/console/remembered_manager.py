@@ -60,7 +60,7 @@ class FollowingClient(EngineClient):
             try:
                 if self._learn():
                     break
-                failures.append(f"{url} is no manager, is locked or has no leader")
+                failures.append(f"{url} is not a manager, is locked or has no leader")
                 answering.append(self.endpoint)
             except StackError as error:
                 if first.managers and isinstance(error, EngineError) and error.status == 401:

@@ -126,7 +126,7 @@ def text_lines(change: ObjectChange) -> Iterator[str]:
         if change.restarts:
             yield f"    restarts {', '.join(change.restarts)}: {reasons}"
         else:
-            yield f"    new tasks when there are any: {reasons}"
+            yield f"    affects future tasks: {reasons}"
 
 
 def _file_lines(field: FieldChange) -> Iterator[str]:

@@ -53,7 +53,7 @@ def refuse_other_storage(wanted: StackSpec, services: Iterable[Service]) -> None
         known = wanted.seen_storage.union(*(_sources(one).values() for one in wanted.services))
         if new := {one for each in services for one in _sources(each["Spec"]).values()} - known:
             text = f"another deployment has mounted {max(new)} meanwhile, and nothing was changed"
-            raise StackError(f"{text}: deploy again, to go on with its data")
+            raise StackError(f"{text}: deploy again to use its data")
 
 
 def _renamed(names: Iterable[str], wanted: StackSpec, former: FormerReading) -> set[str]:

@@ -305,17 +305,17 @@ def _known(spec: Json, observed: ObservedStack, local: Local) -> _Known:
         name, digest = next(iter(running.items()))
         placement = observed.services[name]["Spec"]["TaskTemplate"].get("Placement") or {}
         pin = Distribution(digest, tuple(placement.get("Platforms") or ()))
-        return _Known(f": taken is {digest}, with which {name} runs", pin)
+        return _Known(f": using {digest}, with which {name} runs", pin)
     there = local(image)
     if there is None:
         return _Known(
             ", and neither the stack nor the manager's engine has one: with --resolve-image never "
-            "each node takes what it has under this name or pulls it",
+            "each node uses its local image of that name or pulls it",
             is_enough=False,
         )
     own = [one.partition("@")[2] for one in there if short_name(one) == short_name(image)]
     if own:
-        text = f": taken is {own[0]}, which the manager's engine has"
+        text = f": using {own[0]}, which the manager's engine has"
         return _Known(text, Distribution(own[0]))
     return _Known()
 

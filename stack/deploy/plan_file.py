@@ -72,7 +72,7 @@ def read_plan(data: bytes, place: str) -> PlanFile:
     try:
         plan = msgspec.json.decode(data, type=PlanFile)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise UsageError(f"{place}: no plan of `stack diff -o`: {error}") from None
+        raise UsageError(f"{place}: not a plan from `stack diff -o`: {error}") from None
     if plan.format != _FORMAT:
         raise UsageError(f"{place}: format {plan.format} is of another version: create a new plan")
     return plan
@@ -88,14 +88,13 @@ def check_plan(plan: PlanFile, wanted: StackSpec, observed: ObservedStack) -> No
         raise StackError(f"the plan is for stack {plan.stack}, not {wanted.name}")
     if plan.target != _digest(wanted, plan.salt):
         raise StackError(
-            "the compose files, or variables in them, say something else than when the plan was "
-            "made, a mounted file has changed, or registries or builds give other digests for the "
-            "images: create a new plan"
+            "the compose files, their variables, a mounted file or an image digest have changed "
+            "since the plan was made: create a new plan"
         )
     if moved := list(_differences(plan.base, base_of(observed))):
         raise StackError(
-            f"stack {plan.stack} has moved since the plan was made: {'; '.join(moved)}: "
-            "create the plan again"
+            f"stack {plan.stack} has changed since the plan was made: {'; '.join(moved)}: create "
+            "the plan again"
         )
 
 

@@ -68,7 +68,7 @@ def request_rebalancing(client: EngineClient, request: str) -> str:
     if request:
         labels[REBALANCE_LABEL] = request
     elif labels.pop(REBALANCE_LABEL, None) is None:
-        raise StackError("no rebalancing was asked for")
+        raise StackError("no rebalance has been started")
     client.update_cluster(cluster["Version"]["Index"], {**spec, "Labels": labels})
     return request
 

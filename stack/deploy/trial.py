@@ -18,7 +18,7 @@ from stack.errors import EngineError, StackError
 from stack.translate.stack_spec import StackSpec
 
 _NOT_ASKED = (
-    "the managers have not tried the deployment, which takes a newer stackd and the right to "
+    "the managers have not tried the deployment, as that needs a newer stackd and permission to "
     "deploy: they may still refuse it for ports or subnets in use, or for a deploy token's limits"
 )
 

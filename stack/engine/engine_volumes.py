@@ -52,7 +52,7 @@ def _check_unwritten(engine: Connection, names: Sequence[str]) -> None:
                 stop = f"docker service scale {service}=0" if service else f"docker stop {name}"
                 raise StackError(
                     f"container {name} can write to volume {mount['Name']}: stop it first with "
-                    f"'{stop}', or take the files as they are with --live"
+                    f"'{stop}', or use --live to save it while it runs"
                 )
 
 

@@ -11,8 +11,8 @@ from typing import Final
 TRAILER_BYTES: Final = 512
 END_OF_TAR: Final = bytes(1024)
 NO_CHECKSUM: Final = (
-    "the data is incomplete, or not from `stack volume save`: its checksum is missing. "
-    "Load a tar archive of another program with --plain"
+    "the data is incomplete, or not from `stack volume save`: its checksum is missing. Load an "
+    "ordinary tar archive with --plain"
 )
 FIRST_FILL_LABEL: Final = "com.stackyard.first-fill"
 """On a volume that a deployment has made for a large path of its project."""

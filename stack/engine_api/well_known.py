@@ -82,8 +82,8 @@ PREDEFINED_NETWORKS: Final[Mapping[str, str]] = {"bridge": "bridge", "host": "ho
 """The networks that every engine has by itself, with their drivers.  Services may name them."""
 
 FREE_SPACE: Final = (
-    "free space with 'stack image prune' and 'stack volume prune'; 'docker system df' on the node"
-    " shows what else takes it"
+    "free space with 'stack image prune' and 'stack volume prune'; 'docker system df' on the node "
+    "shows what else uses space"
 )
 """The advice for a node whose disk is nearly full."""
 
@@ -94,7 +94,7 @@ PLAIN_IMAGE: Final = r"[a-z0-9]+(?:[./-][a-z0-9]+)*(?::[a-z0-9][a-z0-9.-]{0,127}
 def taken_by_local_network(name: str, node: str) -> str:
     """Return the error for a stack's network whose name is that of a network of one engine."""
     return (
-        f"network with name {name} already exists as a local network of {node}, such as docker "
-        f"compose or an earlier deployment with driver: bridge leaves: run 'docker compose "
-        f"down' (without -v) or 'docker network rm {name}' there, or give this one another name"
+        f"network with name {name} already exists as a local network of {node}, probably left by "
+        "docker compose or by an earlier deployment with driver: bridge: run 'docker compose down' "
+        f"(without -v) or 'docker network rm {name}' there, or give this one another name"
     )

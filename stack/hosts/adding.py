@@ -186,7 +186,7 @@ class Addition:
         if is_founding:
             if len(members) == 1 < len(arrivals):  # the fault may well be the first one's
                 for host in fleet.working(self.hosts[:1]):
-                    fleet.fail(host, HostError("no other host works with it"))
+                    fleet.fail(host, HostError("no other host can reach it"))
             self._require(self.hosts[0])
 
     def _open_firewall(self, host: Host) -> None:

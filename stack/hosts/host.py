@@ -250,8 +250,8 @@ def _login_error(logged: str, said: str) -> HostError:
     if "HOST IDENTIFICATION HAS CHANGED" in logged + said:
         place = re.search(r"Offending \S+ key in (\S+)", logged + said)
         return HostError(
-            "the host key has changed: someone may be in between. If the host was set up anew,"
-            f" remove its old key{f' at {place[1]}' if place else ''}"
+            "the host key has changed: the connection may be intercepted. If the host was "
+            f"reinstalled, remove its old key{f' at {place[1]}' if place else ''}"
         )
     lines = [line for line in logged.splitlines() if not line.startswith(("debug", "OpenSSH_"))]
     is_logged = lines and "UNKNOWN" not in lines[-1] and "\nAuthenticated to" not in logged

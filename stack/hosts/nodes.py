@@ -95,7 +95,9 @@ def describe(cluster: Json, nodes: Sequence[Node]) -> str:
         outlook = "It does not survive the loss of another manager: see 'stack cluster doctor'."
     else:
         remedy = "stack node promote NODE" if len(nodes) >= 3 else "stack node add --managers N"
-        outlook = f"It does not survive the loss of a manager, which takes three: '{remedy}'."
+        outlook = (
+            f"It does not survive the loss of a manager; that needs three managers: '{remedy}'."
+        )
     return (
         f"The cluster has {counted(len(nodes), 'node')}, with {counted(len(managers), 'manager')}."
         f" Its networks are {'encrypted' if is_encrypted(cluster) else 'not encrypted by default'}."

@@ -175,7 +175,7 @@ def _read(path: Path) -> Package:
     except OSError as error:
         raise UsageError(f"--package {path}: {error.strerror or error}") from None
     except (tarfile.TarError, EOFError, KeyError, TypeError, ValueError):
-        raise UsageError(f"--package {path}: not a whole archive of scripts/package") from None
+        raise UsageError(f"--package {path}: not a complete Stackyard package") from None
     return Package(path, version, machine, glibc, digest, size_bytes, stored_format)
 
 

@@ -117,7 +117,7 @@ class PortCheck:
                     closed[is_needed].append(f"{port} from {source.address} to {to.address}{by}")
         error, warning = (name_some(closed[is_needed], 4) for is_needed in (True, False))
         return (
-            error and f"closed: {error}: open that, at the provider or on the host",
+            error and f"closed: {error}: check the provider's and the host's firewall",
             warning and f"closed, and needed by later managers, networks or backups: {warning}",
         )
 

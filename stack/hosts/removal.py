@@ -169,7 +169,9 @@ class Removal:
         reached = (self._destinations.get(node["ID"]) for node in managers)
         self._successor = next((one for one in reached if one and one != THIS_HOST), None)
         if self._successor is None:
-            raise StackError(f"this manager is to go: run the command on {node_name(managers[0])}")
+            raise StackError(
+                f"this manager is being removed: run the command on {node_name(managers[0])}"
+            )
         self._client = EngineClient(self._successor.endpoint)
 
     def _drain(

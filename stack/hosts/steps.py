@@ -76,8 +76,8 @@ def node_of(host: Host, swarm: Json, nodes: Sequence[Node]) -> Node | None:
     for other in () if known else nodes:
         if (remembered_destination(other) or ())[::2] == host.destination[::2]:
             raise HostError(
-                f"it says that it is node {node['ID']}, and is recorded as {other['ID']}: if it was"
-                f" set up anew, run 'stack node rm {other['ID']}'"
+                f"it says that it is node {node['ID']}, and is recorded as {other['ID']}: if it "
+                f"was reinstalled, run 'stack node rm {other['ID']}'"
             )
     return node
 

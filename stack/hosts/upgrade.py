@@ -30,7 +30,7 @@ _STEADY_S: Final = 3.0
 
 _GIVING_UP_S: Final = 15.0
 
-_AGAIN: Final = "the same command goes on from here"
+_AGAIN: Final = "run the same command again to continue"
 
 
 @dataclass
@@ -119,7 +119,7 @@ class Upgrade:
                 self._hosts[one.id].host.say(f"restarting the {one.role} {one.name}")
             if failed := self._each(group, self._restart):
                 before = self._hosts[failed[0].id].programs
-                back = f". 'sudo {before}/stackd install' on {failed[0].name} puts back what it ran"
+                back = f". 'sudo {before}/stackd install' on {failed[0].name} restores its version"
                 is_same = before == f"{self._directories[failed[0].id]}/bin"
                 raise StackError(
                     f"stopped at {_names(failed)}; once that is repaired, {_AGAIN}"

@@ -108,7 +108,7 @@ def _keep_here(layout: Layout, use: Use, find_node: FindNode) -> str:
     if spread := [one.name for one in group if not fits_one_node(one)]:
         return f"{spread[0]} runs on several nodes"
     if not may_hold_data(local):
-        return "such a path keeps no service on its node"
+        return "a system path cannot pin a service to a node"
     layout.data[local] = OnHost(local, node.id)
     text = f"{layout.shown(local)} stays a bind mount on this node, {node.name}, and keeps"
     layout.say("note", use, f"{text} {some(one.service.name for one in uses)} here")
@@ -141,7 +141,7 @@ def _check_bind(layout: Layout, use: Use, held: OnHost, find_node: FindNode) -> 
     if use.path.is_on_hosts is False:
         layout.say("error", use, f"{text}, as another mount says", "keep one of the two keys")
     elif use.wants_volume:
-        layout.say("error", use, f"{text}, and cannot have the keys of a volume", FOR_A_VOLUME)
+        layout.say("error", use, f"{text}, and cannot have volume options", FOR_A_VOLUME)
     is_new = held.name == holder and all(one.source != local for one in layout.facts.binds)
     if is_new and held.node_id and layout.disk.kind(local) == "missing":
         node = find_node(local, ())

@@ -24,7 +24,7 @@ _MODE = 0o444
 def whole(text: str) -> int:
     """A whole number from 0."""
     if not (text.isascii() and text.isdigit()):
-        raise ValueError(f"{text!r} is no whole number")
+        raise ValueError(f"{text!r} is not a whole number")
     return int(text)
 
 
@@ -41,7 +41,7 @@ def ratio(text: str) -> float:
     try:
         value = float(text)
     except ValueError:
-        raise ValueError(f"{text!r} is no number") from None
+        raise ValueError(f"{text!r} is not a number") from None
     if not 0 <= value <= 1:
         raise ValueError(f"{text!r} is not from 0 to 1")
     return value
@@ -204,7 +204,7 @@ def _fields(text: str, names: Sequence[str]) -> dict[str, str]:
     for part in _split(text):
         key, _, value = part.partition("=")
         if key not in names:
-            raise ValueError(f"{text!r}: {key!r} is none of {', '.join(names)}")
+            raise ValueError(f"{text!r}: {key!r} is not one of {', '.join(names)}")
         found[key] = value
     return found
 

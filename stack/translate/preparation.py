@@ -132,7 +132,7 @@ def _not_applied(service: Service, *, is_built: bool) -> Iterator[tuple[str, str
     for index, server in enumerate(service.dns):
         if server and not is_address(server):
             problem = "Docker Engine 28 starts no task with it: write one address without a port"
-            yield f"dns[{index}]", f"{server} is no IP address, and {problem}"
+            yield f"dns[{index}]", f"{server} is not an IP address, and {problem}"
     for network in service.networks:
         for key in ("ipv4_address", "ipv6_address"):
             if (address := getattr(network.settings, key)) and (why := _why_no_address(service)):

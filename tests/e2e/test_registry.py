@@ -294,7 +294,7 @@ def test_a_stack_is_pinned_and_keeps_its_images_without_the_registry(
         assert "each node uses its own copy" in said
         assert image_of(cluster, "shop_new") == image(registry, "2")
     else:
-        assert f"taken is {moved.partition('@')[2]}" in said
+        assert f"using {moved.partition('@')[2]}" in said
         assert image_of(cluster, "shop_new") == f"{image(registry, '2')}@{moved.partition('@')[2]}"
 
 

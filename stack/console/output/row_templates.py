@@ -70,7 +70,7 @@ def _lines(form: str, functions: Mapping[str, Function], records: Sequence[Recor
 
 def _parse(form: str, functions: Mapping[str, Function]) -> Action:
     if form == "raw":
-        raise UsageError("--format raw is not supported: take table, json or a template")
+        raise UsageError("--format raw is not supported: use table, json or a template")
     try:
         return parse(_text(form), functions)
     except TemplateError as error:

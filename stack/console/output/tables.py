@@ -76,7 +76,7 @@ _FORMAT_OPTIONS = (
         shell_complete=lambda _ctx, _param, typed: [one for one in WORDS if one.startswith(typed)],
         metavar="FORM",
         default="table",
-        help="table; json: an array of objects; markdown; or a template as for Docker's client: "
+        help="Output format: table, json, markdown, or a Go template as in Docker, such as "
         "'{{.Name}}', 'table {{.ID}}\\t{{.Name}}'.",
     ),
     click.option("--json", "is_json", is_flag=True, help="The same as --format json."),
@@ -90,7 +90,7 @@ list_options = option_group(
     "listing",
     Listing,
     *_FORMAT_OPTIONS,
-    click.option("-q", "--quiet", is_flag=True, help="Only IDs or names."),
+    click.option("-q", "--quiet", is_flag=True, help="Print only IDs or names."),
 )
 """For a command that lists objects."""
 
@@ -104,7 +104,7 @@ def object_form(value: str) -> str:
         UsageError: the template is wrong, or a word that lists and other clients know.
     """
     if value in {"pretty", "raw"} or is_table(value):
-        raise UsageError(f"--format {value} is not supported: take json or a template")
+        raise UsageError(f"--format {value} is not supported: use json or a template")
     return list_form(value or "json")
 
 
@@ -115,7 +115,7 @@ object_format_option = click.option(
     type=object_form,
     metavar="FORM",
     default="json",
-    help="json, or a template for each object as for Docker's client: '{{.Spec.Name}}', "
+    help="Output format: json, or a Go template as in Docker, such as '{{.Spec.Name}}', "
     "'{{json .Spec}}'.",
 )
 """For a command that shows objects as the API gives them."""

@@ -41,8 +41,8 @@ def cluster() -> None:
 def create(client: EngineClient, file: Path, *, passphrase_file: Path | None, force: bool) -> None:
     """Back up the running cluster to FILE.
 
-    The backup has all services, secrets and keys, encrypted with a passphrase of at least 8
-    characters. It does not have images, nor data in volumes. Any manager can create it.
+    The backup contains all services, secrets and keys, encrypted with a passphrase of at least 8
+    characters. It does not include images or volume data. Any manager can create it.
     """
     if file.exists() and not file.is_file():  # such as /dev/null, which would be replaced
         raise UsageError(f"{file}: not a regular file")

@@ -28,7 +28,7 @@ _volumes_argument = click.argument("names", nargs=-1, required=True, metavar="VO
 def _id_option(what: str) -> Callable[[Callable[..., None]], Callable[..., None]]:
     def check(_context: click.Context, _option: click.Parameter, value: str | None) -> str:
         if value is not None and not value.isalnum():  # an empty one must not mean all
-            raise click.BadParameter(f"{value!r} is no ID of 'stack backup ls'")
+            raise click.BadParameter(f"{value!r} is not an ID from 'stack backup ls'")
         return value or ""
 
     text = f"{what} the backup with this ID in 'stack backup ls'."

@@ -21,9 +21,9 @@ _NODE_COLUMNS = {"Node": "NODE", "Images": "IMAGES", "Unused": "UNUSED", "Free":
 
 @click.group()
 def image() -> None:
-    """Manage the images that the cluster keeps.
+    """Manage images in the built-in registry.
 
-    Every manager has them, and every node can run them, without a registry.
+    The managers store these images and every node can pull them, so you need no other registry.
     """
 
 

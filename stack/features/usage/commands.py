@@ -39,19 +39,19 @@ _HOME, _CLEAR_LINE, _CLEAR_BELOW = "\x1b[H", "\x1b[K", "\x1b[J"
     "--by",
     type=click.Choice(output.GROUPS),
     default=None,
-    help="What to add up. Default: service, and task for one stack.",
+    help="How to group the rows. Default: by service, or by task if you name a STACK.",
 )
 @choice_option("--sort", output.SORTS, "Order.")
-@click.option("--once", is_flag=True, help="Print once, as without a terminal.")
+@click.option("--once", is_flag=True, help="Print the table once and exit.")
 @format_options
 @pass_client
 def top(
     client: EngineClient, stack: str, *, by: str | None, sort: str, once: bool, listing: Listing
 ) -> None:
-    """Show what nodes, stacks, services and tasks use of CPU, memory, network and disk.
+    """Show the CPU, memory, network and disk usage of nodes, stacks, services and tasks.
 
-    On a terminal the figures follow the cluster, and keys change the order. 100 % of CPU is one
-    core, and memory is without inactive file cache, both as 'docker stats' shows them.
+    In a terminal the table updates live, and you can sort it with the keys shown. As in 'docker
+    stats', 100 % CPU is one core, and memory excludes the inactive file cache.
     """
     view = _View(stack, by or ("task" if stack else "service"), sort)
     usage = client.usage(view.stack)

@@ -127,10 +127,10 @@ def rm(
 ) -> None:
     """Remove volumes with their data, from all nodes or from one.
 
-    Fails if a container has the volume, except those of tasks that have ended. Its backups stay.
+    Fails if a container uses the volume, unless its task has ended. Backups are kept.
 
-    With the path of a bind mount that no service needs any more, the cluster forgets its node. The
-    files stay.
+    If you pass the path of a bind mount that no service uses any more, the cluster forgets which
+    node has it. The files are not deleted.
     """
     if backups or stale_backups:  # the former way to write `stack backup rm`
         if node:
@@ -150,9 +150,9 @@ def rm(
 def prune(client: EngineClient, *, everything: bool, yes: bool) -> None:
     """Remove the old copies of volumes that were moved.
 
-    An old copy stays while the data itself is missing, is being moved, or its node is away. With
-    --all, the data of removed services stays, and so does what 'stack rollback' could need again:
-    name those to 'stack volume rm'.
+    An old copy is kept while the current volume is missing, being moved, or on a node that is down.
+    Even --all keeps the data of removed services and volumes that 'stack rollback' may need. Remove
+    those with 'stack volume rm'.
     """
     by_reason: defaultdict[str, list[Listed]] = defaultdict(list)
     for one, reason in unused_volumes(client.volumes()["Volumes"]):
@@ -174,7 +174,7 @@ def prune(client: EngineClient, *, everything: bool, yes: bool) -> None:
 @yes_option
 @pass_client
 def use(client: EngineClient, name: str, node: str, *, stack: str | None, yes: bool) -> None:
-    """Let services use a volume or a path on another node, as it is there.
+    """Switch services to another node's volume or path, without copying data.
 
     Nothing is copied: without a volume of that name on NODE, services begin with an empty one. Use
     it when the node with the data is lost; otherwise use 'stack volume move'.

@@ -61,7 +61,7 @@ def move(client: EngineClient, name: str, node: str, *, no_mirror: bool) -> None
     """Move a volume with its data to another node, where its services continue.
 
     The other volumes of these services move with it. Most of the data is copied while they run.
-    Then they stop for the rest, and start on the new node. If anything fails before that, they
+    They stop for the final sync, and start on the new node. If anything fails before that, they
     continue where they were: run the command again. The old copy stays until 'stack volume prune'.
     """
     if is_path(name):
@@ -75,7 +75,7 @@ def move(client: EngineClient, name: str, node: str, *, no_mirror: bool) -> None
 def is_path(name: str) -> bool:
     """Whether an argument is the path of a bind mount; one that is not absolute is refused."""
     if "/" in name and not name.startswith("/"):
-        raise UsageError(f"{name} is no volume or absolute path: 'stack volume ls' shows both")
+        raise UsageError(f"{name} is not a volume or absolute path: 'stack volume ls' shows both")
     return name.startswith("/")
 
 
@@ -186,7 +186,9 @@ def _places(names: tuple[str, ...], output: str | None) -> list[str | None]:
     if len(names) > 1 and not is_directory:
         raise UsageError("several volumes need a directory that exists: name one with -o")
     if output is None and sys.stdout.isatty():
-        raise UsageError("the archive is not for a terminal: name a file with -o, or use a pipe")
+        raise UsageError(
+            "cannot write an archive to a terminal: name a file with -o, or use a pipe"
+        )
     return [f"{output}/{Path(name).name}.tar" if is_directory else output for name in names]
 
 
@@ -292,7 +294,7 @@ def plain_chunks(file: io.BufferedReader) -> Iterator[bytes]:
             data = source.read(CHUNK_BYTES)
     except tarfile.HeaderError:
         raise DamagedArchive(
-            "the data is no tar archive, or an empty one: uncompress it first, unless gzip made it"
+            "the data is empty or not a tar archive: only gzip is decompressed automatically"
         ) from None
     except (EOFError, zlib.error, gzip.BadGzipFile) as error:
         raise DamagedArchive(f"the compressed data is damaged: {error}") from None

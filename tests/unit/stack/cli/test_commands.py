@@ -248,7 +248,7 @@ def test_objects_are_shown_by_a_template(cli: Cli) -> None:
     )
     for form in ("pretty", "raw", "table {{.ID}}", "{{.Nope}}", "{{.ID", "{{.UpdateStatus.State}}"):
         assert cli("service", "inspect", "--format", form, "shop_db", code=2) == ""
-        message = f"--format {form} is not supported: take json or a template"
+        message = f"--format {form} is not supported: use json or a template"
         assert f"--format {form!r}: " in cli.err or message in cli.err
 
 

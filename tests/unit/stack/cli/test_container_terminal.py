@@ -19,7 +19,7 @@ def test_input_is_passed_on_until_the_complete_key_sequence() -> None:
 def test_the_detach_keys_can_be_chosen() -> None:
     assert DetachKeys("a").passed(b"xa") is None
     assert DetachKeys("ctrl-@,b").passed(b"\0b") is None
-    with pytest.raises(UsageError, match="'ctrl-1' is no key"):
+    with pytest.raises(UsageError, match="'ctrl-1' is not a key"):
         DetachKeys("ctrl-1")
 
 

@@ -124,7 +124,7 @@ def test_a_plan_can_be_deployed_while_the_stack_is_unchanged(shop: Cli) -> None:
     shop(*DEPLOY, "--plan", "plan.json")
     assert "POST /services/create" in shop.engine.requests
     shop(*DEPLOY, "--plan", "plan.json", code=1)
-    assert "has moved since the plan was made: service shop_db is new" in shop.err
+    assert "has changed since the plan was made: service shop_db is new" in shop.err
     assert shop.engine.requests == []
 
 
@@ -143,7 +143,7 @@ def test_a_plan_for_a_changed_stack_or_file_is_refused(shop: Cli) -> None:
     shop("diff", "-o", "plan.json", code=10)
     change("i:2", "i:3")
     shop(*DEPLOY, "--plan", "plan.json", code=1)
-    assert "the compose files, or variables in them, say something else" in shop.err
+    assert "the compose files, their variables" in shop.err
     change("i:3", "i:2")
     for service in shop.engine.services.values():
         service["Version"] = {"Index": 99}
@@ -158,7 +158,7 @@ def test_an_invalid_plan_is_rejected(shop: Cli) -> None:
     shop("deploy", "--plan", "nowhere.json", code=2)
     Path("plan.json").write_text("{}")
     shop("deploy", "--plan", "plan.json", code=2)
-    assert "plan.json: no plan" in shop.err
+    assert "plan.json: not a plan" in shop.err
 
 
 def test_the_order_of_keys_does_not_matter(shop: Cli) -> None:

@@ -53,7 +53,7 @@ def test_the_running_digest_is_kept_while_a_registry_is_away(cli: Cli) -> None:
     Path("more.yml").write_text(FILE.replace("db:", "more:"))
     cli(*DEPLOY, "-c", "more.yml", "shop")
     assert _images(cli)["shop_more"] == f"i:latest@{known}", "its neighbours have it"
-    assert f"warning: {reason}: taken is {known}, with which shop_" in cli.err
+    assert f"warning: {reason}: using {known}, with which shop_" in cli.err
 
 
 def test_each_stack_gets_the_image_pushed_for_it(cli: Cli) -> None:
@@ -173,7 +173,7 @@ def test_the_digest_of_the_managers_engine_is_used(cli: Cli, image: str, short: 
     Path("one.yml").write_text(f"services: {{web: {{image: {image}}}}}")
     cli(*DEPLOY, "-c", "one.yml", "shop")
     assert _images(cli) == {"shop_web": f"{full}@{digest}"}
-    assert f"taken is {digest}, which the manager's engine has" in cli.err
+    assert f"using {digest}, which the manager's engine has" in cli.err
     cli(*DEPLOY, "-c", "one.yml", "shop")
     assert cli.engine.requests == []
     assert f"kept as it is, {digest}" in cli.err

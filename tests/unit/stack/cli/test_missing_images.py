@@ -107,7 +107,7 @@ def test_a_build_hides_no_image_that_a_named_registry_may_have(
         patch.setattr(cli.engine, "answer", failing)
         cli(*DEPLOY, code=0 if is_built else 1)
     assert f"its registry gave no digest ({error})" in cli.err
-    assert (f"deployments now take the pushed {image}" if is_built else "--build builds") in cli.err
+    assert (f"deployments now use the pushed {image}" if is_built else "--build builds") in cli.err
     assert done == (["build web", f"push {image}"] if is_built else [])
 
 

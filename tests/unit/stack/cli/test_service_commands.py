@@ -221,7 +221,7 @@ def test_tasks_are_rebalanced(cli: Cli) -> None:
     cli("node", "rebalance", "--stop")
     assert cluster["Spec"]["Labels"] == {}
     cli("node", "rebalance", "--stop", code=1)
-    assert "no rebalancing was asked for" in cli.err
+    assert "no rebalance has been started" in cli.err
 
 
 def test_logs_of_a_stack_are_those_of_its_services(cli: Cli) -> None:

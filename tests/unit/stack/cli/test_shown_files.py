@@ -91,7 +91,7 @@ def test_diff_names_the_edited_path_at_the_services_that_mount_it(stack: Stack) 
         assert stack(*DIFF, code=10) == [
             f"~ service shop_{service}: update",
             f"    ~ {shown}: its content has changed",
-            f"    new tasks when there are any: {shown}",
+            f"    affects future tasks: {shown}",
         ]
         assert stack(*DEPLOY, "--dry-run", code=10)[1] == f"    ~ {shown}: its content has changed"
         assert not [line for line in stack(*DEPLOY) if "secret" in line]
@@ -118,7 +118,7 @@ def test_a_plan_has_no_content_and_notices_an_edit(stack: Stack) -> None:
     assert not [one for one in ("hush", "Data") if one in Path("plan").read_text()]
     Path("conf.d/site").write_text("other")
     stack(*DEPLOY, "--plan", "plan", code=1)
-    assert "a mounted file has changed" in stack.err
+    assert "a mounted file or an image digest have changed" in stack.err
     Path("conf.d/site").write_text("hush")
     Path.cwd().rename("../moved")
     stack(*DEPLOY, "--plan", "plan")

@@ -246,8 +246,8 @@ def test_a_plain_tar_gets_a_root_that_all_may_enter_and_a_checksum(packed) -> No
 @pytest.mark.parametrize(
     ("content", "reason"),
     [
-        (b"", "no tar archive"),
-        (b"select 1;" * 512, "no tar archive"),
+        (b"", "not a tar archive"),
+        (b"select 1;" * 512, "not a tar archive"),
         (a_tar()[:512], "incomplete"),
         (gzip.compress(a_tar())[:-4], "compressed data is damaged"),
         (archive(a_tar()), "without --plain"),

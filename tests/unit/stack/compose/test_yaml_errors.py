@@ -33,9 +33,9 @@ def test_a_title_or_prompt_is_named_at_its_own_line(title: str) -> None:
 @pytest.mark.parametrize(
     ("text", "line", "cause"),
     [
-        (f"```yaml\n{WEB}```\n", 1, "a fence of Markdown"),
-        (f"{WEB}```\n", 4, "a fence of Markdown"),
-        (f"~~~\n{WEB}~~~\n", 1, "a fence of Markdown"),
+        (f"```yaml\n{WEB}```\n", 1, "a Markdown code fence"),
+        (f"{WEB}```\n", 4, "a Markdown code fence"),
+        (f"~~~\n{WEB}~~~\n", 1, "a Markdown code fence"),
         (f"{WEB}me@host:~$\n", 4, "neither 'key: value' nor '- item'"),
         ("services:\u00a0\n  web: {image: i}", 1, "':' is followed by a no-break space"),
         ("services:\n  web:\n    image:\u00a0hush", 3, "':' is followed by a no-break space"),

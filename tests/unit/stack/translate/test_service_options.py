@@ -206,7 +206,7 @@ def test_no_healthcheck_also_disables_that_of_the_image() -> None:
 @pytest.mark.parametrize(
     ("changes", "message"),
     [
-        (Changes(settings={"replicas": "many"}), "--replicas: 'many' is no whole number"),
+        (Changes(settings={"replicas": "many"}), "--replicas: 'many' is not a whole number"),
         (Changes(settings={"update-delay": "soon"}), "--update-delay: invalid duration 'soon'"),
         (Changes(settings={"update-max-failure-ratio": "2"}), "not from 0 to 1"),
         (Changes(added={"env": ["=x"]}), "--env: '=x' has no name"),
@@ -217,7 +217,7 @@ def test_no_healthcheck_also_disables_that_of_the_image() -> None:
         (Changes(added={"mount": ["target=/x,type=tmpfs,tmpfs-mode=8"]}), "octal"),
         (Changes(added={"publish": ["127.0.0.1:80:80"]}), "only a compose file can limit"),
         (Changes(added={"mount": ["type=bind"]}), "has no target=PATH"),
-        (Changes(added={"mount": ["target=/x,colour=red"]}), "'colour' is none of type"),
+        (Changes(added={"mount": ["target=/x,colour=red"]}), "'colour' is not one of type"),
         (Changes(added={"mount": ["target=/x\ny"]}), "write it in one line"),
         *(
             (Changes(added={"secret": [f"source=a,mode={mode}"]}), "at most four octal digits")

@@ -67,7 +67,7 @@ def test_json_of_a_row_has_sorted_members() -> None:
         ('{{split .Name "a" | join "-"}}', "expected []string; got string near 'join'"),
         ("{{truncate .Name}}", "wrong number of arguments for truncate"),
         ("{{pad .Name 99999999999 1}}", "expected a number from 0 to 4000000 near 'pad'"),
-        ("raw", "raw is not supported: take table, json or a template"),
+        ("raw", "raw is not supported: use table, json or a template"),
     ],
 )
 def test_an_invalid_template_is_explained(template: str, problem: str) -> None:
