@@ -208,6 +208,8 @@ class RequestHandler:
             token = self._authenticate(text)
             if is_remote and token.remote_key is None:
                 raise Unauthenticated("this port takes only tokens that were created with --remote")
+        except NotLeader as error:  # it names managers, and this client is not authenticated yet
+            raise (NotLeader("this manager has no leader") if is_remote else error) from None
         except Unauthenticated as error:
             if text or "Sec-Fetch-Site" not in http.headers:  # it is asked before the sign-in
                 await self._failures.record(origin_of(http).place, str(error))

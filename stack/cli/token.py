@@ -68,15 +68,14 @@ def token() -> None:
 @click.option(
     "--expires", metavar="TIME", help="Validity, such as 90d or 12h. Default: does not expire."
 )
-@click.option(
-    "--allow",
-    multiple=True,
-    metavar="PERMISSION",
-    help="Additional permission of its services. privileged, host-binds, devices and capabilities "
+@repeated_option(
+    "--allow PERMISSION",
+    "Additional permission of its services. privileged, host-binds, devices and capabilities "
     "each give root access to every node, host-namespaces and unconfined nearly so; others are "
     "volumes, log-drivers, ports, exec, to enter running containers, and http=DOMAIN, for a domain "
     "of the reverse proxy or with '*.' for its subdomains. workers-only is a restriction: no tasks "
     "on managers. Repeatable.",
+    "allow",
 )
 @repeated_option("--network NAME", "External network that it may use. Repeatable.", "networks")
 @source_options
@@ -101,8 +100,8 @@ def create(  # noqa: PLR0913 (one for each option)
     """
     if addresses and not remote:
         raise UsageError("--address needs --remote")
-    if read_only and (stacks or allow or networks):
-        raise UsageError("--read-only: leave --stack, --allow and --network out")
+    if read_only and (stacks or allow or networks or project.files):
+        raise UsageError("--read-only: leave --stack, --allow and --network out, and also -c")
     if not (read_only or stacks):
         raise UsageError(
             "missing option --stack: name the stack that the token may deploy, or give --read-only"
@@ -115,7 +114,7 @@ def create(  # noqa: PLR0913 (one for each option)
     if project.files:
         from stack.cli.token_project import planned_stack  # slow to import
 
-        wanted = planned_stack(client, project, stacks)
+        wanted = planned_stack(client, project, stacks[0].replace("*", "x"))
         request |= {"Services": wanted.services, "Networks": networks + wanted.external_networks}
     if expires is not None:
         request["Until"] = _expiry(expires, client)

@@ -8,17 +8,12 @@ from stack.compose.resolve import Options, resolve
 from stack.console.command_context import print_warnings
 from stack.console.project import ProjectOptions
 from stack.engine.client import EngineClient
-from stack.errors import UsageError
 from stack.translate.stack_spec import StackSpec
 
 
-def planned_stack(
-    client: EngineClient, project: ProjectOptions, stacks: tuple[str, ...]
-) -> StackSpec:
+def planned_stack(client: EngineClient, project: ProjectOptions, name: str) -> StackSpec:
     """Return the stack without the values of its secrets, which only the pipeline may have."""
-    if not stacks:
-        raise UsageError("--read-only: leave -c out")
-    source, name = project.source(), stacks[0].replace("*", "x")
+    source = project.source()
     resolved = resolve(source, Options(name, project.profiles))
     unread = {key: {"external": True} for key in resolved.root.entries_at("secrets")}
     root = resolved.root.with_values({"secrets": unread})

@@ -14,6 +14,7 @@ import pytest
 from cluster.api import request_handler, token_port
 from cluster.api.tcp_endpoint import TcpEndpoint
 from cluster.commands.tokens import remote_key
+from cluster.errors import NotLeader
 from cluster.rpc.connection_limit import ConnectionLimit
 from stack.cli.main import run
 from stack.engine.client import EngineClient
@@ -196,6 +197,19 @@ async def test_the_port_limits_clients_that_have_not_authenticated(
     monkeypatch.setattr(ConnectionLimit, "admit", lambda *_: None)  # as when it is reached
     await shell.stack("ls", token=text, code=1)
     assert "cannot connect" in shell.err
+
+
+async def test_a_manager_without_a_leader_names_no_nodes_to_strangers(
+    shell: Shell, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def fail(_: MemoryNode) -> None:
+        raise NotLeader("no leader; not reached: canary")
+
+    guessed = "stk_a_b." + (await shell.remote()).partition(".")[2]
+    monkeypatch.setattr(MemoryNode, "ensure_current", fail)
+    await shell.stack("ls", token=guessed, code=1)
+    assert "no leader" in shell.err
+    assert "canary" not in shell.err
 
 
 async def test_no_listing_has_the_key(shell: Shell, local_node: MemoryNode) -> None:
