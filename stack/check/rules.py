@@ -4,17 +4,15 @@ The rules of `FILE_RULES` have no function of their own: `stack.check.check` add
 """
 
 import re
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Iterable
 
 import msgspec
 
 from stack.check import health_rules, network_rules, proxy_rules, running_rules, storage_rules
-from stack.check.project import Place, Project
+from stack.check.project import Place
 from stack.check.rule import Finding, Rule, Severity
-from stack.compose.source import read_from_disk
 from stack.compose.tree import Mapping, Mark, Node, Notice, Sequence
 from stack.errors import UsageError
-from stack.translate.stack_spec import StackSpec
 
 NOT_LOADED = Rule(
     "not-loaded",
@@ -119,7 +117,7 @@ def in_order(findings: Iterable[Finding], files: Iterable[str]) -> list[Finding]
     order = {name: number for number, name in enumerate(files)}
     unique = list(dict.fromkeys(findings))
     paths = {finding.path for finding in unique if finding.rule != NOT_APPLIED.id}
-    said = {one for path in paths for one in _with_parents(path)}
+    said = paths | {path[:end] for path in paths for end, sign in enumerate(path) if sign in ".["}
     kept = [
         finding for finding in unique if finding.rule != NOT_APPLIED.id or finding.path not in said
     ]
@@ -131,30 +129,3 @@ def in_order(findings: Iterable[Finding], files: Iterable[str]) -> list[Finding]
             list(Severity).index(finding.severity),
         ),
     )
-
-
-def _with_parents(path: str) -> list[str]:
-    return [path, *(path[:end] for end, sign in enumerate(path) if sign in ".[")]
-
-
-def deploy_warnings(
-    wanted: StackSpec, changed: Collection[str], ignored: Collection[str], nodes: Callable[[], int]
-) -> Iterator[str]:
-    """Yield a warning for each rule that has findings at the services of the `changed` names."""
-    if wanted.tree is None or not changed:
-        return
-    project = Project(wanted.tree, read_file=read_from_disk)
-    if any(one.replicas > 1 and one.most_per_node for one in project.services):
-        project.nodes = nodes()
-    rules = {rule.id: rule for rule in RULES if rule.in_deploy and rule.id not in ignored}
-    findings = [rule.finding(*found) for rule in rules.values() for found in rule.find(project)]
-    if sum(one.is_pinned and one.has("volumes") for one in project.services) > 1:
-        from stack.check.kept_storage import kept_storage  # which takes time to load
-
-        findings += kept_storage(project, wanted)
-    places = tuple(f"services.{name.removeprefix(f'{wanted.name}_')}." for name in changed)
-    for rule in rules:
-        found = [one for one in findings if one.rule == rule and f"{one.path}.".startswith(places)]
-        for one in found[:1]:
-            more = f", and {len(found) - 1} more that `stack check` lists" * (len(found) > 1)
-            yield f"{one.mark}: {one.path}: {one.message}. Instead: {one.instead} ({rule}{more})"

@@ -36,10 +36,6 @@ BIND_RELATIVE = Rule(
 RULES.append(BIND_RELATIVE)  # `stack.project_files` decides
 
 
-def _is_on_all_nodes(mount: Part) -> bool:
-    return any(map(mount.below("x-stack").is_true, ("same_on_all_nodes", "host_path")))
-
-
 @RULES.add(
     "bind-absolute",
     Severity.WARNING,
@@ -52,7 +48,8 @@ def _is_on_all_nodes(mount: Part) -> bool:
 )
 def _bind_absolute(project: Project) -> Found:
     for _, mount, source in _mounts(project, "bind"):
-        is_safe = _is_known(source) or _is_on_all_nodes(mount)
+        keys = ("same_on_all_nodes", "host_path")
+        is_safe = _is_known(source) or any(map(mount.below("x-stack").is_true, keys))
         if not _is_of_project(mount, "source") and not is_safe:
             text = f"{source} is a path on the task's node, which may lack it or have other files"
             if mount.below("bind").is_true("create_host_path"):

@@ -62,7 +62,7 @@ class Preflight(msgspec.Struct):
     def _judge(
         self, client: EngineClient, wanted: StackSpec, steps: Sequence[Step], verdict: Verdict
     ) -> None:
-        from stack.check.rules import deploy_warnings  # an unchanged stack needs no rules
+        from stack.check.deploy_warnings import deploy_warnings  # an unchanged stack needs no rules
 
         changed = {step.name for step in steps if _is_changed_service(step)}
         found = deploy_warnings(wanted, changed, self.ignored, lambda: len(client.nodes()))

@@ -4,6 +4,7 @@ import click
 import msgspec
 
 from stack.console.command_context import pass_client, print_warnings
+from stack.console.output.rows import table_columns
 from stack.console.output.tables import Listing, format_options
 from stack.console.project_choice import stack_argument
 from stack.console.terminal import say
@@ -13,12 +14,7 @@ from stack.deploy.way_back import way_back
 from stack.engine.client import EngineClient
 from stack.errors import StackError
 
-_COLUMNS = {
-    "name": "NAME",
-    "phase": "PHASE",
-    "counts": "RUNNING",
-    "reason": "REASON",
-}
+_COLUMNS = table_columns("name", "phase", "counts=RUNNING", "reason")
 
 
 @click.command()

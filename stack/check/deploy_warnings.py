@@ -1,0 +1,31 @@
+"""Applies the rules of ``stack check`` that are `Rule.in_deploy`, for ``stack deploy``."""
+
+from collections.abc import Callable, Collection, Iterator
+
+from stack.check.project import Project
+from stack.check.rules import RULES
+from stack.compose.source import read_from_disk
+from stack.translate.stack_spec import StackSpec
+
+
+def deploy_warnings(
+    wanted: StackSpec, changed: Collection[str], ignored: Collection[str], nodes: Callable[[], int]
+) -> Iterator[str]:
+    """Yield a warning for each rule that has findings at the services of the `changed` names."""
+    if wanted.tree is None or not changed:
+        return
+    project = Project(wanted.tree, read_file=read_from_disk)
+    if any(one.replicas > 1 and one.most_per_node for one in project.services):
+        project.nodes = nodes()
+    rules = {rule.id: rule for rule in RULES if rule.in_deploy and rule.id not in ignored}
+    findings = [rule.finding(*found) for rule in rules.values() for found in rule.find(project)]
+    if sum(one.is_pinned and one.has("volumes") for one in project.services) > 1:
+        from stack.check.kept_storage import kept_storage  # which takes time to load
+
+        findings += kept_storage(project, wanted)
+    places = tuple(f"services.{name.removeprefix(f'{wanted.name}_')}." for name in changed)
+    for rule in rules:
+        found = [one for one in findings if one.rule == rule and f"{one.path}.".startswith(places)]
+        for one in found[:1]:
+            more = f", and {len(found) - 1} more that `stack check` lists" * (len(found) > 1)
+            yield f"{one.mark}: {one.path}: {one.message}. Instead: {one.instead} ({rule}{more})"
