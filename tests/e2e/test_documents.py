@@ -177,6 +177,7 @@ def action(tmp_path_factory: pytest.TempPathFactory) -> Path:
     for name in ("pyproject.toml", "requirements.lock", "README.md", "LICENSE"):
         shutil.copy(ROOT / name, copy)
     env = {**os.environ, "STACKYARD_PYTHON": sys.executable, "GITHUB_PATH": ""}
+    env["PIP_NO_CACHE_DIR"] = "1"
     subprocess.run([copy / "packaging/ci/install.sh"], env=env, check=True)
     return copy
 
@@ -187,6 +188,7 @@ def remote_token(desk: Desk) -> Iterator[str]:
     desk.run("stack token rm ci")
 
 
+@pytest.mark.timeout(900)  # with the installation
 def test_the_github_action_builds_deploys_and_says_why_it_fails(
     desk: Desk, action: Path, remote_token: str
 ) -> None:
@@ -211,6 +213,7 @@ def test_the_github_action_builds_deploys_and_says_why_it_fails(
     assert "may only deploy shop" in other.log.splitlines()[-1]
 
 
+@pytest.mark.timeout(900)  # with the installation
 def test_the_gitlab_job_deploys(desk: Desk, action: Path, remote_token: str) -> None:
     [document] = [b for b in blocks("docs/ci.md", "yaml") if "stages" in b]
     job = yaml.safe_load(document)["deploy"]
