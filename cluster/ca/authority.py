@@ -33,15 +33,15 @@ _UNREADABLE = (
 """Raised by the library for invalid certificates and requests."""
 
 _ROOT_VALIDITY = datetime.timedelta(days=20 * 365 + 5)
-_ROOT_NAME = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "swarm-ca")])
 
 
-def new_root_ca(now: Timestamp) -> RootCa:
+def new_root_ca(now: Timestamp, common_name: str = "swarm-ca") -> RootCa:
     """Create a root: an ECDSA P-256 key with a self-signed certificate, valid for 20 years."""
     key = ec.generate_private_key(ec.SECP256R1())
+    name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
     begins, ends = _date(Timestamp(now - BACKDATE_NS)), _date(now) + _ROOT_VALIDITY
     certificate = (
-        _builder(_ROOT_NAME, _ROOT_NAME, key.public_key(), begins, ends, is_authority=True)
+        _builder(name, name, key.public_key(), begins, ends, is_authority=True)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
         .sign(key, hashes.SHA256())
     )
@@ -83,18 +83,18 @@ def imported_root_ca(cert_pem: str, key_pem: str, now: Timestamp) -> RootCa:
     return RootCa(cert_pem=_pem(certificate), key_pem=private_pem(key))
 
 
-def new_key_and_request() -> tuple[str, str]:
-    """Create a node's private key and a certificate request for it.
+def new_key_and_request(domain: str = "") -> tuple[str, str]:
+    """Create the private key of a node or a domain, and a certificate request for it.
 
     Returns:
         The key (a secret) and the request, both as PEM.
     """
     key = ec.generate_private_key(ec.SECP256R1())
-    request = (
-        x509.CertificateSigningRequestBuilder()
-        .subject_name(x509.Name([]))  # the authority sets the subject
-        .sign(key, hashes.SHA256())
-    )
+    builder = x509.CertificateSigningRequestBuilder(x509.Name([]))  # the authority sets the subject
+    if domain:
+        names = x509.SubjectAlternativeName([x509.DNSName(domain)])
+        builder = builder.add_extension(names, critical=True)
+    request = builder.sign(key, hashes.SHA256())
     return private_pem(key), request.public_bytes(serialization.Encoding.PEM).decode()
 
 
@@ -180,6 +180,16 @@ class Authority:
             .add_extension(x509.ExtendedKeyUsage(purposes), critical=False)
             .add_extension(names, critical=False)
             .add_extension(x509.SubjectKeyIdentifier.from_public_key(public_key), critical=False)
+        )
+
+    def sign_site(self, csr_pem: str, domain: str, now: Timestamp) -> str:
+        """Sign a web server's certificate for 90 days, and return it as PEM."""
+        begins, ends = _date(Timestamp(now - BACKDATE_NS)), _date(now) + datetime.timedelta(days=90)
+        issuer, key = self._certificate.subject, _requested_key(csr_pem)
+        return self._signed(
+            _builder(x509.Name([]), issuer, key, begins, ends, is_authority=False)
+            .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
+            .add_extension(x509.SubjectAlternativeName([x509.DNSName(domain)]), critical=True)
         )
 
     def _signed(self, builder: x509.CertificateBuilder) -> str:

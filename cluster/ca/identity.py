@@ -1,5 +1,6 @@
 """Reads whom a certificate names: a node with its role and cluster, or sites of the proxy."""
 
+from functools import lru_cache
 from typing import Final, NamedTuple
 
 from cryptography import x509
@@ -61,14 +62,15 @@ def expiry_of(certificate_pem: str) -> Timestamp:
 
 
 class SiteCertificate(NamedTuple):
-    """`names` may begin with "*."; the times are Unix times."""
+    """`names` may begin with "*."; `expires_s` is a Unix time."""
 
     names: list[str]
     issuer: str
     expires_s: int
-    begins_s: int
+    lifetime_s: int
 
 
+@lru_cache(maxsize=4096)
 def read_site_certificate(pem: bytes) -> SiteCertificate | None:
     """Return the first certificate in a file; None if there is none for names."""
     try:
@@ -78,10 +80,10 @@ def read_site_certificate(pem: bytes) -> SiteCertificate | None:
         return SiteCertificate(
             [name.lower() for name in names.get_values_for_type(x509.DNSName)],
             str(issuer[0].value) if issuer else "",
-            int(certificate.not_valid_after_utc.timestamp()),
-            int(certificate.not_valid_before_utc.timestamp()),
+            int((ends := certificate.not_valid_after_utc).timestamp()),
+            int((ends - certificate.not_valid_before_utc).total_seconds()),
         )
-    except Exception:  # noqa: BLE001 - a worker has sent it, and the library raises many kinds
+    except Exception:  # noqa: BLE001 - it comes from outside, and the library raises many kinds
         return None
 
 

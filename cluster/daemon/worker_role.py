@@ -172,11 +172,12 @@ class WorkerRole:
         for feature in context.features:
             feature.on_node(self.features)
         self._engine_client = EngineClient(config.engine_socket)
+        handlers = {action: handler for kinds, handler in self.features.steps for action in kinds}
         self._lines = NodeLines(
             connect_patiently,  # a transfer outlasts a stall of the link, as the session does
             ContainerAccess(self._engine_client, cluster_id, config.forbidden, inside).open,
-            self.features.carry_out,
-            self.features.step_kinds,
+            lambda step, sent, send: handlers[step.action](step, sent, send),
+            {action: kind for kinds, _ in self.features.steps for action, kind in kinds.items()},
         )
         self.registered = asyncio.Event()
         self.wanted_roots: tuple[str, str] | None = None  # PEM of the trusted and the signing root

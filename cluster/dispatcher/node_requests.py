@@ -134,6 +134,16 @@ class NodeRequests:
         async with time_limit(node, timeout_s), self.open(node, step) as request:
             return await request.result()
 
+    async def exchange(
+        self, node: Node, what: ContainerRequest | NodeStep, data: bytes = b""
+    ) -> bytes:
+        """Send a short request with data, and return the response; raises as `carry_out`."""
+        async with time_limit(node, 30), self.open(node, what) as request:
+            for start in range(0, len(data), 2**18):
+                await request.send(data[start : start + 2**18])
+            await request.send_end()
+            return await request.result()
+
     async def ask(self, node: Node, step: NodeStep, kind: type[T], *, timeout_s: float) -> T:
         """Return the decoded result of a step; raises as `carry_out`."""
         result = await self.carry_out(node, step, timeout_s=timeout_s)

@@ -18,6 +18,7 @@ from cluster.model.volume_mounts import mounts_of
 from stack.engine_api.extensions import ProjectFile
 from stack.engine_api.host_paths import is_within, normal_path
 from stack.engine_api.project_files import Entry, unpack
+from stack.engine_api.proxy import DIRECTORY, FILES_LABEL
 
 
 class MountedTree(NamedTuple):
@@ -25,6 +26,14 @@ class MountedTree(NamedTuple):
 
     entries: Sequence[Entry]
     mounts: Sequence[ProjectFile]
+    spare_bytes: int = 0  # for files that are written while the container runs
+
+
+_PROXY_TREE = MountedTree(
+    (Entry("", "", "directory"), Entry("", "routes", "directory")),
+    (ProjectFile(archive="", path="", target=DIRECTORY),),
+    spare_bytes=256 * 2**20,
+)
 
 
 def archive_of(task: Task, source: TaskSource, target: str) -> Sequence[Entry]:
@@ -69,7 +78,8 @@ def mounted_trees(
         for mount in of_path:
             for path, kind in _inner_mounts(mount, is_file):
                 _add_mount_point(trees[key], path, is_file=kind)
-    return [MountedTree(list(trees[key].values()), of_path) for key, of_path in mounts.items()]
+    own = [MountedTree(list(trees[key].values()), of_path) for key, of_path in mounts.items()]
+    return [*own, _PROXY_TREE] if FILES_LABEL in (task.spec.container.labels or ()) else own
 
 
 def _inner_mounts(mount: ProjectFile, is_file: Mapping[str, bool]) -> Iterator[tuple[str, bool]]:

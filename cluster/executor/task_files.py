@@ -99,10 +99,11 @@ class TaskFiles:
         self.discard(task_id)
         directory = self._root / task_id
         parts = (p for f in files for p in (f.entries if isinstance(f, MountedTree) else (f,)))
+        spare = sum(one.spare_bytes for one in files if isinstance(one, MountedTree))
         try:
             self._root.mkdir(mode=0o700, parents=True, exist_ok=True)
             directory.mkdir(mode=0o700)
-            _mount_tmpfs(directory, sum(len(f.content) + 2 * _PAGE_BYTES for f in parts))
+            _mount_tmpfs(directory, spare + sum(len(f.content) + 2 * _PAGE_BYTES for f in parts))
             root = (self.rules.root_uid, self.rules.root_gid) if is_mapped else (0, 0)
             for number, file in enumerate(files):
                 path = directory / str(number)

@@ -5,7 +5,6 @@ The core imports no feature. The daemon hands each member of the value to the pa
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -16,7 +15,6 @@ from cluster.store.admission import Admission
 if TYPE_CHECKING:  # workers do not load the parts of managers
     from contextlib import AbstractAsyncContextManager
 
-    from cluster.agent.node_lines import CarryOut
     from cluster.agent.query_responder import QueryResponder
     from cluster.agent.session import Session
     from cluster.agent.volume_reports import VolumeReports
@@ -49,6 +47,7 @@ T = TypeVar("T")
 Loop = Callable[[], Coroutine[Any, Any, None]]
 """Work that runs until it is cancelled."""
 
+StepHandler = Callable[[Any, Any, Any], Awaitable[None]]  # a `CarryOut` for some kinds of steps
 Findings = Callable[["ClusterState", "Timestamp"], Iterable["Finding"]]
 Monitor = Callable[[], Awaitable[Sequence["Finding"]]]
 """Returns the doctor's current findings, cheaply enough to be called every few seconds."""
@@ -143,7 +142,7 @@ class NodeContext(_Context):
     own_manager: str  # host:port, "" on a worker
     run_directory: Path  # of this node alone, and empty after a reboot
     forbidden: frozenset[str]  # by --forbid
-    step_kinds: Mapping[str, type[NodeStep]] = field(default_factory=dict)  # that the leader sends
-    carry_out: CarryOut = lambda *_: asyncio.sleep(0)  # those steps
+    # the kinds of steps that the leader sends, by action, and what carries them out
+    steps: list[tuple[Mapping[str, type[NodeStep]], StepHandler]] = field(default_factory=list)
     capabilities: list[str] = field(default_factory=list)  # reported to the managers
     servers: list[Callable[[], AbstractAsyncContextManager[None]]] = field(default_factory=list)

@@ -101,6 +101,12 @@ SCHEDULE_FAILED: Final = gauge(
     "Whether a run has failed, or was skipped or missed, and none has completed since.",
     *_SERVICE,
 )
+DOMAIN_EXPIRY: Final = gauge(
+    "stackyard_domain_certificate_expiry_timestamp_seconds", "When it ends; 0 for none.", "domain"
+)
+DOMAIN_FAILING: Final = gauge(
+    "stackyard_domain_certificate_failing", "Whether the last order for it has failed.", "domain"
+)
 UPDATE_STATE: Final = gauge(
     "stackyard_service_update_info",
     "Always 1; the state of a service's last update, such as completed or paused.",

@@ -11,7 +11,7 @@ from cluster.model.service import ServiceSpec
 from cluster.rules.extensions import PLACE
 from cluster.rules.problem import Problem, shown
 from stack.engine_api.extensions import HttpRoute
-from stack.engine_api.proxy import MAX_LABELS, MAX_PATH_PARTS, PATH_PART, SERVICE
+from stack.engine_api.proxy import MAX_LABELS, MAX_PATH_PARTS, PATH_PART
 
 _LABEL: Final = r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?"
 _NAME: Final = rf"(?=.{{,128}}$)(?:{_LABEL}\.){{1,{MAX_LABELS - 1}}}(?=[a-z]){_LABEL}"
@@ -21,14 +21,11 @@ _MAX_ROUTES: Final = 100
 
 def route_problems(routes: Sequence[HttpRoute], spec: ServiceSpec) -> Iterator[Problem]:
     """Yield what is wrong with the routes of a service, or with the service as their target."""
-    if spec.name == SERVICE and (spec.mode_name != "replicated" or spec.replicas > 1):
-        text = "the reverse proxy runs once: a CA's challenge could reach the wrong replica"
-        yield Problem("Mode", text, "limit", may_stay=True)
     if routes and (text := _why_unfit(spec, len(routes))):
         yield Problem(f"{PLACE}.http", text, "limit")
     earlier: set[str] = set()
     for number, route in enumerate(routes[:_MAX_ROUTES]):
-        if text := _why_invalid(route, earlier):
+        if text := _why_invalid(route, earlier) or _why_unusable(route, spec):
             yield Problem(f"{PLACE}.http[{number}]", text, "limit")
         earlier.add(route.address)
 
@@ -58,3 +55,14 @@ def _why_invalid(route: HttpRoute, earlier: set[str]) -> str:
     if not route.redirect and not 0 < route.port < 2**16:
         return f"port {route.port} is not from 1 to 65535"
     return f"{route.address} is there twice: remove one" if route.address in earlier else ""
+
+
+def _why_unusable(route: HttpRoute, spec: ServiceSpec) -> str:
+    if route.protocol not in {"", "grpc", "https"}:
+        return f"protocol {shown(route.protocol)} is not http, https or grpc"
+    if route.password and route.path:
+        return f"a password protects the whole domain: set it for {route.name} without a path"
+    secrets = (one.file.name for one in spec.task_template.container.secrets if one.file)
+    if route.password and route.password not in secrets:  # the value may be the password itself
+        return "password is the name of a secret: list that under the service's secrets too"
+    return ""

@@ -25,7 +25,6 @@ from cluster.model.task import ONE_OFF, Task
 from cluster.scheduler.node_load import NodeLoad
 from cluster.scheduler.requirements import Requirements, SlotId, reservations_of, slot_id_of
 from stack.engine_api.project_files import FEATURE as PROJECT_FILES
-from stack.engine_api.proxy import FEATURE as ENTRY
 
 NO_SUITABLE_NODE = "no suitable node"
 _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
@@ -183,10 +182,10 @@ def _has_project_files(load: NodeLoad, _: Requirements, __: Allowance) -> bool:
     return load.node.supports(PROJECT_FILES)
 
 
-@_filter("entry", lambda r: r.node.is_proxy, "stackd is too old or forbids exec on {}")
-def _takes_entry(load: NodeLoad, _: Requirements, __: Allowance) -> bool:
-    """The node lets the leader into the proxy's container, and the proxy to the services."""
-    return load.node.supports(ENTRY)
+@_filter("entry", lambda r: r.node.proxy_feature, "stackd is too old or forbids exec on {}")
+def _takes_proxy(load: NodeLoad, requirements: Requirements, _: Allowance) -> bool:
+    """The node can give the reverse proxy its files, and a way to the services."""
+    return load.node.supports(requirements.node.proxy_feature)
 
 
 @_filter("one-off", lambda r: r.node.is_one_off, "stackd is too old or forbids exec on {}")

@@ -10,8 +10,9 @@ from cluster.model.resources import Resources
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.task import Task
 from cluster.model.volume_mounts import mounts_of
-from cluster.store.proxy import proxy_service
+from cluster.store.proxy import is_older, proxy_service
 from cluster.store.state import ClusterState
+from stack.engine_api.proxy import FEATURE, FILES_FEATURE
 
 Port = tuple[str, int]
 """Protocol and number of a host-mode port."""
@@ -39,7 +40,7 @@ class NodeRequirements(ObjectStruct, frozen=True, kw_only=True, gc=False):
     needs_hooks: bool = False
     needs_ipv6: bool = False
     needs_project_files: bool = False
-    is_proxy: bool = False
+    proxy_feature: str = ""
     is_one_off: bool = False
     needs_disk: bool = True  # False for a task that is no new data there
 
@@ -71,6 +72,7 @@ def requirements_of(task: Task, state: ClusterState) -> Requirements:
     reserved = reservations_of(task)
     claims = tuple(generic_resources.claims_of(task.spec))
     networks = [found for one in task.networks if (found := state.network(one.network_id))]
+    proxy, feature = proxy_service(state), FEATURE if is_older(task.spec) else FILES_FEATURE
     return Requirements(
         service_id=task.service_id,
         spec_version=task.spec_version,
@@ -86,7 +88,7 @@ def requirements_of(task: Task, state: ClusterState) -> Requirements:
             plugins=_plugins(task, state),
             needs_networks=bool(task.networks),
             needs_encryption=any(network.is_encrypted for network in networks),
-            is_proxy=(entry := proxy_service(state)) is not None and entry.id == task.service_id,
+            proxy_feature=feature if proxy and proxy.id == task.service_id else "",
             is_one_off=task.one_off is not None,
             needs_hooks=has_hooks(task.spec),
             needs_project_files=has_project_files(task.spec),

@@ -6,12 +6,12 @@ from typing import Final
 import msgspec
 
 from cluster.model.secrets_configs import Secret
-from cluster.model.service import Service, ServiceSpec
+from cluster.model.service import Service, ServiceSpec, TaskSpec
 from cluster.model.stack import stack_of
 from cluster.model.task import Task
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import HttpRoute, routes_of
-from stack.engine_api.proxy import SERVICE, STACK
+from stack.engine_api.proxy import FILES_LABEL, SERVICE, STACK
 
 SECRET_PREFIX: Final = f"{STACK}."
 
@@ -27,6 +27,17 @@ def proxy_tasks(state: ClusterState) -> list[Task]:
     service = proxy_service(state)
     tasks = state.tasks_of_service(service.id) if service is not None else ()
     return [task for task in tasks if not task.status.state.is_terminal]
+
+
+def is_older(template: TaskSpec) -> bool:
+    """Whether an earlier release has deployed this proxy: it gets its files through exec."""
+    return FILES_LABEL not in (template.container.labels or ())
+
+
+def mounted_secrets(state: ClusterState, spec: ServiceSpec) -> dict[str, bytes]:
+    """Return the content of a service's secrets by their targets."""
+    found = ((x.file, state.secrets.get(x.secret_id)) for x in spec.task_template.container.secrets)
+    return {file.name: secret.spec.data for file, secret in found if file and secret}
 
 
 def owner_of(spec: ServiceSpec) -> str:

@@ -1,5 +1,8 @@
 """``stack status`` and ``stack unlock``: show how a stack runs, and release its deployment lock."""
 
+from collections.abc import Iterator
+from contextlib import suppress
+
 import click
 import msgspec
 
@@ -12,7 +15,8 @@ from stack.deploy import deployment_status
 from stack.deploy.converge import read_progress
 from stack.deploy.way_back import way_back
 from stack.engine.client import EngineClient
-from stack.errors import StackError
+from stack.errors import EngineError, StackError
+from stack.features.proxy.probe import certificate_problem, expiry_of
 
 _COLUMNS = table_columns("name", "phase", "counts=RUNNING", "reason")
 
@@ -24,8 +28,8 @@ _COLUMNS = table_columns("name", "phase", "counts=RUNNING", "reason")
 def status(client: EngineClient, stack: str, *, listing: Listing) -> None:
     """Show the status of a stack's services, with the reason if one is not running.
 
-    Below the table is the current deployment, and who runs it. In JSON and templates these are the
-    members revision, rollout and lease of each service.
+    Below the table are its domains, the current deployment, and who runs that. JSON and templates
+    have the last two in the members revision, rollout and lease of each service.
     """
     state = deployment_status.stack_state(client, stack)
     note = deployment_status.describe_rollout(state)
@@ -45,13 +49,28 @@ def status(client: EngineClient, stack: str, *, listing: Listing) -> None:
             row["reason"] = "; ".join(filter(None, ("the old version still runs", row["reason"])))
         if row["reason"].startswith("schedule ") and "; next run " in row["reason"]:
             row |= {"phase": "scheduled", "counts": ""}
+        elif row["phase"] == "running" and row["wanted"] == 0:
+            row |= {"phase": "stopped", "reason": row["reason"] or "no replicas are wanted"}
     listing.show(rows, _COLUMNS)
     print_warnings(text for one in services for text in one.warnings)
     if listing.form == "table":
         is_left = any(row["phase"] == "stopped" for row in found) and not state.get("Lease")
         advice = way_back(client, stack) if is_left else []
-        for line in filter(None, (note, deployment_status.describe_holder(state), *advice)):
+        domains = "\n".join(_domains(client, {row["name"] for row in found}))
+        for line in filter(
+            None, (domains, note, deployment_status.describe_holder(state), *advice)
+        ):
             say(f"\n{line}")
+
+
+def _domains(client: EngineClient, services: set[str]) -> Iterator[str]:
+    with suppress(EngineError):  # Docker Swarm and the first releases have no reverse proxy
+        proxy = client.proxy()
+        for route in (one for one in proxy["Routes"] if one["Service"] in services):
+            down = "" if proxy["Nodes"] else "is not served: see 'stack proxy status'"
+            text = down or certificate_problem(route, client.now_s())
+            text = text or f"has a certificate until {expiry_of(route)} UTC"
+            yield f"{route['Service']}: https://{route['Name']}{route['Path']} {text}"
 
 
 def _counts(row: dict[str, object]) -> str:

@@ -38,11 +38,17 @@ def addresses_in(item: Node) -> list[str]:
 def _routes(node: Node, path: str, service: Reader) -> Iterator[tuple[HttpRoute, str]]:
     """Yield each route of an item with a warning, or with ""."""
     reader = Reader(node if isinstance(node, Mapping) else None, path).only(
-        "name", "port", "redirect"
+        "name", "port", "redirect", "protocol", "password"
     )
     redirect = re.sub(f"^{_SCHEME}", "", reader.string("redirect").lower()).rstrip("./")
     if reader.has("redirect") and not redirect:
         raise reader.fail("redirect", "needs one domain, such as example.com")
+    protocol, password = reader.string("protocol"), reader.string("password")
+    if reader.has("password") and not password:
+        raise reader.fail("password", "needs the name of a secret")
+    files = {one.string("source"): one.string("target") for _, one in service.maps("secrets")}
+    password = (files.get(password) or password).removeprefix("/run/secrets/")
+    more = {"redirect": redirect, "protocol": re.sub("^http$", "", protocol), "password": password}
     published = [one for _, one in service.maps("ports") if one.string("protocol") in {"", "tcp"}]
     exposed = (one.removesuffix("/tcp") for one in service.strings("expose"))
     inner = {*(one for one in exposed if "/" not in one), *(p.string("target") for p in published)}
@@ -54,7 +60,7 @@ def _routes(node: Node, path: str, service: Reader) -> Iterator[tuple[HttpRoute,
             raise fail(node.mark, path, problem)
         port = int(parts[2]) if parts[2] else reader.integer("port")
         if port is None and not redirect:
-            ports = sorted(inner) or ["80"]
+            ports = sorted(inner) or ["443" if protocol == "https" else "80"]
             if len(ports) > 1 or not ports[0].isdecimal():
                 problem = f"the service has the ports {', '.join(ports)}: write {parts[1]}:PORT"
                 raise fail(node.mark, path, problem)
@@ -64,7 +70,9 @@ def _routes(node: Node, path: str, service: Reader) -> Iterator[tuple[HttpRoute,
             doubt = f"port is not applied, as the name has the port {port}: keep only one of them"
         elif str(port) in targets.keys() - inner:
             doubt = f"{port} is the published port: write the container's, {targets[str(port)]}"
-        elif port == 443:
-            doubt = "the proxy sends plain HTTP to port 443: write the container's port for HTTP"
+        elif port == 443 and not protocol:
+            doubt = (
+                "the proxy sends plain HTTP to port 443: add protocol: https, or use another port"
+            )
         name, below = parts[1].lower().removesuffix("."), (parts[3] or "").rstrip("/")
-        yield HttpRoute(name=name, path=below, port=port or 0, redirect=redirect), doubt
+        yield HttpRoute(name=name, path=below, port=port or 0, **more), doubt

@@ -379,10 +379,12 @@ class EngineClient(Connection):
         """Run a diagnosis on all nodes; returns the findings."""
         return self.request("POST", "/stackyard/diagnosis")
 
-    def proxy(self) -> Json:
+    def proxy(self, constraints: Sequence[str] = ()) -> Json:
         """Return the state of the reverse proxy, with its routes and their certificates."""
         try:
-            return self.request("GET", "/stackyard/entry")
+            return self.request(
+                "GET", "/stackyard/entry", query={"on": "\n".join(constraints) or None}
+            )
         except NotFound:
             text = f"{self.endpoint} has no reverse proxy: it is Docker, or stackd needs an upgrade"
             raise NotFound(404, text) from None

@@ -225,6 +225,8 @@ class HttpRoute(ExtensionStruct, frozen=True, kw_only=True, gc=False):
     path: str = ""
     port: int = 0
     redirect: str = ""
+    protocol: str = ""  # of the container: "grpc" or "https" in place of plain HTTP
+    password: str = ""  # the target of one of the service's secrets
 
     @property
     def address(self) -> str:

@@ -8,22 +8,19 @@ from typing import Final
 STACK: Final = "stackyard-entry"
 SERVICE: Final = f"{STACK}_caddy"
 
-FEATURE: Final = "entry"
-"""Marks a node that can run the proxy: it can route to services, and allows exec."""
+FILES_FEATURE: Final = "proxy files"  # of a node that can run the proxy
+FEATURE: Final = "entry"  # of one that can run the proxy of earlier releases, which needs exec
 
+FILES_LABEL: Final = "com.stackyard.proxy-files"
 DIRECTORY: Final = "/run/entry"
-"""A tmpfs in the proxy's container: `storage` is Caddy's, and `routes` has a directory per domain.
+"""A container with that label gets this directory from its node: docs/design/reverse-proxy.md."""
 
-A route is an empty file there, named by its path with commas for slashes, "=", and its target:
-``,api,v1=10.0.0.7:8080``, or ``=example.com`` for a redirect. Caddy starts once `routes` exists.
-"""
+ON_MANAGERS: Final = "node.role==manager"
+UP_AGAIN: Final = "run 'stack proxy up' again, with the same options"
 
 PATH_PART: Final = r"[A-Za-z0-9_~.-]{1,40}"
 MAX_LABELS: Final = 9
 MAX_PATH_PARTS: Final = 3
-
-LOCAL_ADDRESS: Final = "127.0.0.1:2020"
-"""Where Caddy answers inside its container; ``/visit?domain=NAME`` makes it get a certificate."""
 
 PROBE_PATH: Final = "/.well-known/stackyard-entry"
 """On port 80 the proxy answers it with the cluster's ID."""

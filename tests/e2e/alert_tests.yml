@@ -73,6 +73,7 @@ tests:
       - {series: 'stackyard_elsewhere_failing{volume="shop_data"}', values: 1x60}
       - {series: 'stackyard_volume_proof_failed{volume="shop_data"}', values: 1x60}
       - {series: 'stackyard_schedule_failed{service="shop_report"}', values: 1x60}
+      - {series: 'stackyard_domain_certificate_failing{domain="a.test"}', values: 1x60}
       - {series: 'stackyard_certificate_expiry_timestamp_seconds{certificate="api", instance="h1"}', values: 86400x60}
       - {series: 'container_fs_usage_bytes{id="/", instance="h1"}', values: 95x60}
       - {series: 'container_fs_limit_bytes{id="/", instance="h1"}', values: 100x60}
@@ -97,6 +98,7 @@ tests:
           - {labels: '{alertname="NoCopyElsewhere"}', value: 1}
           - {labels: '{alertname="VolumeProofFailed"}', value: 1}
           - {labels: '{alertname="ScheduledRunFailed"}', value: 1}
+          - {labels: '{alertname="DomainCertificateFailing"}', value: 1}
           - {labels: '{alertname="CertificateExpires"}', value: 1}
           - {labels: '{alertname="DiskNearlyFull"}', value: 1}
           - {labels: '{alertname="NodeWithoutRoom"}', value: 1}

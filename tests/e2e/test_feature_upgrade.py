@@ -14,11 +14,13 @@ from typing import Any
 
 import pytest
 
+from stack.engine_api.proxy import SERVICE
 from tests.e2e.test_upgrade import hosts_with, upgrade
-from tests.support.proxy_lab import IMAGE, import_caddy
+from tests.support.proxy_lab import IMAGE, Authority, import_caddy, set_names
 from tools.lab.cluster import HOSTS, MANAGER, WORKERS, Cluster, lean, wait_for
 from tools.lab.host import environment, run
 from tools.lab.programs import tool
+from tools.soak.proxy import ON_WORKERS, get
 
 RELEASE = "1492e12b"
 DOMAIN = "shop.test"
@@ -54,8 +56,10 @@ class Shop:
             "-addext", f"subjectAltName=DNS:{DOMAIN},DNS:*.{DOMAIN}",
         )  # fmt: skip
         self._certificate.write_text(made.stdout)
+        set_names(self.lab, dict.fromkeys(("old.test", "new.test"), self.cluster.address(MANAGER)))
+        self.authority = Authority(self.lab, self._certificate.with_name("authority"))
         self.old_stack(
-            *("entry", "up", "--image", IMAGE, "--ca", "local", *AT_ONCE),
+            *("entry", "up", *self.authority.options, "--stable", "0"),
             *("--certificate", str(self._certificate), "--constraint", "node.hostname==h3"),
         )
         self.deploy(DOMAIN)
@@ -71,7 +75,7 @@ class Shop:
             "web": {
                 "image": IMAGE,
                 "command": ["caddy", "respond", "--listen", ":8080", "hello"],
-                "x-stack": {"http": [f"{domain}:8080" for domain in domains]},
+                "x-stack": {"http": [f"{domain}:8080" for domain in ("old.test", *domains)]},
                 "deploy": {"placement": on(2)},
             },
             "job": {**job, "entrypoint": ["true"], "x-stack": {"schedule": "@every 10s"}},
@@ -158,7 +162,9 @@ def shop(tmp_path: Path) -> Iterator[Shop]:
         yield made
 
 
-def test_backups_a_domain_and_a_cron_job_keep_working_throughout_an_upgrade(shop: Shop) -> None:
+def test_backups_a_domain_and_a_cron_job_keep_working_throughout_an_upgrade(
+    shop: Shop, tmp_path: Path
+) -> None:
     cluster = shop.cluster
 
     def is_old(host: int) -> bool:
@@ -168,6 +174,7 @@ def test_backups_a_domain_and_a_cron_job_keep_working_throughout_an_upgrade(shop
     containers = shop.containers()
     with shop.visited():
         shop.check("before the upgrade")
+        wait_for("the old proxy's certificate", lambda: is_certified(cluster, "old.test"))
         for host, stage in (
             (2, "with a new worker under the old leader"),
             (MANAGER, "with an old worker under the new leader"),
@@ -178,3 +185,38 @@ def test_backups_a_domain_and_a_cron_job_keep_working_throughout_an_upgrade(shop
             shop.check(stage)
             shop.deploy(DOMAIN, f"h{host}.{DOMAIN}")  # the proxy still gets new routes
     assert shop.containers() == containers
+    upgrade_the_proxy(shop, tmp_path)
+
+
+def is_certified(cluster: Cluster, name: str) -> bool:
+    routes = cluster.api("GET", "/stackyard/entry")["Routes"]
+    return any(one["Certificate"] for one in routes if one["Name"] == name)
+
+
+def upgrade_the_proxy(shop: Shop, directory: Path) -> None:
+    """The old proxy gets certificates but no protected domain; its successor has both."""
+    cluster, authority = shop.cluster, shop.authority
+    (directory / "users").write_text("ann:secret")
+    web = {
+        "image": IMAGE,
+        "command": ["caddy", "respond", "--listen", ":80", "hello"],
+        "secrets": ["users"],
+        "x-stack": {"http": ["new.test", {"name": f"staging.{DOMAIN}", "password": "users"}]},
+    }
+    secrets = {"users": {"file": str(directory / "users")}}
+    file = cluster.compose_file({"services": {"web": web}, "secrets": secrets})
+    assert "'stack proxy up' again" in cluster.stack("deploy", "-c", file, *AT_ONCE, "new").stderr
+    stored = ("exec", SERVICE, "sh", "-c", "cat /run/entry/storage/*/*/new.test/*.key")
+    wait_for("the leader's certificate", lambda: is_certified(cluster, "new.test"))
+    wait_for("its delivery", lambda: cluster.stack(*stored, code=None).stdout)
+    both = "https://{old,new}.test/"
+    assert get(cluster, authority.root, both) == "hello 200" * 2
+    assert shop.get(f"staging.{DOMAIN}").startswith("no service has this name")
+
+    own = ("--certificate", str(directory / "site.pem"))
+    with shop.visited():
+        cluster.stack("proxy", "up", *authority.options, *own, *ON_WORKERS, "--stable", "0")
+    assert get(cluster, authority.root, both) == "hello 200" * 2
+    assert "needs a password" in shop.get(f"staging.{DOMAIN}")
+    assert shop.get(f"ann:secret@staging.{DOMAIN}") == "hello"
+    assert (authority.counts()["accounts"], authority.counts()["certificates"]) == (1, 2)

@@ -99,6 +99,8 @@ ABSENT = {
     "stackyard_service_update_info",  # after an update
     "stackyard_stack_rollout_info",  # after an atomic deployment
     "stackyard_raft_lag_entries",  # with several managers
+    "stackyard_domain_certificate_expiry_timestamp_seconds",  # with the reverse proxy
+    "stackyard_domain_certificate_failing",
     "stackyard_schedule_failed",  # with a schedule
     "stackyard_schedule_last_success_timestamp_seconds",
     "stackyard_schedule_next_run_timestamp_seconds",

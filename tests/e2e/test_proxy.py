@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -15,7 +16,7 @@ from tests.support.proxy_lab import Authority, import_caddy, set_names
 from tests.support.typed_commands import commands
 from tools.lab.cluster import Cluster, wait_for
 from tools.lab.host import ROOT
-from tools.soak.proxy import NAMES, ON_WORKERS, echo, get, proxy_host, run_soak
+from tools.soak.proxy import ANYWHERE, NAMES, ON_WORKERS, echo, get, load, run_soak, without_h3
 
 pytestmark = pytest.mark.timeout(900)  # the proxy moves several times
 
@@ -68,11 +69,20 @@ def test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_
     cluster: Cluster, authority: Authority, tmp_path: Path
 ) -> None:
     lab, root, here = cluster.lab, authority.root, cluster.address(1)
-    names = dict.fromkeys(("app.test", "www.app.test", "deaf.test", "a.own.test"), here)
+    names = dict.fromkeys(
+        ("app.test", "www.app.test", "deaf.test", "a.own.test", "shop.test"), here
+    )
     set_names(lab, names | {"away.test": here.rpartition(".")[0] + ".200"})
+    on_h1 = {"constraints": ["node.role==manager"]}
     services = {
-        "web": echo("web", ["App.test", {"name": "www.app.test", "redirect": "app.test"}]),
-        "api": echo("api", ["app.test/api/v1", "deaf.test:81", "away.test", "a.own.test"]),
+        "web": echo(
+            "web", ["App.test", {"name": "www.app.test", "redirect": "app.test"}], placement=on_h1
+        ),
+        "api": echo(
+            "api",
+            ["app.test/api/v1", "deaf.test:81", "away.test", "a.own.test", "shop.test"],
+            placement=on_h1,
+        ),
     }
     assert "proxy is not running" in cluster.deploy("shop", services).stderr
     Path(cluster.compose_file({"services": services})).rename(tmp_path / "docker-compose.yml")
@@ -123,29 +133,35 @@ def test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_
     over_ipv6 = ("curl", "-sk", "--connect-to", f"::[{six[0]}]:", "https://app.test/")
     assert lab.enter(2, *over_ipv6).stdout == f"web / {six[1]}"
 
+    status = partial(cluster.stack, "status", "shop")
+    wait_for("the CA's error", lambda: "away.test has no certificate yet: " in status().stdout)
+    assert cluster.metric("stackyard_domain_certificate_failing", "away.test") == [1]
+    assert cluster.metric("stackyard_domain_certificate_expiry_timestamp_seconds", "deaf.test")[0]
+    assert "shop_web: https://app.test has a certificate until 20" in status().stdout
     code, said = typed(cluster, tmp_path, "stack proxy")
     assert code == 1
-    assert "deaf.test gets no answer from shop_api on port 81" in said
+    assert "deaf.test gets no answer from shop_api on port 81: nothing listens there" in said
     assert "away.test points to" in said
     assert "away.test has no certificate yet" in said
     assert "a.own.test needs a newer certificate" in said
     assert "warning: app.test" not in said.lower()
     see_domains_on_the_dashboard(cluster)
+    set_names(lab, names | {"away.test": here})
 
     # The way of the proxy is closed to other tasks.
     vips = cluster.service("shop_api")["Endpoint"]["VirtualIPs"]
     ingress = cluster.api("GET", "/networks/ingress")["Id"]
     (vip,) = (one["Addr"].partition("/")[0] for one in vips if one["NetworkID"] == ingress)
-    host = proxy_host(cluster)
-    beside = echo("other", "other.test", placement={"constraints": [f"node.hostname==h{host}"]})
+    host = 2
+    beside = echo("other", "b.own.test", placement={"constraints": [f"node.hostname==h{host}"]})
     cluster.deploy("other", {"web": beside})
     ask = ("wget", "-qO-", f"http://{vip}:8080/")
-    assert "api / " in cluster.stack("exec", SERVICE, *ask).stdout
+    assert "api / " in cluster.stack("exec", f"{SERVICE}.1", *ask).stdout
     assert cluster.stack("exec", "other_web", "timeout", "3", *ask, code=None).stdout == ""
     cluster.stack("rm", "--yes", "other")
 
-    key = cluster.stack("exec", SERVICE, "sh", "-c", "cat /run/entry/storage/*/*/app.test/*.key")
-    line = key.stdout.splitlines()[1]
+    key = cluster.stack("exec", f"{SERVICE}.1", "cat", "/run/entry/keys/app.test")
+    line = key.stdout.partition("PRIVATE KEY")[2].splitlines()[2]
     disks = [str(one.engine_socket.parent) for one in lab.hosts()]
     found = lab.enter(
         1, "grep", "-rlF", "-D", "skip", "--exclude-dir=usr", "-e", line, *disks, check=False
@@ -155,17 +171,24 @@ def test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_
     def served() -> str:
         return get(cluster, root, "https://app.test/", "-m", "3", "-w", "%{certs}")
 
-    before, accounts = served().partition("Subject:")[2], authority.requests("new-account")
+    wait_for("a try without the pause", lambda: "away.test" in certified())
+    before, asked = served().partition("Subject:")[2], authority.counts()
     assert "BEGIN CERTIFICATE" in before
-    lab.poweroff(host)
-    wait_for("the proxy on another node", lambda: served().startswith("web / "), pause_s=1)
-    assert served().partition("Subject:")[2] == before
+    assert (asked["failed checks"], asked["certificates"]) == (1, 5)
+    [survivor] = (one for one in cluster.containers(SERVICE) if one.host != host)
+    with load(cluster, root, 0, 0.25):
+        lab.poweroff(host)
+        wait_for("the node to be down", lambda: cluster.node(host)["Status"]["State"] == "down")
+        wait_for("ten answers in a row", lambda: all(before in served() for _ in range(10)))
+    assert served().startswith("web / ")
+    assert [one.id for one in cluster.containers(SERVICE)] == [survivor.id]
+    assert authority.counts() == asked
     cluster.stack("proxy", "down", "--yes")
     assert "proxy is not running" in cluster.stack("proxy", code=1).stderr
     assert typed(cluster, tmp_path, "stack proxy up", *authority.options)[0] == 0
     wait_for("the new proxy", lambda: served().startswith("web / "), pause_s=1)
     assert served().partition("Subject:")[2] == before
-    assert authority.requests("new-account") == accounts
+    assert authority.counts()["accounts"] == 1
     assert STACK in cluster.stack("ls").stdout
     make_own("*.app.test")  # for www.app.test, which has a certificate of the authority
     options = (*authority.options[:4], "--certificate", "site.pem")
@@ -178,13 +201,46 @@ def test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_
     cluster.stack("token", "rm", "ci")
 
 
+def test_twenty_names_are_issued_and_renewed_for_two_replicas_without_a_failed_check(
+    cluster: Cluster, authority: Authority, tmp_path: Path
+) -> None:
+    names = [f"n{number}.test" for number in range(20)]
+    set_names(cluster.lab, {name: cluster.address(1 + n % 3) for n, name in enumerate(names)})
+    brief = Authority(cluster.lab, tmp_path / "brief", port=9445, lifetime_s=40)
+    seen: dict[str, set[int]] = {name: set() for name in names}
+
+    def are_renewed() -> bool:
+        for one in cluster.api("GET", "/stackyard/entry")["Routes"]:
+            seen[one["Name"]] |= {one["Certificate"]["Expires"]} if one["Certificate"] else set()
+        return all(len(ends) > 1 for ends in seen.values())
+
+    with cluster.long_heartbeats():
+        try:
+            up = "stack proxy up --header api_key --header 'webhook_*'"
+            assert typed(cluster, tmp_path, up, *brief.options, *ON_WORKERS)[0] == 0
+            cluster.deploy("many", {"web": echo("web", names)})
+            wait_for("renewed certificates", are_renewed, limit_s=300, pause_s=1)
+        finally:
+            brief.stop()
+        assert (brief.counts()["failed checks"], brief.counts()["accounts"]) == (0, 1)
+        read = ("sh", "-c", "cat /run/entry/keys/*")
+        wait_for(
+            "the same certificates in both replicas",
+            lambda: (
+                len({cluster.stack("exec", f"{SERVICE}.{n}", *read).stdout for n in (1, 2)}) == 1
+            ),
+        )
+        assert get(cluster, brief.root, "https://n[0-19].test/", "-k").count(" 200") == 20
+
+
 def test_no_request_is_lost_during_updates_scaling_a_drain_and_a_move_of_the_proxy(
     cluster: Cluster, authority: Authority, tmp_path: Path
 ) -> None:
     set_names(cluster.lab, dict.fromkeys(NAMES, cluster.address(1)))
     with cluster.long_heartbeats():
         up = "stack proxy up --behind ADDRESS"
-        assert typed(cluster, tmp_path, up, *authority.options, *ON_WORKERS)[0] == 0
+        with without_h3(cluster):
+            assert typed(cluster, tmp_path, up, *authority.options, *ANYWHERE)[0] == 0
         counts = run_soak(cluster, authority, 1, 10, print, response_s=0.25)
     assert counts["answered"] > 100
     assert not [what for what in counts if what.startswith("lost")], counts

@@ -1,6 +1,6 @@
 """What the reverse proxy needs in a lab: an image of Caddy, a certificate authority, and domains.
 
-The authority is a second Caddy on the first host. Names are in /etc/hosts of that host, which has
+The authority is Pebble, Let's Encrypt's ACME server for tests, on the first host. Names are in /etc/hosts of that host, which has
 an /etc of its own.
 """
 
@@ -9,10 +9,12 @@ from __future__ import annotations
 import gzip
 import io
 import json
+import re
 import shutil
 import subprocess
 import tarfile
 import tempfile
+from collections import Counter
 from collections.abc import Mapping
 from pathlib import Path
 from urllib.parse import urlencode
@@ -20,13 +22,12 @@ from urllib.parse import urlencode
 from tests.support.small_image import busybox_archive
 from tools.lab.cluster import wait_for
 from tools.lab.engine import call
-from tools.lab.host import Host, environment, in_parallel
+from tools.lab.host import Host, environment, in_parallel, run
 from tools.lab.lab import Lab
 from tools.lab.programs import tool
 
 IMAGE = "stackyard/caddy:1"
 _PROGRAMS = ("base64", "grep", "ln", "mkdir", "mv", "readlink", "rm", "tar", "wget")
-_PORT = 9443
 
 
 def caddy_archive() -> bytes:
@@ -64,42 +65,75 @@ def set_names(lab: Lab, addresses: Mapping[str, str]) -> None:
     lab.enter(1, "sh", "-c", script, "sh", lines)
 
 
+def pebble_command(
+    directory: Path, address: str, ports: tuple[int, int, int, int], lifetime_s: int, reuse: int = 0
+) -> list[str]:
+    """Configure Pebble; `ports` are those of ACME, its root, and its checks by HTTP and TLS.
+
+    It rejects a fifth of all nonces, and reuses `reuse` percent of the valid authorizations.
+    """
+    run(
+        "openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
+        "-subj", "/CN=pebble", "-addext", f"subjectAltName=IP:{address}",
+        "-keyout", f"{directory}/server.key", "-out", f"{directory}/server.crt",
+    )  # fmt: skip
+    settings = {
+        "listenAddress": f"{address}:{ports[0]}",
+        "managementListenAddress": f"{address}:{ports[1]}",
+        "httpPort": ports[2],
+        "tlsPort": ports[3],
+        "certificate": f"{directory}/server.crt",
+        "privateKey": f"{directory}/server.key",
+        "certificateValidityPeriod": lifetime_s,
+    }
+    (directory / "pebble.json").write_text(json.dumps({"pebble": settings}))
+    program = str(tool("pebble") / "usr/bin/pebble")
+    manners = ("PEBBLE_VA_NOSLEEP=1", f"PEBBLE_AUTHZREUSE={reuse}", "PEBBLE_WFE_NONCEREJECT=20")
+    return ["env", *manners, program, "-strict", "-config", f"{directory}/pebble.json"]
+
+
+def pebble_counts(log: Path) -> Counter[str]:
+    """Count what Pebble has logged."""
+    patterns = {
+        "accounts": "accounts in memory",
+        "orders": "orders in the db",
+        "certificates": "Issued certificate serial",
+        "failed checks": r"authz \S+ set INVALID",
+    }
+    text = log.read_text()
+    return Counter({what: len(re.findall(one, text)) for what, one in patterns.items()})
+
+
 class Authority:
     """An ACME server, which checks names as a public one does; it ends with its host."""
 
-    def __init__(self, lab: Lab, directory: Path) -> None:
-        address = lab.host(1).address
+    def __init__(
+        self, lab: Lab, directory: Path, port: int = 9443, lifetime_s: int = 90 * 86_400
+    ) -> None:
+        address, own = lab.host(1).address, f"{directory}/server.crt"
         shutil.rmtree(directory, ignore_errors=True)
         directory.mkdir(parents=True)
-        self.root = directory / "caddy/pki/authorities/local/root.crt"
-        self.options = ("--image", IMAGE, "--resolve-image", "never", "--ca-root", str(self.root))
-        self.options += ("--ca", f"https://{address}:{_PORT}/acme/local/directory")
-        self._log = directory / "log"
-        (directory / "Caddyfile").write_text(
-            "{\nadmin off\nskip_install_trust\nauto_https disable_redirects\n}\n"
-            f"https://{address}:{_PORT} {{\ntls internal\nacme_server\nlog\n}}\n"
-        )
-        command = (
-            str(tool("caddy") / "bin/caddy"),
-            "run",
-            "--config",
-            str(directory / "Caddyfile"),
-        )
-        self._pid_file = directory / "pid"
-        self._lab = lab
-        homes = {"XDG_DATA_HOME": str(directory), "XDG_CONFIG_HOME": str(directory)}
-        start = ("sh", "-c", '"$@" & echo $! >"$0"', str(self._pid_file), *command)
+        self.root = directory / "root.crt"
+        self.options = ("--image", IMAGE, "--resolve-image", "never", "--ca-root", own)
+        self.options += ("--ca", f"https://{address}:{port}/dir")
+        self._lab, self._log, self._pid_file = lab, directory / "log", directory / "pid"
+        command = pebble_command(directory, address, (port, port + 1, 80, 443), lifetime_s)
+        argv = lab.argv_in(1, "sh", "-c", '"$@" & echo $! >"$0"', str(self._pid_file), *command)
         with self._log.open("w") as log:
-            argv, env = lab.argv_in(1, *start), {**environment(), **homes}
             subprocess.run(
-                argv, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=env, check=True
+                argv,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                env=environment(),
+                check=True,
             )
-        wait_for("the authority", lambda: "obtained successfully" in self._log.read_text())
+        curl = ("curl", "-sf", "--cacert", own, f"https://{address}:{port + 1}/roots/0")
+        self.root.write_text(wait_for("Pebble", lambda: lab.enter(1, *curl, check=False).stdout))
 
     def stop(self) -> None:
         self._lab.enter(1, "sh", "-c", 'kill -9 "$(cat "$0")"', str(self._pid_file))
 
-    def requests(self, ending: str) -> int:
-        """How often it was asked for "new-order" or "new-account"."""
-        lines = (json.loads(one) for one in self._log.read_text().splitlines() if '"uri"' in one)
-        return sum(one["request"]["uri"].endswith(ending) for one in lines)
+    def counts(self) -> Counter[str]:
+        """How many accounts, orders, certificates and failed checks it has had."""
+        return pebble_counts(self._log)

@@ -23,6 +23,7 @@ from tools.lab.lab import Lab
 
 NAMES = ("shop.test", "chat.test", "new.test")
 ON_WORKERS = ("--constraint", "node.role==worker")
+ANYWHERE = ("--constraint", "node.platform.os==linux")
 _CLIENTS = 16
 _PROGRAMS = ROOT / "tools/soak/proxy_programs.py"
 
@@ -53,9 +54,16 @@ def get(cluster: Cluster, root: Path, url: str, *options: str) -> str:
 
 
 def proxy_host(cluster: Cluster) -> int:
-    """The host of the proxy, once it has one task."""
-    wait_for("one proxy", lambda: len(cluster.containers(SERVICE)) == 1)
-    return cluster.containers(SERVICE)[0].host
+    """The last of the hosts that run the proxy."""
+    return max(one.host for one in cluster.containers(SERVICE))
+
+
+@contextmanager
+def without_h3(cluster: Cluster) -> Iterator[None]:
+    """Keep new tasks away from the third host, so that a replica of the proxy can move there."""
+    cluster.stack("node", "update", "--availability", "pause", "h3")
+    yield
+    cluster.stack("node", "update", "--availability", "active", "h3")
 
 
 def run_soak(
@@ -66,7 +74,7 @@ def run_soak(
     say: Callable[[str], None],
     response_s: float = 0,
 ) -> Counter[str]:
-    """Change a cluster whose proxy runs on a worker, for so many requests; return the counts.
+    """Change a cluster whose proxy runs on h1 and h2, for so many requests; return the counts.
 
     Each client always has a request under way. A longer `response_s` makes that cheaper.
     """
@@ -76,7 +84,7 @@ def run_soak(
     for name in NAMES[:2]:
         url = f"https://{name}/"
         wait_for(url, lambda url=url: get(cluster, authority.root, url).endswith(" 200"))  # type: ignore[misc]
-    with _load(cluster, authority.root, sockets, response_s) as counts:
+    with load(cluster, authority.root, sockets, response_s) as counts:
         wait_for("the WebSockets", lambda: counts()["sockets"] == sockets)
 
         lost: dict[str, int] = {}
@@ -116,19 +124,21 @@ def run_soak(
             change(edition := edition + 1)
         assert not counts()["closed sockets"], counts()
         assert counts()["connections"] <= opened, f"kept connections were closed: {counts()}"
-        orders = authority.requests("new-order")
+        orders = authority.counts()["orders"]
         drain(proxy_host(cluster))
         while counts()["answered"] < requests:
             change(edition := edition + 1)
+            step("replaced both replicas", "restart", SERVICE)
             drain(proxy_host(cluster))
-        assert authority.requests("new-order") == orders, "a certificate was asked for again"
+        assert authority.counts()["orders"] == orders, "a certificate was asked for again"
         return counts()
 
 
 @contextmanager
-def _load(
+def load(
     cluster: Cluster, root: Path, sockets: int, response_s: float
 ) -> Iterator[Callable[[], Counter[str]]]:
+    """Send requests to shop.test from the first host; the result returns the counts so far."""
     urls = (f"https://shop.test/?{response_s}", "https://chat.test/")
     argv = cluster.lab.argv_in(
         1, sys.executable, str(_PROGRAMS), str(root), *urls, str(_CLIENTS), str(sockets)
@@ -175,7 +185,8 @@ def main() -> int:
             cluster.restore()
             authority = _prepared(lab, NAMES)
             with cluster.long_heartbeats():
-                cluster.stack("proxy", "up", *authority.options, *ON_WORKERS)
+                with without_h3(cluster):
+                    cluster.stack("proxy", "up", *authority.options, *ANYWHERE)
                 counts = run_soak(
                     cluster,
                     authority,

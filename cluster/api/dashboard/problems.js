@@ -55,8 +55,9 @@ export function domainTrouble(route, domains, now = serverTime()) {
   if (!domains.nodes.length)
     return trouble("bad", "reverse proxy is not running", domains.isDeployed ? "stack ps stackyard-entry" : "stack proxy up");
   if (route.IsShadowed) return trouble("warn", "served by another service", "stack proxy status");
-  if (!route.Certificate) return trouble("warn", "no certificate yet", "stack proxy status");
+  if (!route.Certificate) return trouble("warn", "no certificate yet", route.CertificateError || "stack proxy status");
   if (route.expiresAt < now) return trouble("bad", "certificate has expired", "stack proxy status");
+  if (route.CertificateError) return trouble("warn", "certificate cannot be renewed", route.CertificateError);
   return route.Certificate.RenewBy * 1000 < now ? trouble("warn", "certificate expires soon", "stack proxy status") : null;
 }
 

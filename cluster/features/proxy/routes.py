@@ -6,8 +6,9 @@ from cluster.api.context import RequestContext
 from cluster.api.error_response import json_response
 from cluster.api.request import ApiRequest
 from cluster.api.routing import Routes
-from cluster.features.proxy.certificates import all_certificates, served
-from cluster.store.proxy import claimed_routes, proxy_service, proxy_tasks
+from cluster.features.proxy.certificates import statuses
+from cluster.features.proxy.rules import possible_replicas
+from cluster.store.proxy import claimed_routes, is_older, proxy_service, proxy_tasks
 
 ROUTES = Routes()
 
@@ -16,7 +17,7 @@ ROUTES = Routes()
 async def show_proxy(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Show whether the proxy runs, and the routes of the services that the caller may see."""
     state, own = api.node.replica().view(), api.state.services
-    certificates = all_certificates(state)
+    certificates, constraints = statuses(state), request.query.get("on", "").splitlines()[:20]
     nodes = (state.node(task.node_id) for task in proxy_tasks(state) if task.is_serving)
     routes = [
         {
@@ -27,16 +28,21 @@ async def show_proxy(api: RequestContext, request: ApiRequest) -> web.StreamResp
             "Redirect": route.redirect,
             "IsShadowed": holder is not service,
             "Tasks": sum(task.is_serving for task in state.tasks_of_service(service.id)),
-            "Certificate": served(route.name, certificates),
+            "Certificate": certificates[route.name][0],
+            "CertificateError": certificates[route.name][1],
+            "Protocol": route.protocol or "http",
+            "HasPassword": bool(route.password),
+            "IsStopped": service.spec.is_stopped,
         }
         for service, route, holder in claimed_routes(state)
         if service.id in own
     ]
-    return json_response(
-        {
-            "IsDeployed": proxy_service(state) is not None,
-            "Nodes": [node.shown_name for node in nodes if node is not None],
-            "ClusterID": state.cluster.id if state.cluster is not None else "",
-            "Routes": sorted(routes, key=lambda one: (one["Name"], one["Path"])),
-        }
-    )
+    found = {
+        "IsDeployed": proxy_service(state) is not None,
+        "IsOlder": any(is_older(task.spec) for task in proxy_tasks(state) if task.is_serving),
+        "PossibleReplicas": possible_replicas(state, constraints),
+        "Nodes": [node.shown_name for node in nodes if node is not None],
+        "ClusterID": state.cluster.id if state.cluster is not None else "",
+        "Routes": sorted(routes, key=lambda one: (one["Name"], one["Path"])),
+    }
+    return json_response(found)

@@ -20,8 +20,8 @@ def _on_node(node: NodeContext) -> None:
     steps = node.add(VolumeSteps(node.engine, node.directories.tasks))
     node.capabilities.append(FEATURE)
     node.loops.append(steps.recover)
-    node.step_kinds = steps.kinds
-    node.carry_out = DirectLinks(steps.carry_out, node.credentials, node.listening_host).carry_out
+    links = DirectLinks(steps.carry_out, node.credentials, node.listening_host)
+    node.steps.append((steps.kinds, links.carry_out))
 
 
 VOLUMES: Final = Feature(

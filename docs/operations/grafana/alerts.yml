@@ -101,6 +101,13 @@ groups:
         annotations:
           summary: "A run of {{ $labels.service }} has not completed: see stack service runs"
 
+      - alert: DomainCertificateFailing
+        expr: max by (domain) (stackyard_domain_certificate_failing and on (instance) stackyard_raft_has_leader == 1) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.domain }} cannot get a new certificate: see stack proxy status"
+
       - alert: NodeWithoutRoom
         expr: max by (node_name) (stackyard_node_disk_full and on (instance) stackyard_raft_has_leader == 1) == 1
         for: 1m

@@ -4,10 +4,10 @@
 """
 
 import ipaddress
-import json
+import re
 import ssl
-import time
 from pathlib import Path
+from typing import Any
 
 import click
 
@@ -26,12 +26,17 @@ from stack.console.wait_options import waiting_options
 from stack.deploy.deployment import Deployment, DeployOptions
 from stack.deploy.options import WaitOptions
 from stack.engine.client import EngineClient
-from stack.engine_api.proxy import STACK
+from stack.engine_api.proxy import ON_MANAGERS, STACK
 from stack.errors import StackError, UsageError
-from stack.features.proxy.probe import problems_of
+from stack.features.proxy.probe import expiry_of, problems_of
 from stack.features.proxy.rules import IMAGE, LETS_ENCRYPT, LOCAL_CA, ProxyOptions, proxy_project
 
 _COLUMNS = {"Address": "ADDRESS", "Target": "TARGET", "Issuer": "ISSUER", "Expires": "EXPIRES"}
+
+
+def _several(flag: str, metavar: str, text: str, *default: str) -> Any:
+    text += " Repeatable."
+    return click.option(flag, multiple=True, metavar=metavar, default=default, help=text)
 
 
 @click.group()
@@ -52,31 +57,14 @@ def proxy() -> None:
         "--ca",
         default=LETS_ENCRYPT,
         metavar="URL",
-        help=f"ACME directory of the certificate authority, or '{LOCAL_CA}' for one in the proxy, "
+        help=f"ACME directory of the certificate authority, or '{LOCAL_CA}' for a private one, "
         "which browsers do not trust. Default: Let's Encrypt.",
     ),
     click.option("--ca-root", default="", metavar="FILE", help="Root certificate of that URL."),
-    click.option(
-        "--certificate",
-        "certificates",
-        multiple=True,
-        metavar="FILE",
-        help="A certificate of your own, with its chain and key in one PEM file. Repeatable.",
-    ),
-    click.option(
-        "--behind",
-        "balancers",
-        multiple=True,
-        metavar="CIDR",
-        help="Addresses of a load balancer, whose client addresses are trusted. Repeatable.",
-    ),
-    click.option(
-        "--constraint",
-        "constraints",
-        multiple=True,
-        metavar="EXPRESSION",
-        help="Placement constraint, such as node.role==manager. Repeatable.",
-    ),
+    _several("--certificate", "FILE", "Your own certificate, with chain and key in one PEM file."),
+    _several("--behind", "CIDR", "Addresses of a load balancer that is trusted to name clients."),
+    _several("--header", "NAME", "A request header with '_' or '.' to pass on; may end in *."),
+    _several("--constraint", "EXPRESSION", f"Placement, in place of {ON_MANAGERS}.", ON_MANAGERS),
     click.option(
         "--image", default=IMAGE, metavar="IMAGE", help=f"Image of Caddy. Default: {IMAGE}."
     ),
@@ -95,12 +83,18 @@ def up(
 ) -> None:
     """Deploy or update the reverse proxy.
 
-    It is Caddy on ports 80 and 443, and runs as the stack stackyard-entry. Give all options each
-    time: those that are left out return to their defaults.
+    It is Caddy on ports 80 and 443, and runs as the stack stackyard-entry, on two nodes if there
+    are two. Give all options each time: those that are left out return to their defaults.
     """
     with output.showing_errors():
         _check(options)
-        content = json.dumps(proxy_project(options, client.proxy()["ClusterID"])).encode()
+        found = client.proxy(options.constraint)
+        if not (replicas := found.get("PossibleReplicas")):
+            raise StackError(
+                f"no active node of this release fits {', '.join(options.constraint)}: "
+                "choose others with --constraint, or run 'stack cluster upgrade'"
+            )
+        content = proxy_project(options, found["ClusterID"], replicas)
         source = Source((SourceFile("stack proxy up", content),), str(Path.cwd()), {})
         wanted = translated(load(source, STACK, ()))
         choices = DeployOptions(images=StackPinning(images, client), waiting=waiting)
@@ -114,7 +108,10 @@ def _check(options: ProxyOptions) -> None:
         raise UsageError(f"--ca {options.ca}: give a URL with https://, or {LOCAL_CA}")
     if {"{", "}"} & {*options.ca, *options.email}:
         raise UsageError("--ca and --email cannot contain braces")
-    for text in options.balancers:
+    for text in options.header:
+        if not re.fullmatch(r"[A-Za-z0-9-]*[_.][\w.-]*\*?", text, re.ASCII):
+            raise UsageError(f"--header {text}: write it like api_key; others pass without it")
+    for text in options.behind:
         try:
             ipaddress.ip_network(text)
         except ValueError:
@@ -124,7 +121,7 @@ def _check(options: ProxyOptions) -> None:
     try:
         if path:
             context.load_verify_locations(path)
-        for path in options.certificates:
+        for path in options.certificate:
             wanted = "a certificate and its key without a password"
             context.load_cert_chain(path, password="")
     except OSError as error:
@@ -150,7 +147,7 @@ def status(client: EngineClient, *, listing: Listing) -> int:
             if route["Redirect"]
             else f"{route['Service']}:{route['Port']}",
             "Issuer": one["Issuer"] if (one := route["Certificate"]) else "",
-            "Expires": time.strftime("%Y-%m-%d %H:%M", time.gmtime(one["Expires"])) if one else "",
+            "Expires": expiry_of(route) if one else "",
             "Problems": texts,
         }
         for route, texts in zip(found["Routes"], problems, strict=True)

@@ -1,22 +1,29 @@
 """Tests the domains of the reverse proxy from this machine: DNS, ports and certificates."""
 
 import http.client
-import json
 import socket
 import ssl
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, suppress
+from contextlib import closing
 from typing import Final
 
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
-from stack.engine_api.proxy import PROBE_PATH, SERVICE
-from stack.errors import EngineError
+from stack.engine_api.proxy import PROBE_PATH, UP_AGAIN
 
 _CONNECT_S: Final = 3.0
 _RESPONSE_S: Final = 10.0
 _RENEW_OWN_S: Final = 14 * 86_400
+_ADVICE: Final = {
+    "connection_refused": "nothing listens there; write {Name}:PORT, and listen on 0.0.0.0",
+    "destination_unavailable": "its tasks cannot be reached; run 'stack cluster doctor'",
+    "tls_protocol_error": "the TLS handshake fails; remove 'protocol: https' if it serves no TLS",
+    "http_protocol_error": "it does not speak {Protocol}; set 'protocol' to grpc, https or http",
+    "connection_terminated": "it closes the connection; set 'protocol: https' if it expects TLS, "
+    "or see 'stack logs {Service}'",
+}
 
 
 def problems_of(client: EngineClient, proxy: Json) -> list[list[str]]:
@@ -24,25 +31,38 @@ def problems_of(client: EngineClient, proxy: Json) -> list[list[str]]:
     if not proxy["Nodes"]:
         return [[] for _ in proxy["Routes"]]
     nodes = {node["Status"].get("Addr", "") for node in client.nodes()}
-    errors, now_s = _logged_errors(client), client.now_s()
+    now_s = client.now_s()
 
     def of_route(route: Json) -> list[str]:
-        name, certificate = route["Name"], route["Certificate"]
+        if proxy.get("IsOlder") and (route["HasPassword"] or route["Protocol"] != "http"):
+            return [f"{route['Name']} needs a newer reverse proxy: {UP_AGAIN}"]
         found = list(_connection_problems(route, proxy["ClusterID"], nodes))
         if route["IsShadowed"]:
             found.append(f"is claimed by {route['Service']} too: remove it from one service")
-        if certificate is None:
-            found.append(f"has no certificate yet{errors.get(name, '')}")
-        elif certificate["IsOwn"] and certificate["Expires"] < now_s + _RENEW_OWN_S:
-            found.append("needs a newer certificate: give it with 'stack proxy up --certificate'")
-        elif certificate["Expires"] < now_s:
-            found.append(f"has an expired certificate{errors.get(name, '')}")
-        elif certificate.get("RenewBy", now_s) < now_s:
-            found.append(f"has a certificate that was not renewed in time{errors.get(name, '')}")
-        return [f"{name} {text}" for text in found]
+        found.append(certificate_problem(route, now_s))
+        return [f"{route['Name']} {text}" for text in found if text]
 
     with ThreadPoolExecutor(32) as pool:
         return list(pool.map(of_route, proxy["Routes"]))
+
+
+def certificate_problem(route: Json, now_s: float) -> str:
+    """Return what is wrong with the certificate of a route, "" if nothing."""
+    certificate, error = route["Certificate"], route.get("CertificateError", "")
+    why = error and f": {error}"
+    if certificate is None:
+        return f"has no certificate yet{why}"
+    if certificate["IsOwn"] and certificate["Expires"] < now_s + _RENEW_OWN_S:
+        return "needs a newer certificate: give it with 'stack proxy up --certificate'"
+    if certificate["Expires"] < now_s:
+        return f"has an expired certificate{why}"
+    is_late = error or certificate.get("RenewBy", now_s) < now_s
+    return f"has a certificate that was not renewed in time{why}" if is_late else ""
+
+
+def expiry_of(route: Json) -> str:
+    """Return when the certificate of a route ends, in UTC."""
+    return time.strftime("%Y-%m-%d %H:%M", time.gmtime(route["Certificate"]["Expires"]))
 
 
 def _connection_problems(route: Json, cluster_id: str, nodes: set[str]) -> Iterator[str]:
@@ -60,20 +80,22 @@ def _connection_problems(route: Json, cluster_id: str, nodes: set[str]) -> Itera
             yield f"leads to {address}, where port 80 is closed: open it in the firewall"
         elif not status:
             yield f"points to {address}, where port 80 is closed or no node is: see its DNS"
-        elif body != cluster_id.encode():
+        elif body != cluster_id:
             yield f"points to {address}, where another server answers: correct its DNS record"
         elif route["Certificate"] and route["Tasks"]:
-            status, _ = _ask(address, name, "OPTIONS", route["Path"] or "/", port=443)
+            status, body = _ask(address, name, "OPTIONS", route["Path"] or "/", port=443)
             if not status:
                 yield f"leads to {address}, where port 443 does not answer: open it in the firewall"
             elif status == http.HTTPStatus.BAD_GATEWAY:
-                yield f"gets no answer from {service} on port {route['Port']}: write {name}:PORT"
+                advice = _ADVICE.get(body.partition("=")[2], "see 'stack logs {Service}'")
+                yield f"gets no answer from {service} on port {{Port}}: {advice}".format_map(route)
     if route["Port"] and not route["Tasks"]:
-        yield f"leads to {service}, which has no running task"
+        why = "is stopped" if route.get("IsStopped") else "has no running task"
+        yield f"leads to {service}, which {why}"
 
 
-def _ask(address: str, name: str, method: str, path: str, *, port: int) -> tuple[int, bytes]:
-    """Return the status and the beginning of the response; 0 for none."""
+def _ask(address: str, name: str, method: str, path: str, *, port: int) -> tuple[int, str]:
+    """Return the status, 0 for none, and the proxy's error or the beginning of the response."""
     try:
         with closing(http.client.HTTPConnection(name)) as connection:
             connection.sock = socket.create_connection((address, port), _CONNECT_S)
@@ -84,21 +106,7 @@ def _ask(address: str, name: str, method: str, path: str, *, port: int) -> tuple
                 connection.sock = context.wrap_socket(connection.sock, server_hostname=name)
             connection.request(method, path)
             response = connection.getresponse()
-            return response.status, response.read(100)
+            body = response.read(100).decode(errors="replace")
+            return response.status, response.getheader("Proxy-Status", body)
     except (OSError, http.client.HTTPException):
-        return 0, b""
-
-
-def _logged_errors(client: EngineClient) -> dict[str, str]:
-    """Return the last error of the CA for each domain; none for a deploy token."""
-    found, query = {}, {"stderr": 1, "tail": 1000, "details": 1}
-    with suppress(EngineError):
-        place = f"services/{SERVICE}"
-        for lines in client.logs(
-            place, query, framed=True, timestamps=False, timeout_s=_RESPONSE_S
-        ):
-            for line in lines:
-                with suppress(ValueError, KeyError, TypeError):
-                    said = json.loads(line.text)
-                    found[said["identifier"]] = f": {said['error'][:400]}"
-    return found
+        return 0, ""

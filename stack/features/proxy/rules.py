@@ -1,123 +1,103 @@
 """Makes the compose project of the reverse proxy: Caddy, with a fixed configuration.
 
 Caddy closes kept connections whenever it loads a configuration. So this one has no domains: each
-request looks its route up among files (`stack.engine_api.proxy`), and certificates are obtained on
-demand for the domains that have a directory there.
+request finds its certificate, password and route among files (docs/design/reverse-proxy.md).
 """
 
 import ipaddress
 import json
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
-from stack.engine_api.proxy import (
-    DIRECTORY,
-    LOCAL_ADDRESS,
-    MAX_LABELS,
-    MAX_PATH_PARTS,
-    PATH_PART,
-    PROBE_PATH,
-)
+from stack.engine.payloads import Json
+from stack.engine_api import proxy
+from stack.engine_api.proxy import DIRECTORY, MAX_LABELS, MAX_PATH_PARTS, PATH_PART
 
-Json = dict[str, Any]
-
-IMAGE: Final = "caddy:2.11"
+IMAGE: Final = "caddy:2.11.7"
 LETS_ENCRYPT: Final = "https://acme-v02.api.letsencrypt.org/directory"
 LOCAL_CA: Final = "local"
 
 _ADDRESSES: Final = ("0.0.0.0", "[::]")  # noqa: S104
 _HOST: Final = "{http.regexp.name.1}"
-_DOMAIN: Final = "{http.request.uri.query.domain}"
-_START: Final = (
-    f"for n in $$(seq 600); do [ -e {DIRECTORY}/routes ] && exec caddy run --config /entry.json; "
-    "sleep 0.1; done; echo the leader has not sent names and certificates: "
-    "this node must allow exec, and have the newest stackd; exit 1"
-)
+_LOCAL: Final = "127.0.0.1:2020"
+_CLAIMS: Final = ("Forwarded", "X-Forwarded-*", "X_Forwarded_*", "X_Real_IP")
+_ERRORS: Final = {  # their names are those of RFC 9209
+    "connection refused": "connection_refused",
+    "^dial ": "destination_unavailable",
+    "tls: ": "tls_protocol_error",
+    "malformed HTTP|http2: ": "http_protocol_error",
+    ".": "connection_terminated",
+}
 
 
 class ProxyOptions(NamedTuple):
-    """The options of ``stack proxy up``; `ca_root` and `certificates` are paths."""
+    """The options of ``stack proxy up``; `ca_root` and `certificate` are paths."""
 
     image: str
     ca: str
     ca_root: str
     email: str
-    certificates: tuple[str, ...]
-    balancers: tuple[str, ...]
-    constraints: tuple[str, ...]
+    certificate: tuple[str, ...]
+    behind: tuple[str, ...]
+    header: tuple[str, ...]
+    constraint: tuple[str, ...]
 
 
-def proxy_project(options: ProxyOptions, cluster_id: str) -> Json:
+def proxy_project(options: ProxyOptions, cluster_id: str, replicas: int) -> bytes:
     """Return the content of the reverse proxy's compose file."""
-    files = {f"own-{number}": path for number, path in enumerate(options.certificates)}
+    files = {f"own-{number}": path for number, path in enumerate(options.certificate)}
     config = json.dumps(_config(options, cluster_id, [f"/run/secrets/{name}" for name in files]))
     files |= {"ca-root": options.ca_root} if options.ca_root else {}
-    replacing = {"order": "start-first", "failure_action": "rollback"}
+    check = ["CMD", "wget", "-qO-", f"http://{_LOCAL}/"]
     caddy = {
         "image": options.image,
-        "entrypoint": ["sh", "-c", _START],
+        "entrypoint": ["caddy", "run", "--config", "/entry.json"],
+        "labels": {proxy.FILES_LABEL: "1"},
         # With an IPv6 address of its own it sees those of clients.
         "ports": [f"{at}:{port}:{port}" for port in (80, 443) for at in _ADDRESSES],
         "read_only": True,
-        "tmpfs": [DIRECTORY],
-        "environment": {"XDG_DATA_HOME": DIRECTORY, "XDG_CONFIG_HOME": DIRECTORY},
+        "environment": {"XDG_DATA_HOME": "/dev/shm"},  # noqa: S108
         "mem_limit": "1g",
         "memswap_limit": "1g",  # no swap, which would take keys to a disk
         "cap_drop": ["ALL"],
         "cap_add": ["NET_BIND_SERVICE"],
         "configs": [{"source": "caddy", "target": "/entry.json"}],
         "secrets": list(files),
-        "healthcheck": {
-            "test": ["CMD", "wget", "-qO-", f"http://{LOCAL_ADDRESS}/"],
-            "interval": "2s",
-            "retries": 10,
-            "start_period": "70s",
-        },
+        "healthcheck": {"test": check, "interval": "15s", "start_period": "70s"},
         "stop_grace_period": "40s",
         "deploy": {
-            "placement": {"constraints": [_text(one) for one in options.constraints]},
-            "update_config": replacing,
+            "replicas": replicas,
+            "placement": {"constraints": options.constraint, "max_replicas_per_node": 1},
+            "update_config": {"order": "start-first", "failure_action": "rollback"},
             "rollback_config": {"order": "start-first"},
         },
     }
-    return {
-        "services": {"caddy": caddy},
-        "configs": {"caddy": {"content": _text(config)}},
-        "secrets": {name: {"file": _text(path)} for name, path in files.items()},
-    }
-
-
-def _text(value: str) -> str:
-    return value.replace("$", "$$")
+    project = {"services": {"caddy": caddy}, "configs": {"caddy": {"content": config}}}
+    secrets = {name: {"file": path} for name, path in files.items()}
+    return json.dumps({**project, "secrets": secrets}).replace("$", "$$").encode()
 
 
 def _config(options: ProxyOptions, cluster_id: str, own: list[str]) -> Json:
-    issuer: Json = {"module": "acme", "ca": options.ca, "email": options.email}
-    if options.ca_root:
-        issuer["trusted_roots_pem_files"] = ["/run/secrets/ca-root"]
-    is_local = options.ca == LOCAL_CA
+    # The leader reads the issuer. Caddy only answers its challenges, as it is refused any order.
+    issuer = {"module": "acme", "ca": options.ca, "email": options.email}
+    source = {"via": "http", "url": f"http://{_LOCAL}/key"}
     automation = {
-        "policies": [
-            {"on_demand": True, "issuers": [{"module": "internal"} if is_local else issuer]}
-        ],
-        "on_demand": {"permission": {"module": "http", "endpoint": f"http://{LOCAL_ADDRESS}/ask"}},
+        "policies": [{"issuers": [issuer], "get_certificate": [source]}],
+        "on_demand": {"permission": {"module": "http", "endpoint": f"http://{_LOCAL}/refuse"}},
     }
     loaded = {"load_files": [{"certificate": path, "key": path} for path in own]}
-    balancers = tuple(str(ipaddress.ip_network(one)) for one in options.balancers)
-    servers = {"local": _server(LOCAL_ADDRESS, _local()), **_public(balancers, cluster_id)}
-    apps = {
-        "tls": {"automation": automation, "certificates": loaded},
-        "http": {"servers": servers, "shutdown_delay": "5s", "grace_period": "30s"},
-        "pki": {"certificate_authorities": {"local": {"install_trust": False}}},
-    }
+    servers = {"local": _server(_LOCAL, _local()), **_public(options, cluster_id)}
+    tls = {"automation": automation, "certificates": loaded, "disable_storage_clean": True}
+    http = {"servers": servers, "shutdown_delay": "5s", "grace_period": "30s"}
     return {
         "admin": {"disabled": True, "config": {"persist": False}},
         "storage": {"module": "file_system", "root": f"{DIRECTORY}/storage"},
-        "apps": {name: app for name, app in apps.items() if is_local or name != "pki"},
+        "apps": {"tls": tls, "http": http},
     }
 
 
-def _public(balancers: tuple[str, ...], cluster_id: str) -> Json:
+def _public(options: ProxyOptions, cluster_id: str) -> Json:
     """Return the servers of ports 80 and 443."""
+    balancers = [str(ipaddress.ip_network(one)) for one in options.behind]
     # Clients leave their kept connections before a task that ends closes them.
     closing = _route(
         {"vars": {"{http.shutting_down}": ["true"]}},
@@ -129,18 +109,29 @@ def _public(balancers: tuple[str, ...], cluster_id: str) -> Json:
     naming = _route(is_whole, {"handler": "vars", "host": ".".join(labels)})
     unknown = _route({}, _response(404, "no service has this name and path\n"))
     decrypted = {"remote_ip": {"ranges": balancers}, "header": {"X-Forwarded-Proto": ["https"]}}
+    claims = _route({"not": [{"remote_ip": {"ranges": balancers}}]}, _headers(delete=_CLAIMS))
+    first = [closing, naming, claims]
     plain = [
-        closing,
-        naming,
-        _route({"path": [PROBE_PATH]}, _response(200, cluster_id)),
-        *([_route(decrypted, _then(_named()))] if balancers else []),
+        _route({"path": [proxy.PROBE_PATH]}, _response(200, cluster_id)),
+        _route(decrypted, _then(_named())),
         _if_known("host", _redirect(_HOST)),
-        unknown,
     ]
-    http, https = _server(":80", plain), _server(":443", [closing, naming, _named(), unknown])
-    https["tls_connection_policies"] = [{}]
+    errors = []
+    for text, name in _ERRORS.items():
+        failed = _response(502, "", {"Proxy-Status": f"stackyard; error={name}"})
+        errors.append(_route(_matches("{http.error.message}", "error", text), failed))
+    both = {
+        "trusted_proxies": {"source": "static", "ranges": balancers},
+        "trusted_proxies_strict": 1,  # a balancer appends to what the client has claimed
+        "expected_underscore_headers": [one for one in options.header if "_" in one],
+        "expected_dot_headers": [one for one in options.header if "." in one],
+        "max_header_bytes": 64 * 1024,
+        "errors": {"routes": errors},
+    }
+    both = {key: value for key, value in both.items() if value}  # an older --image lacks some
+    http = _server(":80", [*first, *plain, unknown]) | both
+    https = _server(":443", [*first, _named(), unknown]) | both | {"tls_connection_policies": [{}]}
     if balancers:
-        http["trusted_proxies"] = {"source": "static", "ranges": balancers}
         wrapper = {"wrapper": "proxy_protocol", "allow": balancers, "fallback_policy": "skip"}
         http["listener_wrappers"] = [wrapper]
         https["listener_wrappers"] = [wrapper, {"wrapper": "tls"}]
@@ -154,35 +145,60 @@ def _named() -> Json:
         "".join(f",{{http.regexp.path.{number + 1}}}" for number in range(length))
         for length in range(MAX_PATH_PARTS, -1, -1)
     ]
-    files = {"root": f"{DIRECTORY}/routes", "try_files": [f"/{_HOST}/{path}=*" for path in paths]}
-    found = "{http.matchers.file.relative}"
-    proxy = {
-        "handler": "reverse_proxy",
-        "upstreams": [{"dial": "{http.regexp.to.1}:{http.regexp.to.2}"}],
-        # The cluster balances and drains connections, so each request has its own.
-        "transport": {"protocol": "http", "keep_alive": {"enabled": False}, "compression": False},
-        "load_balancing": {"try_duration": "5s"},
-    }
+    found, address = "{http.matchers.file.relative}", "=([0-9.]+):([0-9]+)"
+    stopped = _response(503, "This service is stopped. Try again later.\n", {"Retry-After": "60"})
+    tls = {"server_name": _HOST, "insecure_skip_verify": True}  # the cluster has chosen the task
     follow = _then(
-        _route(_matches(found, "to", r"=([0-9.]+):([0-9]+)$"), proxy),
-        _route(_matches(found, "to", r"=(.+)$"), _redirect("{http.regexp.to.1}")),
+        _route(_matches(found, "to", f"{address}$"), _forward()),
+        _route(_matches(found, "to", f"{address}grpc$"), _forward(versions=["h2c"])),
+        _route(_matches(found, "to", f"{address}https$"), _forward(tls=tls)),
+        _route(_matches(found, "to", "=stopped$"), stopped),
+        _route(_matches(found, "to", "=(.+)$"), _redirect("{http.regexp.to.1}")),
     )
     split = {"path_regexp": {"name": "path", "pattern": f"^{parts}(?:/|$)"}}
-    return _if_known("host", _then(_route(split, _then(_route({"file": files}, follow)))))
+    files = _exists(*(f"/routes/{_HOST}/{path}=*" for path in paths))
+    return _if_known("host", _then(_password(), _route(split, _then(_route(files, follow)))))
+
+
+def _password() -> Json:
+    """Return the route that answers 401 for a protected domain, unless the login has a file."""
+    as_file_name = _headers(replace={"Authorization": [{"search": "/", "replace": "_"}]})
+    login = _matches(
+        "{http.request.header.Authorization}", "login", r"^(?i:basic) ([\w+=]{4,240})$"
+    )
+    is_known = _exists(f"/passwords/{_HOST}/={{http.regexp.login.1}}")
+    ask = _response(
+        401, "This site needs a password.\n", {"WWW-Authenticate": 'Basic realm="site"'}
+    )
+    check = _then(
+        _route({}, as_file_name),
+        _route(login, _then(_route(is_known, {"handler": "vars", "login": "known"}))),
+        _route({"not": [{"vars": {"login": ["known"]}}]}, ask),
+        _route({}, _headers(delete=["Authorization"])),
+    )
+    return _route(_exists(f"/passwords/{_HOST}/"), check)
+
+
+def _forward(**transport: object) -> Json:
+    client = dict.fromkeys(("X-Forwarded-For", "X-Real-IP"), ("{http.vars.client_ip}",))
+    # The cluster balances and drains connections, so each request has its own.
+    transport |= {"protocol": "http", "keep_alive": {"enabled": False}, "compression": False}
+    return {
+        "handler": "reverse_proxy",
+        "upstreams": [{"dial": "{http.regexp.to.1}:{http.regexp.to.2}"}],
+        "headers": {"request": {"set": {"Host": ["{http.request.hostport}"], **client}}},
+        "transport": transport,
+        "load_balancing": {"try_duration": "5s"},
+    }
 
 
 def _local() -> list[Json]:
-    """Return the routes for Caddy's own question about a name, the leader, and the health check."""
-    tls = {"server_name": _DOMAIN, "insecure_skip_verify": True}
-    visit = {
-        "handler": "reverse_proxy",
-        "upstreams": [{"dial": "127.0.0.1:443"}],
-        "transport": {"protocol": "http", "tls": tls, "keep_alive": {"enabled": False}},
-    }
+    """Return the routes from which Caddy itself gets certificates, and that of the health check."""
+    rewrite = _route({}, {"handler": "rewrite", "uri": f"/keys/{_HOST}"})
+    key = _then(rewrite, _route({}, {"handler": "file_server", "root": DIRECTORY}))
     return [
-        _route({"path": ["/ask"]}, _then(_if_known(_DOMAIN, _response(200)))),
-        _route({"path": ["/visit"]}, visit),
-        _route({"path": ["/"]}, _response(200)),
+        _if_known("{http.request.uri.query.server_name}", key),
+        _route({"path": ["/"], **_exists("/written")}, _response(200)),
         _route({}, _response(404)),
     ]
 
@@ -208,17 +224,25 @@ def _then(*routes: Json) -> Json:
 def _if_known(variable: str, handler: Json) -> Json:
     """Return a route for a name with a directory; only what the pattern admits gets into a path."""
     is_name = _matches(variable, "name", r"^\.*([a-z0-9][a-z0-9.-]*[a-z0-9])\.?$")
-    has_directory = {"file": {"root": f"{DIRECTORY}/routes", "try_files": [f"/{_HOST}/"]}}
-    return _route(is_name, _then(_route(has_directory, handler)))
+    return _route(is_name, _then(_route(_exists(f"/routes/{_HOST}/"), handler)))
+
+
+def _exists(*paths: str) -> Json:
+    return {"file": {"root": DIRECTORY, "try_files": paths}}
+
+
+def _headers(**changes: object) -> Json:
+    return {"handler": "headers", "request": changes}
 
 
 def _matches(variable: str, name: str, pattern: str) -> Json:
     return {"vars_regexp": {variable: {"name": name, "pattern": pattern}}}
 
 
-def _response(status: int, body: str = "") -> Json:
-    return {"handler": "static_response", "status_code": status, "body": body}
+def _response(status: int, body: str = "", headers: dict[str, str] | None = None) -> Json:
+    lists = {name: [value] for name, value in (headers or {}).items()}
+    return {"handler": "static_response", "status_code": status, "body": body, "headers": lists}
 
 
 def _redirect(name: str) -> Json:
-    return {**_response(308), "headers": {"Location": [f"https://{name}{{http.request.uri}}"]}}
+    return _response(308, "", {"Location": f"https://{name}{{http.request.uri}}"})

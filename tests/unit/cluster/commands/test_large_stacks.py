@@ -21,7 +21,7 @@ from cluster.commands.stack_trial import try_deployment
 from cluster.commands.stacks import Deployment, WantedService, deploy_stack, roll_back_stack
 from cluster.commands.token_quota import Sizes
 from cluster.daemon.feature_list import FEATURES
-from cluster.features.proxy.rules import route_files
+from cluster.features.proxy.rules import proxy_files
 from cluster.model.meta import Meta
 from cluster.model.network import NetworkSpec
 from cluster.model.secrets_configs import SecretSpec
@@ -110,7 +110,7 @@ def live_through(shape: Callable[[int], Json], count: int) -> None:
                 one.on_write(tx)
 
         store.commit(work)
-        route_files(store.view())
+        proxy_files(store.view(), is_older=False)
 
     def all_services() -> tuple[str, ...]:
         return tuple(one.id for one in store.view().services)

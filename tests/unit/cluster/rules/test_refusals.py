@@ -563,7 +563,6 @@ NOT_FROM_FILES = {
         "nothing else is said of the port", "stack_problems: (yield (kind, number, Problem(place, text)))",
         "_of_archive:", "project_problems:",  # see test_project_archives.py
     ),
-    "of the proxy's own service; see proxy/test_admission.py": ("route_problems: (yield Problem('Mode'",),
     "of a manager of an earlier release": ("_check_guards:",),
     "of a rollback, which has no file": ("is from the middle of a rename",),
     "the client has looked the object up before": ("{noun} not found", "{kind} {name} not found"),

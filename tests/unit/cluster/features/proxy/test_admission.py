@@ -8,16 +8,27 @@ from typing import Any
 
 import pytest
 
-from cluster.features.proxy.rules import store_directories
+from cluster.features.proxy import storage
+from cluster.features.proxy.feature import PROXY
+from cluster.store.formats import FORMAT_FEATURES
 from stack.engine_api.extensions import routes_of
-from stack.engine_api.proxy import SERVICE, STACK
+from stack.engine_api.proxy import FILES_FEATURE, SERVICE, STACK
 from stack.engine_api.well_known import EXTENSION_LABEL
-from tests.support.builders import counting_ids
+from tests.support.builders import counting_ids, make_node
 from tests.unit.cluster.rules.test_refusals import DEPLOY, DRY_RUN, Shop, shop, wanted_by
 
 __all__ = ["shop"]
 
 TAKEN = "a.test belongs to service shop_web"
+UP = ("proxy", "up", "--detach", "--resolve-image", "never")
+
+
+async def add_nodes(shop: Shop, *roles: str) -> None:
+    """Add nodes that can run the proxy, although they forbid exec."""
+    for role in roles:
+        name, features = f"added{len(shop.state.nodes)}", (FILES_FEATURE, *FORMAT_FEATURES)
+        node = make_node(name, role=role, features=features)
+        await shop.node.store().update(lambda tx, node=node: tx.create(node))
 
 
 def project(**services: object) -> str:
@@ -70,6 +81,11 @@ def test_a_route_gets_one_spelling_and_the_only_port(shop: Shop, keys: str, rout
         ("x-stack: {http: '{env.HOME}.test'}", "is not a domain"),
         ("x-stack: {http: 'a.test/{file./etc/passwd}'}", "is not a path"),
         ("x-stack: {http: a.test/../b}", "is not a path"),
+        ("x-stack: {http: {name: a.test, protocol: ftp}}", "is not http, https or grpc"),
+        ("x-stack: {http: {name: a.test, password: hunter2}}", "is the name of a secret"),
+        ("x-stack: {http: {name: a.test, password: ''}}", "needs the name of a secret"),
+        ("x-stack: {http: {name: a.test, password: }}", "is empty"),
+        ("x-stack: {http: {name: a.test/x, password: a}}", "protects the whole domain"),
         ("x-stack: {http: 'a.test:0'}", "port 0 is not"),
         ("x-stack: {http: {name: a.test, redirect: a.test}}", "leads to another domain"),
         ("x-stack: {http: a.test}, deploy: {mode: replicated-job}", "a job cannot"),
@@ -138,14 +154,14 @@ async def test_a_token_needs_a_permission_for_each_domain_and_never_gets_the_pro
     for stack in (STACK, STACK.title()):
         await shop(*with_token, "service", "create", "--detach", "--name", f"{stack}_x",
                    "--label", f"com.docker.stack.namespace={stack}", "i", code=1)  # fmt: skip
+    await add_nodes(shop, "manager")
     assert "may not" in await shop(
         *with_token, "proxy", "up", "--detach", "--resolve-image", "never", code=1
     )
     assert shop.state.service_by_name(SERVICE) is None
 
-    directories = {f"{STACK}.1": b"key"}
     await shop.node.store().update(
-        lambda tx: store_directories({}, directories, counting_ids(), tx)
+        lambda tx: storage.write("a", {"key": b"key"}, counting_ids(), tx)
     )
     await shop(*with_token, "secret", "ls")
     assert STACK not in shop.out
@@ -158,6 +174,7 @@ async def test_a_token_needs_a_permission_for_each_domain_and_never_gets_the_pro
     [
         ("--ca", "http://ca.test", "give a URL with https://"),
         ("--email", "{env.HOME}@a.test", "braces"),
+        ("--header", "api-key", "write it like api_key"),
         ("--behind", "front", "write it like"),
         ("--certificate", "empty", "needs a certificate and its key"),
         ("--ca-root", "missing", "No such file"),
@@ -169,7 +186,42 @@ async def test_a_wrong_option_deploys_no_proxy(
     assert words in await shop("proxy", "up", option, value, code=2)
 
 
-async def test_the_proxy_runs_once_and_needs_a_node_that_allows_it(shop: Shop) -> None:
-    for members, words in (({}, "--forbid exec"), ({"Mode": {"Global": {}}}, "runs once")):
-        _, answer = await shop.api("POST", "/services/create", {**spec(SERVICE), **members})
-        assert words in answer["message"]
+async def test_the_proxy_gets_a_second_replica_when_a_second_manager_can_run_it(shop: Shop) -> None:
+    await add_nodes(shop, "worker", "worker")
+    assert "choose others with --constraint" in await shop(*UP, code=1)
+    for findings, replicas in ((0, 1), (1, 2), (0, 2)):
+        await add_nodes(shop, "manager")
+        assert len(list(PROXY.findings(shop.state, 0))) == findings
+        await shop(*UP)
+        assert shop.state.service_by_name(SERVICE).spec.replicas == replicas
+
+
+@pytest.mark.parametrize("text", ["hunter2", "a:", "a:$2y$05$hunter2", "a:b\n" * 21, "a:" * 99])
+async def test_a_secret_without_usable_passwords_is_refused(shop: Shop, text: str) -> None:
+    file = """
+services:
+  web:
+    image: i
+    secrets: [{source: users, target: /etc/logins}]
+    x-stack: {http: {name: a.test, password: users}}
+secrets: {users: {file: users}}
+"""
+    Path("users").write_text(text)
+    said = await shop(*DEPLOY, code=1, file=file)
+    assert "USER:PASSWORD" in said
+    assert "hunter2" not in said
+    for password in ("first", "second"):
+        Path("users").write_text(f"ann:{password}")
+        await shop(*DRY_RUN, code=10)
+        await shop(*DEPLOY)
+    await shop("rollback", "--detach", "shop")
+
+
+async def test_the_status_of_a_stack_shows_its_domains_and_a_stopped_service(shop: Shop) -> None:
+    await shop(*DEPLOY, "other", file=project(web="other.test"))
+    await shop(*DEPLOY, file=project(web="a.test/api"))
+    await shop("stop", "shop_web")
+    await shop("status", "shop")
+    assert shop.out.splitlines()[1].split()[:3] == ["shop_web", "stopped", "0/0"]
+    assert "shop_web: https://a.test/api is not served" in shop.out
+    assert "other.test" not in shop.out

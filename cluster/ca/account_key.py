@@ -1,0 +1,37 @@
+"""Signs the requests of an ACME account, as JSON Web Signatures with ES256 (RFC 7515)."""
+
+import base64
+import hashlib
+from typing import cast
+
+import msgspec
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec, utils
+
+from cluster.model.spec_struct import Json
+
+
+class AccountKey:
+    """A P-256 key, with its `public` JSON Web Key and the `thumbprint` of that (RFC 7638)."""
+
+    def __init__(self, pem: bytes) -> None:
+        self._key = cast(
+            "ec.EllipticCurvePrivateKey", serialization.load_pem_private_key(pem, None)
+        )
+        point = self._key.public_key().public_numbers()
+        x, y = (base64url(number.to_bytes(32)) for number in (point.x, point.y))
+        self.public = {"crv": "P-256", "kty": "EC", "x": x, "y": y}
+        self.thumbprint = base64url(hashlib.sha256(msgspec.json.encode(self.public)).digest())
+
+    def sign(self, header: Json, payload: Json | None) -> Json:
+        """Return the body of a request; one without a payload only reads."""
+        head = base64url(msgspec.json.encode({"alg": "ES256", **header}))
+        body = "" if payload is None else base64url(msgspec.json.encode(payload))
+        der = self._key.sign(f"{head}.{body}".encode(), ec.ECDSA(hashes.SHA256()))
+        signature = b"".join(number.to_bytes(32) for number in utils.decode_dss_signature(der))
+        return {"protected": head, "payload": body, "signature": base64url(signature)}
+
+
+def base64url(data: bytes) -> str:
+    """Encode bytes as ACME wants them: safe for URLs, and without padding."""
+    return base64.urlsafe_b64encode(data).decode().rstrip("=")

@@ -1,0 +1,40 @@
+"""Sends files to a proxy of an earlier release, whose directory only its container can write."""
+
+import io
+import tarfile
+from functools import partial
+from typing import Final
+
+import msgspec
+
+from cluster.dispatcher.node_requests import NodeRequests
+from cluster.errors import Unavailable
+from cluster.model.container_request import ContainerRequest
+from cluster.model.node import Node
+from stack.engine_api.proxy import DIRECTORY
+
+# Requests that have followed the link a moment ago still find the directory before this one.
+_UNPACK: Final = f"""cd {DIRECTORY}; mkdir -p storage $0; tar -xom; [ -e $0/.end ]
+ln -sfn $0 link; old=$(readlink routes || :); mv -T link routes
+for one in routes.*; do [ $one = $0 ] || [ $one = "$old" ] || rm -rf $one; done; echo written"""
+
+
+async def send(
+    requests: NodeRequests, node: Node, container_id: str, files: dict[str, bytes | None], tag: str
+) -> None:
+    """Unpack all routes and the changed files with one command; `tag` is new for each call."""
+    with tarfile.open(fileobj=(packed := io.BytesIO()), mode="w") as archive:
+        for path, content in (*files.items(), ("routes/.end", b"")):
+            if (is_route := path.startswith("routes/")) or content:
+                member = tarfile.TarInfo(path.replace("/", f".{tag}/", is_route))
+                member.size = len(content or b"")
+                archive.addfile(member, io.BytesIO(content or b""))
+    command = ["sh", "-ec", _UNPACK, f"routes.{tag}"]
+    body = msgspec.json.encode({"Cmd": command, "AttachStdin": True, "AttachStdout": True})
+    headers = (("Content-Type", "application/json"),)
+    post = partial(ContainerRequest, method="POST", container_id=container_id, headers=headers)
+    made = await requests.exchange(node, post(action="exec", body=body))
+    exec_id = msgspec.json.decode(made, type=dict[str, str]).get("Id", "")
+    start = post(action="start", exec_id=exec_id, body=b"{}", upgrade="tcp", has_stream=True)
+    if b"written" not in await requests.exchange(node, start, packed.getvalue()):
+        raise Unavailable("the image of the proxy needs the programs of busybox")

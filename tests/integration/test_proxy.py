@@ -1,0 +1,343 @@
+"""A real Caddy and a real ACME server on loopback, with what the real commands have stored."""
+
+import asyncio
+import json
+import socket
+import ssl
+import subprocess
+import time
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import grpc
+import msgspec
+import pytest
+from aiohttp import web
+from msgspec.structs import replace
+
+from cluster.features.proxy import rules, storage
+from cluster.features.proxy.feature import PROXY
+from cluster.features.proxy.issuer import Issuer
+from cluster.features.proxy.node import WriteFiles, write_files
+from cluster.model.endpoint import ServiceEndpoint, VirtualIp
+from cluster.store.transaction import Transaction
+from stack.engine_api.proxy import DIRECTORY
+from stack.features.proxy.rules import IMAGE
+from tests.support.builders import counting_ids, make_network
+from tests.support.free_port import free_port
+from tests.support.manual_clock import ManualClock
+from tests.support.proxy_lab import pebble_command, pebble_counts
+from tests.unit.cluster.features.proxy.test_admission import UP, add_nodes
+from tests.unit.cluster.rules.test_refusals import DEPLOY, Shop, shop
+from tools.lab.cluster import wait_for
+from tools.lab.host import run
+from tools.lab.programs import tool
+
+__all__ = ["shop"]
+
+HERE, BALANCER = "127.0.0.1", "127.0.0.2"
+HOUR_S, DAY_S = 3600, 86_400
+
+
+class Site:
+    """One replica, whose services are servers of the test."""
+
+    def __init__(self, shop: Shop, top: Path, stack: AsyncExitStack) -> None:
+        self.shop, self.top, self.stack = shop, top, stack
+        self.http, self.https, self._dns_api = free_port(), free_port(), free_port()
+        self.clock, self._new_id = ManualClock(time.time_ns()), counting_ids("stored")
+        self.is_here, self._delivered = True, shop.state
+        (top / "task/0/routes").mkdir(parents=True)
+
+    def start(self, name: str, port: int, *command: str) -> None:
+        with (self.top / f"{name}.log").open("w") as log:
+            process = self.stack.enter_context(subprocess.Popen(command, stdout=log, stderr=log))
+        self.stack.callback(process.kill)
+
+        def listens() -> bool:
+            assert process.poll() is None, (self.top / f"{name}.log").read_text()
+            with socket.socket() as probe:
+                return probe.connect_ex((HERE, port)) == 0
+
+        wait_for(name, listens)
+
+    def start_pebble(self, http_port: int, reuse: int = 0) -> tuple[str, ...]:
+        port, dns = free_port(), f"{HERE}:{free_port()}"
+        self.start(
+            "dns", self._dns_api, str(tool("pebble") / "usr/bin/pebble-challtestsrv"),
+            f"-dns01={dns}", f"-management={HERE}:{self._dns_api}",
+            "-http01=", "-https01=", "-tlsalpn01=", "-defaultIPv6=",
+        )  # fmt: skip
+        ports = (port, free_port(), http_port, self.https)
+        command = pebble_command(self.top, HERE, ports, 90 * DAY_S, reuse)
+        self.start("pebble", port, *command, "-dnsserver", dns)
+        return "--ca", f"https://{HERE}:{port}/dir", "--ca-root", f"{self.top}/server.crt"
+
+    def point_at(self, address: str) -> None:
+        url = f"http://{HERE}:{self._dns_api}/set-default-ipv4"
+        run("curl", "-sf", "--noproxy", "*", "-d", json.dumps({"ip": address}), url)
+        self.is_here = address == HERE
+
+    def count(self, what: str) -> int:
+        return pebble_counts(self.top / "pebble.log")[what]
+
+    async def up(self, *options: str) -> None:
+        await add_nodes(self.shop, "manager")
+        await self.shop(*UP, *options)
+        [config] = self.shop.state.configs
+        text = config.spec.data.decode().replace(DIRECTORY, f"{self.top}/task/0")
+        text = text.replace('":80"', f'"{HERE}:{self.http}"').replace(":2020", f":{free_port()}")
+        (self.top / "caddy.json").write_text(text.replace('":443"', f'"{HERE}:{self.https}"'))
+        caddy = (str(tool("caddy") / "bin/caddy"), "run", "--config", f"{self.top}/caddy.json")
+        self.start("caddy", self.https, "env", f"XDG_DATA_HOME={self.top}", *caddy)
+
+    async def deploy(self, http: object, **secrets: str) -> None:
+        for name, text in secrets.items():
+            Path(name).write_text(text)
+        service = {"image": "i", "secrets": list(secrets), "x-stack": {"http": http}}
+        files = {name: {"file": name} for name in secrets}
+        await self.shop(*DEPLOY, file=json.dumps({"services": {"web": service}, "secrets": files}))
+
+        def allocate(tx: Transaction) -> None:
+            if not any(one.spec.ingress for one in tx.state.networks):
+                made = make_network("ingress")
+                tx.create(replace(made, spec=replace(made.spec, ingress=True)))
+            vips = tuple(VirtualIp(network_id=one.id, address=HERE) for one in tx.state.networks)
+            endpoint = ServiceEndpoint(virtual_ips=vips)
+            tx.update(replace(tx.state.service_by_name("shop_web"), endpoint=endpoint))
+
+        await self.shop.node.store().update(allocate)
+        await self.lead()
+
+    async def lead(self) -> None:
+        """Do one round of the leader's work, each time as a new leader that remembers nothing."""
+        manager = SimpleNamespace(
+            store=self.shop.node.store(), clock=self.clock, new_id=self._new_id
+        )
+        issuer = Issuer(manager, self._deliver)
+        issuer._points_here = lambda _: asyncio.sleep(0, self.is_here)  # port 80 is not ours
+        for name in self.shop.state.services.index("domain"):
+            await issuer.renew(name)
+        if self.shop.state is not self._delivered:
+            await self._deliver()
+
+    async def _deliver(self) -> None:
+        async def sent() -> AsyncIterator[bytes]:
+            yield msgspec.msgpack.encode(rules.proxy_files(self.shop.state, is_older=False))
+
+        self._delivered = self.shop.state
+        await write_files(self.top, WriteFiles(task_id="task"), sent(), None)
+
+    async def get(self, url: str, *options: str) -> str:
+        port = self.https if url.startswith("https") else self.http
+        curl = ("curl", "-sSki", "--noproxy", "*", "--connect-to", f"::{HERE}:{port}", *options)
+        done = await asyncio.to_thread(run, *curl, url, check=False)
+        return done.stdout + done.stderr
+
+    async def backend(self, context: ssl.SSLContext | None = None) -> int:
+        async def echo(request: web.BaseRequest) -> web.Response:
+            return web.json_response({k.lower(): v for k, v in request.headers.items()})
+
+        runner, port = web.ServerRunner(web.Server(echo)), free_port()
+        await runner.setup()
+        self.stack.push_async_callback(runner.cleanup)
+        await web.TCPSite(runner, HERE, port, ssl_context=context).start()
+        return port
+
+    def findings(self) -> list[str]:
+        return [one.text for one in PROXY.findings(self.shop.state, self.clock.now())]
+
+
+@pytest.fixture
+async def site(shop: Shop, tmp_path: Path) -> AsyncIterator[Site]:
+    async with AsyncExitStack() as stack:
+        yield Site(shop, tmp_path, stack)
+
+
+def received(response: str) -> Any:
+    assert " 200" in response[:15], response
+    return json.loads(response.splitlines()[-1])
+
+
+def test_the_default_image_is_the_tested_release() -> None:
+    version = run(str(tool("caddy") / "bin/caddy"), "version").stdout.split()[0]
+    assert f"caddy:{version.removeprefix('v')}" == IMAGE
+
+
+async def test_a_service_gets_named_headers_and_no_address_that_a_client_claims(site: Site) -> None:
+    await site.up("--ca", "local", "--behind", BALANCER, "--header", "api_*", "--header", "a.b")
+    await site.deploy(f"a.test:{await site.backend()}")
+    claimed = ("Forwarded", "X-Forwarded-Port", "X-Forwarded-Prefix", "X-Real-IP", "X_Real_IP")
+    options = [f"-H{name}: claimed" for name in (*claimed, "api-key", "un_named")]
+    options += ["-HX-Forwarded-For: 192.0.2.1, 192.0.2.7", "-HX-Forwarded-Proto: https"]
+    got = received(await site.get("https://a.test/", *options, "-Hapi_key: 1", "-Ha.b: 2"))
+    assert (got["api_key"], got["a.b"], got["x-forwarded-proto"]) == ("1", "2", "https")
+    assert got["x-real-ip"] == got["x-forwarded-for"] == HERE
+    assert "claimed" not in got.values()
+    assert " 308" in await site.get("http://a.test/", *options)
+    for url in ("http://a.test/", "https://a.test/"):
+        got = received(await site.get(url, *options, "--interface", BALANCER))
+        assert got["x-real-ip"] == got["x-forwarded-for"] == "192.0.2.7"
+        assert got["x-forwarded-port"] == "claimed"
+    assert received(await site.get("https://a.test/", *(f"-Hh{n}: {'x' * 7000}" for n in range(4))))
+    at_once = ("--http1.1", "-Z", "--parallel-immediate", "-HConnection: close")
+    assert (await site.get("https://a.test/[1-200]", *at_once)).count("200 OK") == 200
+
+
+async def test_a_protected_domain_admits_only_its_own_passwords(site: Site) -> None:
+    await site.up("--ca", "local", "--behind", BALANCER)
+    port = await site.backend()
+    http = [{"name": f"{name}.test:{port}", "password": name} for name in "ab"]
+    await site.deploy(
+        [*http, f"a.test:{port}/api"], a="ann:secret???>>>\r\nbob:ö:\n", b="ann:other"
+    )
+    for login in ("ann:secret???>>>", "bob:ö:"):
+        assert "authorization" not in received(await site.get("https://a.test/api", "-u", login))
+    wrong = [f"-uann:{word}" for word in ("wrong", "other", "", "secre", "secret???>>")]
+    wrong += [f"-HAuthorization: Basic {text}" for text in ("", "****", "////", "../../written")]
+    for option in ("-HAccept: */*", "-HHost: A.test.", *wrong):
+        for path in ("", "api"):
+            assert "HTTP/2 401" in await site.get(f"https://a.test/{path}", option), option
+    decrypted = ("--interface", BALANCER, "-HX-Forwarded-Proto: https")
+    assert "Www-Authenticate: Basic" in await site.get("http://a.test/", *decrypted)
+    assert all(x.startswith("storage/") for x in rules.proxy_files(site.shop.state, is_older=True))
+
+    await site.deploy([http[0], f"b.test:{port}"], a="ann:new")
+    assert "HTTP/2 401" in await site.get("https://a.test/", "-ubob:ö:")
+    assert received(await site.get("https://a.test/", "-uann:new"))
+    assert (
+        received(await site.get("https://b.test/", "-HAuthorization: a/b"))["authorization"]
+        == "a/b"
+    )
+
+    await site.shop("stop", "shop_web")
+    await site.lead()
+    stopped = await site.get("https://b.test/")
+    assert all(text in stopped for text in ("HTTP/2 503", "retry-after: 60", "is stopped"))
+
+
+async def test_grpc_and_https_are_forwarded_and_each_502_names_its_cause(site: Site) -> None:
+    async def repeat(requests: AsyncIterator[bytes], _: object) -> AsyncIterator[bytes]:
+        async for one in requests:
+            yield one
+
+    await site.up("--ca", "local")
+    await site.deploy("rpc.test")
+    context, server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), grpc.aio.server()
+    context.load_cert_chain(site.top / "task/0/keys/rpc.test")
+    methods = {"Repeat": grpc.stream_stream_rpc_method_handler(repeat)}
+    server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("Echo", methods)])
+    rpc = server.add_insecure_port(f"{HERE}:0")
+    await server.start()
+    site.stack.push_async_callback(server.stop, None)
+    plain, tls = await site.backend(), await site.backend(context)
+    cases = {
+        "rpc": (rpc, "grpc", ""),
+        "tls": (tls, "https", '"host": "tls.test"'),
+        "a": (free_port(), "http", "error=connection_refused"),
+        "b": (rpc, "http", "error=http_protocol_error"),
+        "c": (plain, "https", "error=tls_protocol_error"),
+        "d": (tls, "http", "error=connection_terminated"),
+    }
+    await site.deploy([{"name": f"{k}.test:{v[0]}", "protocol": v[1]} for k, v in cases.items()])
+    for name, (_, _, text) in cases.items():
+        assert text in await site.get(f"https://{name}.test/", "-XOPTIONS"), name
+    root = storage.read(site.shop.state, "pki/authorities/local")["root.crt"]
+    options = [("grpc.ssl_target_name_override", "rpc.test"), ("grpc.enable_http_proxy", 0)]
+    trust = grpc.ssl_channel_credentials(root)
+    async with grpc.aio.secure_channel(f"{HERE}:{site.https}", trust, options) as channel:
+        call = channel.stream_stream("/Echo/Repeat")(timeout=60)
+        for word in (b"one", b"two"):
+            await call.write(word)
+            assert await call.read() == word
+        await call.done_writing()
+        assert await call.code() == grpc.StatusCode.OK
+
+
+@pytest.mark.parametrize("arrives_at_minute", [17, 49])
+async def test_a_failing_name_stays_below_the_limits(site: Site, arrives_at_minute: int) -> None:
+    await site.up(*site.start_pebble(site.http))
+    site.point_at("127.0.0.3")
+    await site.deploy("a.test")
+    totals = [0, site.count("failed checks")]
+    for minute in range(24 * 60):
+        site.is_here = minute >= arrives_at_minute and minute % 2 == 1  # but never for the CA
+        before = site.shop.state
+        await site.lead()
+        totals.append(totals[-1] if site.shop.state is before else site.count("failed checks"))
+        site.clock.advance(60)
+    assert max(late - early for early, late in zip(totals, totals[61:], strict=False)) < 5
+    assert 5 < totals[-1] < 15
+    assert "alert" in await site.get("https://a.test/")
+    assert site.count("orders") == totals[-1], "a visitor has caused an order"
+
+
+async def test_a_failed_renewal_is_found_and_tried_again_when_the_name_returns(site: Site) -> None:
+    await site.up(*site.start_pebble(site.http), "--email", "a+b@example.com")
+    await site.deploy(f"a.test:{await site.backend()}")
+    served = ("https://a.test/", "-o/dev/null", "-w%{certs}")
+    first = await site.get(*served)
+    assert "Pebble" in first
+    assert not site.findings()
+    site.point_at("127.0.0.3")
+    site.clock.advance(55 * DAY_S)
+    await site.lead()
+    [found] = site.findings()
+    assert "a.test has a certificate only until" in found
+    assert "connection refused" in found
+    assert await site.get(*served) == first
+    site.point_at(HERE)
+    await site.lead()
+    assert not site.findings()
+    assert "Pebble" in (second := await site.get(*served))
+    assert second != first
+    site.clock.advance(HOUR_S)
+    await site.lead()  # by its clock, this one is due too
+    assert (site.count("certificates"), site.count("accounts")) == (2, 1)
+
+
+async def test_a_reused_authorization_needs_no_check(site: Site) -> None:
+    await site.up(*site.start_pebble(site.http, reuse=100))
+    await site.deploy("a.test")
+    site.point_at("127.0.0.3")
+    site.clock.advance(55 * DAY_S)
+    await site.lead()
+    assert (site.count("failed checks"), site.count("certificates")) == (0, 2)
+
+
+async def test_a_rate_limit_is_shown_and_waited_for(site: Site) -> None:
+    port, posts = free_port(), []
+
+    async def refuse(request: web.BaseRequest) -> web.Response:  # Pebble has no rate limits
+        if request.method != "POST":
+            urls = dict.fromkeys(("newNonce", "newAccount"), str(request.url))
+            return web.json_response(urls, headers={"Replay-Nonce": "n"})
+        posts.append(request.headers["User-Agent"])
+        return web.json_response(
+            {"detail": "too many"}, status=429, headers={"Retry-After": "5000"}
+        )
+
+    pebble_command(site.top, HERE, (0, 0, 0, 0), 0)  # makes the server's certificate
+    context, runner = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), web.ServerRunner(web.Server(refuse))
+    context.load_cert_chain(site.top / "server.crt", site.top / "server.key")
+    await runner.setup()
+    site.stack.push_async_callback(runner.cleanup)
+    await web.TCPSite(runner, HERE, port, ssl_context=context).start()
+    await site.up("--ca", f"https://{HERE}:{port}/", "--ca-root", f"{site.top}/server.crt")
+    await site.deploy("a.test")
+    assert site.findings() == ["domain a.test has no certificate yet: too many"]
+    for count in (1, 2):
+        site.clock.advance(HOUR_S)
+        await site.lead()
+        assert posts == ["stackyard"] * count
+
+
+async def test_with_port_80_closed_the_second_attempt_uses_port_443(site: Site) -> None:
+    await site.up(*site.start_pebble(free_port()))
+    await site.deploy("a.test")
+    site.clock.advance(HOUR_S)
+    await site.lead()
+    assert (site.count("failed checks"), site.count("certificates")) == (1, 1)
