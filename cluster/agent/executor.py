@@ -90,6 +90,9 @@ class TaskController(Protocol):
     async def passes_early(self) -> bool:
         """Run the health check ahead of the engine until it passes; False leaves it to that."""
 
+    async def is_initialising(self) -> bool:
+        """Whether only the temporary server of a database has passed the health check."""
+
     async def take_back(self) -> None:
         """Undo what was written to volumes for a task that has ended before it was running."""
 

@@ -174,6 +174,9 @@ class TaskRunner:
         if step is Step.AWAIT_HEALTH:
             await run_beside(self._await_health(), self._check_early())
             return
+        if step is Step.REPORT_RUNNING and await self._controller.is_initialising():
+            await asyncio.sleep(RETRY_PAUSE_S)
+            return
         if is_waiting(step):
             await self._wake.wait()
             return

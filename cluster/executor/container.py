@@ -58,7 +58,7 @@ from cluster.executor.hooks import (
     shown_lines,
 )
 from cluster.executor.images import Images, has_same_registry, image_user
-from cluster.executor.initialisation import has_empty_storage
+from cluster.executor.initialisation import has_empty_storage, runs_init_scripts
 from cluster.executor.mounted_files import TaskSource, mounted_files
 from cluster.executor.network_payload import JoinedNetwork, further_endpoints, join_first
 from cluster.executor.node_policy import check_policy
@@ -308,6 +308,14 @@ class ContainerController:
         pause_s = check.start_interval / SECOND_NS if check else 0
         with contextlib.suppress(ClusterError):
             return self._checks_early and await passes_early(self._engine, self._id(), pause_s)
+        return False
+
+    async def is_initialising(self) -> bool:
+        with contextlib.suppress(ClusterError, OSError):
+            if self.container is not None and self.container.health == "healthy":
+                inspected = await self._engine.inspect(self._id())
+                has_ended = not inspected["State"]["Running"]  # its event is on the way
+                return has_ended or await asyncio.to_thread(runs_init_scripts, inspected)
         return False
 
     async def wait_end(self) -> None:

@@ -18,6 +18,8 @@ from cluster.model.spec_struct import Json
 
 _LISTENING: Final = "0A"
 _NOT_FOR_DATA: Final = re.compile(r"(/var)?/(tmp|run|log|cache|dev)(/|$)")
+_SCRIPTS: Final = "root/docker-entrypoint-initdb.d"
+_ENTRYPOINT: Final = re.compile(rb"(/usr)?(/bin/)?(ba)?sh\0[^\0]{0,99}-entrypoint")
 _TICK_S: Final = 0.02  # the times of files lag behind the clock
 
 
@@ -29,8 +31,15 @@ def has_empty_storage(inspected: Json) -> bool:
 
 def may_be_initialising(inspected: Json) -> bool:
     """Whether a temporary server may run, as it does again after an interrupted first start."""
-    scripts = f"/proc/{inspected['State']['Pid']}/root/docker-entrypoint-initdb.d"
+    scripts = Path(f"/proc/{inspected['State']['Pid']}", _SCRIPTS)
     return bool(_storage(inspected) or os.path.lexists(scripts)) and is_not_listening(inspected)
+
+
+def runs_init_scripts(inspected: Json) -> bool:
+    """Whether an official image's entrypoint has yet to start the real server; raises `OSError`."""
+    process = Path(f"/proc/{inspected['State']['Pid']}")
+    is_script = _ENTRYPOINT.match((process / "cmdline").read_bytes()) is not None
+    return is_script and os.path.lexists(process / _SCRIPTS) and is_not_listening(inspected)
 
 
 def is_not_listening(inspected: Json) -> bool:

@@ -72,4 +72,4 @@ def test_a_release_that_crashes_before_the_engines_check_is_rolled_back_after_al
 
 def test_no_dependent_starts_while_postgresql_runs_its_init_scripts(cluster: Cluster) -> None:
     cluster.lab.load_images(HOST, image_archive("databases"))
-    first_start(cluster, HOST, "early", "leftovers", interval_s=3600)
+    first_start(cluster, HOST, "early", "leftovers", interval_s=5)  # both kinds of check meet it

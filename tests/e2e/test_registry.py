@@ -115,7 +115,8 @@ def test_nodes_have_a_new_image_before_the_first_task_is_replaced(
         options = ("-c", file, "--stable", "0", "--with-registry-auth", "shop")
         cluster.stack("deploy", *options, env={"DOCKER_CONFIG": cluster.docker_config}, code=code)
 
-    deploy("1", 0)
+    push(cluster, registry, "checked", "HEALTHCHECK --interval=1h CMD true")
+    deploy("checked", 0)  # the check of an image is tried early too
     push(cluster, registry, "2")
     deploy("2", 1, entrypoint=["missing"])  # the update ends with its first task
     digest = image_of(cluster, "shop_web").partition("@")[2]

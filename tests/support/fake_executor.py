@@ -183,6 +183,9 @@ class FakeController:
     async def passes_early(self) -> bool:
         return self._executor.passes_early
 
+    async def is_initialising(self) -> bool:
+        return False
+
     async def check_output(self) -> str:
         return "" if self._executor.is_away else self._executor.check_output
 

@@ -111,6 +111,9 @@ class IdleController:
     async def passes_early(self) -> bool:
         return False
 
+    async def is_initialising(self) -> bool:
+        return False
+
     async def check_output(self) -> str:
         return ""
 

@@ -45,7 +45,11 @@ def first_start(cluster: Cluster, host: int, name: str, storage: str, interval_s
             },
             "configs": [{"source": "init", "target": "/docker-entrypoint-initdb.d/a.sql"}],
             "volumes": [] if storage == "none" else [{**mount, "target": "/storage"}],
-            "healthcheck": {"test": "pg_isready -U app", "interval": f"{interval_s}s"},
+            "healthcheck": {
+                "test": "pg_isready -U app",
+                "interval": f"{interval_s}s",
+                "retries": 99,
+            },
         }
         dependent = both | {
             "command": ["psql", "postgresql://app:app@db", "-c", "table last_of_init"],
@@ -65,23 +69,28 @@ def first_start(cluster: Cluster, host: int, name: str, storage: str, interval_s
 
 
 def main() -> int:
-    """Run first starts on each kind of storage in turn, on both engines."""
+    """Run first starts on each kind of storage in turn, on both engines.
+
+    The short interval lets the engine's own check meet the temporary server.
+    """
     parser = argparse.ArgumentParser(prog="scripts/soak initdb", description=__doc__)
     parser.add_argument("--runs", type=int, default=20)
-    parser.add_argument("--interval", type=int, default=30, help="of the health check, in seconds")
     options, failed = parser.parse_args(), 0
     with three_hosts("initdb", "10.84.9.0/24", "28,20.10") as cluster:
         cluster.restore()
         for host in (1, 2):
             cluster.lab.load_images(host, image_archive("databases"))
-        cases = itertools.cycle(itertools.product((1, 2), STORAGES))
-        for number, (host, storage) in enumerate(itertools.islice(cases, options.runs), 1):
+        cases = itertools.cycle(itertools.product(((1, 20), (2, 3), (2, 20), (1, 3)), STORAGES))
+        for number, ((host, interval_s), storage) in enumerate(
+            itertools.islice(cases, options.runs), 1
+        ):
             result = "ok"
             try:
-                first_start(cluster, host, f"run{number}", storage, options.interval)
+                first_start(cluster, host, f"run{number}", storage, interval_s)
             except AssertionError as error:
                 result, failed = str(error), failed + 1
-            print(f"{number}: Docker {cluster.lab.release(host)}, {storage}: {result}", flush=True)
+            case = f"Docker {cluster.lab.release(host)}, {storage}, interval {interval_s} s"
+            print(f"{number}: {case}: {result}", flush=True)
     print(f"{failed} of {options.runs} runs failed")
     return int(failed > 0)
 
