@@ -113,6 +113,7 @@ class Lab:
         self.warm_starts: WarmStarts | None = None
         main = state or Path(os.environ.get("STACKYARD_LAB") or ROOT / ".lab")
         self.name = name
+        self.swarm_pulls = False  # whether Docker Swarm pulls images; set it before `up`
         self._releases = releases(engine)
         self._changes_releases = engine is not None
         self.state = (main / name).resolve()
@@ -487,7 +488,8 @@ class Lab:
         command = engine_command(host, wanted, str(self.subnet), options)
         # Without a registry, an image that is there shall be used under its tag.
         # Engines start their own program for each container, mostly to collect garbage.
-        extra = {"DOCKER_SERVICE_PREFER_OFFLINE_IMAGE": "1", "GOGC": "400", "PATH": path}
+        offline = "" if self.swarm_pulls else "1"
+        extra = {"DOCKER_SERVICE_PREFER_OFFLINE_IMAGE": offline, "GOGC": "400", "PATH": path}
         self._start(host, "engine", host.engine_socket, ["sh", "-c", command], extra)
 
     def kill_engine(self, which: int | str, sig: int = signal.SIGKILL) -> None:
