@@ -128,7 +128,7 @@ def run_soak(
         drain(proxy_host(cluster))
         while counts()["answered"] < requests:
             change(edition := edition + 1)
-            step("replaced both replicas", "restart", SERVICE)
+            step("began a restart of the proxy", "restart", SERVICE)
             drain(proxy_host(cluster))
         assert authority.counts()["orders"] == orders, "a certificate was asked for again"
         return counts()
