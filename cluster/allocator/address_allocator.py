@@ -65,7 +65,7 @@ class AddressAllocator:
                 return str(ipaddress.IPv4Address(number))
         raise NoFreeAddress(
             f"network {network.spec.name} has no free address for {owner}: all {size} of "
-            f"{ip_range} are taken; remove tasks or services of it, or use a network with a "
+            f"{ip_range} are taken; remove some of its tasks or services, or use a network with a "
             "larger subnet"
         )
 
@@ -83,7 +83,7 @@ class AddressAllocator:
             number = 0
         if ipaddress.IPv4Address(number) not in ipaddress.IPv4Network(network.allocation.subnet):
             raise InvalidArgument(
-                f"address {address} for {owner}: want an IPv4 address of network "
+                f"address {address} for {owner}: expected an IPv4 address in network "
                 f"{network.spec.name}, {network.allocation.subnet}"
             )
         if self._is_held(network, number):

@@ -202,9 +202,9 @@ def _attachments(
             if network.id not in _networks_with_vip(state, service):
                 continue  # the service left the network after this task was made
             raise FailedPrecondition(
-                f"network {name} has no free address for service {service.spec.name}: all of "
-                f"{network.allocation.ip_range} are taken; remove tasks or services of it, or use "
-                "a network with a larger subnet"
+                f"network {name} has no free address for service {service.spec.name}: all of"
+                f" {network.allocation.ip_range} are taken; remove some of its tasks or services,"
+                " or use a network with a larger subnet"
             )
     return tuple(
         NetworkAttachment(

@@ -73,7 +73,8 @@ def claim(users: dict[str, str], network: Network, address: str, user: str, owne
         is_inside = False
     if not is_inside:
         raise InvalidArgument(
-            f"address {address} for {owner}: want an IPv6 address of network {name}, {ipv6.subnet}"
+            f"address {address} for {owner}: expected an IPv6 address in network {name},"
+            f" {ipv6.subnet}"
         )
     if users.setdefault(canonical(address), user) != user:
         raise FailedPrecondition(

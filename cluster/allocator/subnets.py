@@ -86,7 +86,7 @@ def restored(state: ClusterState, network: Network) -> Network:
     if _config_of(network).subnet:
         if owner is not None:
             raise FailedPrecondition(
-                f"network {network.spec.name} cannot be made again: its subnet {subnet} overlaps "
+                f"network {network.spec.name} cannot be recreated: its subnet {subnet} overlaps "
                 f"that of network {owner.spec.name}: remove that network, or deploy with another "
                 "subnet"
             )

@@ -103,7 +103,7 @@ def _has_label(labels: Mapping[str, str], wanted: str) -> bool:
 def _values_of(key: str, value: Any) -> tuple[str, ...]:
     # In the object form the keys are the values; what they map to is ignored.
     if isinstance(value, dict | list) and len(value) > _MOST_VALUES:
-        raise InvalidArgument(f"filters: {key}: {len(value)} values, the most is {_MOST_VALUES}")
+        raise InvalidArgument(f"filters: {key}: {len(value)} values, the limit is {_MOST_VALUES}")
     if isinstance(value, dict | list) and all(isinstance(item, str) for item in value):
         return tuple(value)
     raise InvalidArgument(f'filters: {key}: expected ["value"] or {{"value": true}}')

@@ -169,7 +169,7 @@ class ForwardedRequests:
             Unavailable: this node's API does not respond.
         """
         if not self._is_leader():
-            raise NotLeader("this manager does not lead")
+            raise NotLeader("this manager is not the leader")
         connector = aiohttp.UnixConnector(str(self._socket), force_close=True)
         session = aiohttp.ClientSession(
             connector=connector,

@@ -99,7 +99,7 @@ TOO_FEW_LEFT = (
 class LeaderRequired(NotLeader):
     """Only the leader can handle this; nothing was done yet, so the request can be forwarded."""
 
-    def __init__(self, why: str = "this manager does not lead") -> None:
+    def __init__(self, why: str = "this manager is not the leader") -> None:
         super().__init__(why)
 
 

@@ -176,4 +176,4 @@ def _of_another_stack(token: DeployToken, name: str) -> PermissionDenied:
     if other == name:
         other = f"{name}-{own}"
     what = f"use the pushed image {name}"
-    return denied(token, what, f"it may be of another stack; use `image: {other}`")
+    return denied(token, what, f"it may belong to another stack; use `image: {other}`")

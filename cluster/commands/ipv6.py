@@ -24,8 +24,9 @@ def check_managers(state: ClusterState, spec: NetworkSpec) -> None:
     for node in state.nodes if spec.enable_ipv6 and not spec.ingress else ():
         if node.role == "manager" and node.description and not node.supports(FEATURE):
             raise FailedPrecondition(
-                f"network {spec.name}: manager {node.shown_name} does not know IPv6 in networks, "
-                "and would turn it off as leader: upgrade stackd there, or leave enable_ipv6 out"
+                f"network {spec.name}: manager {node.shown_name} does not support IPv6 in"
+                " networks, and would turn it off as leader: upgrade stackd there, or leave"
+                " enable_ipv6 out"
             ).at("EnableIPv6")
 
 
@@ -53,7 +54,7 @@ def unused_addresses(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
         why = fixed_address_problem(spec) if has_ipv6(network) else f"network {name} has no IPv6"
         if why:
             place = f'Labels["{EXTENSION_LABEL}"].networks.{name}.ipv6_address'
-            yield f"{place}: {address} is kept but not given to tasks: {why}"
+            yield f"{place}: {address} is stored but not assigned to tasks: {why}"
 
 
 def _named(state: ClusterState, spec: ServiceSpec) -> Iterator[tuple[Network, str]]:

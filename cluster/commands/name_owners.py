@@ -50,7 +50,7 @@ class OtherStacks:
     def why_not_given(self, volume: str) -> str:
         """Return why a service of the token may not mount a volume, "" if it may."""
         if owner := self.owner_of_volume(volume):
-            return f"it is of stack {owner}"
+            return f"it belongs to stack {owner}"
         # The name decides, and not a label: a service could mount it before the node makes it.
         is_aside = _ASIDE.search(volume)
         return "it is named like a volume that a recovery has set aside" if is_aside else ""

@@ -75,9 +75,9 @@ def check_second_writer(found: SecondWriter | None) -> None:
     if found is not None:
         old = found.old.spec.name
         raise FailedPrecondition(
-            f"service {old}, which the files do not name, still writes to {found.storage}, and "
-            f"two writers can destroy a database: add --prune to remove {old} first, or name "
-            "both services in the files"
+            f"service {old}, which is not in the compose files, still writes to {found.storage},"
+            f" and two writers can destroy a database: add --prune to remove {old} first, or"
+            " define both services"
         ).at("TaskTemplate.ContainerSpec.Mounts")
 
 

@@ -76,7 +76,7 @@ def restart_task(tx: Transaction, text: str) -> None:
         raise FailedPrecondition(f"task {task.name} has ended: restart the one that replaced it")
     if OutdatedCheck(tx.state, service)(task):
         raise FailedPrecondition(
-            f"task {task.name} is of an earlier version of its service, and the roll-out replaces "
+            f"task {task.name} runs an earlier version of its service, and the roll-out replaces "
             "it: if that has stopped, deploy or roll back the service"
         )
     if policy_of(task).condition == "none":

@@ -201,7 +201,7 @@ def _network_id(state: ClusterState, text: str, place: str) -> str:
         ).at(place) from None
     if network.spec.ingress:
         raise InvalidArgument(
-            f"{place}: {network.spec.name} is the network of published ports; a service joins it "
+            f"{place}: {network.spec.name} is the ingress network; a service joins it "
             "by publishing a port"
         ).at(place)
     return network.id
@@ -211,7 +211,7 @@ def _check_hooks(state: ClusterState, template: TaskSpec) -> None:
     for node in state.nodes if has_hooks(template) else ():
         if node.role == "manager" and node.description and not node.supports(FEATURE):
             raise FailedPrecondition(
-                f"{PLACE}: manager {node.shown_name} does not know pre_start, "
+                f"{PLACE}: manager {node.shown_name} does not support pre_start, "
                 "post_start and pre_stop, and would start tasks without them: upgrade stackd there"
             ).at(f"{PLACE}.hooks")
 
@@ -222,8 +222,8 @@ def _check_guards(state: ClusterState, template: TaskSpec) -> None:
     for node in state.nodes if is_guarded else ():
         if node.role == "manager" and node.description and not node.supports(PORTS):
             raise FailedPrecondition(
-                f"{PLACE}: manager {node.shown_name} does not know x-allow, and would lose it from "
-                "a port in mode host: upgrade stackd there"
+                f"{PLACE}: manager {node.shown_name} does not support x-allow, and would lose it"
+                " from a port in mode host: upgrade stackd there"
             ).at(f"{PLACE}.ports")
 
 

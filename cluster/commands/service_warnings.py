@@ -62,7 +62,7 @@ def _ignored_network_settings(spec: ServiceSpec) -> Iterator[str]:
         place = f'Labels["{EXTENSION_LABEL}"].networks.{name}'
         if network.ipv4_address and problem:
             address = network.ipv4_address
-            yield f"{place}.ipv4_address: {address} is kept but not given to tasks: {problem}"
+            yield f"{place}.ipv4_address: {address} is stored but not assigned to tasks: {problem}"
         if replace(network, ipv4_address="", ipv6_address="") != NetworkExtensions():
             yield (
                 f"{place} is stored but has no effect in this version: the engine chooses MAC "
@@ -76,8 +76,9 @@ def _ports_on_older_nodes(state: ClusterState, spec: ServiceSpec) -> Iterator[st
     nodes = state.nodes if guarded else ()
     if older := sorted(n.shown_name for n in nodes if n.description and not n.supports(PORTS)):
         yield (
-            f"service {spec.name}: ports with x-allow answer only on 127.0.0.1 of "
-            f"{name_some(older, _MAX_NAMED)}, whose release does not know it: upgrade stackd there"
+            f"service {spec.name}: ports with x-allow answer only on 127.0.0.1 of"
+            f" {name_some(older, _MAX_NAMED)}, whose release does not support it: upgrade stackd"
+            " there"
         )
 
 

@@ -262,7 +262,7 @@ def _unnamed(
 
 
 def _still_writes(one: SecondWriter) -> str:
-    return f"{one}, but the files do not name {one.old.spec.name}: --prune removes it"
+    return f"{one}, but the compose files lack {one.old.spec.name}: --prune removes it"
 
 
 def _surplus(state: ClusterState, name: str, wanted: Deployment) -> _Surplus:

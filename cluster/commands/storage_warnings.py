@@ -31,16 +31,16 @@ def spec_warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
     if not is_single(spec) and not _is_pinned(state, spec):
         for use in (one for one in uses if one.storage.kind == "volume" and not one.is_binding):
             yield (
-                f"the tasks of service {spec.name} do not share {use.storage}: each node has its "
-                "own, which begins empty. If they need the same data, run one task, or keep all on "
-                "one node with `x-stack: {shared: true}` at the volume"
+                f"the tasks of service {spec.name} do not share {use.storage}: each node has its"
+                " own, which starts empty. If they need the same data, run one task, or keep all"
+                " on one node with `x-stack: {shared: true}` at the volume"
             )
     policies = (spec.update_config, spec.rollback_config)
     is_start_first = any(one is not None and one.order == "start-first" for one in policies)
     if is_start_first and VolumePlaces(state, Timestamp(0)).has_one_writer(service):
         names = dict.fromkeys(str(one.storage) for one in uses if one.is_binding)
         yield (
-            f"service {spec.name} is updated stop-first, with a gap, although it asks for "
+            f"service {spec.name} is updated stop-first, with downtime, although it asks for "
             f"start-first: two tasks must not use its data ({', '.join(names)}) at once. If they "
             "may, as with uploads, use a volume with `x-stack: {shared: true}`"
         )
@@ -90,14 +90,14 @@ def _anonymous_volumes(
         if target not in had or is_replaced:
             when = "this update" if target in had else "each update and restart"
             yield (
-                f"service {name} has a volume without a name at {target}, so {when} starts it "
+                f"service {name} has an anonymous volume at {target}, so {when} starts it "
                 f"with an empty one: to keep its data, name the volume, as in `data:{target}`"
             )
     for target, use in _by_target(service).items() if is_replaced else ():
         if target in had:
             yield (
-                f"service {name} gets {use.storage} at {target}: the data of the volume without "
-                "a name that it had there is not copied"
+                f"service {name} gets {use.storage} at {target}: the data of the anonymous volume"
+                " that it had there is not copied"
             )
 
 
@@ -125,7 +125,7 @@ def _replaced_storage(state: ClusterState, service: Service, old: Service) -> It
             use = next(use for use in had.values() if use.storage == former)
             source = use.mount.source if use.is_of_slot else former.name
             if ".Service." not in source:  # else the same template gives another name
-                text += f". To go on with that, set `name: {source}` at the volume"
+                text += f". To keep using it, set `name: {source}` at the volume"
         yield text
 
 

@@ -224,7 +224,7 @@ def _check_uses(state: ClusterState, run: Run, token: DeployToken, others: Other
             raise denied(
                 token,
                 f"let {run.name} depend on service {name}",
-                "it is not of a stack of the token; leave it out of depends_on",
+                "it is outside the token's stacks; leave it out of depends_on",
             ).at(f"{PLACE}.depends_on")
     template = run.spec.task_template
     for number, attachment in enumerate(template.networks):
@@ -254,7 +254,7 @@ def _check_uses(state: ClusterState, run: Run, token: DeployToken, others: Other
                 raise denied(
                     token,
                     f"give {kind} {one.name} to {run.name}",
-                    f"it is not of a stack of the token; define the {kind} in the file",
+                    f"it is outside the token's stacks; define the {kind} in the file",
                 ).at(f"{CONTAINER}.{kind.title()}s[{number}]")
 
 

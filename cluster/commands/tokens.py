@@ -83,7 +83,7 @@ def create_token(
     for word in allowed:
         if word not in (*GRANTABLE, WORKERS_ONLY) and not (read_only or _DOMAIN.fullmatch(word)):
             known = ", ".join((*GRANTABLE, WORKERS_ONLY, f"{HTTP}app.example.com"))
-            raise InvalidArgument(f"Allow: {word!r} is none of {known}")
+            raise InvalidArgument(f"Allow: {word!r} is not one of {known}")
     _check_until(tx, until)
     if tx.state.tokens.find("name", name):
         raise AlreadyExists(f"deploy token {name} already exists: rotate it, or remove it first")
@@ -192,8 +192,8 @@ def authenticate(state: ClusterState, text: str, now: Timestamp) -> DeployToken:
     is_right = hmac.compare_digest(_digest(parts[2]), expected)
     if token is None or not is_right:
         raise Unauthenticated(
-            "unknown deploy token: it was rotated or removed, or is of another cluster; get a new "
-            "one with `stack token create` or `stack token rotate`"
+            "unknown deploy token: it was rotated or removed, or belongs to another cluster; get a"
+            " new one with `stack token create` or `stack token rotate`"
         )
     if token.is_disabled:
         raise Unauthenticated(

@@ -95,8 +95,9 @@ def resolve_advertise_addr(addr: str, listen_host: str, *, is_certain: bool = Fa
         _check_reachable(ip, "advertise address")
         if not is_certain and not is_own(ip) and not ipaddress.ip_address(ip).is_global:
             raise InvalidArgument(
-                f"{_foreign('advertise address', ip)}; if a router leads it here (1:1 NAT), say so"
-                " with --data-path-addr, the address to which other nodes send what is for networks"
+                f"{_foreign('advertise address', ip)}; if a router forwards it to this machine"
+                " (1:1 NAT), also set --data-path-addr, the address to which other nodes send"
+                " overlay network traffic"
             )
         return ip
     if not ipaddress.ip_address(listen_host).is_unspecified:
@@ -107,7 +108,7 @@ def resolve_advertise_addr(addr: str, listen_host: str, *, is_certain: bool = Fa
         return found[0][1]
     if not found:
         raise InvalidArgument(
-            "could not choose an IP address to advertise: this machine has none beside loopback"
+            "could not choose an IP address to advertise: this machine has only loopback addresses"
             " - specify one with --advertise-addr"
         )
     listed = " and ".join(f"{ip} on {name}" for name, ip in found)
@@ -323,7 +324,7 @@ def _check_reachable(ip: str, what: str) -> None:
         raise InvalidArgument(f"{what} must be a non-zero IP address of one machine, not {ip}")
     if address.version == 6 and (address.is_link_local or "%" in ip):
         raise InvalidArgument(
-            f"{what} {ip} counts on one link only: use a global or unique local IPv6 address"
+            f"{what} {ip} is link-local: use a global or unique local IPv6 address"
         )
 
 

@@ -66,7 +66,7 @@ class LeaveHandler:
         """
         node = self._store.view().node(caller.node_id)
         if not self._store.is_leader:
-            raise NotLeader("this manager does not lead")
+            raise NotLeader("this manager is not the leader")
         if node is None:
             return Empty()
         if node.spec.role != "worker" or not _is_released(node):
@@ -106,7 +106,7 @@ async def request_demotion(
     """
     loop = asyncio.get_running_loop()
     known_s = loop.time()
-    late = "the other managers do not let this one go in time"
+    late = "the other managers did not remove this one in time"
     async with unavailable_after(2 * DEMOTION_TIMEOUT_S, late):
         while True:
             addr = leader_addr()

@@ -346,14 +346,14 @@ class ManagerRole:
                 return await run_beside(anext(parts, None), self._until_replaced(limit))
         except TimeoutError as error:
             raise Unavailable(
-                "leadership has moved while the request was carried out, which may still come to "
-                "pass: check before you retry"
+                "the leader changed during the request, which may still take effect: check before"
+                " you retry"
             ) from error
         except (NotLeader, NotConnected):
             raise
         except Unavailable as error:
             raise Unavailable(
-                "the leader went away while the request was carried out, which may still take"
+                "the leader disconnected during the request, which may still take"
                 f" effect: check before you retry ({error})"
             ) from error
 

@@ -51,7 +51,7 @@ ROTATION_SPREAD_S = 0.5
 LOOK_AT_CLOCK_S = 1.0  # between two attempts to renew
 FOLLOW_FASTER = 10.0  # than a renewal that is not urgent
 POLL_INTERVAL_S = 0.05  # polling interval for the replicated state
-GIVES_WAY = "was a manager until the cluster began anew without it, and looks for its managers"
+GIVES_WAY = "was a manager until the cluster was recreated without it, and looks for its managers"
 
 
 class Member:
@@ -77,8 +77,8 @@ class Member:
         credentials = self._key_files.load()
         if credentials is None:
             raise FatalStorageError(
-                f"{state_dir.certificates}: the node's certificate is missing; restore it alone"
-                f" from a copy, or remove {state_dir.root} and join again"
+                f"{state_dir.certificates}: the node's certificate is missing; restore only this"
+                f" file from a backup, or remove {state_dir.root} and join again"
             )
         self._credentials: NodeCredentials = credentials
         state_dir.tasks.mkdir(mode=0o700, parents=True, exist_ok=True)

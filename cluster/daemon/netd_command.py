@@ -21,14 +21,14 @@ _option = partial(command_line.option_of, "stack-netd")
     "--state-dir",
     type=command_line.DIRECTORY,
     default=DEFAULT_STATE_DIR,
-    help="Directory in which the wanted networks are kept for the next start.",
+    help="Directory in which the network configuration is kept across restarts.",
 )
 @_option(
     "--socket",
     "control_socket",
     type=command_line.SOCKET,
     default=DEFAULT_NETWORK_SOCKET,
-    help="Unix socket on which the node's stackd says what should be.",
+    help="Unix socket on which stackd sends the network configuration.",
 )
 @_option(
     "--plugin-socket",

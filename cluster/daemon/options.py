@@ -27,7 +27,7 @@ _OPTIONS: Final[tuple[Decorator, ...]] = (
         "--state-dir",
         type=DIRECTORY,
         default=config.DEFAULT_STATE_DIR,
-        help="Directory for certificates, the replicated log and what the agent remembers.",
+        help="Directory for certificates, the replicated log and the state of this node's tasks.",
     ),
     _option(
         "--socket",
@@ -45,28 +45,25 @@ _OPTIONS: Final[tuple[Decorator, ...]] = (
     _option(
         "--tlscacert",
         type=_PEM_FILE,
-        help="PEM file of the authority that signs the certificates of clients.",
+        help="PEM file of the CA that signs client certificates.",
     ),
-    _option(
-        "--tlscert", type=_PEM_FILE, help="PEM file of the certificate that clients are shown."
-    ),
-    _option("--tlskey", type=_PEM_FILE, help="PEM file of its private key."),
+    _option("--tlscert", type=_PEM_FILE, help="PEM file of the server certificate."),
+    _option("--tlskey", type=_PEM_FILE, help="PEM file of the server's private key."),
     click.option(
         "--insecure-tcp",
         is_flag=True,
-        help="Serve on --host without TLS; only addresses of this machine itself, such as"
-        " 127.0.0.1.",
+        help="Serve on --host without TLS; only on loopback addresses, such as 127.0.0.1.",
     ),
     _option(
         "--accept-tokens",
         is_flag=True,
-        help="On --host, let clients without a certificate in who show a deploy token.",
+        help="On --host, accept a deploy token instead of a client certificate.",
     ),
     _option(
         "--metrics",
         multiple=True,
         metavar="http://ADDRESS:PORT",
-        help="Serve Prometheus, and nothing else, on an address of its own. With http:// anyone who"
+        help="Serve only Prometheus metrics on a separate address. With http:// anyone who"
         " reaches it can read; https:// takes the certificates and tokens of --host. May be"
         " repeated.",
     ),
@@ -83,7 +80,7 @@ _OPTIONS: Final[tuple[Decorator, ...]] = (
         "--network-socket",
         type=SOCKET,
         default=config.DEFAULT_NETWORK_SOCKET,
-        help="Unix socket of the network process, which joins tasks to the cluster's networks.",
+        help="Unix socket of stack-netd, which connects tasks to the cluster's networks.",
     ),
     click.option(
         "--hostname",
@@ -94,21 +91,21 @@ _OPTIONS: Final[tuple[Decorator, ...]] = (
         "--advertise-addr",
         default="",
         metavar="ADDRESS",
-        help="New IP address of a node that is a member already and has moved; init and join have"
-        " an option of their own.",
+        help="New IP address of this node, if it has changed since the node joined; 'stack cluster"
+        " init' and 'join' have their own option.",
     ),
     _option(
         "--data-path-addr",
         default="",
         metavar="ADDRESS",
-        help="New IP address of such a node for the traffic of networks, where it is not the"
-        " advertised one.",
+        help="New IP address of this node for overlay network traffic, if it differs from"
+        " --advertise-addr.",
     ),
     _option(
         "--forbid",
         default="",
         metavar="WORDS",
-        help="Refuse tasks that reach into this node, whatever managers say. Words with commas: "
+        help="Refuse tasks with these kinds of access to the host. Comma-separated: "
         + ", ".join(FORBIDDABLE)
         + ".",
     ),
@@ -117,7 +114,7 @@ _OPTIONS: Final[tuple[Decorator, ...]] = (
         "generic_resources",
         multiple=True,
         metavar="KIND=VALUE",
-        help="What this node has for tasks that reserve it, beside what the engine names: a number"
+        help="A resource that tasks can reserve, in addition to the engine's: a count"
         " (ssd=4), or a name for each (gpu=ID-1, gpu=ID-2). May be repeated.",
     ),
     _option("--log-level", type=LOG_LEVEL, default="info"),
@@ -140,7 +137,7 @@ def daemon_config(options: Mapping[str, Any]) -> config.DaemonConfig:
     engine = options["engine"]
     if not engine.startswith("unix:///"):
         raise click.BadParameter(
-            f"{engine!r} is not unix:///PATH: stackd works beside the engine of its own machine",
+            f"{engine!r} is not unix:///PATH: stackd needs the local Docker Engine",
             param_hint="--engine",
         )
     try:

@@ -27,7 +27,7 @@ SILENCE_S: Final = 15.0
 
 _PROBLEM: Final = (
     "the cluster is split: {new} continued alone with --force-new-cluster, but the former managers"
-    " went on too, {old} among them"
+    " kept running, {old} among them"
 )
 _REMEDY: Final = (
     "choose a side, the other one's changes are lost. To keep the former managers: 'stack cluster"

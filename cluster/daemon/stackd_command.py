@@ -56,7 +56,7 @@ def _refuse_options(ctx: click.Context, command: str) -> None:
     for option in ctx.command.params:
         name = option.name or ""
         if ctx.get_parameter_source(name) is ParameterSource.COMMANDLINE:
-            raise click.UsageError(f"{option.opts[0]}: write options behind '{command}'", ctx)
+            raise click.UsageError(f"{option.opts[0]}: put options after '{command}'", ctx)
 
 
 stackd.add_command(install)

@@ -159,8 +159,8 @@ class StateArchive:
             return ""
         end = datetime.datetime.fromtimestamp(self.ends_at(place) // SECOND_NS, datetime.UTC)
         return (
-            "was a manager until the cluster began anew without it; 'stack node promote' makes it"
-            f" one again, and what only it knew is kept in {place} until {end:%Y-%m-%d}"
+            "was a manager until the cluster was recreated without it; 'stack node promote' makes"
+            f" it one again, and its former state is kept in {place} until {end:%Y-%m-%d}"
         )
 
     def ends_at(self, place: Path) -> Timestamp:

@@ -112,7 +112,7 @@ class StateDir:
             return msgspec.json.decode(text, type=Membership)
         except msgspec.DecodeError as error:
             raise FatalStorageError(
-                f"{self._membership}: damaged ({error}); restore it alone from a copy, or"
+                f"{self._membership}: damaged ({error}); restore only this file from a backup, or"
                 f" remove {self.root} and join again"
             ) from error
 

@@ -47,11 +47,11 @@ def tcp_endpoints(
     missing = [name for name, path in files.items() if path is None]
     if not hosts and not secure:
         if len(missing) < len(files) or is_plain or accepts_tokens:
-            raise InvalidArgument("--host: without an address options of TCP mean nothing")
+            raise InvalidArgument("--host: required by the TLS and TCP options")
         return plain
     if is_plain and hosts:
         if len(missing) < len(files):
-            raise InvalidArgument("--insecure-tcp: serves without TLS: leave --tls… out")
+            raise InvalidArgument("--insecure-tcp: cannot be combined with --tls… options")
         if accepts_tokens:
             raise InvalidArgument("--accept-tokens: tokens need TLS: leave --insecure-tcp out")
         if secure:
@@ -61,7 +61,7 @@ def tcp_endpoints(
         raise InvalidArgument(
             f"{'--host' if hosts else '--metrics'}: needs {', '.join(missing)}: clients identify "
             "themselves by certificates "
-            + ("(--insecure-tcp serves without on 127.0.0.1)" if hosts else "(http:// needs none)")
+            + ("(--insecure-tcp needs none, on 127.0.0.1)" if hosts else "(http:// needs none)")
         )
     context = server_context(authority, certificate, key, accepts_tokens=accepts_tokens)
     addresses = (_address(host, TLS_PORT) for host in hosts)
@@ -76,8 +76,8 @@ def tcp_endpoints(
 def _plain(host: str, port: int) -> TcpEndpoint:
     if not ipaddress.ip_address(host).is_loopback:
         raise InvalidArgument(
-            f"--insecure-tcp: {host} can be reached by others, who would be root here: use TLS, "
-            "or 127.0.0.1"
+            f"--insecure-tcp: {host} can be reached by others, who would get root access: use TLS,"
+            " or 127.0.0.1"
         )
     return TcpEndpoint(host, port)
 

@@ -50,7 +50,7 @@ def with_clocks(
     """Add the wrong clocks that the doctor cannot ask for, also to the advice for absent nodes."""
     texts = {
         node.id: f"its clock was {abs(ahead_s):.0f} s {'ahead of' if ahead_s > 0 else 'behind'}"
-        " the cluster's when it last called"
+        " the cluster's when it last connected"
         for node in state.nodes
         if node.status.state != "ready" and (ahead_s := clock.ahead_s(node.id))
     }

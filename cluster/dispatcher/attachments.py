@@ -127,8 +127,8 @@ def _ipv6_address(
     ipv6, node = ipv6_subnet(network), state.node(node_id)
     if ipv6 is not None and node is not None and node.description and not node.supports(FEATURE):
         raise FailedPrecondition(
-            f"network {network.spec.name} has IPv6, which stackd on {node.shown_name} does not "
-            "know: upgrade it"
+            f"network {network.spec.name} has IPv6, which stackd on {node.shown_name} does not"
+            " support: upgrade it"
         )
     if wanted := named or (ipv6 and ipv6.address_of(ipv4)):
         wanted = claim(users_of(state, network), network, wanted, "new", "a plain container")

@@ -350,7 +350,7 @@ class Dispatcher:
 
     def _leading(self) -> _Term:
         if self._term is None:
-            raise NotLeader("this manager does not lead")
+            raise NotLeader("this manager is not the leader")
         return self._term
 
 

@@ -150,7 +150,9 @@ class NodeRequests:
         try:
             return msgspec.json.decode(result, type=kind)
         except msgspec.DecodeError as error:
-            raise FailedPrecondition(f"node {node.shown_name} responds wrongly: {error}") from None
+            raise FailedPrecondition(
+                f"node {node.shown_name} sent an invalid response: {error}"
+            ) from None
 
     @asynccontextmanager
     async def begun(self, node: Node, step: NodeStep) -> AsyncIterator[None]:

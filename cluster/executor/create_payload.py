@@ -344,7 +344,7 @@ def _seccomp(mode: str, profile: str) -> list[str]:
     if mode == "unconfined":
         return ["seccomp=unconfined"]
     if mode != "custom":
-        raise InvalidArgument(f"{place}.Mode: {mode!r} is none of default, unconfined, custom")
+        raise InvalidArgument(f"{place}.Mode: {mode!r} is not one of default, unconfined, custom")
     try:
         return [f"seccomp={base64.b64decode(profile, validate=True).decode()}"]
     except ValueError as error:

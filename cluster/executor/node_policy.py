@@ -102,7 +102,7 @@ def parse_forbidden(text: str) -> frozenset[str]:
     """
     words = frozenset(word.strip() for word in text.split(",") if word.strip())
     for word in sorted(words - FORBIDDABLE.keys()):
-        raise InvalidArgument(f"{word!r} is none of {', '.join(FORBIDDABLE)}")
+        raise InvalidArgument(f"{word!r} is not one of {', '.join(FORBIDDABLE)}")
     return words
 
 

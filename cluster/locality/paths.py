@@ -61,8 +61,8 @@ def place_of_path(state: ClusterState, path: Storage, task: Task, now: Timestamp
     for node_id, node in found.items():
         condition = condition_of(node, now) if node else "was removed from the cluster"
         return Place(
-            refusal=f"{path} is on {nodes[node_id]}, which {condition}: to go on with what"
-            f" another node has there, run `stack volume use {quote(path.name)} NODE`"
+            refusal=f"{path} is on {nodes[node_id]}, which {condition}: to use that path on"
+            f" another node, run `stack volume use {quote(path.name)} NODE`"
         )
     return Place()
 

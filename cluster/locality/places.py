@@ -72,7 +72,7 @@ class VolumePlaces:
     def place_of(self, task: Task) -> Place:
         """Return where a bound task may run, unless `hold_on` says that it must wait."""
         places = (self._place_of_volume(name, task) for name in self.bound_volumes(task))
-        return common_place(places, "bring them together with `stack volume move`")
+        return common_place(places, "move them to one node with `stack volume move`")
 
     def hold_on(self, task: Task) -> str:
         """Return why a task must wait for a transfer of one of its volumes, "" if it need not."""
@@ -167,7 +167,9 @@ class VolumePlaces:
 
     def _on_home(self, name: str, home: VolumeHome, task: Task) -> Place:
         if home.is_awaited:
-            return Place(refusal=f"volume {name} is not back yet: see `stack backup offsite ls`")
+            return Place(
+                refusal=f"volume {name} is not restored yet: see `stack backup offsite ls`"
+            )
         node = self._state.node(home.node_id)
         if node is None:
             return Place(refusal=_removed(name, home.node_name), lost=name)
@@ -199,7 +201,7 @@ class VolumePlaces:
         if not node.accepts_tasks:
             refusal = f"{where}, which {condition_of(node, self._now)}"
             if node.status.state == "ready" and node.spec.availability == "drain":
-                refusal += f": `stack volume move {name} NODE` takes it to another node"
+                refusal += f": `stack volume move {name} NODE` moves it to another node"
             return Place(refusal=refusal, lost=name if node.status.state == "down" else "")
         if self._is_still_used(name, node_id, task):
             return Place(refusal=f"{where}, where another task still uses it", is_brief=True)

@@ -46,7 +46,7 @@ def doubt_about(state: ClusterState, name: str) -> Place | None:
         return None
     is_fetched = home is not None and home.doubt is not None and home.doubt.is_fetched
     if not is_fetched and (missing := unreported_nodes(state)):
-        where = f"volume {name} may have newer data on {_listed(missing)} than the backup knew"
+        where = f"volume {name} may have newer data on {_listed(missing)} than the backup recorded"
         gone = [node for node in missing if node.status.state == "down"]
         if not gone:
             return Place(refusal=f"{where}: its volumes are not reported yet", is_brief=True)
@@ -101,7 +101,7 @@ def check_no_choice(state: ClusterState, node: Node) -> None:
         if is_rival and doubt_about(state, name) and node in _nodes_with(state, name, home):
             raise FailedPrecondition(
                 f"node {node.shown_name} may have the newest data of volume {name}: first choose"
-                f" the node to go on with, by `stack volume use {name} NODE`"
+                f" the node whose data to keep, with `stack volume use {name} NODE`"
             )
 
 

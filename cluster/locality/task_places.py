@@ -83,7 +83,7 @@ class TaskPlaces:
                 self.volumes.place_of(task),
                 *(place_of_path(self._state, one, task, self._now) for one in paths),
             ),
-            "bring them together with `stack volume move`, or copy the path and name its node"
+            "move them to one node with `stack volume move`, or copy the path and name its node"
             " with `stack volume use PATH NODE`",
         )
         if paths and own.nodes:

@@ -63,7 +63,7 @@ def schedule_problem(schedule: str) -> str:
     try:
         next_time(schedule, Timestamp(0))
     except ValueError as error:
-        return f"{schedule[:_MAX_LENGTH]!r} is no schedule: {error}"
+        return f"{schedule[:_MAX_LENGTH]!r} is not a valid schedule: {error}"
     return ""
 
 

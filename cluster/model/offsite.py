@@ -42,7 +42,7 @@ class Destination(SpecStruct, frozen=True, kw_only=True, gc=False):
             InvalidArgument: the name would lead to another place.
         """
         if name and not VOLUME_NAME.fullmatch(name):
-            raise InvalidArgument(f"{name[:80]!r} is no name of a volume")
+            raise InvalidArgument(f"{name[:80]!r} is not a valid volume name")
         return replace(self, below=f"/volumes/{name}" if name else "/cluster")
 
 

@@ -190,7 +190,7 @@ class RaftStorage:
             f"{self._directory}: {why}; its vote could undo changes. Remove this manager ('stack "
             f"node demote' and 'stack node rm --force' on another one), delete "
             f"{self._directory.parent} and join again. Only if no other manager is left, delete "
-            f"{self._directory / _RETIRED} to go on with what this one has"
+            f"{self._directory / _RETIRED} to continue with this one's state"
         )
 
     def close(self) -> None:

@@ -73,9 +73,9 @@ def _of_mounts(mounts: tuple[Mount, ...]) -> Iterator[Problem]:
     for number, mount in enumerate(mounts):
         place = f"{CONTAINER}.Mounts[{number}]"
         if mount.type not in _MOUNT_TYPES:
-            yield Problem(f"{place}.Type", f"{mount.type!r} is none of bind, volume, tmpfs")
+            yield Problem(f"{place}.Type", f"{mount.type!r} is not one of bind, volume, tmpfs")
         if mount.type == "cluster":
-            yield Problem(f"{place}.Type", "cluster volumes are not in this version", "unsupported")
+            yield Problem(f"{place}.Type", "cluster volumes are not supported", "unsupported")
         if not mount.target:
             yield Problem(f"{place}.Target", "it is required")
         if mount.type == "bind" and not mount.source.startswith("/"):
@@ -117,7 +117,7 @@ def _of_mount_templates(place: str, mount: Mount) -> Iterator[Problem]:
     target = mount.target
     if target and not target.startswith(("/", "{{")):
         text = f"invalid mount target, must be an absolute path: {target!r}"
-        drive = "; a name of one letter is read as a drive of Windows" if target[1:2] == ":" else ""
+        drive = "; a name of one letter is read as a Windows drive" if target[1:2] == ":" else ""
         yield Problem(f"{place}.Target", text + drive)
     elif target and not target.strip("/."):
         yield Problem(f"{place}.Target", f"{target!r} is the container's root; mount below it")
@@ -169,7 +169,7 @@ def _of_seccomp(options: SeccompOptions) -> Iterator[Problem]:
     place = f"{CONTAINER}.Privileges.Seccomp"
     if options.mode not in _SECCOMP_MODES:
         modes = ", ".join(filter(None, _SECCOMP_MODES))
-        yield Problem(f"{place}.Mode", f"{options.mode!r} is none of {modes}")
+        yield Problem(f"{place}.Mode", f"{options.mode!r} is not one of {modes}")
     try:
         profile = base64.b64decode(options.profile, validate=True).decode()
         if options.mode == "custom":
@@ -213,7 +213,7 @@ def file_problems(container: ContainerSpec) -> Iterator[Problem]:
             continue
         for member, owner in (("UID", file.uid), ("GID", file.gid)):
             if owner_number(owner) is None:
-                text = f"{owner!r} is not a number of a user or group: write the number"
+                text = f"{owner!r} is not a numeric user or group ID"
                 yield Problem(f"{place}.File.{member}", text)
         if (other := taken.get((kind, file.name))) is not None:
             yield unplaced(

@@ -89,7 +89,7 @@ def _of_process(container: ContainerSpec, settings: ContainerExtensions) -> _Fou
     for number, option in enumerate(settings.security_opt):
         name = option.replace(":", "=").partition("=")[0]
         if name not in _SECURITY_OPTIONS:
-            text = f"{shown(name)} is no security option; {suggestion(name, _SECURITY_OPTIONS)}"
+            text = f"{shown(name)} is not a security option; {suggestion(name, _SECURITY_OPTIONS)}"
             yield f"{_SETTINGS}.security_opt[{number}]", text
 
 
@@ -107,7 +107,7 @@ def _of_capabilities(container: ContainerSpec) -> _Found:
         for number, name in enumerate(names):
             word = name.upper().removeprefix("CAP_")
             if word not in _CAPABILITIES:
-                text = f"{shown(word)} is no capability; {suggestion(word, _CAPABILITIES)}"
+                text = f"{shown(word)} is not a capability; {suggestion(word, _CAPABILITIES)}"
                 yield f"{CONTAINER}.Capability{member}[{number}]", text
 
 
@@ -115,7 +115,7 @@ def _of_ulimits(limits: tuple[Ulimit, ...]) -> _Found:
     for number, limit in enumerate(limits):
         place, name = f"{CONTAINER}.Ulimits[{number}]", limit.name.lower()
         if name not in _ULIMITS:
-            yield place, f"{shown(limit.name)} is no limit; {suggestion(name, _ULIMITS)}"
+            yield place, f"{shown(limit.name)} is not a ulimit; {suggestion(name, _ULIMITS)}"
         elif limit.hard >= 0 and not 0 <= limit.soft <= limit.hard:  # below 0 is no limit
             text = f"the soft limit {limit.soft} of {name} is above the hard one, {limit.hard}"
             yield place, f"{text}: lower it, or raise the hard one"
@@ -129,7 +129,7 @@ def _of_sysctls(
     of_the_node = ("fs.", "kernel.", "vm.", *(("net.",) if is_in_host_network else ()))
     for name in container.sysctls or ():
         if name.startswith(of_the_node) and not name.startswith(_OWN_SYSCTLS):
-            text = f"{shown(name)} holds for the whole node: set it there, and leave it out here"
+            text = f"{shown(name)} applies to the whole node: set it there, and leave it out here"
             yield f"{CONTAINER}.Sysctls[{name!r}]", text
 
 
@@ -149,7 +149,7 @@ def _of_cpus(limits: Limits, settings: ContainerExtensions) -> _Found:
         yield f"{_LIMITS}.NanoCPUs", text
     if limits.nano_cpus and (period > 0 or quota > 0):
         member = "cpu_period" if period > 0 else "cpu_quota"
-        yield f"{_SETTINGS}.{member}", "it excludes a limit of CPUs: leave one of them out"
+        yield f"{_SETTINGS}.{member}", "it conflicts with a CPU limit: leave one of them out"
     if period > 0 and not 1000 <= period <= 1_000_000:
         yield f"{_SETTINGS}.cpu_period", f"{period} is not from 1000 to 1000000 microseconds"
     if 0 < quota < 1000:
@@ -181,7 +181,7 @@ def _of_mounts(mounts: tuple[Mount, ...]) -> _Found:
         place = f"{CONTAINER}.Mounts[{number}]"
         propagation = mount.bind_options.propagation if mount.bind_options is not None else ""
         if mount.type in {"image", "npipe"}:
-            text = f"mounts of type {mount.type} are not in this version: use bind, volume or tmpfs"
+            text = f"mounts of type {mount.type} are not supported: use bind, volume or tmpfs"
             yield f"{place}.Type", text
         elif mount.type == "bind" and propagation not in ("", *_PROPAGATIONS):
             text = f"{shown(propagation)} is unknown; {suggestion(propagation, _PROPAGATIONS)}"
@@ -217,4 +217,4 @@ def _of_logging(driver: Driver) -> _Found:
             text = f"{driver.name} has no option {shown(name)}; {suggestion(name, _LOG_OPTIONS)}"
             yield place, text
         elif name == "max-size" and unit not in {"", "k", "m", "g", "t", "p"}:
-            yield place, f"{shown(value)} is no size: write it like 10m"
+            yield place, f"{shown(value)} is not a size: write it like 10m"

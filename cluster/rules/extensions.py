@@ -68,7 +68,7 @@ def member_problems(tree: Any, kind: Any, place: str) -> Iterator[str]:
             yield from member_problems(value, arguments[0], f"{place}[{number}]")
     elif origin is typing.Literal and isinstance(tree, str) and tree not in arguments:
         words = ", ".join(word for word in arguments if word)
-        yield f"{place}: {tree!r} is none of {words}"
+        yield f"{place}: {tree!r} is not one of {words}"
     elif origin is Mapping and isinstance(tree, dict):
         for name, value in tree.items():
             yield from member_problems(value, arguments[1], f"{place}.{name}")

@@ -51,7 +51,7 @@ def network_problems(spec: NetworkSpec) -> Iterator[Problem]:
         yield from _of_range(f"IPAM.Config[{number}]", config)
     of_ipv4 = [n for n, config in enumerate(configs) if config.subnet and ":" not in config.subnet]
     if len(of_ipv4) > 1:
-        text = "one IPv4 subnet a network; leave out all but one"
+        text = "one IPv4 subnet per network; leave out all but one"
         message = f"network {spec.name}: IPAM.Config: {text}"
         yield Problem(f"IPAM.Config[{of_ipv4[1]}].Subnet", text, "limit", message)
     if spec.enable_ipv6 and not spec.ingress:
@@ -69,7 +69,7 @@ def _of_ipv6(configs: Sequence[IpamConfig]) -> Iterator[Problem]:
 
     numbers = [number for number, config in enumerate(configs) if ":" in config.subnet]
     if len(numbers) > 1:
-        text = "one IPv6 subnet a network; leave out all but one"
+        text = "one IPv6 subnet per network; leave out all but one"
         yield Problem(f"IPAM.Config[{numbers[1]}].Subnet", text, "limit")
     if not numbers:
         return
@@ -97,7 +97,7 @@ def _of_range(place: str, config: IpamConfig) -> Iterator[Problem]:
 
     if not config.subnet:
         if config.gateway or config.ip_range or config.auxiliary_addresses:
-            yield Problem(f"{place}.Subnet", "required beside a gateway or a range")
+            yield Problem(f"{place}.Subnet", "required with a gateway or a range")
         return
     try:
         subnet = ipaddress.ip_network(config.subnet, strict=False)

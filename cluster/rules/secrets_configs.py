@@ -18,7 +18,7 @@ _NAME: Final = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9_.-]*[a-zA-Z0-9])?")
 def secret_or_config_problems(spec: SecretSpec | ConfigSpec) -> Iterator[Problem]:
     """Yield the problems of a spec whose values `value_checks` has checked."""
     if isinstance(spec, SecretSpec) and spec.driver is not None:
-        text = "secrets of plugins are not in this version"
+        text = "secrets of plugins are not supported"
         message = f"Driver: {text}; send Data"
         yield Problem("Driver", f"{text}: give the content", "unsupported", message)
         return

@@ -150,7 +150,7 @@ def _of_size(spec: ServiceSpec, former: ServiceSpec | None) -> Iterator[Problem]
     if size > most and (former is None or size > len(msgspec.json.encode(former))):
         yield unplaced(
             "",
-            f"the service's settings have {size} bytes, the most is {most}: put long texts into "
+            f"the service's settings have {size} bytes, the limit is {most}: put long texts into "
             "configs or secrets",
         )
 
@@ -185,7 +185,7 @@ def _of_mode(mode: ServiceMode) -> Iterator[Problem]:
 
 def _of_task_count(place: str, number: int | None) -> Iterator[Problem]:
     if number is not None and not 0 <= number <= MAX_REPLICAS:
-        problem = "below 0" if number < 0 else f"above {MAX_REPLICAS}, the most of a service"
+        problem = "below 0" if number < 0 else f"above {MAX_REPLICAS}, the limit for a service"
         yield Problem(place, f"{number} is {problem}", "limit")
 
 
@@ -241,10 +241,10 @@ def _of_endpoint(endpoint: EndpointSpec) -> Iterator[Problem]:
 
 def _of_port(place: str, port: PortConfig, mode: str) -> Iterator[Problem]:
     if not 1 <= port.target_port <= _MAX_PORT:
-        text = f"{port.target_port} is no port number: use one from 1 to {_MAX_PORT}"
+        text = f"{port.target_port} is not a port number: use one from 1 to {_MAX_PORT}"
         yield Problem(f"{place}.TargetPort", text)
     if not 0 <= port.published_port <= _MAX_PORT:
-        yield Problem(f"{place}.PublishedPort", f"{port.published_port} is no port number")
+        yield Problem(f"{place}.PublishedPort", f"{port.published_port} is not a port number")
     if port.publish_mode != "host" and mode == "dnsrr":
         text = "port published with ingress mode can't be used with dnsrr mode"
         yield Problem(place, f"{text}: publish it in mode host, or use the endpoint mode vip")
@@ -260,7 +260,7 @@ def _of_routing_mesh_port(place: str, port: PortConfig) -> Iterator[Problem]:
             "unsupported",
         )
     if port.publish_mode == "host" and not port.published_port:
-        text = "a port in mode host beside one in mode ingress must be named"
+        text = "a port in mode host needs a published port if another is in mode ingress"
         yield Problem(f"{place}.PublishedPort", text, "unsupported")
 
 
@@ -277,7 +277,7 @@ def _of_networks(template: TaskSpec, endpoint: EndpointSpec) -> Iterator[Problem
         elif len(targets) > 1 and target in ("host", "none"):
             yield Problem(
                 place,
-                f"{target}: a container in this network is in no other one; leave it out, or the "
+                f"{target}: this network cannot be combined with others; leave it out, or the "
                 "others",
             )
         elif published is not None and target in PREDEFINED_NETWORKS:
@@ -295,7 +295,7 @@ def named_before(number: int, network: str) -> Problem:
     """Return the problem of a service that joins a network twice."""
     return Problem(
         f"TaskTemplate.Networks[{number}].Target",
-        f"network {network} is named before: name each network once, with all its aliases",
+        f"network {network} is listed twice: list each network once, with all its aliases",
     )
 
 
@@ -314,7 +314,7 @@ def _of_extensions(extensions: Extensions, name: str, endpoint: EndpointSpec) ->
         place = f"{PLACE}.ports[{number}]"
         yield from _of_port_settings(place, settings, port, has_ingress=has_ingress)
         if settings.allow and described[numbers_of(settings)] > 1:
-            yield Problem(place, "another member describes the same port: make one of both")
+            yield Problem(place, "another item describes the same port: merge the two")
     for network, membership in extensions.networks.items():
         yield from _of_network_settings(f"{PLACE}.networks.{network}", membership)
     yield from schedule_problems(extensions.schedule)
@@ -336,9 +336,9 @@ def _of_port_settings(
         )
         return
     if not (settings.host_ips or settings.hide_client or settings.allow):
-        yield Problem(f"{place}.host_ips", "is empty, and nothing else is said of the port")
+        yield Problem(f"{place}.host_ips", "is empty, and the port has no other setting")
     if settings.hide_client and port.publish_mode == "host":
-        text = "is for ports of mode ingress; of others clients are seen"
+        text = "applies only to ports in mode ingress"
         yield Problem(f"{place}.hide_client", text, "limit")
     for name, addresses in (("host_ips", settings.host_ips), ("allow_at", settings.allow_at)):
         if len(addresses) > MAX_PORT_ADDRESSES:
@@ -394,7 +394,7 @@ def _of_network_settings(place: str, settings: NetworkExtensions) -> Iterator[Pr
     for number, address in enumerate(settings.link_local_ips):
         yield from _of_address(f"{place}.link_local_ips[{number}]", address, (4, 6))
     if settings.mac_address and not is_mac_address(settings.mac_address):
-        text = f"{settings.mac_address!r} is no MAC address"
+        text = f"{settings.mac_address!r} is not a MAC address"
         yield Problem(f"{place}.mac_address", text, "limit")
 
 
@@ -480,4 +480,4 @@ def _of_step(place: str, step: PreStartStep, template: TaskSpec) -> Iterator[Pro
 def _of_variables(place: str, environment: Mapping[str, str]) -> Iterator[Problem]:
     for name in environment:
         if not name or "=" in name:
-            yield Problem(f"{place}.environment", f"{name!r} is no name of a variable")
+            yield Problem(f"{place}.environment", f"{name!r} is not a valid variable name")

@@ -43,7 +43,9 @@ def project_problems(settings: ContainerExtensions, container: ContainerSpec) ->
         if file.archive not in archives or not file.archive.startswith(TARGETS):
             yield Problem(f"{place}.archive", f"{shown(file.archive)} {lacks}")
         if not file.target.startswith("/") or target == "/":
-            yield Problem(f"{place}.target", f"{shown(file.target)} is no absolute path below /")
+            yield Problem(
+                f"{place}.target", f"{shown(file.target)} is not an absolute path below /"
+            )
         elif target in targets:
             yield Problem(f"{place}.target", f"{shown(file.target)} has another mount: remove one")
         targets.add(target)
@@ -102,16 +104,16 @@ def _of_mount(spec: ServiceSpec, mount: Mount) -> Iterator[tuple[str, str]]:
         yield "", f'is not of the form {{"copies": 1, "every_s": 900}}: {str(error)[:100]}'
     tasks = spec.total_completions if spec.is_job else spec.replicas
     if not mount.source or ".Node." in mount.source or ".Task.ID" in mount.source:
-        yield "", "only a volume with a lasting name gets backups: give it one"
+        yield "", "only a volume with a fixed name gets backups: give it one"
     elif ".Task.Slot" in mount.source and (spec.is_job or schedule_of(spec.labels)):
         yield (
             "",
-            "the tasks of a job have no lasting slot: run one task, and give the volume a name",
+            "the tasks of a job have no fixed slot: run one task, and give the volume a name",
         )
     elif labels.get(VOLUME_LABEL) == SCRATCH:
         yield "", "a scratch volume has no data to keep: leave out scratch or backups"
     elif driver is not None and not is_own(driver.name, driver.options):
-        yield "", "the volume has its own driver or device: back up the data where that keeps it"
+        yield "", "the volume has its own driver or device: back up the underlying storage"
     elif not is_shared(mount) and (
         spec.is_global or (tasks > 1 and ".Task.Slot" not in mount.source)
     ):

@@ -362,4 +362,4 @@ def test_each_remedy_works_after_a_restore_on_a_surviving_worker(
     follow("stack service update --force shop_migrate")
     follow("stack backup offsite resume")
     assert sorted(one["Hostname"] for one in cluster.rows("node", "ls")) == ["h2", "h3"]
-    assert "backup knew" not in stack("cluster doctor")
+    assert "backup recorded" not in stack("cluster doctor")

@@ -107,11 +107,11 @@ def test_a_node_out_of_reach_stops_only_what_asks_for_it_and_its_volumes_are_set
     lab.link(LOST, "down")
     cluster.wait_for_node(LOST, "down")
     run("pair", "echo later >> /left/log", LOST)
-    wait_for("the offer", lambda: "`stack backup restore far_left` takes it" in reason("pair"))
+    wait_for("the offer", lambda: "`stack backup restore far_left` restores it" in reason("pair"))
     assert f"old, on h{SPARE}" in cluster.stack("status", "far", code=None).stdout
 
     said = cluster.stack("backup", "restore", "far_left").stdout
-    assert f"If h{LOST} is only out of reach, the service may still run" in said
+    assert f"If h{LOST} is only unreachable, the service may still run" in said
     cluster.stack("volume", "recover", "far_rows")  # the older spelling
     [kept] = lab.host(SPARE).directory.glob("data/stackyard-copies/far_left/*/files/log")
     for name in ("pair", "dumped", "auto"):
@@ -154,8 +154,8 @@ def test_a_node_out_of_reach_stops_only_what_asks_for_it_and_its_volumes_are_set
 
     existing, future = refusal(aside), refusal("far_eu_right-aside-20990101-000000")
     cluster.stack("token", "rm", "eu")
-    assert "it is of stack far;" in existing
-    assert "it is of stack far;" in future, "a service could wait for it on the node"
+    assert "it belongs to stack far;" in existing
+    assert "it belongs to stack far;" in future, "a service could wait for it on the node"
     assert "far_eu_web" not in cluster.service_names()
 
 

@@ -92,7 +92,7 @@ def test_a_deployment_warns_before_it_empties_an_anonymous_volume(cluster: Clust
     assert "so each update and restart starts it" in deploy(cluster, edition("1"))
     [before] = cluster.wait_running("shop_db", 1)
     cluster.enter(before, "touch", "/data/file")
-    warning = "a volume without a name at /data, so this update starts it with an empty one"
+    warning = "an anonymous volume at /data, so this update starts it with an empty one"
     assert warning not in deploy(cluster, edition("1"))
     assert warning in deploy(cluster, edition("2"), "--dry-run", code=10)
     assert warning in deploy(cluster, edition("2"))

@@ -106,7 +106,7 @@ async def test_a_directory_comes_back_from_another_host_as_it_was(
         [saved] = await restic.snapshots()
         await restic.fetch(saved, back)
         (forged := tmp_path / "forged").mkdir()
-        with pytest.raises(FailedPrecondition, match="is no dump"):
+        with pytest.raises(FailedPrecondition, match="invalid dump"):
             await restic.fetch(replace(saved, is_dump=True), forged)
         assert await restic.read(saved.id, "more") == b"text"
         unknown = replace(there, credentials={**given, "SSH_KNOWN_HOSTS": "none"})

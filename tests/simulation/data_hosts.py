@@ -383,7 +383,7 @@ class Host:
         name = step.volume
         self._check_unused(name)
         if self._content(name) and step.is_move:
-            raise FailedPrecondition(f"volume {name} got other data here meanwhile")
+            raise FailedPrecondition(f"volume {name} was replaced here meanwhile")
         if step.is_move:
             self._ledger.moved(name, source, self.name)
         else:

@@ -213,7 +213,7 @@ def test_a_run_that_never_ends_stays_on_record_and_is_reported() -> None:
     model = Model(own(image="server"))
     model.run_for(60 * 30)
     assert model.outcomes == ["running"] + ["skipped"] * (KEPT_RUNS - 1)
-    assert "the run before had not ended" in model.findings
+    assert "the previous run had not ended" in model.findings
     with pytest.raises(FailedPrecondition, match="is running already"):
         model.request(lambda tx: run_now(tx, "job"))
 
@@ -308,7 +308,11 @@ def test_a_task_that_swarm_cronjob_has_started_runs_to_its_end() -> None:
     ("service", "features", "why"),
     [
         (labelled("server", replicas=1), None, "like a server"),
-        (labelled("server", {"schedule": "?"}, replicas=1, restart=ONCE), None, "is no schedule"),
+        (
+            labelled("server", {"schedule": "?"}, replicas=1, restart=ONCE),
+            None,
+            "is not a valid schedule",
+        ),
         (labelled("server", replicas=1, restart=ONCE), (), "has an older release"),
     ],
 )

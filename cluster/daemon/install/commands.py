@@ -37,7 +37,7 @@ def install(*, reset: bool, options: tuple[str, ...]) -> None:
 
 @click.command("uninstall")
 @click.option("--purge", is_flag=True, help="Delete the state of the node too.")
-@click.option("--force", is_flag=True, help="Even if the node is in a cluster.")
+@click.option("--force", is_flag=True, help="Uninstall even if in a cluster.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask before the state is deleted.")
 def uninstall(*, purge: bool, force: bool, yes: bool) -> None:
     """Stop both services, and remove what `stackd install` has written.

@@ -75,7 +75,7 @@ class Installation:
             names = " ".join(map(str, paths))
             raise FailedPrecondition(
                 f"{names}: not written by 'stackd install', or changed since: remove it, and pass"
-                " the options in it to 'stackd install'; other settings belong into 'systemctl edit"
+                " the options in it to 'stackd install'; other settings belong in 'systemctl edit"
                 " stackd'"
             )
         is_member = state_dir.load() is not None
@@ -109,7 +109,9 @@ class Installation:
             asyncio.run(services.wait_for_daemon(config.socket))
         click.echo(f"stackd {version} is running")
         if not is_member:
-            click.echo("Next: 'sudo stack cluster init', or 'sudo stack cluster join' as it prints")
+            click.echo(
+                "Next: 'sudo stack cluster init', or on further nodes 'sudo stack cluster join'"
+            )
 
     def check_membership(self, *, force: bool) -> None:
         """Refuse to uninstall a node that is in a cluster.
@@ -151,7 +153,7 @@ class Installation:
         for path in removed:
             click.echo(f"removed {path}")
         for path in kept:
-            click.echo(f"warning: {path} was changed since and stays: remove it", err=True)
+            click.echo(f"warning: {path} was modified, so it is kept: remove it", err=True)
         if is_member:
             click.echo(_REMAINING)
         if not purge and state.root.exists():
@@ -182,7 +184,7 @@ def _print_commands(programs: Path, settings: Settings) -> None:
     network = [str(programs / "stack-netd"), *command_arguments(network_settings(settings))]
     daemon = [str(programs / "stackd"), *command_arguments(settings)]
     click.echo(
-        "This host has no systemd. Let its init system run, as root and again when they end:\n"
-        f"  {shlex.join(network)}    # before the Docker Engine\n"
-        f"  {shlex.join(daemon)}    # after it"
+        "This host has no systemd. Let its init system run these as root, and restart them on"
+        f" exit:\n  {shlex.join(network)}    # before the Docker Engine\n  {shlex.join(daemon)}   "
+        " # after it"
     )

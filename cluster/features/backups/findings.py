@@ -46,7 +46,7 @@ def backup_findings(
             is_safe = bool(one.sets) and now - one.sets[0].taken_at <= one.max_age_ns
             remedy = "; ".join(filter(None, (one.home.backup_error, delay_of(one.name)))) or (
                 "wait until its node is ready and a backup has arrived; for a large volume raise"
-                " every, or `stack backup rate`"
+                " x-stack.every, or `stack backup rate`"
             )
             source = state.node(one.home.node_id)
             if source and (found := len(targets(state, one.group, source))) < one.group.backups:
@@ -63,7 +63,7 @@ def backup_findings(
             text = f"volume {one.name} gets backups, but not {rest[0]}, which is needed with it"
             if any(member.policy.failover_after_s for member in one.group.members.values()):
                 text += "; there is no automatic failover without it"
-            remedy = "give that backups or scratch in x-stack"
+            remedy = "set x-stack.backups or x-stack.scratch there"
             yield finding("warning", "volumes", one.home, text, remedy)
         relayed |= {s.node.id: s.node for s in one.sets if s.backups[0].is_relayed}
     for node in relayed.values():
@@ -76,7 +76,9 @@ def backup_findings(
             is_bad = now - there.saved.at > there.max_age_ns and there.reason != PAUSED
             delay = delay_of(there.name, is_offsite=True)
             reason = "; ".join(filter(None, (there.reason, delay)))
-            reason = (delay or "wait for it, or raise every") if there.reason == LATE else reason
+            reason = (
+                (delay or "wait for it, or raise x-stack.every") if there.reason == LATE else reason
+            )
             text, remedy = f"{what} {there.trouble}", reason or "wait until it has arrived"
             yield finding("error" if is_bad else "warning", "volumes", None, text, remedy, what)
     yield from _stale_findings(state, now)
@@ -102,11 +104,11 @@ def _stale_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
             )
         ):
             remedy = f"if nobody needs it: stack backup rm --stale {name}"
-        why = "the volume has other data since"
+        why = "the volume's data was replaced"
         why = why if name in backed_up else "no service asks for backups"
         for node, backup in {node.id: (node, backup) for node, backup in found}.values():
             text = (
-                f"a backup of volume {name} is kept, but not renewed, as {why};"
+                f"a backup of volume {name} is kept, but not updated, as {why};"
                 f" it is {age_of(backup.taken_at, now).text} old"
             )
             yield finding("warning", "volumes", node, text, remedy)
@@ -137,7 +139,7 @@ def volume_findings(state: ClusterState) -> Iterator[Finding]:
             continue
         load = f"volume load {name} -i FILE --node NODE"
         way = f"backup restore {name}" if backup_sets(state, [name]) else load
-        remedy = f"stack {way}, or begin empty: stack volume use {name} NODE"
+        remedy = f"stack {way}, or start empty: stack volume use {name} NODE"
         yield finding("error", "volumes", home, text, remedy)
 
 
@@ -148,12 +150,10 @@ def _left_findings(state: ClusterState) -> Iterator[Finding]:
             name = volume.name
             if (name, node.id) in left:
                 text = f"volume {name} was recovered on another node, and is not set aside here yet"
-                remedy = "stop the containers that have it there, or see the leader's log"
+                remedy = "stop the containers that use it there, or see the leader's log"
                 yield finding("warning", "volumes", node, text, remedy)
             elif former := volume.labels.get(ASIDE_LABEL):
-                text = (
-                    f"volume {name} was set aside: it has what {former} had here after its backup"
-                )
+                text = f"volume {name} was set aside: it has data of {former} newer than its backup"
                 remedy = f"save what you need of it, then: stack volume rm {name}"
                 yield finding("warning", "volumes", node, text, remedy)
 

@@ -58,7 +58,7 @@ def run_now(tx: Transaction, text: str) -> int:
     name = service.spec.name
     if service.timetable is None:
         why = why_not_followed(tx.state, service.spec) or (
-            f"it has no schedule in force: 'stack service update --force {name}' starts it anew"
+            f"it has no active schedule: 'stack service update --force {name}' reactivates it"
         )
         raise FailedPrecondition(f"service {name} cannot be run: {why}")
     if service.timetable.is_running:
@@ -78,9 +78,9 @@ def why_not_followed(state: ClusterState, spec: ServiceSpec) -> str:
     if not schedule.is_own and has_swarm_cronjob(state, spec):
         return "its schedule is left to swarm-cronjob, which runs in the cluster"
     if problem := label_problem(spec):
-        return f"its schedule is not followed: {problem}"
+        return f"its schedule is ignored: {problem}"
     try:
         use_format(Transaction(state, Timestamp(0)), FORMAT, "schedules")
     except ClusterError as error:
-        return f"its schedule is not followed: {error}"
+        return f"its schedule is ignored: {error}"
     return "" if tasks_of_run(spec) else "its schedule is paused while it has 0 replicas"

@@ -20,7 +20,7 @@ def service_members(service: Service) -> dict[str, Any]:
         return {}
     if table is None:
         problem = label_problem(service.spec)
-        note = f"not followed by the cluster: {problem}" if problem else "left to swarm-cronjob"
+        note = f"ignored by the cluster: {problem}" if problem else "left to swarm-cronjob"
         return {"Schedule": {"Expression": schedule.text, "Note": note}}
     followed = {
         "Expression": schedule.text,

@@ -27,8 +27,8 @@ def _of_service(state: ClusterState, service: Service) -> tuple[Severity, str, s
             return None
         if why := why_not_followed(state, service.spec):
             return "warning", why, ""
-        text = "its schedule is from before the upgrade, and no service swarm-cronjob follows it"
-        return "warning", text, f"let the cluster follow it: stack service update {name}"
+        text = "its schedule is from before the upgrade, and no service swarm-cronjob runs it"
+        return "warning", text, f"let the cluster run it: stack service update {name}"
     if table.problem:
         return "error", f"the leader cannot follow its schedule: {table.problem}", ""
     if (run := table.trouble) is None:

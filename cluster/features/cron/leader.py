@@ -141,7 +141,7 @@ def _handle_due(
 ) -> Service:
     due_at = _timetable(service).next_at
     if due_at <= now - CATCH_UP_NS:
-        reason = f"no manager led from then until {time_text(now)}, or the clock was set"
+        reason = f"there was no leader from then until {time_text(now)}, or the clock was set"
         service = _with(service, Run(due_at=due_at, outcome="missed", ended_at=now, reason=reason))
         due_at = next_time(_timetable(service).schedule, Timestamp(now - CATCH_UP_NS))
         if due_at > now:
@@ -158,7 +158,7 @@ def _handle_due(
         waiting = (task.status.error for task in tasks if task.is_active and task.status.error)
         detail = next(waiting, "") or " and ".join(unmet_dependencies(state, as_job(service)))
         detail = f"waiting: {detail}" if detail else _failed_attempt(service, tasks)
-        reason = _short(f"the run before had not ended{detail and f': {detail}'}")
+        reason = _short(f"the previous run had not ended{detail and f': {detail}'}")
         return _with(service, Run(due_at=due_at, outcome="skipped", ended_at=now, reason=reason))
     if table.is_running:
         service = _ended(service, "failed", now, "it was stopped for the next run")

@@ -57,7 +57,7 @@ def unfinished_on(state: ClusterState, name: str) -> list[Node] | None:
         there = node.shown_name
         if home is not None and node.id in home.former_nodes:
             raise FailedPrecondition(
-                f"{there} has an old copy of volume {name}: take it with `stack volume use {name}"
+                f"{there} has an old copy of volume {name}: use it with `stack volume use {name}"
                 f" {there}`, or remove it with `stack volume rm --node {there} {name}`"
             )
         if FIRST_FILL_LABEL not in volume.labels:
@@ -122,7 +122,7 @@ def begin_first_fill(tx: Transaction, name: str, node: Node, transfer_id: str) -
     """
     home = homes_of(tx.state).get(name)
     if unfinished_on(tx.state, name) is None:
-        raise Unavailable(f"volume {name} was made meanwhile", RUN_AGAIN)
+        raise Unavailable(f"volume {name} was created meanwhile", RUN_AGAIN)
     if home is not None and home.hold is None:
         forget_home(tx, name, home.node_id)
     hold_volume(tx, name, node, VolumeHold(id=transfer_id, reason=BEING_FILLED))

@@ -67,7 +67,7 @@ def use_path(tx: Transaction, name: str, node: Node, stack: str | None = None) -
     known = {path for _, _, path in needs} | set(map(path_of, path_homes(state)))
     paths = {one for one in known if overlap(one.name, name) and stack in (None, one.stack)}
     if not paths:
-        raise NotFound(f"path {name} keeps no service on a node", "see `stack volume ls`")
+        raise NotFound(f"path {name} does not pin any service to a node", "see `stack volume ls`")
     paths = _of_meant_stacks(state, name, paths)
     while more := {one for one in known - paths if any(map(one.overlaps, paths))}:
         paths |= more

@@ -81,7 +81,7 @@ def source_of(state: ClusterState, name: str, now: Timestamp) -> Node:
     if _has_other_driver(state, name):
         raise FailedPrecondition(
             f"volume {name} has a driver or device of its own, so its data is not on one node and"
-            " its tasks run anywhere: copy the data where that keeps it"
+            " its tasks run anywhere: copy the data in the underlying storage"
         )
     if name not in homes_of(state) and len(places.nodes_in_use(name)) > 1:
         raise FailedPrecondition(
@@ -196,7 +196,7 @@ def why_held(state: ClusterState, names: Sequence[str], target: Node) -> str:
     for name in names:
         if (node := _unmade_on(state, name)) is not None and node.id != target.id:
             return (
-                f"volume {name} is to be made on {node.shown_name}: if it may begin empty, run"
+                f"volume {name} is to be created on {node.shown_name}: if it may start empty, run"
                 f" `stack volume use {name} {quote(target.shown_name)}` first"
             )
     return ""
@@ -251,7 +251,7 @@ def check_mirror(node: Node, source: Measures, otherwise: str) -> None:
         raise FailedPrecondition(
             f"a mirror of {', '.join(source.sizes)} needs {format_size(needed_bytes)} on"
             f" {node.shown_name}, whose disk has room for {format_size(source.room_bytes)}",
-            f"free some, or use --no-mirror, with which {otherwise}",
+            f"free disk space, or use --no-mirror, with which {otherwise}",
         )
 
 
@@ -387,6 +387,6 @@ def _other_data(state: ClusterState, node: Node, name: str) -> str:
     if not node.has_volume(name):
         return ""
     return (
-        f"it has a volume {name} with data of its own, which may be nowhere else: choose another"
-        f" node, or give that data up with `stack volume rm --node {quote(node.shown_name)} {name}`"
+        f"it has a volume {name} with data of its own, which may be the only copy: choose another"
+        f" node, or delete that data with `stack volume rm --node {quote(node.shown_name)} {name}`"
     )

@@ -55,7 +55,7 @@ def test_the_next_leader_brings_back_certificates_and_data(group: ManagerGroup) 
     with healed(group):
         group.lab.poweroff(lost)
         group.asked = group.leader([host for host in HOSTS if host != lost])
-        wait_for("the offer", lambda: "lost_data` takes it" in group.tasks("lost_web")[-1].error)
+        wait_for("the offer", lambda: "lost_data` restores it" in group.tasks("lost_web")[-1].error)
         group.stack("backup", "restore", "lost_data")
         wait_for("the service", lambda: served("first.test").startswith("web / "), limit_s=180)
         assert served("first.test").partition("Subject:")[2] == before

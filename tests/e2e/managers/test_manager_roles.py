@@ -255,7 +255,7 @@ def test_a_cluster_can_be_recovered_after_the_loss_of_its_quorum(group: ManagerG
         wait_for(
             "the node to say what it was",
             lambda host=host: (
-                f"h{host} was a manager until the cluster began anew"
+                f"h{host} was a manager until the cluster was recreated"
                 in group.stack("node", "ls", host=saved).stderr
             ),
         )

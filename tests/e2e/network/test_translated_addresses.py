@@ -90,7 +90,7 @@ def test_nodes_reach_each_other_through_address_translation(apart: Cluster) -> N
     init = ("swarm", "init", "--advertise-addr", PUBLIC[1])
     said = apart.docker(*init, code=1).stderr
     assert f"{PUBLIC[1]} is not an address of this machine (it has: {apart.address(1)}, " in said
-    assert "say so with --data-path-addr" in said
+    assert "also set --data-path-addr" in said
     said = apart.docker(*init, "--data-path-addr", PUBLIC[1]).stdout
     assert f"{PUBLIC[1]}:2377" in said
     [warning] = apart.swarm_state(1)["Warnings"]

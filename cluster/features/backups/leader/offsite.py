@@ -364,7 +364,7 @@ class OffsiteBackups:
             )
             await self._carry_out(node, fetch)
             if is_awaited and tuple(chosen) not in rules.awaited(self._store.view()):
-                raise FailedPrecondition(f"volume {name} has got other data meanwhile")
+                raise FailedPrecondition(f"volume {name} was replaced meanwhile")
 
         def end(tx: Transaction) -> None:
             leave_behind(tx, tuple(chosen), node)
@@ -400,7 +400,7 @@ def _printable(text: str) -> str:
 def _begin_restore(tx: Transaction, names: Sequence[str]) -> Node:
     """Choose a node, and record that what a failure leaves there is not the volumes' data."""
     if tuple(names) not in rules.awaited(tx.state):
-        raise FailedPrecondition(f"volume {names[0]} has got other data meanwhile")
+        raise FailedPrecondition(f"volume {names[0]} was replaced meanwhile")
     node = _node_for(tx.state, names)
     expect_data(tx, names, node)
     return node
@@ -418,7 +418,7 @@ def _node_for(state: ClusterState, names: Sequence[str]) -> Node:
         if words := [name_for_commands(state, node) for node in having if node.id not in tried]:
             take = " or ".join(f"`stack volume use {name} {word}`" for word in words[:3])
             raise FailedPrecondition(
-                f"volume {name} is on {', '.join(words[:3])}, where it may be newer: take it with"
+                f"volume {name} is on {', '.join(words[:3])}, where it may be newer: use it with"
                 f" {take}, or overwrite it with `stack backup restore --offsite {' '.join(names)}"
                 f" --node {words[0]}`"
             )

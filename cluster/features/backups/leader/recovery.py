@@ -206,14 +206,18 @@ def _consequences(state: ClusterState, chosen: BackupSet, now: Timestamp) -> lis
     name, there = chosen.names[0], chosen.node.shown_name
     age, home = lost_volumes.age_of(chosen.taken_at, now).text, homes_of(state).get(name)
     at = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(chosen.taken_at // SECOND_NS))
-    said = [f"The backup on {there} is of {at}, {age} old. What was written since is not in it."]
+    said = [
+        f"The backup on {there} dates from {at}, {age} old. What was written since is not in it."
+    ]
     if home is not None and (old := state.node(home.node_id)) and old.status.state == "down":
         said.append(
-            f"If {old.shown_name} is only out of reach, the service may still run and write there"
+            f"If {old.shown_name} is only unreachable, the service may still run and write there"
             " until the node is back. Then it is stopped, and the volume is set aside, not merged."
         )
     if reason := why_not_on(state, chosen.node, chosen.names):
-        said.append(f"The service cannot start on {there}, as {reason}: move the volume on.")
+        said.append(
+            f"The service cannot start on {there}, as {reason}: move the volume to another node."
+        )
     backed_up, places = desired_backups(state), VolumePlaces(state, now)
     group = storage_map(state).group_of(Storage("volume", name))
     said += [
@@ -223,8 +227,8 @@ def _consequences(state: ClusterState, chosen: BackupSet, now: Timestamp) -> lis
         if one.kind == "path" and not is_on_network(state, chosen.node.id, one)
     ]
     return said + [
-        f"Volume {other} has no backups, and the service waits for it: load it, or begin empty with"
-        f" `stack volume use {other} {there}`."
+        f"Volume {other} has no backups, and the service waits for it: load it, or start empty"
+        f" with `stack volume use {other} {there}`."
         for other in group.volumes
         if other not in (name, *backed_up) and places.nodes_with_data(other) - {chosen.node.id}
     ]

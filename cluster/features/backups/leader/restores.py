@@ -138,7 +138,11 @@ def plan_restore(
     ]
     others = storage_map(state).group_of(Storage("volume", name)).volumes
     rest = (one for one in others if one not in chosen.names)
-    return chosen, home, said + [f"Volume {one} has no backup of then, and stays." for one in rest]
+    return (
+        chosen,
+        home,
+        said + [f"Volume {one} has no backup from that time, and is unchanged." for one in rest],
+    )
 
 
 def _obstacle(backups: groups.BackupSet, home: Node) -> str:

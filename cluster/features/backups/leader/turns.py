@@ -40,10 +40,10 @@ class Turns:
         runs = self.offsite_runs if is_offsite else self.runs
         transfers = self.uploads if is_offsite else self.transfers
         if wait := runs.wait_of(name):
-            return f"{wait}: check the dump commands of those volumes, or raise their every"
+            return f"{wait}: check the dump commands of those volumes, or raise x-stack.every"
         if wait := transfers.wait_of(name):
             rate = "" if is_offsite else ", or `stack backup rate`"
-            return f"{wait}: raise every of those volumes{rate}"
+            return f"{wait}: raise x-stack.every of those volumes{rate}"
         group = group_of(self._store.view(), name)
         dumps = [n for n, one in group.members.items() if one.policy.dump] if group else []
         if dumps and runs.has_turn(name) and not transfers.has_turn(name):

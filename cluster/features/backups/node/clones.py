@@ -27,7 +27,7 @@ async def clone_tree(source: Path, target: Path) -> None:
         if needed > room:
             raise FailedPrecondition(
                 f"a clone of the backup needs {format_size(needed)}, and the disk has room for"
-                f" {format_size(room)}: free some"
+                f" {format_size(room)}: free disk space"
             )
     with open(os.memfd_create("messages"), "rb") as errors:  # noqa: PTH123, ASYNC230 - in memory
         async with ChildProcess((*_CP, str(source), str(target)), errors, env=ENVIRONMENT) as cp:

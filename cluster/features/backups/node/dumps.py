@@ -36,7 +36,7 @@ def check_dump(directory: Path) -> None:
     """
     file = directory / DUMP_FILE
     if list(directory.iterdir()) != [file] or not stat.S_ISREG(file.lstat().st_mode):
-        raise FailedPrecondition("this is no dump, as it is not one plain file: check its node")
+        raise FailedPrecondition("invalid dump, expected a single regular file: check its node")
 
 
 def stage_dump(staged: Path, service: str) -> None:
@@ -70,7 +70,9 @@ async def prepare_restore(engine: Engine, task: Task) -> None:
             )
         if (directory / _BEGUN).exists():
             if await engine.list_containers({"volume": [name], "status": ["running", "paused"]}):
-                raise Unavailable(f"waiting: a container has volume {name}, which is to be emptied")
+                raise Unavailable(
+                    f"waiting: a container uses volume {name}, which is to be emptied"
+                )
             await files.in_thread(_undo, root, directory)
 
 
@@ -88,7 +90,7 @@ async def restore(engine: Engine, task: Task, container_id: str) -> HookResult:
     commands = {name: policy.restore for name, policy in policies_of(task)}
     async for name, root, directory in _waiting(engine, task):
         if (directory / _BEGUN).exists():
-            raise FailedPrecondition("it was interrupted, and the next task begins anew")
+            raise FailedPrecondition("it was interrupted, and the next task starts over")
         (directory / _BEGUN).touch()
         await files.in_thread(files.write_out, directory)
         with (directory / DUMP_FILE).open("rb") as dump:

@@ -44,7 +44,7 @@ async def take_backup(directories: BackupDirectories, step: RestoreBackup, stage
         await clone_tree(directory / FILES, staged)
         if names := await in_thread(damaged_files, staged, directory / CHECKSUMS):
             if not await in_thread(damaged_files, directory / FILES, directory / CHECKSUMS):
-                raise FailedPrecondition(f"{names[0]!r} is not cloned as it is: check the disk")
+                raise FailedPrecondition(f"{names[0]!r} differs from its clone: check the disk")
             with contextlib.suppress(OSError):
                 await directories.write(replace(kept[0], is_damaged=True))
             damaged = name_some((repr(name[:200]) for name in names), 1)

@@ -276,5 +276,5 @@ class BackupSteps:
 def _check_room(what: str, needed_bytes: int, directory: Path) -> None:
     if needed_bytes > room_at(directory):
         raise FailedPrecondition(
-            f"{what} needs {format_size(needed_bytes)}, and the disk has no room: free some"
+            f"{what} needs {format_size(needed_bytes)}, and the disk has no room: free disk space"
         )

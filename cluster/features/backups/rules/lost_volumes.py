@@ -139,7 +139,7 @@ def stops_after_s(state: ClusterState, name: str) -> int:
         *[f"{node.shown_name} is drained"] * (node.spec.availability == "drain"),
         *_left_behind(state, name, group, node),
         *(f"{t.name} was started without failover_after" for t in live if not limits_of(t)),
-        *(f"container {writer} is no task and may write on" for writer in writers),
+        *(f"container {writer} is not a task and may still write" for writer in writers),
         *[f"{node.shown_name} has an older stackd"] * (not node.supports(FEATURE)),
         *[f"it is not known what runs on {node.shown_name}"] * (not any(map(limits_of, users))),
         *(f"{t.name} was stopped before its node went down" for t in _stopped(users) if not live),
@@ -167,23 +167,23 @@ def offer_for(state: ClusterState, name: str, now: Timestamp) -> Offer | None:
             return None
         age, command = age_of(saved.at, now), f"stack backup restore --offsite {name} --node NODE"
         return Offer(
-            f"the newest backup is {age.text} old, off-site: `{command}` takes it", age.until
+            f"the newest backup is {age.text} old, off-site: `{command}` restores it", age.until
         )
     newest = min(sets, key=lambda one: (-one.taken_at, bool(_obstacle(state, one))))
     age, obstacle = age_of(newest.taken_at, now), _obstacle(state, newest)
     text = f"the newest backup is {age.text} old, on {newest.node.shown_name}"
     if obstacle:
         return Offer(f"{text}, {obstacle}: see `stack backup restore {name}`", age.until)
-    text += f": `stack backup restore {name}` takes it"
+    text += f": `stack backup restore {name}` restores it"
     try:
         if (limit_s := stops_after_s(state, name)) and (
             error := homes_of(state)[name].failover_error
         ):
-            text += f"; the cluster has tried, and tries again: {error}"
+            text += f"; automatic failover failed, and is retried: {error}"
         elif limit_s:
-            text += f", as does the cluster once the node has been down for over {limit_s}s"
+            text += f", which happens automatically once the node has been down for over {limit_s}s"
     except FailedPrecondition as reason:
-        text += f"; the cluster does not, as {reason}"
+        text += f"; there is no automatic failover, as {reason}"
     return Offer(text, age.until)
 
 

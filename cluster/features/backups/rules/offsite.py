@@ -107,7 +107,8 @@ def check_destination(destination: Destination, keep: Mapping[str, int]) -> None
         )
     if len(password) < SHORTEST_PASSWORD or password != password.strip():
         raise InvalidArgument(
-            f"the password needs at least {SHORTEST_PASSWORD} characters, and no space at its ends"
+            f"the password needs at least {SHORTEST_PASSWORD} characters, and no leading or"
+            " trailing space"
         )
     needed = {"s3": _OF_S3, "sftp": _OF_SFTP}.get(url.partition(":")[0], ())
     further = ("AWS_DEFAULT_REGION", "CA_CERT") if needed == _OF_S3 else ()
@@ -333,6 +334,6 @@ def choose(
         if all(one.at in times for times in by_time.values()):
             return {**{name: times[one.at] for name, times in by_time.items()}, first: one}
     raise NotFound(
-        f"the destination has no such moment of {', '.join(found)} together: take them one by one,"
-        " with `stack backup restore --offsite`"
+        f"the destination has no matching snapshot of {', '.join(found)} together: restore them"
+        " one by one, with `stack backup restore --offsite`"
     )

@@ -156,7 +156,7 @@ def shrink_warning(state: ClusterState, group: Group, name: str) -> tuple[str, s
     command = f"stack backup restore {name} --id {large.id[:ID_CHARACTERS]}"
     return (
         f"has shrunk from {format_size(large.size_bytes)} to {format_size(size_bytes)}",
-        f"if that is a loss, go back to {time_text(large.taken_at)}: `{command}`",
+        f"if data was lost, restore {time_text(large.taken_at)}: `{command}`",
     )
 
 

@@ -55,11 +55,11 @@ RENEWAL_OVERDUE: Final = 0.1
 
 FIREWALLS: Final = {
     "open": (
-        "forwards packets from its neighbours, also to unpublished ports of containers",
+        "forwards packets from its local network, also to unpublished ports of containers",
         "iptables -P FORWARD DROP; on a router, net.ipv4.ip_forward=1 in /etc/sysctl.d",
     ),
     "missing": (
-        "forwards packets from its neighbours, as its engine has no iptables rules",
+        "forwards packets from its local network, as its engine has no iptables rules",
         "drop them with your own firewall, then set net.ipv4.ip_forward=1 in /etc/sysctl.d",
     ),
     "closed": (
@@ -260,7 +260,7 @@ def _absence(
         host = "; its host responds"
         remedy = (
             "start stackd there ('journalctl -u stackd' says why it stopped); if it runs, "
-            "'docker -H unix:///run/stackyard/stackd.sock info' there says what keeps it away"
+            "'docker -H unix:///run/stackyard/stackd.sock info' there says why it cannot connect"
         )
         is_locking = state.cluster and state.cluster.spec.encryption_config.auto_lock_managers
         if node.manager_status is not None and is_locking:
@@ -371,7 +371,7 @@ def _of_pairs(
         name = other.shown_name
         family, other_family = family_of(node.status.addr), family_of(other.status.addr)
         if family != other_family:
-            text = f"uses {family} and {name} {other_family}: their networks are apart"
+            text = f"uses {family} and {name} {other_family}: their tasks cannot communicate"
             remedy = f"{ONE_FAMILY}: start stackd on one of them with another --advertise-addr"
             yield finding("error", "data port", node, text, remedy)
         elif not (reach.has_small or back.has_small):

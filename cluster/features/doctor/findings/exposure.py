@@ -58,7 +58,7 @@ def firewall_findings(
         opening = _OPENING.get(firewall, "open {} in the firewall").format(port)
         text = f"port {port} of {name} is open to everybody over {over}, although {firewall}"
         text += f" closes it{also and f'; also on {also}'}"
-        remedy = f"close it with 'x-allow: cluster' at the port; if it is for all: {opening}"
+        remedy = f"close it with 'x-allow: cluster' at the port; if it should be public: {opening}"
         yield finding("warning", "firewall", first, text, remedy)
 
 

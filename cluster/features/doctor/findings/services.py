@@ -69,7 +69,7 @@ def service_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
         if facts.stopped:
             remedy = f"stack service rollback {facts.name}"
             if stack := stack_of(service.spec.labels):  # its previous spec may have failed too
-                remedy = f"go back as 'stack status {stack}' says"
+                remedy = f"roll back as 'stack status {stack}' says"
             yield _finding(state, facts, "warning", facts.stopped, remedy, facts.culprits)
         elif facts.loops and not (facts.hopeless or facts.unplaced):
             yield _finding(state, facts, "warning", RESTART_LOOP, RESTART_LOOP_REMEDY, ())

@@ -220,7 +220,7 @@ class VolumeControl:
     def leading(self) -> TaskGroup:
         """Return the group in which jobs run, or raise `NotLeader`."""
         if self._group is None:
-            raise NotLeader("this manager does not lead")
+            raise NotLeader("this manager is not the leader")
         return self._group
 
 

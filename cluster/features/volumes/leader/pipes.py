@@ -83,7 +83,9 @@ async def _directly(requests: NodeRequests, source: End, target: End, count: Pac
             async def grant() -> None:
                 async for asked in sender.chunks():
                     if not asked[:9].isdigit():
-                        raise FailedPrecondition(f"node {sender.node_name} responds wrongly")
+                        raise FailedPrecondition(
+                            f"node {sender.node_name} sent an invalid response"
+                        )
                     await count(min(int(asked[:9]), _MOST_ASKED_BYTES))
                     await sender.send(LINKED)
                 await has_all.wait()
@@ -129,7 +131,7 @@ async def pass_on(data: AsyncIterator[bytes], send: Write, idle_timeout_s: float
         Unavailable: one end did not continue for `idle_timeout_s`.
     """
     size, loop = 0, asyncio.get_running_loop()
-    late = "the other end of the transfer does not continue"
+    late = "the other end of the transfer has stalled"
     async with unavailable_after(idle_timeout_s, late) as limit:
         async for chunk in data:
             await send(chunk)

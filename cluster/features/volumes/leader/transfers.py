@@ -142,7 +142,7 @@ class VolumeTransfers:
             if is_stopped:
                 self._check_hold(names, node)
             if is_mirrored:
-                otherwise = f"the containers are {options.when} until all is read"
+                otherwise = f"the containers are {options.when} until all data is read"
                 rules.check_mirror(node, await self.measure(node, names), otherwise)
                 for name in names:
                     mirror = steps.KeepMirror(volume=name, transfer_id=transfer_id)
@@ -158,7 +158,7 @@ class VolumeTransfers:
                 if is_stopped:
                     await stack.enter_async_context(held)
                 elif options.pause_s:
-                    report("paused until all is read")
+                    report("paused until all data is read")
                 send = archives(pause_s=options.pause_s, is_final=is_stopped)
             async with self._requests.open(node, send) as request:
                 await pass_on(request.chunks(), write, CLIENT_TIMEOUT_S)
@@ -285,7 +285,7 @@ class VolumeTransfers:
                 if names not in known:
                     known[names] = await measure(node, names)
                 if is_mirrored:
-                    rules.check_mirror(node, known[names], "services stop until all is read")
+                    rules.check_mirror(node, known[names], "services stop until all data is read")
                 needed_bytes += sum(known[names].sizes.values())
             try:
                 refusal = rules.lack_of_room(needed_bytes, await measure(move.target, move.names))

@@ -117,7 +117,7 @@ def _in_own_namespace(make: Callable[[], int]) -> contextlib.AbstractContextMana
     def work() -> int:
         if _libc.unshare(_CLONE_NEWNS):
             why = os.strerror(ctypes.get_errno())
-            raise FailedPrecondition(f"stackd may not mount, and so not touch volumes: {why}")
+            raise FailedPrecondition(f"stackd needs permission to mount to access volumes: {why}")
         _mount(None, Path("/"), _MS_REC | _MS_SLAVE)  # the host does not see what follows
         return make()
 

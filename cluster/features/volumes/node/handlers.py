@@ -49,5 +49,6 @@ async def watch_room(directory: Path, volume: str) -> None:
     """Raise `FailedPrecondition` when the disk of a directory is down to its reserve."""
     disk = await wait_full(await in_thread(measure, [str(directory)]), slack_bytes=0)
     raise FailedPrecondition(
-        f"the disk has no room for volume {volume} ({disk}): free some, or take another node"
+        f"the disk has no room for volume {volume} ({disk}): free disk space, or choose another"
+        " node"
     )

@@ -358,7 +358,8 @@ class _Update:
     def _check_room(self) -> None:
         if not files.room_at(self._directory):
             raise FailedPrecondition(
-                "the disk has no room for a mirror of the volume", "free some, or use --no-mirror"
+                "the disk has no room for a mirror of the volume",
+                "free disk space, or use --no-mirror",
             )
 
     def _set_attributes(self, name: bytes, status: os.stat_result) -> None:

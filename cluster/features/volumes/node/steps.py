@@ -385,7 +385,7 @@ class VolumeSteps:
                 exchange(root, staged)
             elif not _is_empty(root):
                 raise FailedPrecondition(
-                    f"volume {step.volume} got other data here meanwhile",
+                    f"volume {step.volume} was replaced here meanwhile",
                     f"{RUN_AGAIN} to replace it",
                 )
             else:

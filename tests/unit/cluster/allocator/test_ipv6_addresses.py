@@ -149,7 +149,7 @@ def test_a_named_address_that_no_task_gets_is_a_warning() -> None:
     several = named("fd00::50", replicas=2)
     assert several.spec.task_template.extensions is None
     (warning,) = unused_addresses(make_state(FRONT), several.spec)
-    assert warning.endswith("not given to tasks: 2 replicas cannot share it")
+    assert warning.endswith("not assigned to tasks: 2 replicas cannot share it")
     (warning,) = unused_addresses(make_state(OF_THE_FIRST_RELEASE), named("fd00::50").spec)
     assert warning.endswith("network front has no IPv6")
 
@@ -168,8 +168,8 @@ def test_a_node_cannot_report_the_address_of_another_container() -> None:
     ("where", "features", "address", "said"),
     [
         (FRONT, ("ipv6",), "fd00::1", "is taken"),
-        (FRONT, ("ipv6",), "fd01::9", "want an IPv6 address of network front, fd00::/120"),
-        (FRONT, (), "", "stackd on a does not know"),
+        (FRONT, ("ipv6",), "fd01::9", "expected an IPv6 address in network front, fd00::/120"),
+        (FRONT, (), "", "stackd on a does not support"),
         (OF_THE_FIRST_RELEASE, ("ipv6",), "fd00::9", "network front has no IPv6"),
     ],
 )
@@ -188,7 +188,7 @@ def test_older_nodes_get_no_task_and_older_managers_no_network_with_ipv6() -> No
     assert pipeline.accepts(NodeLoad(node("a", "ipv6")))
     assert "stackd is too old for IPv6 on 1 node" in pipeline.explain([NodeLoad(node("a"))])
     check_managers(make_state(node("a", "ipv6", role="manager"), node("b")), FRONT.spec)
-    with pytest.raises(FailedPrecondition, match="manager a does not know IPv6"):
+    with pytest.raises(FailedPrecondition, match="manager a does not support IPv6"):
         check_managers(make_state(node("a", role="manager")), FRONT.spec)
 
 

@@ -160,7 +160,7 @@ def test_a_fixed_address_of_another_service_is_an_error() -> None:
 @pytest.mark.parametrize(
     ("address", "error"),
     [
-        ("10.9.9.9", "address 10.9.9.9 for task db.1: want an IPv4 address of network front"),
+        ("10.9.9.9", "address 10.9.9.9 for task db.1: expected an IPv4 address in network front"),
         ("10.0.1.1", "address 10.0.1.1 of network front is taken"),  # by the gateway
     ],
 )

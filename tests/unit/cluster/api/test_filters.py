@@ -72,5 +72,5 @@ def test_an_invalid_flag_is_rejected() -> None:
 def test_the_number_of_values_is_limited() -> None:
     names = [str(number) for number in range(5000)]
     assert Filters.parse(json.dumps({"name": names}), ("name",)).one_starts("name", "4999x")
-    with pytest.raises(InvalidArgument, match="name: 5001 values, the most is 5000"):
+    with pytest.raises(InvalidArgument, match="name: 5001 values, the limit is 5000"):
         Filters.parse(json.dumps({"name": [*names, "x"]}), ("name",))

@@ -100,7 +100,7 @@ def test_a_service_cannot_join_the_ingress_network_by_name() -> None:
     _create(store, NetworkSpec(name="ingress", ingress=True))
     networks = (NetworkAttachmentConfig(target="ingress"),)
     wanted = spec("web", task_template=replace(spec("web").task_template, networks=networks))
-    with pytest.raises(InvalidArgument, match="ingress is the network of published ports"):
+    with pytest.raises(InvalidArgument, match="ingress is the ingress network"):
         store.commit(lambda tx: create_service(tx, wanted, counting_ids()))
 
 

@@ -126,7 +126,7 @@ def test_the_label_takes_no_template_past_its_checks() -> None:
     ("settings", "text"),
     [
         ({"project_files": (replace(SITE, archive="/x"),)}, r"\[0\].archive: .* not the target"),
-        ({"project_files": (replace(SITE, target="www"),)}, "is no absolute path"),
+        ({"project_files": (replace(SITE, target="www"),)}, "is not an absolute path"),
         ({"project_files": (replace(SITE, target="/data/"),)}, "has another mount"),
         ({"project_files": (SITE, SITE)}, r"\[1\].target: .* has another mount"),
         ({"volume_fills": (VolumeFill(volume="other_data", path="data"),)}, "is not mounted"),

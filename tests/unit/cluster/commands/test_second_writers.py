@@ -106,7 +106,7 @@ def test_two_writers_that_run_already_can_be_updated() -> None:
     shop = Shop()
     shop.files(mounting("db", volume()), mounting("pg", volume()))
     said = shop.files(mounting("pg", volume(), image="i:2"))
-    assert "db and pg both write to volume data, but the files do not name db" in said
+    assert "db and pg both write to volume data, but the compose files lack db" in said
 
 
 def test_two_global_services_get_a_warning() -> None:

@@ -197,7 +197,7 @@ def test_unused_secrets_and_configs_can_be_removed() -> None:
                     ),
                 )
             },
-            r"Secrets\[0\].File.UID: 'root' is not a number",
+            r"Secrets\[0\].File.UID: 'root' is not a numeric",
         ),
         (
             {

@@ -171,7 +171,7 @@ def test_an_endpoint_is_stored_with_default_mode_and_protocol() -> None:
             {"container": {"device_requests": [{"count": -2, "driver": "x"}]}},
             "device_requests[0].count: -2 is below -1",
         ),
-        ({"container": {"mac_address": "02:42"}}, "mac_address: '02:42' is no MAC address"),
+        ({"container": {"mac_address": "02:42"}}, "mac_address: '02:42' is not a MAC address"),
         ({"container": {"cpuset": "0-"}}, "cpuset: '0-' is not like '0-2,4'"),
         ({"container": {"cpu_shares": -1}}, "cpu_shares: -1 is below 0"),
         ({"container": {"cpu_quota": -2}}, "cpu_quota: -2 is below -1"),
@@ -197,15 +197,15 @@ def test_an_endpoint_is_stored_with_default_mode_and_protocol() -> None:
         ({"ports": [{"target": 80, "published": 8080, "host_ips": []}]}, "host_ips: is empty"),
         (
             {"ports": [{"target": 80, "published": 8080, "hide_client": True}]},
-            "ports[0].hide_client: is for ports of mode ingress",
+            "ports[0].hide_client: applies only to ports in mode ingress",
         ),
         ({"ports": [{**GUARDED, "host_ips": []}]}, 'host_ips: must be ["127.0.0.1"] beside allow'),
         ({"ports": [{**GUARDED, "allow": [], "allow_at": ["::"]}]}, "allow_at: is for a port with"),
         ({"ports": [{**GUARDED, "allow_at": ["::1%; flush ruleset"]}]}, "has a zone"),
-        ({"ports": [GUARDED, {**GUARDED, "allow": []}]}, "another member describes the same port"),
+        ({"ports": [GUARDED, {**GUARDED, "allow": []}]}, "another item describes the same port"),
         ({"networks": {"n": {"ipv4_address": "::1"}}}, "n.ipv4_address: '::1' is no IPv4 address"),
         ({"networks": {"n": {"ipv6_address": "x"}}}, "n.ipv6_address: 'x' is no IPv6 address"),
-        ({"networks": {"n": {"mac_address": "x"}}}, "n.mac_address: 'x' is no MAC address"),
+        ({"networks": {"n": {"mac_address": "x"}}}, "n.mac_address: 'x' is not a MAC address"),
         ({"depends_on": {"web": {}}}, "depends_on.web: a service cannot depend on itself"),
     ],
 )
@@ -233,7 +233,7 @@ def test_invalid_values_are_rejected_with_their_place(document: Any, problem: st
             r"pre_start\[0\]: TaskTemplate\.Resources\.Limits\.MemoryBytes: invalid memory value 1",
         ),
         ({"pre_start": [{"container": {"cpu_shares": -1}}]}, r"container\.cpu_shares: -1 is below"),
-        ({"pre_start": [{"environment": {"A=B": "1"}}]}, r"environment: 'A=B' is no name"),
+        ({"pre_start": [{"environment": {"A=B": "1"}}]}, r"environment: 'A=B' is not a valid"),
         ({"post_start": [{"command": []}]}, r"post_start\[0\]\.command: names no program"),
         ({"pre_stop": [{"user": "a"}]}, r"missing required field `command`"),
     ],
@@ -250,13 +250,13 @@ def test_hooks_need_managers_that_support_them() -> None:
     assert service.spec.task_template.extensions is not None
     assert len(service.spec.task_template.extensions.pre_start) == 1
     older = make_node("h1", role="manager", features=())
-    with pytest.raises(FailedPrecondition, match="manager h1 does not know pre_start"):
+    with pytest.raises(FailedPrecondition, match="manager h1 does not support pre_start"):
         create(MemoryStore(older), wanted)
 
 
 def test_the_length_of_a_service_is_limited() -> None:
     texts = {f"a{number}": 100_000 * "b" for number in range(15)}
-    with pytest.raises(InvalidArgument, match=r"settings have 1500\d+ bytes, the most is 1500000"):
+    with pytest.raises(InvalidArgument, match=r"settings have 1500\d+ bytes, the limit is 1500000"):
         create(MemoryStore(), spec(labels=texts))
     del texts["a0"]
     create(MemoryStore(), spec(labels=texts))
@@ -267,7 +267,7 @@ def test_nodes_that_do_not_know_allowed_sources_are_named() -> None:
     worker = replace(make_node("old"), role="worker")
     _, (warning,) = create(MemoryStore(worker), wanted)
     assert "ports with x-allow answer only on 127.0.0.1 of old" in warning
-    with pytest.raises(FailedPrecondition, match="manager old does not know x-allow"):
+    with pytest.raises(FailedPrecondition, match="manager old does not support x-allow"):
         create(MemoryStore(replace(worker, role="manager")), wanted)
 
 

@@ -48,7 +48,7 @@ def _port(**members: Any) -> dict[str, Any]:
         ({"Mode": {"Replicated": {"Replicas": -1}}}, "Mode.Replicated.Replicas: -1 is below 0"),
         (
             {"Mode": {"Replicated": {"Replicas": 100_001}}},
-            "Mode.Replicated.Replicas: 100001 is above 100000, the most of a service",
+            "Mode.Replicated.Replicas: 100001 is above 100000, the limit for a service",
         ),
         ({"Container": {"Image": ""}}, "image reference must be provided"),
         ({"Container": {"Image": "Bad Image"}}, '"Bad Image" is not a valid repository/tag'),
@@ -80,8 +80,8 @@ def _port(**members: Any) -> dict[str, Any]:
         ({"UpdateConfig": {"Delay": -1}}, "UpdateConfig.Delay: -1 is below 0"),
         ({"RollbackConfig": {"MaxFailureRatio": 1.5}}, "1.5 is not between 0 and 1"),
         ({"EndpointSpec": {"Mode": "x"}}, "EndpointSpec.Mode: 'x' is neither vip nor dnsrr"),
-        ({"EndpointSpec": _port(TargetPort=0)}, "Ports[0].TargetPort: 0 is no port number"),
-        ({"EndpointSpec": _port(PublishedPort=70000)}, "PublishedPort: 70000 is no port number"),
+        ({"EndpointSpec": _port(TargetPort=0)}, "Ports[0].TargetPort: 0 is not a port number"),
+        ({"EndpointSpec": _port(PublishedPort=70000)}, "PublishedPort: 70000 is not a port number"),
         (
             {"EndpointSpec": {"Ports": _port(PublishedPort=80)["Ports"] * 2}},
             "Ports[1].PublishedPort: duplicate published ports provided: 80/tcp",
@@ -107,7 +107,7 @@ def test_an_invalid_member_is_named(members: dict[str, Any], message: str) -> No
         ),
         (
             {"EndpointSpec": _ports({"PublishMode": "host"}, {"PublishedPort": 81})},
-            "Ports[0].PublishedPort: a port in mode host beside one in mode ingress must be named",
+            "Ports[0].PublishedPort: a port in mode host needs a published port if another is in mode ingress",
         ),
         ({"Container": {"Mounts": [{"Type": "cluster", "Target": "/a"}]}}, "cluster volumes"),
     ],
@@ -220,7 +220,10 @@ def test_problems_are_reported_in_a_fixed_order(start: int) -> None:
         ({"StopSignal": "SIGFOO"}, "StopSignal: invalid signal: 'SIGFOO'; give a name, such as"),
         ({"StopSignal": "0"}, "StopSignal: invalid signal: '0'"),
         ({"StopSignal": "9" * 5000}, "StopSignal: invalid signal: '999"),
-        ({"Privileges": {"Seccomp": {"Mode": "x"}}}, "Privileges.Seccomp.Mode: 'x' is none of def"),
+        (
+            {"Privileges": {"Seccomp": {"Mode": "x"}}},
+            "Privileges.Seccomp.Mode: 'x' is not one of def",
+        ),
         (
             {"Privileges": {"Seccomp": {"Mode": "custom", "Profile": "é"}}},
             "Privileges.Seccomp.Profile: is not base64 of a JSON text",

@@ -63,7 +63,7 @@ def store() -> MemoryStore:
 def test_a_network_that_is_listed_twice_is_rejected(
     store: MemoryStore, targets: tuple[str, str]
 ) -> None:
-    with pytest.raises(InvalidArgument, match=r"Networks\[1\]\.Target: network .* is named before"):
+    with pytest.raises(InvalidArgument, match=r"Networks\[1\]\.Target: network .* is listed twice"):
         _create(store, _on_network(spec("web"), *targets))
 
 
@@ -91,7 +91,7 @@ def _is_only_newer(updated: Service, service: Service) -> bool:
     "targets", [("st_front", "host"), ("none", "st_front"), ("bridge", "host")]
 )
 def test_the_host_network_excludes_others(store: MemoryStore, targets: tuple[str, str]) -> None:
-    with pytest.raises(InvalidArgument, match="a container in this network is in no other one"):
+    with pytest.raises(InvalidArgument, match="this network cannot be combined with others"):
         _create(store, _on_network(spec("web"), *targets))
     _create(store, _on_network(spec("alone"), "host"))
 

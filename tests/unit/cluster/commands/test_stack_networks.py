@@ -71,7 +71,7 @@ def test_a_subnet_chosen_by_the_user_is_not_replaced() -> None:
     cluster = without_network(named("10.7.0.0/24"))
     other = NetworkSpec(name="other", driver="overlay", ipam=named("10.7.0.0/16"))
     cluster(create_network, other, NetworkId("other"))
-    message = "network shop_net cannot be made again: its subnet 10.7.0.0/24 overlaps that of "
+    message = "network shop_net cannot be recreated: its subnet 10.7.0.0/24 overlaps that of "
     with pytest.raises(FailedPrecondition, match=message + "network other: remove that network"):
         cluster.roll_back(1)
     cluster(remove_network, "other")

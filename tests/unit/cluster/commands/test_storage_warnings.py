@@ -70,7 +70,7 @@ def test_a_renamed_volume_starts_empty(new) -> None:
     shop.files(mounting("db", volume()))
     said = shop.files(new, prunes=True)
     assert f"service {new.name} starts with an empty volume" in said
-    assert "stays in volume data. To go on with that, set `name: data` at the volume" in said
+    assert "stays in volume data. To keep using it, set `name: data` at the volume" in said
 
 
 def test_a_path_of_the_project_in_place_of_a_volume_is_not_told_to_take_its_name() -> None:
@@ -123,7 +123,7 @@ def test_an_anonymous_volume_is_named_at_first_and_when_its_task_is_replaced() -
     shop.run("db")
     assert shop.files(mounting("db", ANONYMOUS, replicas=2)) == ""
     said = shop.files(mounting("db", ANONYMOUS, image="i:2"))
-    assert "a volume without a name at /data, so this update starts it with an empty one" in said
+    assert "an anonymous volume at /data, so this update starts it with an empty one" in said
     assert "is not copied" in shop.files(mounting("db", volume("rows")))
 
 

@@ -236,9 +236,13 @@ def test_a_token_cannot_mount_a_volume_that_may_belong_to_another_stack(cluster:
         template = replace(plain.task_template, container_spec=replace(container, mounts=mounts))
         return replace(plain, task_template=template)
 
-    cluster.refused("it is of stack shop_x", *cluster.update("shop_web", mounting("shop_x_data")))
+    cluster.refused(
+        "it belongs to stack shop_x", *cluster.update("shop_web", mounting("shop_x_data"))
+    )
     cluster(remove_service, "shop_x_web")  # its volumes stay
-    cluster.refused("it is of stack shop_x", *cluster.update("shop_web", mounting("shop_x_data")))
+    cluster.refused(
+        "it belongs to stack shop_x", *cluster.update("shop_web", mounting("shop_x_data"))
+    )
     cluster.as_token(*cluster.update("shop_web", mounting("shop_y_data")))
     cluster.refused("--allow volumes", *cluster.update("shop_web", mounting("data")))
 
@@ -270,7 +274,9 @@ def test_the_longest_matching_stack_name_owns_a_volume_unless_another_stack_uses
         return replace(plain, task_template=template)
 
     def refused(volume: str) -> None:
-        text = f"volume {volume} to service other_x_db: it is of stack other; choose another name"
+        text = (
+            f"volume {volume} to service other_x_db: it belongs to stack other; choose another name"
+        )
         cluster.refused(text, create_service, mounting("other_x", volume), cluster.new_id, by=token)
 
     made = NodeVolume(name="other_x_old", labels=labels("other"))
@@ -305,7 +311,7 @@ def test_a_step_cannot_use_objects_of_other_stacks(cluster: Cluster) -> None:
 
     cluster.refused(
         "may not give volume shop_eu_data to pre_start step 1 of service shop_web: "
-        "it is of stack shop_eu",
+        "it belongs to stack shop_eu",
         *cluster.update("shop_web", mounting("shop_eu_data")),
     )
     cluster.as_token(*cluster.update("shop_web", mounting("shop_data")))
@@ -347,7 +353,7 @@ def test_a_volume_mounted_only_by_a_step_belongs_to_its_stack(cluster: Cluster) 
     container = replace(template.container_spec, mounts=mounts)
     wanted = replace(plain, task_template=replace(template, container_spec=container))
     token = replace(TOKEN, stacks=("shop_eu",))
-    cluster.refused("is of stack shop;", create_service, wanted, cluster.new_id, by=token)
+    cluster.refused("belongs to stack shop;", create_service, wanted, cluster.new_id, by=token)
 
 
 def test_a_dependency_does_not_reveal_services_of_other_stacks(cluster: Cluster) -> None:
@@ -358,7 +364,7 @@ def test_a_dependency_does_not_reveal_services_of_other_stacks(cluster: Cluster)
 
     for name in ("other_web", "other_none", "plain", "none", "shop_eu_web", "shop_eu_none"):
         message = (
-            f"may not let service shop_web depend on service {name}: it is not of a stack of the"
+            f"may not let service shop_web depend on service {name}: it is outside the token's"
         )
         cluster.refused(message, *cluster.update("shop_web", depending(name)))
     cluster(create_service, service("shop_db"), cluster.new_id)

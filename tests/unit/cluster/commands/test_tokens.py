@@ -127,7 +127,7 @@ def test_a_removed_token_is_refused(cluster: Cluster) -> None:
         ("ci", {"stacks": ()}, "at least one stack"),
         ("ci", {"stacks": ("",)}, "Stacks: ''"),
         ("ci", {"stacks": ("a[b]",)}, r"Stacks: 'a\[b\]'"),
-        ("ci", {"allowed": ("everything",)}, "Allow: 'everything' is none of privileged"),
+        ("ci", {"allowed": ("everything",)}, "Allow: 'everything' is not one of privileged"),
         ("ci", {"until": seconds(999)}, "has passed already"),
     ],
 )

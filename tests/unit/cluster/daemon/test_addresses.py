@@ -78,5 +78,5 @@ def test_ipv6_addresses_are_advertised_in_one_spelling_unless_they_are_link_loca
     assert resolve_advertise_addr("[2001:DB8:0::1]:99", "::", is_certain=True) == "2001:db8::1"
     assert resolve_advertise_addr("::ffff:127.0.0.1", "::") == "127.0.0.1"
     for wrong in ("fe80::1", "2001:db8::1%eth0"):
-        with pytest.raises(InvalidArgument, match="counts on one link only"):
+        with pytest.raises(InvalidArgument, match="is link-local"):
             resolve_advertise_addr(wrong, "::", is_certain=True)

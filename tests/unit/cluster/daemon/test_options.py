@@ -35,11 +35,11 @@ def test_options_become_the_configuration_of_the_daemon() -> None:
 def test_invalid_options_are_rejected() -> None:
     with pytest.raises(click.UsageError, match="No such option"):
         parse_settings(["--hots", "x"])
-    with pytest.raises(click.UsageError, match="without an address"):
+    with pytest.raises(click.UsageError, match="required by the TLS"):
         config_of({"--accept-tokens": ()})
 
 
 def test_options_before_a_subcommand_are_rejected() -> None:
     result = CliRunner().invoke(stackd, ["--log-level", "debug", "install"])
     assert result.exit_code == 2
-    assert "--log-level: write options behind 'install'" in result.output
+    assert "--log-level: put options after 'install'" in result.output

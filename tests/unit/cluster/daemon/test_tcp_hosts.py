@@ -43,12 +43,12 @@ def test_endpoints_have_default_ports(tmp_path: Path) -> None:
         (("tcp://10.0.0.1:2376",), False, False, "--host: needs --tlscacert, --tlscert, --tlskey"),
         (("tcp://10.0.0.1:2375",), False, True, "--insecure-tcp: 10.0.0.1 can be reached"),
         (("tcp://0.0.0.0:2375",), False, True, "--insecure-tcp: 0.0.0.0 can be reached"),
-        (("tcp://127.0.0.1",), True, True, "--insecure-tcp: serves without TLS"),
+        (("tcp://127.0.0.1",), True, True, "--insecure-tcp: cannot be combined"),
         (("unix:///x",), True, False, "--host: 'unix:///x' is not tcp://"),
         (("tcp://example.org:1",), True, False, "--host: 'tcp://example.org:1' is not tcp://"),
         (("tcp://[::1",), True, False, "--host: 'tcp://[::1' is not tcp://"),
         (("tcp://127.0.0.1:x",), True, False, "--host: 'tcp://127.0.0.1:x' is not tcp://"),
-        ((), True, False, "--host: without an address"),
+        ((), True, False, "--host: required by the TLS"),
     ],
 )
 def test_invalid_addresses_are_rejected(

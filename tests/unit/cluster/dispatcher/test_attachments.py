@@ -84,7 +84,7 @@ def test_an_attachment_has_its_own_address() -> None:
     with pytest.raises(FailedPrecondition, match=r"10\.0\.1\.5 of network yard is taken"):
         manager.attach("yard", "10.0.1.5")
     for wrong in ("10.0.2.5", "box"):
-        with pytest.raises(InvalidArgument, match="want an IPv4 address of network yard"):
+        with pytest.raises(InvalidArgument, match="expected an IPv4 address in network yard"):
             manager.attach("yard", wrong)
 
 

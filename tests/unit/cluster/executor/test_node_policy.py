@@ -158,5 +158,5 @@ def test_settings_that_are_not_known_to_be_harmless_are_forbidden(
 def test_forbidden_settings_are_separated_by_commas_and_validated() -> None:
     assert parse_forbidden("privileged, host-binds,") == {"privileged", "host-binds"}
     assert parse_forbidden("") == frozenset()
-    with pytest.raises(InvalidArgument, match="'privilege' is none of privileged, host-binds"):
+    with pytest.raises(InvalidArgument, match="'privilege' is not one of privileged, host-binds"):
         parse_forbidden("privilege")

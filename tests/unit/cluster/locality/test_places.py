@@ -105,7 +105,7 @@ def test_a_task_goes_to_the_node_with_its_data() -> None:
         ({"state": "down", "since": 14 * 3600 + 120}, "is down since 14:02 UTC"),
         (
             {"availability": "drain"},
-            "is drained: `stack volume move data NODE` takes it to another node",
+            "is drained: `stack volume move data NODE` moves it to another node",
         ),
         ({"availability": "pause"}, "is paused"),
     ],

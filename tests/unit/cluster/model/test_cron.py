@@ -60,7 +60,7 @@ def test_a_time_in_every_hour_keeps_its_distance_when_clocks_go_back() -> None:
     ],
 )
 def test_an_invalid_schedule_has_a_reason(schedule: str) -> None:
-    assert "is no schedule: " in schedule_problem(schedule)
+    assert "is not a valid schedule: " in schedule_problem(schedule)
 
 
 @pytest.mark.parametrize(

@@ -321,10 +321,10 @@ async def test_out_of_sequence_keeps_its_kind() -> None:
 
 async def test_a_follower_names_the_leader() -> None:
     async def handler(caller, request):
-        raise NotLeader("this manager does not lead")
+        raise NotLeader("this manager is not the leader")
 
     async with serving([(methods.HEARTBEAT, handler)], leader="10.0.0.7:2377") as (_, addr):
-        with pytest.raises(LeaderRedirect, match="does not lead") as caught:
+        with pytest.raises(LeaderRedirect, match="is not the leader") as caught:
             await call_heartbeat(addr, credentials("w1", "worker"))
     assert caught.value.leader_addr == "10.0.0.7:2377"
 

@@ -82,11 +82,11 @@ def test_settings_without_effect_on_the_container_are_not_in_the_task() -> None:
         ),
         (
             {"container": {"ipc": "container:x"}},
-            f"{PLACE}.container.ipc: 'container:x' is none of none, private, shareable, host",
+            f"{PLACE}.container.ipc: 'container:x' is not one of none, private, shareable, host",
         ),
         (
             {"depends_on": {"db": {"condition": "healthy"}}},
-            f"{PLACE}.depends_on.db.condition: 'healthy' is none of service_started, service_healthy",
+            f"{PLACE}.depends_on.db.condition: 'healthy' is not one of service_started, service_healthy",
         ),
         (
             {"container": {"blkio": {"weight_device": [{"path": "/dev/sda"}]}}},

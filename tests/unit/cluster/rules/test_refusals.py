@@ -194,9 +194,9 @@ OF_THE_STATE = [
     *IN_USE,
     deploy("mode", "mode change is not allowed", "mode: global #!"),
     web("networks.default.ipv4_address", "the network's subnet", "networks:\n  default:\n    ipv4_address: 172.30.0.5 #!"),
-    web("networks.i", "the network of published ports", "networks:\n  i: #!\n--\nnetworks: {i: {external: true, name: ingress}}"),
+    web("networks.i", "is the ingress network", "networks:\n  i: #!\n--\nnetworks: {i: {external: true, name: ingress}}"),
     web("ports", "no port of 30000 to 32767 is free", "ports: #!\n- 1-2769"),
-    web("post_start", "does not know pre_start", "post_start: [{command: a}] #!"),
+    web("post_start", "does not support pre_start", "post_start: [{command: a}] #!"),
     Slip("networks.n", "belongs to no stack or another one", "networks: [n]\n--\nnetworks:\n  n: {name: other_inner} #!"),
     *(Slip(f"{kind}s.e", "declared external and does not exist", f"{kind}s: [e]\n{EXTERNAL.format(kind)}") for kind in ("network", "secret", "config")),
 ]
@@ -386,7 +386,7 @@ async def test_a_renamed_writer_needs_prune_also_in_a_plan(
         monkeypatch.setenv("STACK_TOKEN", await shop.token())
     old = "services:\n  db:\n    image: i\n    volumes: [data:/data]\nvolumes: {data: }\n"
     await shop(*DEPLOY, file=old)
-    refusal = ":4: services.pg.volumes: service shop_db, which the files do not name"
+    refusal = ":4: services.pg.volumes: service shop_db, which is not in the compose files"
     for command in (DEPLOY, DRY_RUN):
         assert refusal in await shop(*command, code=1, file=old.replace("db", "pg"))
     diff = ("diff", "--resolve-image", "never")
@@ -557,10 +557,10 @@ NOT_FROM_FILES = {
     "the client never sends such a request": (
         "is already present: remove it first", "malformed {kind} reference", "named_before(number, attachment.target).error",
         "both updates and removes", "its label says stack", "is not base64",
-        "write it as in a hosts file", "is none of {modes}", "NamedResourceSpec", "name must be provided", "only one service mode",
+        "write it as in a hosts file", "is not one of {modes}", "NamedResourceSpec", "name must be provided", "only one service mode",
         "'TaskTemplate.ContainerSpec', 'it is required'", "'Name', 'it is required'", "_of_networks: (yield Problem(f'{place}.Target'",
         "describes the same port", "is not of the form {{\"copies\"", "is for a port with allow", "has a zone", "_of_allowed: (yield Problem(f'{place}.host_ips'",
-        "nothing else is said of the port", "stack_problems: (yield (kind, number, Problem(place, text)))",
+        "the port has no other setting", "stack_problems: (yield (kind, number, Problem(place, text)))",
         "_of_archive:", "project_problems:",  # see test_project_archives.py
     ),
     "of a manager of an earlier release": ("_check_guards:",),

@@ -211,5 +211,5 @@ async def test_warnings_about_data_come_once_and_before_the_change(shop: Shop) -
     command = ["-H", shop.host, "deploy", "-d", "--resolve-image", "never", "--output", "json"]
     assert await asyncio.to_thread(run, [*command, "shop"]) == 0
     first, *rest = shop.capsys.readouterr().out.splitlines()
-    assert "has a volume without a name" in first
+    assert "has an anonymous volume" in first
     assert '"warning"' not in "".join(rest)

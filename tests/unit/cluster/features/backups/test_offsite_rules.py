@@ -151,7 +151,7 @@ def test_a_volume_of_a_slot_is_refused_for_a_job_whose_first_slot_no_backup_woul
     spec = replace(spec, task_template=replace(spec.task_template, container_spec=container))
     assert not list(backup_problems(spec))
     [problem] = backup_problems(replace(spec, labels={"swarm.cronjob.enable": "true"}))
-    assert "no lasting slot" in problem.text
+    assert "no fixed slot" in problem.text
 
 
 def test_only_a_user_lets_a_volume_of_the_same_name_stand_for_an_awaited_one() -> None:

@@ -144,7 +144,7 @@ def _without_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_a_waiting_task_names_the_newest_backup_and_its_age_stays_right() -> None:
     world = World()
     world.keep("c", age_s=900)
-    offer = "; the newest backup is 4 minutes old, on b: `stack backup restore data` takes it)"
+    offer = "; the newest backup is 4 minutes old, on b: `stack backup restore data` restores it)"
     assert world.reason.endswith(offer)
     assert world.schedule().wake_at == world.clock.now() + 50 * SECOND_NS
     world.clock.advance(3 * 3600)
@@ -265,12 +265,14 @@ async def test_the_time_that_the_old_task_was_started_with_counts() -> None:
         assert world.started
 
 
-@pytest.mark.parametrize("why", ["", "started without", "is no task", "older stackd", "not known"])
+@pytest.mark.parametrize(
+    "why", ["", "started without", "is not a task", "older stackd", "not known"]
+)
 async def test_no_failover_happens_unless_the_node_has_stopped_the_writers(why: str) -> None:
     world = World(failover_after_s=0 if why in ("", "started without") else 10)
     if why == "started without":
         world.store.put(database("data", failover_after_s=10, version=2))
-    elif why == "is no task":
+    elif why == "is not a task":
         world.change("a", volumes=(NodeVolume(name="data", writers=("backup",)),))
     elif why == "older stackd":
         world.change("a", description=make_node("a").description)
@@ -317,7 +319,7 @@ def test_ended_tasks_without_a_lease_do_not_show_that_the_node_has_stopped() -> 
     ended = replace(old.status, state=TaskState.SHUTDOWN)
     world.store.put(replace(old, status=ended, desired_state=TaskState.SHUTDOWN))
     world.store.put(database("data", failover_after_s=10, version=2))
-    assert "the cluster does not, as it is not known what runs on a" in world.reason
+    assert "there is no automatic failover, as it is not known what runs on a" in world.reason
 
 
 @pytest.mark.parametrize("age_s", [100, 7 * 86400])
@@ -333,7 +335,7 @@ async def test_a_backup_that_was_too_old_through_failures_is_left_to_the_user(ag
 
 
 async def assert_left_to_the_user(world: World, why: str) -> None:
-    assert f"the cluster does not, as {why}" in world.reason
+    assert f"there is no automatic failover, as {why}" in world.reason
     async with world.leading():
         await world.wait(10**6)
     assert not world.started

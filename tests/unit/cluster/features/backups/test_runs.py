@@ -165,7 +165,7 @@ async def test_the_backup_of_a_volume_that_was_made_anew_stays_beside_the_new_on
     assert lab.newest() == lab.present()
     assert digest(lab.files(node, old)) == before
     [finding] = lab.findings()
-    assert "a backup of volume data is kept, but not renewed, as the volume has other" in finding
+    assert "a backup of volume data is kept, but not updated, as the volume has other" in finding
     await lab.runs.remove("data", only_left=True)
     await lab.report()
     assert (lab.findings(), lab.newest()) == ([], lab.present())
@@ -376,7 +376,7 @@ async def test_only_one_plain_file_is_kept_as_a_dump(lab: Lab, kind: str) -> Non
     lab.store.put(make_task("t", lab.group.members["data"].service, node="a"))
     lab.a.steps.handle(plain(Dump, dump))
     error = await lab.back_up()
-    assert ("is not one plain file" in error, len(lab.backups())) == (
+    assert ("expected a single regular file" in error, len(lab.backups())) == (
         (False, 1) if kind == "plain" else (True, 0)
     )
 

@@ -216,7 +216,8 @@ async def test_a_backup_that_has_waited_goes_where_it_may_go_by_then(
     running = start(lab.run_now(SHOP))
     await until(lambda: lab.said)
     assert (
-        advice(lab, SHOP) == f"{lab.said[0]}: raise every of those volumes, or `stack backup rate`"
+        advice(lab, SHOP)
+        == f"{lab.said[0]}: raise x-stack.every of those volumes, or `stack backup rate`"
     )
     assert not lab.a.actions
     node = lab.store.view().node("b")

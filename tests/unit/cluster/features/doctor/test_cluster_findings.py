@@ -116,7 +116,7 @@ def test_nodes_of_different_address_families_are_named() -> None:
     moved = replace(A, status=replace(A.status, addr="2001:db8::1"))
     responses = {A.id: response(), B.id: response()}
     [finding] = findings(make_state(cluster_object(), moved, B), responses, NOW)
-    assert finding.text == "uses IPv6 and b IPv4: their networks are apart"
+    assert finding.text == "uses IPv6 and b IPv4: their tasks cannot communicate"
 
 
 def test_nodes_that_are_down_or_do_not_respond_are_errors() -> None:

@@ -134,7 +134,7 @@ async def test_no_volume_is_filled_that_exists_or_may_exist(lab: Lab) -> None:
 async def test_files_that_no_report_has_shown_are_not_replaced(lab: Lab, archive: bytes) -> None:
     lab.a.data(NAME).mkdir(parents=True)
     (lab.a.data(NAME) / "rows").write_text("written")
-    assert "got other data" in await send(lab, (await begin(lab))[0], archive)
+    assert "was replaced" in await send(lab, (await begin(lab))[0], archive)
     assert (lab.a.data(NAME) / "rows").read_text() == "written"
 
 

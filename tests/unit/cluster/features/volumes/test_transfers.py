@@ -175,7 +175,7 @@ async def test_data_written_at_the_target_during_a_move_is_not_overwritten(lab: 
     (lab.b.data().parent / f"{_STAGED}c").mkdir()
     (lab.b.data() / "new").touch()
     step = Place(volume="data", transfer_id="c", is_move=True)
-    with pytest.raises(FailedPrecondition, match="got other data here meanwhile"):
+    with pytest.raises(FailedPrecondition, match="was replaced here meanwhile"):
         await lab.requests.carry_out(lab.node("b"), step, timeout_s=10)
     assert (lab.b.data() / "new").exists()
 
@@ -372,7 +372,7 @@ async def test_a_transfer_is_aborted_when_its_client_stalls(
 ) -> None:
     monkeypatch.setattr(transfers, "CLIENT_TIMEOUT_S", 0.1)
     lab.a.engine.run("1")
-    with pytest.raises(Unavailable, match="the other end of the transfer does not continue"):
+    with pytest.raises(Unavailable, match="the other end of the transfer has stalled"):
         await lab.control.save(
             ("data",), SaveOptions(is_mirrored=False), lambda _: asyncio.sleep(60)
         )
@@ -380,7 +380,7 @@ async def test_a_transfer_is_aborted_when_its_client_stalls(
         while lab.a.engine.paused:
             await asyncio.sleep(0.01)
     job = await lab.finished(lab.control.load("data", lab.node("a")))
-    assert job.error == "the other end of the transfer does not continue"
+    assert job.error == "the other end of the transfer has stalled"
 
 
 async def test_the_hint_of_a_nodes_error_reaches_the_leader_apart_from_its_text(lab: Lab) -> None:
@@ -528,7 +528,7 @@ async def test_absurd_sizes_of_a_node_end_only_the_move(lab: Lab) -> None:
         return msgspec.Raw(b'{"sizes": {"data": 1%b}}' % (b"0" * 400))
 
     lab.a.steps.handle(streaming(Measure, measure))
-    assert "node a responds wrongly" in (await lab.move()).error
+    assert "node a sent an invalid response" in (await lab.move()).error
 
 
 async def test_backups_of_the_same_containers_pause_them_in_turn(lab: Lab) -> None:
