@@ -190,7 +190,7 @@ class Session:
         """Keep a session open until cancelled, or until `goodbye`."""
         failures = redirects = 0
         while not self._is_leaving:
-            addr = self._addr_now = self._choose_addr()
+            addr = self._addr_now = self._next_addr or next(iter(self._known_addrs()), "")
             began_s = self.clock.monotonic_s()
             error = await self._run_session(addr)
             if self._had_opened and self.clock.monotonic_s() - began_s >= self.times.stable_after_s:
@@ -344,10 +344,6 @@ class Session:
         self._failures[addr, str(error)] = count + 1
         if count % self.times.logged_failures == 0:
             log.warning("no session", manager=addr, error=str(error), before=count)
-
-    def _choose_addr(self) -> str:
-        known = self._known_addrs()
-        return self._next_addr or (known[0] if known else "")
 
     def _known_addrs(self) -> list[str]:
         learned = (manager.addr for manager in self.worker.managers)

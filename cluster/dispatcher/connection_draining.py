@@ -79,7 +79,8 @@ class ConnectionDraining:
     def _begin(self, tasks: Iterable[Task], state: ClusterState) -> None:
         began: dict[tuple[NetworkId, ...], list[Task]] = {}
         for task in tasks:
-            if task.networks and _is_stopping(task) and task.id not in self._known:
+            is_stopping = task.status.state is TaskState.RUNNING and not task.is_serving
+            if task.networks and is_stopping and task.id not in self._known:
                 self._known[task.id] = task.node_id
                 key = tuple(attachment.network_id for attachment in task.networks)
                 began.setdefault(key, []).append(task)
@@ -96,7 +97,3 @@ class ConnectionDraining:
                 yield from (node.id for node in state.nodes)
             else:
                 yield from self._nodes_in(network_id)
-
-
-def _is_stopping(task: Task) -> bool:
-    return task.status.state is TaskState.RUNNING and not task.is_serving

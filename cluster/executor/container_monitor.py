@@ -253,16 +253,14 @@ class ContainerMonitor:
         elif action == "destroy":
             self._mark_removed(task_id)
         elif action.startswith(_HEALTH_ACTION):
-            self._set_health(task_id, container, action.removeprefix(_HEALTH_ACTION))
+            health = action.removeprefix(_HEALTH_ACTION)
+            if container.phase != "ended" and health in {"healthy", "unhealthy", "starting"}:
+                self._put(task_id, replace(container, health=health))
 
     def _end(self, task_id: TaskId, container: ObservedContainer, exit_code: int) -> None:
         cause = OUT_OF_MEMORY if exit_code and task_id in self._out_of_memory else ""
         ended = replace(container, phase="ended", pid=0, exit_code=exit_code, cause=cause, ports=())
         self._put(task_id, ended)
-
-    def _set_health(self, task_id: TaskId, container: ObservedContainer, health: str) -> None:
-        if container.phase != "ended" and health in {"healthy", "unhealthy", "starting"}:
-            self._put(task_id, replace(container, health=health))
 
     def _mark_removed(self, task_id: TaskId) -> None:
         if (container := self._containers.get(task_id)) is not None:

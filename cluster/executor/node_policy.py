@@ -151,7 +151,8 @@ def _reaches(host: Json) -> Iterator[tuple[str, str]]:
     yield from (("host-binds", what) for mount in mounts if (what := _reach_of(mount)))
     for option in host.get("SecurityOpt", ()):
         if option.replace(":", "=", 1) not in _CONFINING:
-            yield "unconfined", f"the security option {_short(option)}"
+            shown = "seccomp=(own profile)" if "{" in option else option
+            yield "unconfined", f"the security option {shown}"
     if "MaskedPaths" in host or "ReadonlyPaths" in host:  # also empty ones: they mask nothing
         yield "unconfined", "the security option systempaths=unconfined"
     for name, (kind, own) in _NAMESPACES.items():
@@ -177,11 +178,6 @@ def _reach_of(mount: Json) -> str:
         if word and "=" not in word and word not in _MOUNT_WORDS:
             return f"the volume option {word} over {device}"
     return ""
-
-
-def _short(option: str) -> str:
-    """Return a security option without the profile that it may contain."""
-    return "seccomp=(own profile)" if "{" in option else option
 
 
 def _shown(value: Any) -> str:

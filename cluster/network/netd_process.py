@@ -13,7 +13,6 @@ import functools
 import os
 import random
 import socket
-from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Final, TypeVar
@@ -25,7 +24,7 @@ from cluster.errors import ClusterError, FatalStorageError, InvalidArgument, Una
 from cluster.log import log
 from cluster.model.diagnosis import DiagnosisOrder, NetworkDiagnosis
 from cluster.model.encryption import NodeKey
-from cluster.model.network_counters import NameCounts, NodeCounters
+from cluster.model.network_counters import NameCounts
 from cluster.model.network_view import NodeView
 from cluster.model.port_guard import ContainerGuards
 from cluster.network.engine_listing import (
@@ -161,7 +160,10 @@ class NetworkProcess:
                 return _json(status)
             case "GET", "/counters":
                 counters = await self._call(network.counters)
-                return _json(_with_names(counters, dns.counted))
+                named = (
+                    replace(n, names=dns.counted.get(n.id, NameCounts())) for n in counters.networks
+                )
+                return _json(replace(counters, networks=tuple(named)))
             case _:
                 known = "PUT /view, GET /settled, GET /view, GET /key, GET /status, GET /counters"
                 return _json({"message": f"unknown request: use {known} or POST /diagnosis"}, 404)
@@ -318,11 +320,6 @@ def notify_ready() -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as channel:
         channel.connect("\0" + address[1:] if address.startswith("@") else address)
         channel.send(b"READY=1")
-
-
-def _with_names(counters: NodeCounters, counted: Mapping[str, NameCounts]) -> NodeCounters:
-    networks = (replace(n, names=counted.get(n.id, NameCounts())) for n in counters.networks)
-    return replace(counters, networks=tuple(networks))
 
 
 def _decoded(request: Request, kind: type[T], what: str) -> T:

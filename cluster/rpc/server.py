@@ -287,7 +287,8 @@ class RpcServer:
         try:
             caller = self._caller_of(method, context)
         except (PermissionDenied, Unauthenticated) as error:
-            self._refusals.refused(_address_of(context), str(error))
+            address = context.peer().partition(_ADDRESS_MARK)[2]
+            self._refusals.refused(address, str(error))
             raise
         if self._unauthenticated:
             client = self._unauthenticated.pop(context.peer(), None)
@@ -380,11 +381,6 @@ async def _send_all(responses: AsyncGenerator[Any, None], context: Context) -> N
             except grpc.aio.BaseError:  # the call has ended
                 return
             del response
-
-
-def _address_of(context: Context) -> str:
-    """Return the address of the client, "" if its connection was not relayed."""
-    return context.peer().partition(_ADDRESS_MARK)[2]
 
 
 def _decoded(method: Method[Request, Any], body: bytes) -> Request:

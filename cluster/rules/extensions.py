@@ -53,7 +53,8 @@ def member_problems(tree: Any, kind: Any, place: str) -> Iterator[str]:
     The conversion of `tree` to `kind` reports other wrong types. Each problem begins with its
     place.
     """
-    kind = _without_none(kind)
+    if typing.get_origin(kind) in {typing.Union, types.UnionType}:
+        kind = next(part for part in typing.get_args(kind) if part is not types.NoneType)
     origin, arguments = typing.get_origin(kind), typing.get_args(kind)
     if isinstance(kind, type) and issubclass(kind, msgspec.Struct) and isinstance(tree, dict):
         known = {member.encode_name: member.type for member in members_of(kind)}
@@ -72,9 +73,3 @@ def member_problems(tree: Any, kind: Any, place: str) -> Iterator[str]:
     elif origin is Mapping and isinstance(tree, dict):
         for name, value in tree.items():
             yield from member_problems(value, arguments[1], f"{place}.{name}")
-
-
-def _without_none(kind: Any) -> Any:
-    if typing.get_origin(kind) in {typing.Union, types.UnionType}:
-        return next(part for part in typing.get_args(kind) if part is not types.NoneType)
-    return kind

@@ -97,7 +97,8 @@ def service_status(
         elif task.status.state == TaskState.FAILED and policy_of(task).condition == "none":
             wanted.add(task.place)
     # clients show the completed ones of a global job out of both numbers together
-    desired = _desired_tasks(service.spec, len(wanted - completed))
+    fixed = service.spec.max_concurrent if service.spec.is_job else service.spec.replicas
+    desired = len(wanted - completed) if service.spec.is_global else fixed
     return {
         # after scaling down, the surplus tasks run a little longer
         "RunningTasks": min(len(running), desired),
@@ -123,12 +124,6 @@ def _last_tasks(tasks: Iterable[Task]) -> Iterable[Task]:
     kept = (task for task in tasks if task.desired_state < TaskState.REMOVE)
     by_age = sorted(kept, key=lambda task: (task.meta.created_at, task.is_active))
     return {task.place: task for task in by_age}.values()
-
-
-def _desired_tasks(spec: ServiceSpec, wanted: int) -> int:
-    if spec.is_global:
-        return wanted
-    return spec.max_concurrent if spec.is_job else spec.replicas
 
 
 def service_spec_json(spec: ServiceSpec, *, insert_defaults: bool = False) -> dict[str, Any]:

@@ -13,7 +13,6 @@ from cluster.api.convert.cluster import cluster_json
 from cluster.api.convert.metrics import add_engine
 from cluster.api.error_response import json_response, message_response
 from cluster.api.event_stream import serve_events
-from cluster.api.local_node import LocalNodeInfo
 from cluster.api.passthrough import list_containers
 from cluster.api.request import ApiRequest
 from cluster.api.routing import Routes
@@ -55,7 +54,9 @@ _BUILDKIT_SINCE = ApiVersion(1, 42)
 @ROUTES.add("GET", "/_ping", owner="node", tokens="engine", dashboard="look", is_plain=True)
 async def ping(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Respond to a ping; the headers show the node's role."""
-    headers = {**_PING_HEADERS, "Swarm": _swarm_header(api.node.info())}
+    node = api.node.info()
+    role = "active/manager" if node.control_available else "active/worker"
+    headers = {**_PING_HEADERS, "Swarm": role if node.local_state == "active" else node.local_state}
     if min(request.version, await api.engine.newest_version() or NEWEST) >= _BUILDKIT_SINCE:
         headers["Builder-Version"] = "2"
     return web.Response(body=b"" if request.method == "HEAD" else b"OK", headers=headers)
@@ -128,12 +129,6 @@ def _summary(info: Mapping[str, Any]) -> dict[str, Any]:
     """Return what a client needs to deploy, and nothing about the node's configuration."""
     shown = {name: info[name] for name in _INFO_MEMBERS if name in info}
     return shown | {"Swarm": {name: info["Swarm"][name] for name in _SWARM_MEMBERS}}
-
-
-def _swarm_header(node: LocalNodeInfo) -> str:
-    if node.local_state != "active":
-        return node.local_state
-    return "active/manager" if node.control_available else "active/worker"
 
 
 def _swarm_part(api: RequestContext) -> dict[str, Any]:

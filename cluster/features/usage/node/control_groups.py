@@ -68,7 +68,8 @@ def group_directories(
         _, controllers, path = line.split(":", 2)
         for controller in controllers.split(","):
             if (mount := mounts.get(controller)) is not None:
-                own = _container_group(path, container_id)
+                before, its_id, after = path.partition(container_id)
+                own = before + its_id + after.partition("/")[0]
                 below = own.removeprefix(mount.top) if mount.top != "/" else own
                 found[controller] = f"{mount.directory}/{below.lstrip('/')}"
     return found
@@ -94,11 +95,6 @@ def read_file(path: str) -> bytes:
     """
     with io.FileIO(path) as file:
         return file.readall()
-
-
-def _container_group(path: str, container_id: str) -> str:
-    before, found, after = path.partition(container_id)
-    return before + found + after.partition("/")[0] if found else path
 
 
 def _read_version_1(directories: Mapping[str, str]) -> Counters:
