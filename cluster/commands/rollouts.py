@@ -37,12 +37,7 @@ from cluster.model.service import Service
 from cluster.model.stack import Rollout, Stack, stack_of
 from cluster.model.task import Task
 from cluster.model.units import SECOND_NS, Timestamp, after
-from cluster.orchestrator.rollout_outcome import (
-    Succeeded,
-    Undecided,
-    evaluate_rollout,
-    late_failure,
-)
+from cluster.orchestrator import rollout_outcome
 from cluster.store.audit_log import record
 from cluster.store.change import NOTHING, Change, Created, Deleted, Plan, Updated
 from cluster.store.state import ClusterState
@@ -100,7 +95,7 @@ class Rollouts:
         tx, stack = Transaction(state, now), state.stack_by_name(key)
         if stack and (held := stack.rollout) and held.state == "held" and held.former:
             for service in services_of_stack(state, key):
-                if failed := late_failure(state, service, held, now):
+                if failed := rollout_outcome.late_failure(state, service, held, now):
                     wake_at = _roll_back(tx, key, held, failed, new_id)
                     return _plan(tx.changes, wake_at)
         if (rollout := _pending(state, key)) is None:
@@ -125,13 +120,13 @@ def _pending(state: ClusterState, name: str) -> Rollout | None:
 
 def _judge(tx: Transaction, name: str, rollout: Rollout, new_id: NewId) -> Timestamp | None:
     goes_back = rollout.state == "going back"
-    match evaluate_rollout(tx.state, name, rollout, tx.now):
-        case Undecided() as undecided:
+    match rollout_outcome.evaluate_rollout(tx.state, name, rollout, tx.now):
+        case rollout_outcome.Undecided() as undecided:
             _store(tx, name, replace(rollout, steady_since=undecided.steady_since))
             return undecided.wake_at
-        case Succeeded() if goes_back:
+        case rollout_outcome.Succeeded() if goes_back:
             _store(tx, name, replace(rollout, state="back"))
-        case Succeeded():
+        case rollout_outcome.Succeeded():
             _complete(tx, name, replace(rollout, state="held", steady_since=tx.now), new_id)
         case Failure() as failed if goes_back:
             problem = f"{rollout.reason}; and revision {rollout.former} does not run either: "

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from cluster.errors import InvalidArgument
 from cluster.model.network_view import IngressView, NodeView
 from cluster.model.port_guard import PortGuard
-from cluster.network import namespaces
+from cluster.network import ingress_rules, namespaces
 from cluster.network.balancer_rules import without_table
 from cluster.network.conntrack import Connection, Conntrack, keep_half_closed
 from cluster.network.device_names import (
@@ -27,19 +27,6 @@ from cluster.network.device_names import (
 )
 from cluster.network.half_open_connections import HalfOpenConnections
 from cluster.network.host_firewall import USUAL_BRIDGES, HostFirewall, engine_bridges
-from cluster.network.ingress_rules import (
-    IngressRules,
-    PortRule,
-    beyond_share,
-    chain_name,
-    plan_ports,
-    plan_rules,
-    render_host,
-    render_ingress,
-    render_ingress6,
-    render_ingress_change,
-    render_uplink,
-)
 from cluster.network.netlink import Netlink
 from cluster.network.nftables import Nftables, RulesError
 from cluster.network.overlay import Overlay
@@ -81,7 +68,7 @@ class Ingress:
         if host.index(UPLINK_HOST) is None and not host_rules.has_table("ip", TABLE):
             self._published = set()  # no earlier process has any: that saves a slow listing
         self._retired: set[tuple[int, int]] = set()  # not published any more, but possibly in use
-        self._applied: IngressRules | None = None
+        self._applied: ingress_rules.IngressRules | None = None
         self._applied_host: str | None = None
         self._bridges = USUAL_BRIDGES
         self._changes = 0
@@ -121,19 +108,19 @@ class Ingress:
         self,
         ingress: IngressView,
         view: NodeView,
-        host_mode: Mapping[str, PortRule],
+        host_mode: Mapping[str, ingress_rules.PortRule],
         guards: PortGuards,
     ) -> None:
         """Apply a view to the rules and the reserved ports.
 
         `host_mode` are the ports that only this node publishes, for its own containers.
         """
-        ports, unserved = plan_ports(ingress, host_mode)
-        surplus = beyond_share(ports, file_limit() // 2)
+        ports, unserved = ingress_rules.plan_ports(ingress, host_mode)
+        surplus = ingress_rules.beyond_share(ports, file_limit() // 2)
         ports = {key: rule for key, rule in ports.items() if key not in surplus}
         unavailable = self._reservations.reserve(ports)
         self._port_problems = [*unserved, *sorted(set(surplus.values())), *unavailable.values()]
-        wanted = plan_rules(
+        wanted = ingress_rules.plan_rules(
             ingress, view, {key: rule for key, rule in ports.items() if key not in unavailable}
         )
         # A guard must be there before its port, and must not close that of another program.
@@ -146,17 +133,17 @@ class Ingress:
         turn = f"{view.own_index} {self._changes}"
         has_changed = self._applied is None or self._applied.ports != wanted.ports
         if self._applied is None:
-            self._rules.run(render_ingress(wanted, turn))
+            self._rules.run(ingress_rules.render_ingress(wanted, turn))
             keep_half_closed(self._overlay.name)
             keep_half_closed("")
             with suppress(RulesError):  # a kernel without the family netdev has the same rule above
-                self._rules.run(render_uplink())
-        elif text := render_ingress_change(self._applied, wanted, turn):
+                self._rules.run(ingress_rules.render_uplink())
+        elif text := ingress_rules.render_ingress_change(self._applied, wanted, turn):
             self._applied = None  # until the change has succeeded
             self._rules.run(text)
         self._applied = wanted
         # The host's rules do not depend on tasks, so they seldom change.
-        host_text = render_host(wanted.ports, self._bridges)
+        host_text = ingress_rules.render_host(wanted.ports, self._bridges)
         if self._applied_host != host_text:
             self._host_rules.run(host_text)
             self._applied_host = host_text
@@ -185,7 +172,7 @@ class Ingress:
         counted = self._rules.counters("ip", TABLE)
         ports = self._applied.ports if self._applied is not None else {}
         return {
-            f"{port.published_port}/{port.protocol}": counted.get(chain_name(key), 0)
+            f"{port.published_port}/{port.protocol}": counted.get(ingress_rules.chain_name(key), 0)
             for key, port in ports.items()
         }
 
@@ -209,11 +196,11 @@ class Ingress:
         self.close()
 
     def _apply_ipv6(
-        self, ingress: IngressView, wanted: IngressRules, taken: Collection[str]
+        self, ingress: IngressView, wanted: ingress_rules.IngressRules, taken: Collection[str]
     ) -> None:
         """Relay the ports that have tasks; nothing listens on the others, so they are refused."""
         network = ingress.network
-        text = render_ingress6(wanted.peers) if network.ipv6 is not None else ""
+        text = ingress_rules.render_ingress6(wanted.peers) if network.ipv6 is not None else ""
         if text != self._applied6:
             self._rules.run(text or without_table("ip6"))
             self._applied6 = text
@@ -234,14 +221,16 @@ class Ingress:
         self._port_problems += self._listeners.reserve(ports).values()
         serve()
 
-    def _delete_early_flows(self, ports: Mapping[str, PortRule]) -> None:
+    def _delete_early_flows(self, ports: Mapping[str, ingress_rules.PortRule]) -> None:
         """Delete UDP flows that are older than their published port, so that it applies."""
         published = {rule.published_port for rule in ports.values() if rule.protocol == "udp"}
         if published:
             own = self._host.addresses()
             self._host_conntrack.delete_if(lambda flow: is_unpublished(flow, published, own))
 
-    def _delete_stale(self, ingress: IngressView, ports: Mapping[str, PortRule]) -> None:
+    def _delete_stale(
+        self, ingress: IngressView, ports: Mapping[str, ingress_rules.PortRule]
+    ) -> None:
         """Delete connections to tasks that ended, and UDP flows that must lead elsewhere now."""
         own = {*ingress.node_addresses.values(), ingress.own_address}
         vips = {one.vip for one in ingress.network.services} if ingress.proxy_id else set()
@@ -258,7 +247,9 @@ class Ingress:
 
         self._conntrack.delete_if(is_stale)
 
-    def _delete_unpublished(self, ports: Mapping[str, PortRule], *, has_ended: bool) -> None:
+    def _delete_unpublished(
+        self, ports: Mapping[str, ingress_rules.PortRule], *, has_ended: bool
+    ) -> None:
         """Delete the host's entries of connections to ports that are not published any more.
 
         A connection continues for as long as its task serves it.
@@ -282,7 +273,7 @@ class Ingress:
         self._retired -= unused
 
 
-def _guard(rule: PortRule, *, has_ipv6: bool) -> PortGuard | None:
+def _guard(rule: ingress_rules.PortRule, *, has_ipv6: bool) -> PortGuard | None:
     addresses = [one or EVERY_ADDRESS[0] for one in rule.addresses(4)]
     addresses += [one or "::" for one in rule.addresses(6) if has_ipv6]
     if not addresses:
@@ -295,7 +286,7 @@ def _guard(rule: PortRule, *, has_ipv6: bool) -> PortGuard | None:
     )
 
 
-def _target(rule: PortRule, direct: Mapping[str, str]) -> Target:
+def _target(rule: ingress_rules.PortRule, direct: Mapping[str, str]) -> Target:
     tasks = tuple(direct.get(address, "") for address in rule.backends) if direct else ()
     tasks = tasks if rule.keeps_source and any(tasks) else ()
     return Target(rule.published_port, rule.target_port, tasks, rule.stack, bool(rule.allow))
@@ -306,7 +297,7 @@ def is_to_uplink(connection: Connection) -> bool:
     return connection.reply_source == UPLINK_INSIDE_ADDRESS
 
 
-def is_misdirected(flow: Connection, ports: Mapping[str, PortRule]) -> bool:
+def is_misdirected(flow: Connection, ports: Mapping[str, ingress_rules.PortRule]) -> bool:
     """Whether a UDP flow leads to an address that is not a backend of its published port.
 
     A flow has no end, so a client could stay with the wrong task forever, or without one if there
@@ -329,7 +320,7 @@ def _port_of(connection: Connection) -> tuple[int, int]:
     return connection.protocol, connection.destination_port
 
 
-def host_mode_ports(endpoints: Mapping[str, EngineEndpoint]) -> dict[str, PortRule]:
+def host_mode_ports(endpoints: Mapping[str, EngineEndpoint]) -> dict[str, ingress_rules.PortRule]:
     """Return the ports that containers publish on this node only.
 
     The engine publishes the ports of containers whose gateway is its own bridge. Where the gateway
@@ -339,7 +330,7 @@ def host_mode_ports(endpoints: Mapping[str, EngineEndpoint]) -> dict[str, PortRu
         InvalidArgument: a port is of a kind that only the engine's bridge can publish.
     """
     gateways = {e.sandbox: e.address for e in endpoints.values() if e.is_gateway and e.sandbox}
-    rules: dict[str, PortRule] = {}
+    rules: dict[str, ingress_rules.PortRule] = {}
     for endpoint in endpoints.values():
         if endpoint.sandbox not in gateways:
             continue
@@ -349,7 +340,7 @@ def host_mode_ports(endpoints: Mapping[str, EngineEndpoint]) -> dict[str, PortRu
                     f"port {port.target_port}/{port.protocol or '?'} in host mode beside ingress"
                     " ports: want tcp or udp and a fixed published port"
                 )
-            rule = PortRule(
+            rule = ingress_rules.PortRule(
                 protocol=port.protocol,
                 published_port=port.published_port,
                 target_port=port.target_port,

@@ -44,7 +44,7 @@ from cluster.model.encryption import ENCRYPTION_OVERHEAD_BYTES, NodeKey, is_encr
 from cluster.model.ipv6 import Ipv6Subnet
 from cluster.model.network_counters import NodeCounters
 from cluster.model.network_view import IngressView, NetworkView, NodeView, by_family
-from cluster.network import namespaces, stored_state
+from cluster.network import namespaces, stored_state, underlay_plan
 from cluster.network.balancer import Balancer
 from cluster.network.balancer_rules import without_table
 from cluster.network.device_names import TABLE, TUNNEL, router_link
@@ -62,13 +62,6 @@ from cluster.network.port_guards import PortGuards
 from cluster.network.probe import ProbeNetwork
 from cluster.network.stored_state import EngineEndpoint, StoredState
 from cluster.network.underlay import Underlay
-from cluster.network.underlay_plan import (
-    encrypted_networks,
-    inner_order,
-    inner_view,
-    plan_underlay,
-    retain_keys,
-)
 
 HOST: Final = "host"
 """The key of problems that concern the whole node."""
@@ -118,7 +111,7 @@ class NodeNetwork:
             self.underlay.set_key(None)
         if old is not None:
             view, retained = retain_used_networks(view, old, self._used_networks())
-            view = retain_keys(view, old)
+            view = underlay_plan.retain_keys(view, old)
         self._save(view=view, retained=retained)
         return self.reconcile()
 
@@ -147,11 +140,13 @@ class NodeNetwork:
         if surroundings != self._surroundings:
             self._surroundings = surroundings
             self._settled.clear()
-        encrypted: list[str] = [network.id for network in encrypted_networks(view)]
+        encrypted: list[str] = [network.id for network in underlay_plan.encrypted_networks(view)]
         ends = {False: (view, mtu)}  # of the tunnels, by whether they are encrypted
         if encrypted or self._probes_encryption:
-            ends[True] = inner_view(view), mtu - ENCRYPTION_OVERHEAD_BYTES
-            self._attempt(_UNDERLAY, lambda: self.underlay.apply(plan_underlay(view, mtu)))
+            ends[True] = underlay_plan.inner_view(view), mtu - ENCRYPTION_OVERHEAD_BYTES
+            self._attempt(
+                _UNDERLAY, lambda: self.underlay.apply(underlay_plan.plan_underlay(view, mtu))
+            )
         for network in view.networks:
             if self._settled.get(network.id) != network:
                 end = ends[is_encrypted(network.vni)]
@@ -368,7 +363,7 @@ class NodeNetwork:
             if order.has_encryption:
                 self._probes_encryption = True
                 self.reconcile()
-                inner = inner_order(order), mtu - ENCRYPTION_OVERHEAD_BYTES
+                inner = underlay_plan.inner_order(order), mtu - ENCRYPTION_OVERHEAD_BYTES
                 self._probes.append(ProbeNetwork(self._host, *inner, self.underlay.open()))
         except BaseException:
             self.close_probe()

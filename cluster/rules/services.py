@@ -28,13 +28,7 @@ from cluster.model.service import (
     UpdateConfig,
     numbers_of,
 )
-from cluster.rules.containers import (
-    container_problems,
-    file_problems,
-    ip_version,
-    negative_numbers,
-    resource_problems,
-)
+from cluster.rules import containers
 from cluster.rules.engine_limits import engine_problems
 from cluster.rules.extensions import PLACE, decode_extensions
 from cluster.rules.http_routes import route_problems
@@ -106,11 +100,13 @@ def _problems(spec: ServiceSpec, former: ServiceSpec | None) -> Iterator[Problem
     if container is None:
         yield Problem("TaskTemplate.ContainerSpec", "it is required")
         return
-    yield from container_problems(container)
+    yield from containers.container_problems(container)
     yield from storage_problems(spec)
-    yield from resource_problems(template.resources)
+    yield from containers.resource_problems(template.resources)
     if template.restart_policy is not None:
-        yield from negative_numbers("TaskTemplate.RestartPolicy", template.restart_policy)
+        yield from containers.negative_numbers(
+            "TaskTemplate.RestartPolicy", template.restart_policy
+        )
     yield from _of_placement(template.placement or Placement())
 
     if spec.is_job and spec.update_config is not None:
@@ -129,7 +125,7 @@ def _problems(spec: ServiceSpec, former: ServiceSpec | None) -> Iterator[Problem
         yield from form_problems(extensions, PLACE)
         yield from _of_extensions(extensions, spec.name, endpoint)
     yield from route_problems(extensions.http, spec)
-    yield from file_problems(container)
+    yield from containers.file_problems(container)
     yield from (
         replace(one, place=f"{PLACE}.{one.place}")
         for one in project_problems(extensions.container, container)
@@ -216,7 +212,7 @@ def _of_placement(placement: Placement) -> Iterator[Problem]:
 def _of_update(place: str, config: UpdateConfig | None) -> Iterator[Problem]:
     if config is None:
         return
-    yield from negative_numbers(place, config)
+    yield from containers.negative_numbers(place, config)
     if not 0 <= config.max_failure_ratio <= 1:
         text = f"{config.max_failure_ratio} is not between 0 and 1"
         yield Problem(f"{place}.MaxFailureRatio", text)
@@ -399,7 +395,7 @@ def _of_network_settings(place: str, settings: NetworkExtensions) -> Iterator[Pr
 
 
 def _of_address(place: str, text: str, versions: tuple[int, ...]) -> Iterator[Problem]:
-    if ip_version(text) not in versions:
+    if containers.ip_version(text) not in versions:
         kind = "/".join(f"IPv{version}" for version in versions)
         yield Problem(place, f"{text!r} is no {kind} address", "limit")
 
@@ -431,7 +427,7 @@ def subnet_problems(spec: ServiceSpec, subnets: Mapping[str, str]) -> Iterator[P
         version, address = (
             (6, settings.ipv6_address) if ":" in subnet else (4, settings.ipv4_address)
         )
-        if not subnet or ip_version(address) != version:
+        if not subnet or containers.ip_version(address) != version:
             continue
         if ipaddress.ip_address(address) not in ipaddress.ip_network(subnet):
             text = f"{address} is not in {subnet}, the network's subnet; name an address of it"
@@ -469,8 +465,8 @@ def _of_step(place: str, step: PreStartStep, template: TaskSpec) -> Iterator[Pro
     for problems in (
         value_problems(own),
         form_problems(ServiceSpec(task_template=own)),
-        container_problems(own.container_spec),
-        resource_problems(own.resources),
+        containers.container_problems(own.container_spec),
+        containers.resource_problems(own.resources),
         engine_problems(whole),
         project_problems(step.container, whole.container),
     ):
