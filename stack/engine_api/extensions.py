@@ -323,7 +323,7 @@ def container_problems(container: ContainerExtensions) -> Iterator[tuple[str, st
                 f"{rule!r} is not like 'c 1:3 rwm': kind a, b or c, major:minor, permissions",
             )
     if container.mac_address and not is_mac_address(container.mac_address):
-        yield "mac_address", f"{container.mac_address!r} is no MAC address"
+        yield "mac_address", f"{container.mac_address!r} is not a MAC address"
     if container.cpuset and not re.fullmatch(_CPUSET, container.cpuset):
         yield "cpuset", f"{container.cpuset!r} is not like '0-2,4'"
     yield from _of_amounts(container)

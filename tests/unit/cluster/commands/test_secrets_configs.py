@@ -209,7 +209,7 @@ def test_unused_secrets_and_configs_can_be_removed() -> None:
                     ),
                 )
             },
-            r"Secrets\[0\].File.GID: '4294967295' is not a number of a user or group",
+            r"Secrets\[0\].File.GID: '4294967295' is not a numeric user or group ID",
         ),
     ],
 )

@@ -310,7 +310,7 @@ async def test_the_waiting_task_says_why_the_leader_has_failed() -> None:
         await world.wait(60)
         with pytest.raises(FailedPrecondition):
             await world.recover(is_automatic=True)
-    assert "tries again: b has the backup, but it accepts no tasks" in world.reason
+    assert "is retried: b has the backup, but it accepts no tasks" in world.reason
 
 
 def test_ended_tasks_without_a_lease_do_not_show_that_the_node_has_stopped() -> None:

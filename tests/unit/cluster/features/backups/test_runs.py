@@ -165,7 +165,7 @@ async def test_the_backup_of_a_volume_that_was_made_anew_stays_beside_the_new_on
     assert lab.newest() == lab.present()
     assert digest(lab.files(node, old)) == before
     [finding] = lab.findings()
-    assert "a backup of volume data is kept, but not updated, as the volume has other" in finding
+    assert "a backup of volume data is kept, but not updated, as the volume's data" in finding
     await lab.runs.remove("data", only_left=True)
     await lab.report()
     assert (lab.findings(), lab.newest()) == ([], lab.present())
