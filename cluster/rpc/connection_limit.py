@@ -93,7 +93,8 @@ class ConnectionLimit:
         if now_s - self._logged_at_s >= _LOG_INTERVAL_S:
             self._logged_at_s = now_s
             log.warning(
-                f"connections are refused: {why}",
+                "connections are refused",
+                reason=why,
                 peer=address,
                 of_this_address=self._per_address[address],
                 in_all=len(self._clients),
