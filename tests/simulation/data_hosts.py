@@ -16,13 +16,13 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from msgspec.structs import replace
 
-from cluster.agent import other_writers
 from cluster.ca.identity import NodeIdentity
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
 from cluster.features.backups import steps as backup_steps
 from cluster.features.backups.rules.lost_volumes import limits_of
 from cluster.features.volumes import steps
+from cluster.locality import former_writers
 from cluster.model.container import Mount
 from cluster.model.ids import ClusterId, NodeId, TaskId
 from cluster.model.node import Node
@@ -214,7 +214,7 @@ class Host:
             for other in self.running()
             if not other.is_wanted
         )
-        is_free = not any(other_writers.common_storage(one.task, task) for task in ending)
+        is_free = not any(former_writers.common_storage(one.task, task) for task in ending)
         return has_lease and is_free and self.is_connected
 
     async def _has_lease(self, one: Container) -> bool:
