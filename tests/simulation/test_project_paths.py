@@ -19,6 +19,7 @@ from cluster.model.hooks import extensions_of
 from cluster.model.ids import SecretId
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
+from stack.cli import project_paths
 from stack.engine import own_node
 from stack.engine.client import EngineClient
 from stack.engine_api.host_paths import is_within
@@ -111,7 +112,7 @@ def shop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Shop]:
         host = made.cluster.hosts.get(made.machine)
         return host and own_node.OwnNode(host.node_id, host.name, frozenset(paths), frozenset())
 
-    monkeypatch.setattr(own_node, "own_node", found)
+    monkeypatch.setattr(project_paths, "own_node", found)
     monkeypatch.setattr(
         EngineClient,
         "has_project_files",
@@ -451,12 +452,12 @@ def test_a_deployment_that_comes_in_between_is_noticed(
     shop: Shop, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def other_first(*_: object) -> None:
-        monkeypatch.setattr(own_node, "own_node", found)
+        monkeypatch.setattr(project_paths, "own_node", found)
         shop.machine = "h3"
         shop.deploy()
 
-    found = own_node.own_node
-    monkeypatch.setattr(own_node, "own_node", other_first)
+    found = project_paths.own_node
+    monkeypatch.setattr(project_paths, "own_node", other_first)
     assert "another deployment has mounted" in shop.deploy(db=["./data:/data"], code=1)
     assert shop.mounts("db") == {"/data": "/first/data"}
 
