@@ -111,6 +111,6 @@ def test_a_fixed_address_that_no_task_can_have_is_named(
         return
     (warning,) = found
     assert warning.startswith(
-        'Labels["com.stackyard.ext"].networks.n.ipv4_address: 10.0.0.9 is kept but not given'
+        'Labels["com.stackyard.ext"].networks.n.ipv4_address: 10.0.0.9 is stored but not assigned'
     )
     assert reason in warning
