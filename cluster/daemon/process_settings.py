@@ -55,7 +55,6 @@ def return_large_blocks() -> None:
 async def run_process(run: Callable[[asyncio.Event], Awaitable[None]], trim_s: float) -> None:
     """Run a daemon whose modules are loaded; `run` gets the event that tells it to stop."""
     gc.freeze()  # or each full collection would visit all modules
-    gc.set_threshold(5000)  # or the calls of many nodes last long enough to cause full collections
     async with TaskGroup() as group:
         trimming = group.create_task(_return_free_memory(trim_s))
         await run(Ending().stop)
