@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-import threading
 from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import suppress
@@ -24,8 +23,6 @@ from stack.engine.log_lines import LogLine, in_order_of_time
 from stack.engine.payloads import Json, Service, node_name
 from stack.errors import NotFound, StackError
 from stack.translate.object_names import stack_label
-
-_naming = threading.Lock()  # all logs look names up on the command's own connection
 
 
 class _Format(msgspec.Struct, frozen=True):
@@ -144,8 +141,7 @@ def _print(client: EngineClient, log: Iterable[list[LogLine]], shown: _Format) -
             for line in some:
                 if is_whole:
                     if not shown.raw and line.task_id not in names:
-                        with _naming:
-                            name = _task_name(client, line)
+                        name = _task_name(client, line)
                         names[line.task_id] = f"{one_line(name)} | ".encode()
                     parts.append(names.get(line.task_id, b""))
                     if shown.timestamps:

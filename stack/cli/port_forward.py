@@ -31,7 +31,7 @@ def port_forward(client: EngineClient, name: str, ports: str) -> None:
     match = re.fullmatch(r"(?:([0-9]{1,5}):)?([1-9][0-9]{0,4})", ports)
     if not match or max(local := int(match[1] or match[2]), port := int(match[2])) > 65535:
         raise UsageError(f"invalid port {ports!r}: expected [LOCAL:]PORT, such as 15432:5432")
-    target, lookup = find_target(client, name), threading.Lock()
+    target = find_target(client, name)
     try:
         client.request("POST", f"/containers/{target.container}/port-forward", {"port": port})
     except StackError as error:
@@ -44,8 +44,8 @@ def port_forward(client: EngineClient, name: str, ports: str) -> None:
             try:
                 if threading.active_count() > _MAX_CONNECTIONS + 1:
                     raise StackError(f"refused a connection: {_MAX_CONNECTIONS} are open")
-                with lookup:  # the task may have been replaced
-                    container = find_target(client, target.full_text or name).container
+                # The task may have been replaced.
+                container = find_target(client, target.full_text or name).container
                 path = f"/containers/{container}/port-forward"
                 response, stream = client.begin("POST", path, {"port": port}, upgrade="tcp")
                 with closing(stream):

@@ -31,7 +31,8 @@ def pull_new_images(
             return False
         headers = {REGISTRY_AUTH_HEADER: logins.get(step.name, "")}
         try:
-            said = client.request("POST", path, {"image": image}, headers=headers)
+            with client.another() as own:
+                said = own.request("POST", path, {"image": image}, headers=headers)
         except StackError:
             return False
         return bool(said["Pending"]) and not said["Errors"]

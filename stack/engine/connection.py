@@ -13,6 +13,7 @@ import re
 import time
 from collections.abc import Iterable, Iterator, Mapping
 from socket import socket
+from threading import RLock
 from typing import TYPE_CHECKING, Any, Self
 from urllib.parse import quote, urlencode
 
@@ -54,7 +55,7 @@ _GRPC_PREFIX = "(?s)^rpc error: code = .*? desc = "  # of some messages of Docke
 
 
 class Connection:
-    """Sends requests one after the other."""
+    """Sends requests one after the other, also those of several threads."""
 
     def __init__(self, endpoint: Endpoint) -> None:
         self.endpoint = endpoint
@@ -63,6 +64,7 @@ class Connection:
         self._date = ""  # of the server's last response
         self._date_at_s = 0.0  # when that arrived, by this process's monotonic clock
         self._socket: socket | None = None
+        self._lock = RLock()
         self.default_headers: Mapping[str, str] = {}
         self.timeout_s = TIMEOUT_S  # for the response to a `request`
         self.is_pinned = False  # the command is about this node: no other manager may stand in
@@ -80,6 +82,7 @@ class Connection:
         """Return a new connection to the same endpoint."""
         other = copy.copy(self)
         other._socket, other.default_headers, other.timeout_s = None, {}, TIMEOUT_S  # noqa: SLF001
+        other._lock = RLock()  # noqa: SLF001
         return other
 
     def __enter__(self) -> Self:
@@ -243,7 +246,8 @@ class Connection:
         headers, payload = self._encoded(method, body, more_headers)
         reused = self._socket is not None
         try:
-            response, data = self._send(method, target, payload, headers)
+            with self._lock:
+                response, data = self._send(method, target, payload, headers)
         except (HttpError, OSError) as error:
             # The server may have closed an idle connection; a GET is safe to repeat on a new one.
             if reused and method == "GET":

@@ -6,6 +6,7 @@ import signal
 import socket
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -286,3 +287,13 @@ def test_the_time_is_taken_from_the_server(tmp_path: Path) -> None:
         engine.clock = lambda: 5000.0  # it was set
         client.services()
         assert 5000 <= client.now_s() < 5060
+
+
+def test_threads_that_share_a_connection_get_their_own_responses(tmp_path: Path) -> None:
+    server = EngineServer()
+    server.digests = {f"i:{number}": f"sha256:{number}" for number in range(200)}
+    with serving(server, tmp_path) as host, EngineClient.at(host) as client:
+        client.timeout_s = 10
+        with ThreadPoolExecutor(8) as pool:
+            found = list(pool.map(client.distribution, server.digests))
+    assert [one["Descriptor"]["digest"] for one in found] == list(server.digests.values())
