@@ -293,9 +293,9 @@ def _engine(node: Node, diagnosis: NodeDiagnosis) -> Iterator[Finding]:
 def _few_managers(state: ClusterState) -> Iterator[Finding]:
     members = [node for node in state.nodes if not node.status.has_left]
     workers = [node for node in members if node.spec.role != "manager"]
-    if 0 < (managers := len(members) - len(workers)) < 3 <= len(members):
-        workers.sort(key=lambda node: (not node.is_reporting, node.shown_name))
-        names = " ".join(_typed_name(node, state) for node in workers[: 3 - managers])
+    ready = sorted((node for node in workers if node.is_reporting), key=lambda n: n.shown_name)
+    if 0 < (managers := len(members) - len(workers)) < 3 <= managers + len(ready):
+        names = " ".join(_typed_name(node, state) for node in ready[: 3 - managers])
         text = f"the cluster does not survive the loss of a manager: it has only {managers}"
         yield finding("warning", "quorum", None, text, f"stack node promote {names}")
 
