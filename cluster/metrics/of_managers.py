@@ -102,10 +102,14 @@ SCHEDULE_FAILED: Final = gauge(
     *_SERVICE,
 )
 DOMAIN_EXPIRY: Final = gauge(
-    "stackyard_domain_certificate_expiry_timestamp_seconds", "When it ends; 0 for none.", "domain"
+    "stackyard_domain_certificate_expiry_timestamp_seconds",
+    "When a domain's certificate expires, or 0 if it has none.",
+    "domain",
 )
 DOMAIN_FAILING: Final = gauge(
-    "stackyard_domain_certificate_failing", "Whether the last order for it has failed.", "domain"
+    "stackyard_domain_certificate_failing",
+    "Whether the last attempt to obtain a domain's certificate failed.",
+    "domain",
 )
 UPDATE_STATE: Final = gauge(
     "stackyard_service_update_info",

@@ -12,7 +12,9 @@ _OPERATORS = (
 
 _EMPTY = "An empty `name`, `dockerfile` or `network_mode` is treated as unset."
 _NUMBERS = '`80` and `"80"` count as the same port or group. Compose keeps both.'
-_NEEDED = "The output keeps models, cluster volumes and the configs used by `credential_spec`."
+_NEEDED = (
+    "The output keeps the definitions of `models`, cluster volumes and `credential_spec` configs."
+)
 
 DIFFERENCES: dict[str, str] = {
     "blkio": "The keys of `blkio_config` stay in lower case. Compose prints `Path` and `Rate`.",
@@ -53,7 +55,7 @@ DIFFERENCES: dict[str, str] = {
         "Compose sometimes takes the second."
     ),
     "merge-subnet-ipv6": "An IPv6 subnet in a later file does not replace an IPv4 subnet, or vice versa.",
-    "env-no-name": "Variables and labels are printed as a list if one of them has an empty name.",
+    "env-no-name": "If a variable or label has no name, as in `=value`, its section is printed as a YAML list.",
     "port-long-target-0": "A port's `target` and `mem_swappiness` are printed even if they are 0.",
     "prof-dep-optional": "An optional dependency is left out if its profile is not enabled.",
     "yaml-date": "An unquoted date is an error. Compose turns it into a timestamp.",
