@@ -44,7 +44,7 @@ NEWEST_VERSION: Final = "X-Stackyard-Newest"
 _LONGEST_NAME: Final = 128
 _DELAY_S: Final = 1.0
 _NO_CREDENTIALS: Final = (
-    "a client without a certificate needs a deploy token: give it in STACK_TOKEN, or for docker as "
+    "a client without a certificate needs a deploy token: set it in STACK_TOKEN, or for docker as "
     'the header {"HttpHeaders": {"Authorization": "Bearer stk_…"}} of its config.json'
 )
 

@@ -35,7 +35,7 @@ def check_page(field: Callable[[str], str], transport: Any, *, has_effect: bool)
     host, origin, site = field("Host"), field("Origin"), field("Sec-Fetch-Site")
     if any(map(field, _OF_BROWSERS)) and not _has_https(field) and _is_misled(host, transport):
         raise PermissionDenied(
-            f"Host: {host[:80]} is not this machine: use localhost, or let a proxy send that"
+            f"Host: {host[:80]} is not this machine: use localhost, also in a proxy's Host header"
         )
     is_upgrade = bool(field("Upgrade"))
     if not has_effect and not is_upgrade:

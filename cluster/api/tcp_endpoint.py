@@ -44,7 +44,7 @@ async def serve_when_free(
     remedy = (
         f"stop the program that 'ss -ltnp sport = :{endpoint.port}' shows"
         if is_taken
-        else f"see with 'ip address' whether this host has {endpoint.host}"
+        else f"run 'ip address' to check that this host has {endpoint.host}"
     )
     option = "--metrics" if endpoint.is_for_metrics else "--host"
     log.error(

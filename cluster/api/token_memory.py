@@ -161,7 +161,7 @@ class RequestMemory:
         if self.taken_bytes + size > MOST_OF_A_REQUEST:
             raise InvalidArgument(
                 f"the request has {count} values, which is too many for deploy token "
-                f"{self._token.name}: send less at once, or let an administrator send it"
+                f"{self._token.name}: send less at once, or ask an administrator to send it"
             )
         await self.take(size)
 

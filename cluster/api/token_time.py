@@ -90,7 +90,7 @@ def within_time(token: DeployToken, work: Callable[[], T]) -> T:
     except _Overdue:
         raise PermissionDenied(
             f"a request of deploy token {token.name} may take {TRANSACTION_S:g} s of the leader's"
-            " time, and this one needs more: split the stack, or let an administrator send it"
+            " time, and this one needs more: split the stack, or ask an administrator to send it"
         ) from None
     finally:
         signal.setitimer(signal.ITIMER_VIRTUAL, 0)

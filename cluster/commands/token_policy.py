@@ -58,14 +58,14 @@ def check_permissions(token: DeployToken, run: Run) -> None:
     for number, route in enumerate(routes_of(run.spec.labels)):
         if not token.covers_domain(route.name):
             raise PermissionDenied(
-                f"deploy token {token.name} may not give {run.name} the name {route.name}: let an "
-                f"administrator make a token with --allow {HTTP}{route.name}"
+                f"deploy token {token.name} may not give {run.name} the domain {route.name}: ask "
+                f"an administrator for a token with --allow {HTTP}{route.name}"
             ).at(f"{PLACE}.http[{number}]")
     for permission, setting, place in _needed_permissions(run.spec):
         if permission not in token.allowed:
             raise PermissionDenied(
                 f"deploy token {token.name} may not give {run.name} {setting} "
-                f"({GRANTABLE[permission]}): leave it out, or let an administrator make a token "
+                f"({GRANTABLE[permission]}): leave it out, or ask an administrator for a token "
                 f"with --allow {permission}"
             ).at(place)
 

@@ -131,7 +131,7 @@ def limit_mounts(tx: Transaction, token: DeployToken) -> None:
 def _exceeded(token: DeployToken, count: int, limit: int, what: str) -> PermissionDenied:
     return PermissionDenied(
         f"deploy token {token.name} may have {limit} {what}, and its stacks would have {count}:"
-        " remove what is not needed, or let an administrator deploy it"
+        " remove what is not needed, or ask an administrator to deploy it"
     )
 
 

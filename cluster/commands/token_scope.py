@@ -236,7 +236,7 @@ def _check_uses(state: ClusterState, run: Run, token: DeployToken, others: Other
             raise denied(
                 token,
                 f"join {run.name} to network {name}",
-                f"let an administrator make a token with --network {name}",
+                f"ask an administrator for a token with --network {name}",
             ).at(f"TaskTemplate.Networks[{number}].Target")
     container = template.container
     for number, mount in enumerate(container.mounts if "volumes" not in token.allowed else ()):
@@ -244,7 +244,7 @@ def _check_uses(state: ClusterState, run: Run, token: DeployToken, others: Other
             raise denied(
                 token,
                 f"give volume {mount.source} to {run.name}",
-                f"{reason}; choose another name, or let an administrator make a token with "
+                f"{reason}; choose another name, or ask an administrator for a token with "
                 "--allow volumes",
             ).at(f"{CONTAINER}.Mounts[{number}]")
     for kind in FILE_KINDS:
@@ -262,7 +262,7 @@ def _check_reserved_ports(state: ClusterState, run: Run, token: DeployToken) -> 
     """Keep a token from taking a port of the reverse proxy, or of a manager, while that is down."""
     for number, port in enumerate(run.spec.ports if "ports" not in token.allowed else ()):
         if port.published_port == TOKEN_PORT and remote_key(state):
-            what = f"give {run.name} port {TOKEN_PORT}, which is that of remote tokens"
+            what = f"give {run.name} port {TOKEN_PORT}, which is reserved for remote tokens"
             raise denied(token, what, "publish another one").at(f"EndpointSpec.Ports[{number}]")
         if (
             port.published_port in {80, 443}
@@ -272,7 +272,7 @@ def _check_reserved_ports(state: ClusterState, run: Run, token: DeployToken) -> 
             raise denied(
                 token,
                 f"give {run.name} port {port.published_port}, which is the reverse proxy's",
-                "use x-stack.http, or let an administrator make a token with --allow ports",
+                "use x-stack.http, or ask an administrator for a token with --allow ports",
             ).at(f"EndpointSpec.Ports[{number}]")
 
 

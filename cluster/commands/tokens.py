@@ -140,9 +140,7 @@ def rotate_token(
         _check_until(tx, until)
         token = replace(token, until=until)
     elif token.until and token.until <= tx.now:
-        raise InvalidArgument(
-            f"deploy token {token.name} has expired: set a new time at which it expires"
-        )
+        raise InvalidArgument(f"deploy token {token.name} has expired: set a new expiry time")
     secret = new_id()
     tx.update(token.with_secret(_digest(secret)))
     return Credential(token.id, f"stk_{token.id}_{secret}")

@@ -46,11 +46,11 @@ _option = partial(command_line.option_of, "stack-netd")
 def netd(
     *, state_dir: Path, control_socket: Path, plugin_socket: Path, engine: str, log_level: str
 ) -> None:
-    """Run the networks of this node: the engine's driver, tunnels, names and balancing.
+    """Run this node's networking: the Docker network driver, tunnels, DNS and load balancing.
 
-    Start it before the Docker Engine, in the same network and mount namespaces. What was wanted
-    last is made so at once, without a manager. SIGTERM and SIGINT stop the process; connections
-    and networks stay as they are, only names are not answered until it runs again.
+    Start it before the Docker Engine, in the same network and mount namespaces. It restores the
+    last known configuration without waiting for a manager. SIGTERM and SIGINT stop the process;
+    connections and networks keep working, but DNS queries go unanswered until it runs again.
 
     Exit codes: 0 stopped by a signal, 1 it could not start or go on, 2 bad usage.
     """

@@ -456,9 +456,9 @@ class ContainerController:
             if "bind source path does not exist" not in str(error):
                 raise
             advice = (
-                "it is not created (also not by create_host_path), so that no task begins empty: "
-                "keep the service on the node that has the path (deploy.placement.constraints), "
-                "or use a volume or a config"
+                "it is not created, even with create_host_path, so that no task starts without its "
+                "data: keep the service on the node that has the path "
+                "(deploy.placement.constraints), or use a volume or a config"
             )
             raise InvalidArgument(f"{error}: {advice}") from error
         if (adopted := await self._adopt_or_remove(name)) is not None:

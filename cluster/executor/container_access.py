@@ -102,7 +102,7 @@ class ContainerAccess:
             )
         if reach == "enters" and "exec" in self._forbidden:
             raise PermissionDenied(
-                "this node forbids others to enter or change the containers of its tasks (stackd "
+                "this node forbids entering or changing its containers remotely (stackd "
                 "--forbid exec): use the Docker Engine there"
             )
         if not _QUERY.fullmatch(request.query) or "#" in request.query:
@@ -149,7 +149,7 @@ class ContainerAccess:
         found = await self._inspect("containers", container_id, missing)
         labels = (found.get("Config") or {}).get("Labels") or {}
         if labels.get(CLUSTER_LABEL) != self._cluster_id or TASK_ID_LABEL not in labels:
-            raise PermissionDenied(f"container {container_id[:12]} is not that of a task")
+            raise PermissionDenied(f"container {container_id[:12]} does not belong to a task")
         self._remember(container_id)
 
     async def _inspect(self, kind: str, object_id: str, missing: str) -> dict[str, Any]:

@@ -348,4 +348,4 @@ def _seccomp(mode: str, profile: str) -> list[str]:
     try:
         return [f"seccomp={base64.b64decode(profile, validate=True).decode()}"]
     except ValueError as error:
-        raise InvalidArgument(f"{place}.Profile: is not base64 of a JSON text") from error
+        raise InvalidArgument(f"{place}.Profile: is not base64-encoded JSON") from error

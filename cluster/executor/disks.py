@@ -54,7 +54,7 @@ class Disk(NamedTuple):
     def __str__(self) -> str:
         return (
             f"the disk of {self.directory} has {self.free_bytes // 1_000_000} MB free, of which "
-            f"{self.reserve_bytes // 1_000_000} MB must stay"
+            f"{self.reserve_bytes // 1_000_000} MB must stay free"
         )
 
 

@@ -100,7 +100,7 @@ def _file(target: FileTarget | None, name: str, directory: str, content: bytes) 
     if uid is None or gid is None:
         member, text = ("UID", target.uid) if uid is None else ("GID", target.gid)
         place = f"File.{member} of {name}"
-        raise InvalidArgument(f"{place}: {text!r} is not a number of a user or group")
+        raise InvalidArgument(f"{place}: {text!r} is not a numeric user or group ID")
     mode = target.mode & _PERMISSIONS
     return MountedFile(target=path, content=content, uid=uid, gid=gid, mode=mode)
 

@@ -68,5 +68,5 @@ def parse_generic_resources(texts: Iterable[str]) -> tuple[GenericResource, ...]
             named[kind].add(value)
             found.append(GenericResource(named_resource_spec=NamedResource(kind=kind, value=value)))
         if kind in counted and kind in named:
-            raise InvalidArgument(f"{text!r}: {kind} is both counted and named; do one of them")
+            raise InvalidArgument(f"{text!r}: {kind} has both a count and names; use only one")
     return tuple(found)

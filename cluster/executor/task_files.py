@@ -115,7 +115,7 @@ class TaskFiles:
             self.discard(task_id)
             raise FailedPrecondition(
                 f"{directory}: secrets and configs cannot be written there: {error.strerror}; "
-                "stackd must run as root and may not be confined to its own view of /run"
+                "stackd must run as root and share /run with the host"
             ) from error
 
     def mounts(self, task_id: TaskId, files: Iterable[Mounted]) -> list[Json]:

@@ -174,8 +174,8 @@ class VolumeFills:
         volume = await self._engine.volume(name)
         if not is_own(volume["Driver"], volume.get("Options")):
             raise FailedPrecondition(
-                f"volume {name} has a driver or device of its own on this node, so it cannot "
-                f"stand for {fill.path} of the project: remove that volume"
+                f"volume {name} uses a custom driver or device on this node, so it cannot hold the "
+                f"project's {fill.path}: remove that volume"
             )
         files = files_of(archive_of(task, source, fill.archive) if fill.archive else (), fill.path)
         stamp = Stamp(self._cluster_id, task.spec_version, task.meta.version, task.meta.created_at)
@@ -216,7 +216,7 @@ def _filled_mounts(
 def _subpath(mount: Mount) -> str:
     path = (mount.volume_options or VolumeOptions()).subpath
     if path and not is_inside(path):
-        raise InvalidArgument(f"{mount.target}: the subpath {path!r} is no plain relative path")
+        raise InvalidArgument(f"{mount.target}: the subpath {path!r} is not a plain relative path")
     return path
 
 
@@ -261,10 +261,10 @@ def _bind(part: Path, place: Path) -> None:
 def _failure(fill: VolumeFill, error: OSError) -> FailedPrecondition:
     why = error.strerror
     if error.errno in (errno.ENOSPC, errno.EDQUOT):
-        why = "the disk of this node is full: free some room there"
+        why = "the disk of this node is full: free up disk space"
     elif error.errno in (errno.ELOOP, errno.ENOTDIR):
-        why = f"{error.filename!r} is a link, or no directory: mount the path that it stands for"
-    return FailedPrecondition(f"volume {fill.volume} cannot be made ready for {fill.path}: {why}")
+        why = f"{error.filename!r} is a symlink or not a directory: mount the real path instead"
+    return FailedPrecondition(f"volume {fill.volume} cannot be prepared for {fill.path}: {why}")
 
 
 def _warnings(

@@ -24,9 +24,9 @@ GRANTABLE: Final[Mapping[str, str]] = {
     "devices": "the nodes' devices, and drivers that give them",
     "capabilities": "capabilities beyond the engine's usual ones",
     "unconfined": "other profiles, runtimes and annotations than the engine's usual ones",
-    "volumes": "named volumes that do not bear the stack's name",
+    "volumes": "named volumes without the stack's name as a prefix",
     "log-drivers": "log drivers that send logs to other hosts",
-    "ports": "published ports below 1024 but 80 and 443, and those of the cluster itself",
+    "ports": "published ports below 1024 except 80 and 443, and the cluster's own ports",
     "exec": "commands and files in the containers of its services",
 }
 """Permissions that an administrator can grant to a token, with the settings that need them."""

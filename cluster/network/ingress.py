@@ -337,8 +337,8 @@ def host_mode_ports(endpoints: Mapping[str, EngineEndpoint]) -> dict[str, ingres
         for port in endpoint.ports:
             if port.protocol not in {"tcp", "udp"} or not port.published_port:
                 raise InvalidArgument(
-                    f"port {port.target_port}/{port.protocol or '?'} in host mode beside ingress"
-                    " ports: want tcp or udp and a fixed published port"
+                    f"port {port.target_port}/{port.protocol or '?'} in host mode needs tcp or udp "
+                    "and a fixed published port, as the service also has ingress ports"
                 )
             rule = ingress_rules.PortRule(
                 protocol=port.protocol,

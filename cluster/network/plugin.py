@@ -148,7 +148,7 @@ def _interface(kind: type[_Interface], option: str, text: str, example: str) -> 
     try:
         return kind(text)
     except ValueError as error:
-        raise InvalidArgument(f"{option}: {error}; want an address like {example}") from None
+        raise InvalidArgument(f"{option}: {error}; expected an address like {example}") from None
 
 
 def _routes(ipv6: Ipv6Subnet) -> list[dict[str, Any]]:

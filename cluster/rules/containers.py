@@ -177,7 +177,7 @@ def _of_seccomp(options: SeccompOptions) -> Iterator[Problem]:
     except (RecursionError, msgspec.DecodeError):
         yield Problem(f"{place}.Profile", "is no JSON text", "fails", may_stay=True)
     except ValueError:
-        yield Problem(f"{place}.Profile", "is not base64 of a JSON text")
+        yield Problem(f"{place}.Profile", "is not base64-encoded JSON")
 
 
 def negative_numbers(place: str, part: msgspec.Struct) -> Iterator[Problem]:

@@ -54,8 +54,8 @@ def _healthcheck(project: Project) -> Found:
     Severity.NOTE,
     "Health check without a start period",
     "An unhealthy container is stopped and replaced, whereas docker compose leaves it running. "
-    f"Failures count from its start; only a container with a volume has {FIRST_START_S // 60} "
-    "minutes for its first success.",
+    f"Failures count from the start, but a container with a volume gets {FIRST_START_S // 60} "
+    "minutes to pass its first check.",
     "set healthcheck.start_period to the longest time that a start may take",
 )
 def _replaces(project: Project) -> Found:
@@ -79,7 +79,7 @@ def _lacks_start_period(project: Project, service: ServicePart) -> bool:
     "start-interval",
     Severity.WARNING,
     "healthcheck.start_interval",
-    "Older engines have no such setting. stack deploy names the nodes that have one.",
+    "Older Docker Engines do not support this setting. stack deploy lists the affected nodes.",
     "set a short interval, or upgrade the engines",
 )
 def _start_interval(service: ServicePart) -> FoundInService:

@@ -51,7 +51,7 @@ def proxy_of(service: ServicePart) -> Proxy | None:
     Severity.WARNING,
     "Labels for a proxy on containers",
     "Traefik's swarm provider and caddy-docker-proxy find the tasks of all nodes by the labels of "
-    "the service. The key labels sets container labels, which they do not see.",
+    "the service. The 'labels' key sets container labels, which they do not see.",
     "move them to deploy.labels",
     in_deploy=True,
 )
@@ -67,7 +67,7 @@ def _proxy_labels(project: Project) -> Found:
 @RULES.add(
     "proxy-provider",
     Severity.WARNING,
-    "Proxy that does not ask a manager for services",
+    "Proxy that cannot discover the cluster's services",
     "Only the stackd of a manager knows the services. Traefik's docker provider ignores them.",
     "keep it on managers: deploy.placement.constraints: [node.role == manager]",
     in_deploy=True,

@@ -14,7 +14,7 @@ RULES = RuleTable()
     Severity.NOTE,
     "build without image",
     "A deployment builds the image if the cluster has none. The managers keep it for all nodes.",
-    "after a change of its sources, deploy with --build",
+    "deploy with --build whenever the source code changes",
 )
 def _build_only(service: ServicePart) -> FoundInService:
     if service.has("build") and not service.has("image"):

@@ -79,7 +79,7 @@ def _is_known(source: str) -> bool:
 @RULES.add(
     "engine-socket",
     Severity.WARNING,
-    "Mount of the engine's socket",
+    "Mount of the Docker socket",
     "The Docker socket only shows one node's containers. A manager's stackd shows the cluster.",
     f"{_ON_MANAGERS} let it ask {OF_STACKD}/stackd.sock for services and tasks; a program that "
     "only knows containers needs deploy.mode: global instead",
@@ -107,7 +107,7 @@ VOLUME_REPLICAS = Rule(
     Severity.WARNING,
     "Local volume with several tasks",
     "Each node creates its own volume with the local driver; they share nothing.",
-    "keep all tasks on one node with x-stack: {shared: true} at the volume, use a network file "
+    "keep all tasks on one node with x-stack: {shared: true} on the volume, use a network file "
     "system (driver_opts with type nfs), or give each task its own: name: 'data-{{.Task.Slot}}'",
 )
 VOLUME_MOVES = Rule(
@@ -128,7 +128,7 @@ STORAGE_GROUP = Rule(
 STORAGE_APART = Rule(
     "storage-apart",
     Severity.WARNING,
-    "Services that share storage but no node",
+    "Services that share storage but cannot run on the same node",
     "Their placement constraints exclude each other, so one waits, or they do not see each other's "
     "files.",
     "give them constraints that one node satisfies, or use a network file system",
@@ -144,7 +144,8 @@ RULES += (VOLUME_REPLICAS, VOLUME_MOVES, STORAGE_GROUP, STORAGE_APART)
     "External volume",
     "A single replica runs on the node that has the volume. Several replicas need it on each node. "
     "Where it is missing, an empty volume is created.",
-    "for one task create it on one node only, for several on each; or define its driver here",
+    "create it on one node for a single replica, or on every node for several; or define its "
+    "driver in the compose file",
 )
 def _volume_external(project: Project) -> Found:
     for key, volume in project.volumes.items():

@@ -59,7 +59,7 @@ cluster.add_command(create, "backup")
 @cluster.command("use")
 @click.argument("host", metavar="[USER@]HOST[:PORT]")
 def use(host: str) -> None:
-    """Send later commands on this machine to a cluster, through ssh.
+    """Set the cluster that this machine connects to over SSH.
 
     Use it after a restore, or on another machine. The other managers are remembered too, and are
     used when this one is down. -H, DOCKER_HOST, --context and a local stackd take precedence.

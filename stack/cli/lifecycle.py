@@ -39,7 +39,7 @@ renew_option = click.option(
 @renew_option
 @pass_client
 def stop(client: EngineClient, names: tuple[str, ...], *, timeout_s: float, renew: bool) -> None:
-    """Stop services of the project, dependents first. Their replicas are remembered."""
+    """Stop services of the project, dependents first. Their replica counts are remembered."""
     specs, stopping = _chosen(client, names, keeps_data=not renew), dict[str, Json]()
     late = TimedOut(f"tasks have not stopped after {timeout_s:g} s: see 'stack ps'")
 
@@ -73,7 +73,7 @@ def start(client: EngineClient, names: tuple[str, ...], *, waiting: WaitOptions)
 @renew_option
 @pass_client
 def restart(client: EngineClient, names: list[str], *, waiting: WaitOptions, renew: bool) -> None:
-    """Restart services of the project in a rolling update. Changed files need 'stack up'."""
+    """Restart services of the project in a rolling update. To apply changes, use 'stack up'."""
     _roll(client, _chosen(client, names, keeps_data=not renew), restart_spec, waiting)
 
 

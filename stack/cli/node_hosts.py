@@ -45,8 +45,8 @@ _WORKER_VARIABLE = "STACK_WORKER_SUDO_PASSWORD"
 
 package_option = repeated_option(
     "--package FILE",
-    "Archive of Stackyard for the hosts; repeat it for other architectures. Default: the"
-    " package that this command runs from, or one that it builds in its clone.",
+    "Stackyard package to install; repeat it for other architectures. Default: the"
+    " package that this command runs from, or one built from its git clone.",
     "packages",
 )
 
@@ -84,14 +84,15 @@ def add(
     timeout_s: float,
     yes: bool,
 ) -> None:
-    """Install hosts through ssh, and add them to the cluster.
+    """Set up hosts over SSH and add them to the cluster.
 
     Installs the Docker Engine where there is none, opens ufw or firewalld to the other nodes, and
     tests the ports between the hosts before they join. If there is no cluster yet, it creates one,
     and later commands on this machine connect to it. After a failure, run it again.
 
-    ADDRESS is where the other nodes reach the host. The password of sudo is asked for once for
-    managers and once for workers, or taken from STACK_SUDO_PASSWORD and STACK_WORKER_SUDO_PASSWORD.
+    ADDRESS is where the other nodes reach the host. You are asked for the sudo password once for
+    managers and once for workers, unless you set STACK_SUDO_PASSWORD and
+    STACK_WORKER_SUDO_PASSWORD.
     """
     addresses = dict(map(_with_address, hosts))
     if managers and managers > len(addresses):

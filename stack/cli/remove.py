@@ -52,7 +52,7 @@ def rm(
 def down(client: EngineClient, *, volumes: bool, yes: bool, **times: float) -> None:
     """Remove the stack of the project in this directory, dependents first, as 'stack rm' does.
 
-    Even with -v, external volumes, the data of mounted paths and backups stay.
+    Backups, external volumes and the data in mounted paths are kept, even with -v.
     """
     stack = stack_here("name a stack with 'stack -p STACK'")
     if found := _own_volumes(client, stack) if volumes else []:

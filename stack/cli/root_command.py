@@ -111,8 +111,8 @@ def _print_version(ctx: click.Context, param: object, value: bool) -> None:  # n
     default="",
     metavar="NAME",
     shell_complete=_complete_contexts,
-    help="Context of Docker's client to connect to. Default: $DOCKER_CONTEXT, else the one of "
-    "'docker context use'.",
+    help="Docker context to connect to. Default: $DOCKER_CONTEXT, else the one set with 'docker "
+    "context use'.",
 )
 @click.option(
     "--token-file",
@@ -120,7 +120,7 @@ def _print_version(ctx: click.Context, param: object, value: bool) -> None:  # n
     metavar="FILE",
     help="File with a deploy token to authenticate with. Default: $STACK_TOKEN.",
 )
-@click.option("-p", "--project-name", metavar="STACK", help="Stack of the project, as in Compose.")
+@click.option("-p", "--project-name", metavar="STACK", help="Stack name (Compose's project name).")
 @click.option("-f", "--file", multiple=True, metavar="FILE", help="Compose file. Repeatable.")
 @click.option("--env-file", multiple=True, metavar="FILE", help="Replaces .env. Repeatable.")
 @click.option("--profile", multiple=True, metavar="NAME", help="Profile to enable. Repeatable.")

@@ -72,7 +72,7 @@ def inspect(client: EngineClient, names: tuple[str, ...], *, form: str) -> None:
 def scale(client: EngineClient, scales: tuple[str, ...]) -> None:
     """Scale replicated services.
 
-    For example: stack service scale shop_web=5. 'stack services STACK' has the names. The next
+    For example: stack service scale shop_web=5. 'stack services STACK' lists the names. The next
     'stack deploy' resets the number to 'replicas' in the compose file.
     """
     for name, replicas in [_parse_scale(text) for text in scales]:

@@ -245,7 +245,7 @@ def update(  # noqa: PLR0913 - one for each option
     """Update a service.
 
     Its update policy controls how tasks are replaced. Only a new image is resolved to a digest.
-    --with-registry-auth alone replaces the login.
+    Use --with-registry-auth on its own to update the stored registry login.
     """
     is_change = changes != Changes() or images.with_login or force
     is_change = is_change or image is not None or arguments is not None

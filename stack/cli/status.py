@@ -28,8 +28,8 @@ _COLUMNS = table_columns("name", "phase", "counts=RUNNING", "reason")
 def status(client: EngineClient, stack: str, *, listing: Listing) -> None:
     """Show the status of a stack's services, with the reason if one is not running.
 
-    Below the table are its domains, the current deployment, and who runs that. JSON and templates
-    have the last two in the members revision, rollout and lease of each service.
+    Below the table are the stack's domains, the current deployment and who started it. In JSON and
+    templates, each service's fields revision, rollout and lease describe the deployment.
     """
     state = deployment_status.stack_state(client, stack)
     note = deployment_status.describe_rollout(state)

@@ -62,19 +62,19 @@ def token() -> None:
 @click.option(
     "--read-only",
     is_flag=True,
-    help="Let the token see the whole cluster instead, without values of variables and contents of "
-    "configs, and change nothing.",
+    help="Give read-only access to the whole cluster instead. Values of variables and contents of "
+    "configs are hidden.",
 )
 @click.option(
     "--expires", metavar="TIME", help="Validity, such as 90d or 12h. Default: does not expire."
 )
 @repeated_option(
     "--allow PERMISSION",
-    "Additional permission of its services. privileged, host-binds, devices and capabilities "
-    "each give root access to every node, host-namespaces and unconfined nearly so; others are "
-    "volumes, log-drivers, ports, exec, to enter running containers, and http=DOMAIN, for a domain "
-    "of the reverse proxy or with '*.' for its subdomains. workers-only is a restriction: no tasks "
-    "on managers. Repeatable.",
+    "Grant an extra permission: volumes, log-drivers, ports, exec (run commands in containers) or "
+    "http=DOMAIN (use a domain in the reverse proxy; '*.DOMAIN' for subdomains). privileged, "
+    "host-binds, devices and capabilities each give root access to every node; host-namespaces and "
+    "unconfined come close to that. workers-only keeps the token's tasks off the managers. "
+    "Repeatable.",
     "allow",
 )
 @repeated_option("--network NAME", "External network that it may use. Repeatable.", "networks")
@@ -95,13 +95,13 @@ def create(  # noqa: PLR0913 (one for each option)
 ) -> None:
     """Create a token and print it. It cannot be shown again.
 
-    It needs --stack or --read-only. With -c, and only then, it reads a compose file and grants the
+    It needs --stack or --read-only. If you pass -c, it reads that compose file and grants the
     permissions and networks that the file needs. Store it where only its job can read it.
     """
     if addresses and not remote:
         raise UsageError("--address needs --remote")
     if read_only and (stacks or allow or networks or project.files):
-        raise UsageError("--read-only: leave --stack, --allow and --network out, and also -c")
+        raise UsageError("--read-only: cannot be combined with --stack, --allow, --network or -c")
     if not (read_only or stacks):
         raise UsageError(
             "missing option --stack: name the stack that the token may deploy, or give --read-only"

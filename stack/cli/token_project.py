@@ -20,7 +20,7 @@ def planned_stack(client: EngineClient, project: ProjectOptions, name: str) -> S
     loaded = load(source, name, resolved=replace(resolved, root=root))
     print_warnings(loaded.notices)
     print_warnings(
-        f"{kind}.{key}: no token may use it, as it is not of the stack: remove name and external"
+        f"{kind}.{key}: a token cannot use it, as it is outside the stack: remove name and external"
         for kind in ("secrets", "configs", "networks")
         for key, entry in resolved.root.entries_at(kind).items()
         if not entry.value.text_at("name").startswith(f"{name}_")

@@ -168,8 +168,7 @@ IMAGE_OPTIONS = (
         default="always",
         show_default=True,
         help="Pin images to their registry digests: always, only new and changed images, or "
-        "never. A new image without a digest is an error, unless it is a local image of the "
-        "manager.",
+        "never. Fails if a new image has no digest, unless the manager has the image locally.",
     ),
     login_option,
 )

@@ -16,7 +16,7 @@ node_options = option_group(
     ),
     text_option(
         "--data-path-addr ADDRESS",
-        "Address for the traffic of networks. Default: the advertised address.",
+        "Address for overlay network traffic. Default: the advertised address.",
         "DataPathAddr",
     ),
     click.option(

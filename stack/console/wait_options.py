@@ -12,7 +12,7 @@ _TIMES = (
         "--stable",
         "stable_s",
         default=5.0,
-        text="How long all tasks must run without failure; at least 5 after a failure.",
+        text="How long all tasks must stay up; at least 5 seconds if one has failed.",
     ),
 )
 

@@ -286,7 +286,7 @@ async def test_a_failed_renewal_is_found_and_tried_again_when_the_name_returns(s
     site.clock.advance(55 * DAY_S)
     await site.lead()
     [found] = site.findings()
-    assert "a.test has a certificate only until" in found
+    assert "a.test has a certificate valid only until" in found
     assert "connection refused" in found
     assert await site.get(*served) == first
     site.point_at(HERE)

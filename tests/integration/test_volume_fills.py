@@ -74,7 +74,7 @@ async def test_a_waiting_dump_gets_no_files_and_a_link_is_not_mounted(
         (top.with_name(PENDING_DUMP) / DUMP_FILE).unlink()
         assert not (await run(engine, node, 2, "grep 1 /tmp/d", subpath="f")).error
         refused = await run(engine, node, 3, "true", subpath="out")
-        assert "volume filled cannot be made ready for data: 'out' is a link" in refused.error
+        assert "volume filled cannot be prepared for data: 'out' is a symlink" in refused.error
         node.assign()
 
 
@@ -87,7 +87,7 @@ async def test_a_full_disk_is_named_and_damages_no_file(
             await run(engine, node, 1, "true")
             for version, subpath in enumerate(("", "f"), 2):
                 status = await run(engine, node, version, "true", bytes(100_000), subpath=subpath)
-                assert "ready for data: the disk of this node is full" in status.error
+                assert "prepared for data: the disk of this node is full" in status.error
                 assert [(one.name, one.read_text()) for one in top.glob("[!.]*")] == [("f", "1")]
             node.assign()
     finally:

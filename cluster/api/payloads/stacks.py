@@ -83,7 +83,7 @@ def decode_deployment(body: bytes, version: ApiVersion) -> Deployment:
     for number, tree in enumerate(wanted.networks):
         if not decode_network_request(tree).is_for_cluster:
             raise InvalidArgument(
-                f"Networks[{number}]: a network of one node needs a request of its own"
+                f"Networks[{number}]: create local networks in a separate request"
             )
     if wanted.atomic is not None:
         _check_watch(wanted.atomic)

@@ -54,7 +54,7 @@ def with_swap_in_label(tree: Any) -> Any:
         if swap < -1:
             raise InvalidArgument(f"{_PLACE}.SwapBytes: {swap} is below -1, which means no limit")
         if not memory:
-            raise InvalidArgument(f"{_PLACE}.SwapBytes: needs a limit of memory: set one")
+            raise InvalidArgument(f"{_PLACE}.SwapBytes: needs a memory limit: set one")
         container = replace(container, memswap_limit=-1 if swap == -1 else memory + swap)
     if swappiness is not None:
         if not -1 <= swappiness <= 100:

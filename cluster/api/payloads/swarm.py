@@ -219,9 +219,9 @@ def decode_imported_root(body: bytes) -> ImportedRoot | None:
     if not given.signing_ca_cert and not given.signing_ca_key:
         return None
     if not given.signing_ca_key:
-        raise InvalidArgument("CAConfig.SigningCAKey: it is required beside SigningCACert")
+        raise InvalidArgument("CAConfig.SigningCAKey: it is required with SigningCACert")
     if not given.signing_ca_cert:
-        raise InvalidArgument("CAConfig.SigningCACert: it is required beside SigningCAKey")
+        raise InvalidArgument("CAConfig.SigningCACert: it is required with SigningCAKey")
     return given
 
 

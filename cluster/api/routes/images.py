@@ -62,7 +62,7 @@ async def digest(api: RequestContext, request: ApiRequest) -> web.StreamResponse
         f"deploy token {', '.join(tokens)} has pushed {tagged_name(image)} for its own stacks only"
     )
     if "stack" not in request.query:
-        hint += ", and this client does not say for which stack it asks"
+        hint += ", and this client did not specify a stack"
     return json_response({"message": f"{reason}; {hint}"}, status=answer.status)
 
 
@@ -161,8 +161,8 @@ def check_registry(token: DeployToken, state: ClusterState, image: str) -> None:
     if host not in {registry_host(one.image) for one in containers if one is not None}:
         raise denied(
             token,
-            f"let a manager call {host}",
-            "deploy without a digest (--resolve-image never), or name the registry otherwise",
+            f"make a manager connect to {host}",
+            "deploy without a digest (--resolve-image never), or use another registry address",
         )
 
 

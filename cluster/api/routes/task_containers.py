@@ -74,7 +74,7 @@ def _checking_token(handler: Handler) -> Handler:
         token = api.caller.token
         try:
             if token is not None and (token.is_read_only or "exec" not in token.allowed):
-                way_out = "let an administrator make a token with --allow exec"
+                way_out = "ask an administrator for a token with --allow exec"
                 raise denied(token, f"send {request.method} {request.path[:80]}", way_out)
             return await handler(api, request)
         except PermissionDenied as error:

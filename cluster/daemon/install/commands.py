@@ -24,10 +24,10 @@ if TYPE_CHECKING:
 @click.option("--reset", is_flag=True, help="Forget the options of earlier installations.")
 @click.argument("options", nargs=-1, type=click.UNPROCESSED, metavar="[OPTION OF STACKD]...")
 def install(*, reset: bool, options: tuple[str, ...]) -> None:
-    """Make stackd and stack-netd services of this host, or upgrade them.
+    """Install or upgrade stackd and stack-netd as systemd services.
 
-    Checks what a node needs, writes units for systemd, links to the programs and files for shell
-    completion, starts both and waits until they answer. Files of others are left alone.
+    Checks the host's requirements and installs systemd units, symlinks and shell completion. Then
+    it starts both daemons and waits until they respond. Other programs' files are left alone.
 
     Takes all options of stackd, such as --host, and keeps them for the next time.
     """

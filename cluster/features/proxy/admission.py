@@ -80,4 +80,4 @@ def domain_warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
     targets = spec.task_template.networks if routes_of(spec.labels) else ()
     own = [network for one in targets if (network := state.network(NetworkId(one.target)))]
     if own and all(network.spec.internal for network in own):
-        yield f"service {spec.name}: with http it can reach the outside, as with a published port"
+        yield f"service {spec.name}: http gives it outbound access despite its internal networks"

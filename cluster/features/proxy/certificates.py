@@ -32,7 +32,9 @@ def certificate_findings(state: ClusterState, now: Timestamp) -> Iterator[Findin
     for name, (one, error) in statuses(state).items() if proxy_service(state) else ():
         if one is None or error or one["RenewBy"] * SECOND_NS < now:
             end = Timestamp(one["Expires"] * SECOND_NS if one else now)
-            what = f"a certificate only until {time_text(end)}" if one else "no certificate yet"
+            what = (
+                f"a certificate valid only until {time_text(end)}" if one else "no certificate yet"
+            )
             severity: Severity = "error" if end < now else "warning"
             text = f"domain {name} has {what}{error and f': {error}'}"
             yield finding(severity, "certificates", None, text, "see 'stack proxy status'", name)

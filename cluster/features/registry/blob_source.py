@@ -69,5 +69,5 @@ class BlobSource(msgspec.Struct, frozen=True):
                 if len(content) > MAX_MANIFEST_BYTES:
                     raise NotFound(f"blob {digest} is not a manifest")
         if f"sha256:{hashlib.sha256(content).hexdigest()}" != digest:
-            raise Unavailable(f"a manager sent other data than {digest}")
+            raise Unavailable(f"a manager sent corrupt data for {digest}")
         return content

@@ -82,4 +82,4 @@ def _find(api: RequestContext, request: ApiRequest) -> Task:
 
 def _check_token(api: RequestContext) -> None:
     if (token := api.caller.token) is not None and "exec" not in token.allowed:
-        raise denied(token, "run a command", "let an administrator make a token with --allow exec")
+        raise denied(token, "run a command", "ask an administrator for a token with --allow exec")

@@ -74,7 +74,7 @@ class DnsServer:
             try:
                 self._listeners[place] = await self._listen(network_id, gateway)
             except OSError as error:
-                problems[network_id] = f"no names: {gateway}:{PORT}: {error}"
+                problems[network_id] = f"cannot serve DNS on {gateway}:{PORT}: {error}"
         return problems
 
     async def _listen(self, network_id: str, gateway: str) -> contextlib.ExitStack:

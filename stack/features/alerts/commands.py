@@ -28,8 +28,9 @@ def alert() -> None:
 def add(client: EngineClient, url: str, *, heartbeat: bool) -> None:
     """Send alerts to Slack, Discord, ntfy or any webhook.
 
-    URL gets a test message now, one message when a finding of 'stack cluster doctor' has lasted a
-    minute, and one when it is over. With '-' the URL is read from standard input.
+    URL gets a test message now, an alert when a problem that 'stack cluster doctor' reports has
+    lasted a minute, and a message when it is resolved. With '-' the URL is read from standard
+    input.
     """
     _receivers(client)
     url = sys.stdin.readline().strip() if url == "-" else url

@@ -69,7 +69,7 @@ def ls(client: EngineClient, names: tuple[str, ...], *, listing: Listing) -> Non
 @_volumes_argument
 @pass_client
 def run(client: EngineClient, names: tuple[str, ...]) -> None:
-    """Back up volumes to other nodes now, and wait for the end.
+    """Back up volumes to other nodes now, and wait until done.
 
     The volumes need 'x-stack: {backups: N}'. 'stack backup offsite run' makes an off-site backup.
     """

@@ -35,7 +35,7 @@ credential_options = option_group(
     dict,
     click.option("--ssh-key", "SSH_KEY", type=_FILE, help="For sftp: a private key."),
     click.option(
-        "--known-hosts", "SSH_KNOWN_HOSTS", type=_FILE, help="For sftp: the key of the host."
+        "--known-hosts", "SSH_KNOWN_HOSTS", type=_FILE, help="For sftp: the server's host key."
     ),
     click.option("--ca-cert", "CA_CERT", type=_FILE, help="For S3: a root certificate."),
 )
@@ -116,7 +116,7 @@ def set_destination(
 @list_options
 @pass_client
 def ls(client: EngineClient, *, listing: Listing) -> None:
-    """List what is backed up off-site, and when it last was."""
+    """List what is backed up off-site, with the last backup time."""
     answer = client.request("GET", _PATH)
     if listing.form == "table" and not listing.quiet:
         keep = ",".join(f"{rule}={count}" for rule, count in answer["Keep"].items())
@@ -157,7 +157,7 @@ def snapshots(client: EngineClient, name: str, *, listing: Listing) -> None:
 @offsite.command("pause")
 @pass_client
 def pause(client: EngineClient) -> None:
-    """Pause off-site backups; those that have begun are finished."""
+    """Pause off-site backups; running ones still finish."""
     client.request("POST", f"{_PATH}/pause")
 
 

@@ -60,11 +60,11 @@ def proxy() -> None:
         help=f"ACME directory of the certificate authority, or '{LOCAL_CA}' for a private one, "
         "which browsers do not trust. Default: Let's Encrypt.",
     ),
-    click.option("--ca-root", default="", metavar="FILE", help="Root certificate of that URL."),
+    click.option("--ca-root", default="", metavar="FILE", help="Root certificate of --ca."),
     _several("--certificate", "FILE", "Your own certificate, with chain and key in one PEM file."),
-    _several("--behind", "CIDR", "Addresses of a load balancer that is trusted to name clients."),
-    _several("--header", "NAME", "A request header with '_' or '.' to pass on; may end in *."),
-    _several("--constraint", "EXPRESSION", f"Placement, in place of {ON_MANAGERS}.", ON_MANAGERS),
+    _several("--behind", "CIDR", "Load balancer addresses trusted to report client IPs."),
+    _several("--header", "NAME", "Forward this header despite a '_' or '.'; may end in *."),
+    _several("--constraint", "EXPRESSION", f"Where to run. Default: {ON_MANAGERS}.", ON_MANAGERS),
     click.option(
         "--image", default=IMAGE, metavar="IMAGE", help=f"Image of Caddy. Default: {IMAGE}."
     ),
@@ -91,8 +91,8 @@ def up(
         found = client.proxy(options.constraint)
         if not (replicas := found.get("PossibleReplicas")):
             raise StackError(
-                f"no active node of this release fits {', '.join(options.constraint)}: "
-                "choose others with --constraint, or run 'stack cluster upgrade'"
+                f"no active, up-to-date node matches {', '.join(options.constraint)}: "
+                "change --constraint, or run 'stack cluster upgrade'"
             )
         content = proxy_project(options, found["ClusterID"], replicas)
         source = Source((SourceFile("stack proxy up", content),), str(Path.cwd()), {})
@@ -110,7 +110,7 @@ def _check(options: ProxyOptions) -> None:
         raise UsageError("--ca and --email cannot contain braces")
     for text in options.header:
         if not re.fullmatch(r"[A-Za-z0-9-]*[_.][\w.-]*\*?", text, re.ASCII):
-            raise UsageError(f"--header {text}: write it like api_key; others pass without it")
+            raise UsageError(f"--header {text}: only for names with '_' or '.', like api_key")
     for text in options.behind:
         try:
             ipaddress.ip_network(text)

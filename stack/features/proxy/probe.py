@@ -77,21 +77,21 @@ def _connection_problems(route: Json, cluster_id: str, nodes: set[str]) -> Itera
     for address in sorted(addresses):
         status, body = _ask(address, name, "GET", PROBE_PATH, port=80)
         if not status and address in nodes:
-            yield f"leads to {address}, where port 80 is closed: open it in the firewall"
+            yield f"points to {address}, where port 80 is closed: open it in the firewall"
         elif not status:
-            yield f"points to {address}, where port 80 is closed or no node is: see its DNS"
+            yield f"points to {address}, which is not a node or has port 80 closed: check its DNS"
         elif body != cluster_id:
             yield f"points to {address}, where another server answers: correct its DNS record"
         elif route["Certificate"] and route["Tasks"]:
             status, body = _ask(address, name, "OPTIONS", route["Path"] or "/", port=443)
             if not status:
-                yield f"leads to {address}, where port 443 does not answer: open it in the firewall"
+                yield f"points to {address}, where port 443 does not answer: check the firewall"
             elif status == http.HTTPStatus.BAD_GATEWAY:
                 advice = _ADVICE.get(body.partition("=")[2], "see 'stack logs {Service}'")
                 yield f"gets no answer from {service} on port {{Port}}: {advice}".format_map(route)
     if route["Port"] and not route["Tasks"]:
         why = "is stopped" if route.get("IsStopped") else "has no running task"
-        yield f"leads to {service}, which {why}"
+        yield f"is routed to {service}, which {why}"
 
 
 def _ask(address: str, name: str, method: str, path: str, *, port: int) -> tuple[int, str]:

@@ -72,7 +72,7 @@ def prune(client: EngineClient, *, yes: bool) -> None:
 
     Images stay if a service or a container uses them, and if they were built or loaded on the node
     itself. Those of earlier revisions stay on a node only if it could not pull them again for a
-    rollback. Containers of tasks that have ended go with their images, and so do their logs.
+    rollback. Containers of finished tasks, and their logs, are removed with their images.
     """
     confirm("Remove unused images from all nodes?", yes=yes)
     found = client.prune_images()

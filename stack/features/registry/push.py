@@ -217,8 +217,8 @@ def name_image(
             return found
         if not found["Pending"] or time.monotonic() > deadline_s:
             notify(
-                f"warning: {image}: only {found['Copies']} of {found['Managers']} managers have it"
-                " yet; the others copy it once they are reachable"
+                f"warning: {image}: only {found['Copies']} of {found['Managers']} managers have it "
+                "so far; the others copy it once they are reachable"
             )
             return found
 

@@ -170,7 +170,7 @@ def prune(client: EngineClient, *, everything: bool, yes: bool) -> None:
 @volume.command("use")
 @click.argument("name", metavar="VOLUME")
 @click.argument("node", metavar="NODE")
-@click.option("--stack", metavar="STACK", help="For a path that several stacks have: which one.")
+@click.option("--stack", metavar="STACK", help="Which stack, if several mount the path.")
 @yes_option
 @pass_client
 def use(client: EngineClient, name: str, node: str, *, stack: str | None, yes: bool) -> None:

@@ -136,12 +136,11 @@ def save(
 ) -> None:
     """Save volumes as tar archives with a checksum, all at one point in time.
 
-    The containers that use them are paused while the node brings a mirror up to date, from which
-    the archives are read. The archives are crash-consistent. With --stop, the containers are
+    The containers that use them are paused while the node updates a local copy (the mirror), from
+    which the archives are read. The archives are crash-consistent. With --stop, the containers are
     shut down cleanly instead.
 
-    On a Docker Engine without stackd, in a Docker Swarm or not, the containers must be stopped
-    first, or run on with --live.
+    On plain Docker or Docker Swarm, stop the containers first, or pass --live.
     """
     if stop and live:
         raise UsageError("--stop and --live exclude each other")
@@ -227,14 +226,14 @@ def _written(output: str | None) -> Iterator[IO[bytes]]:
 @click.option(
     "--plain",
     is_flag=True,
-    help="Take a tar archive without a checksum, also with gzip, as from 'tar -C DIRECTORY -c .'.",
+    help="Accept a tar or tar.gz archive without a checksum, as from 'tar -C DIRECTORY -c .'.",
 )
 @yes_option
 @pass_client
 def load(
     client: EngineClient, name: str, *, source: str | None, node: str, plain: bool, yes: bool
 ) -> None:
-    """Replace the data of a volume with an archive of 'stack volume save', or a plain one.
+    """Replace a volume's data with an archive from 'stack volume save' or from tar.
 
     Nothing changes until all data has arrived and its checksum is right. Then the services that use
     the volume stop for a moment.

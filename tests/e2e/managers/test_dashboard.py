@@ -433,7 +433,7 @@ def test_tokens_sign_in_with_their_permissions(shop: Shop) -> None:
         view.go(shop.node(WORKERS[0]), f"h{WORKERS[0]}")
         assert not view.buttons() & {"Drain", "Promote to manager"}
         view.go(shop.service("shop_broken"), "0 of 1")
-        view.is_refused("Scale", replicas="2", because="make a token with --allow capabilities")
+        view.is_refused("Scale", replicas="2", because="for a token with --allow capabilities")
         view.go(shop.service("shop_web"), "web.1")
         view.act("Scale", replicas="1", said="1 of 1")
 

@@ -142,9 +142,9 @@ class BlobFiles:
         if used + more_bytes > limit:
             raise NoSpace(
                 f"no space for {-(-more_bytes >> 20)} MiB of an image in {self._directory}: pushed "
-                f"images take {used >> 20} MiB there, and may take {limit >> 20} MiB, half of the "
-                "space that other files leave and none of the disk's reserve: run `stack image "
-                "prune`, or free disk space"
+                f"images take {used >> 20} MiB there, and the limit is {limit >> 20} MiB (half of "
+                "the space not used by other files, and never the disk's reserve): run `stack "
+                "image prune`, or free disk space"
             )
 
     def _files(self) -> Iterator[tuple[Path, os.stat_result]]:

@@ -48,14 +48,14 @@ class PushQuota:
         others = [size for name, size in unnamed.items() if name != digest]
         if len(others) >= MOST_BLOBS:
             raise PermissionDenied(
-                f"deploy token {token} has sent {len(others)} layers that belong to no image: end "
-                "the pushes that broke off, or wait a day until these layers are removed"
+                f"deploy token {token} has sent {len(others)} layers that belong to no image: "
+                "finish the interrupted pushes, or wait a day until these layers are removed"
             )
         taken, most = sum(others) + self._named.get(token, 0), limit_bytes * 3 // 4
         if taken + size_bytes > most:
             raise PermissionDenied(
                 f"deploy token {token} has {taken >> 20} MiB of images and may have {most >> 20} "
-                f"MiB, so there is no room for {size_bytes >> 20} MiB: let an administrator run "
+                f"MiB, so there is no room for {size_bytes >> 20} MiB: ask an administrator to run "
                 "`stack image prune`, or give the managers more disk space"
             )
 
@@ -95,6 +95,6 @@ def check_images(token: str, images: Collection[PushedImage], record_bytes: int)
     else:
         return
     raise PermissionDenied(
-        f"{problem}, which is the limit: unused ones go a week after their last push, or when an "
-        "administrator runs `stack image prune`"
+        f"{problem}, which is the limit: unused images are removed a week after their last push, "
+        "or when an administrator runs `stack image prune`"
     )

@@ -135,7 +135,7 @@ class ImageReplication:
         state = self._store.view()
         names = {node.manager_addr: node.shown_name for node in state.nodes}
         refusals = tuple(
-            f"manager {names.get(addr, addr)} does not take it: {one.refused[digest]}"
+            f"manager {names.get(addr, addr)} rejected it: {one.refused[digest]}"
             for addr, one in responses.items()
             if digest in one.refused
         )
@@ -144,7 +144,9 @@ class ImageReplication:
             await self.files.merge((replace(pushed, removed_at=pushed.pushed_at),))
             await self._exchange_with_all()
             await self.files.sweep()
-            raise NoSpace(f"image {image}: a majority must have it; {'; '.join(refusals)}")
+            raise NoSpace(
+                f"image {image}: a majority of managers must store it; {'; '.join(refusals)}"
+            )
         return ImageCopies(
             image=pushed,
             managers=1 + len(others),

@@ -215,5 +215,5 @@ async def test_an_address_that_the_host_lacks_is_logged_with_a_fix(
     [line] = logged
     assert "requested address" in line["error"]
     assert line["remedy"] == (
-        "see with 'ip address' whether this host has 192.0.2.1, or change --host"
+        "run 'ip address' to check that this host has 192.0.2.1, or change --host"
     )

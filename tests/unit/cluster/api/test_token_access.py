@@ -252,7 +252,7 @@ async def test_a_token_cannot_make_a_manager_call_its_own_ports(
     text = api.token = await api.create_token()
     status, said = await api("GET", f"/distribution/{host}/x/json")
     assert status == 403
-    assert f"let a manager call {host}" in said["message"]
+    assert f"make a manager connect to {host}" in said["message"]
     assert not [path for path in engine_paths if "/distribution/" in path]
     api.token = ""
     used = service("shop_own", SHOP)

@@ -230,7 +230,7 @@ async def test_a_compose_file_decides_what_is_granted(
     granted = "--allow devices --allow http=shop.test --allow privileged --network shared"
     assert f"Granted: --stack shop {granted}\n" in shell.err
     assert "warning: --allow privileged gives root access" in shell.err
-    assert "no token may use" not in shell.err
+    assert "a token cannot use" not in shell.err
     monkeypatch.setenv("ONLY_IN_THE_PIPELINE", "word")
     project = re.sub(".*pre_start.*", "", PROJECT)  # the node in memory runs no hooks
     shell.write(project)
@@ -245,7 +245,7 @@ async def test_project_files_need_no_grant_and_foreign_secrets_are_named(shell: 
     shell.write(f"services: {{web: {web}}}\nsecrets: {{key: {{external: true}}}}")
     await shell.stack("token", "create", "ci", "--stack=shop", "-c", "compose.yaml")
     assert "Granted: --stack shop\n" in shell.err
-    assert "secrets.key: no token may use it" in shell.err
+    assert "secrets.key: a token cannot use it" in shell.err
 
 
 async def test_the_port_is_either_published_or_for_tokens(shell: Shell) -> None:
@@ -256,7 +256,7 @@ async def test_the_port_is_either_published_or_for_tokens(shell: Shell) -> None:
     assert "service shop_web publishes port 2372" in shell.err
     await shell.stack("service", "rm", "shop_web")
     await shell.stack(*DEPLOY, "shop", token=await shell.remote(), code=1)
-    assert "which is that of remote tokens" in shell.err
+    assert "which is reserved for remote tokens" in shell.err
 
 
 @pytest.mark.parametrize("address", ["a+b", "host:2372", "https://host", "a..b", "", "[::1]"])

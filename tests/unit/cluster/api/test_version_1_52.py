@@ -57,7 +57,7 @@ async def test_an_update_keeps_the_swap_beside_another_limit_of_memory(manager: 
 @pytest.mark.parametrize(
     ("resources", "said"),
     [
-        ({"SwapBytes": MIB}, "SwapBytes: needs a limit of memory"),
+        ({"SwapBytes": MIB}, "SwapBytes: needs a memory limit"),
         ({**LIMITS, "SwapBytes": -2}, "SwapBytes: -2 is below -1"),
         ({**LIMITS, "SwapBytes": (1 << 63) - 1}, "memswap_limit"),
         ({"MemorySwappiness": 101}, "MemorySwappiness: 101 is not from -1 to 100"),

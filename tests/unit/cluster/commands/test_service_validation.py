@@ -226,7 +226,7 @@ def test_problems_are_reported_in_a_fixed_order(start: int) -> None:
         ),
         (
             {"Privileges": {"Seccomp": {"Mode": "custom", "Profile": "é"}}},
-            "Privileges.Seccomp.Profile: is not base64 of a JSON text",
+            "Privileges.Seccomp.Profile: is not base64-encoded JSON",
         ),
         ({"StopSignal": "RTMIN+16"}, "StopSignal: invalid signal: 'RTMIN+16'"),
         ({"Healthcheck": {"Interval": 999_999}}, "Healthcheck.Interval: 999999 ns: cannot be less"),

@@ -118,7 +118,7 @@ async def test_requests_that_only_read_stay_allowed(tmp_path: Path) -> None:
     ("container_id", "query", "forbidden", "text"),
     [
         (CONTAINER_ID, "port=80", "exec", "--forbid exec"),
-        (PLAIN_ID, "port=80", "", "not that of a task"),
+        (PLAIN_ID, "port=80", "", "does not belong to a task"),
         (CONTAINER_ID, "port=65536", "", "invalid query"),
         (CONTAINER_ID, "port=80&host=other", "", "invalid query"),
     ],

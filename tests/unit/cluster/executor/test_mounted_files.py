@@ -73,7 +73,7 @@ def test_owner_and_permissions_are_kept() -> None:
 
 @pytest.mark.parametrize("uid", ["root", "-1", "²", "4294967295", "9" * 5000])
 def test_an_invalid_owner_is_rejected(uid: str) -> None:
-    with pytest.raises(InvalidArgument, match=rf"File\.UID of name-s: '{uid}' is not a number"):
+    with pytest.raises(InvalidArgument, match=rf"File\.UID of name-s: '{uid}' is not a numeric"):
         _files(Source(s=b"x"), secrets=(_secret("a", uid=uid),))
 
 

@@ -68,7 +68,7 @@ def test_generic_resources_are_numbers_or_names() -> None:
         (("ssd=" + "9" * 5000,), "longer than 18 digits"),
         (("ssd=1", "ssd=2"), "counted twice"),
         (("gpu=a", "gpu=a"), "given twice"),
-        (("gpu=a", "gpu=2"), "both counted and named"),
+        (("gpu=a", "gpu=2"), "both a count and names"),
     ],
 )
 def test_invalid_generic_resources_are_named(texts: tuple[str, ...], why: str) -> None:

@@ -49,5 +49,5 @@ def test_addresses_of_a_port_are_merged(given: list[str], wanted: tuple[str, ...
 
 @pytest.mark.parametrize("port", [bound(published=0), bound(protocol="sctp")])
 def test_ports_that_only_a_bridge_can_publish_are_refused(port: EnginePort) -> None:
-    with pytest.raises(InvalidArgument, match="in host mode beside ingress ports"):
+    with pytest.raises(InvalidArgument, match="in host mode needs tcp or udp"):
         host_mode_ports({"a": endpoint(port)})

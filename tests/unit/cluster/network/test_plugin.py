@@ -164,7 +164,7 @@ async def test_the_ingress_network_is_the_gateway_and_has_host_mode_ports(engine
         (
             "CreateEndpoint",
             {"NetworkID": "n", "EndpointID": "e", "Options": {"stackyard.address": "x"}},
-            "want an address like 10.0.1.5/24",
+            "expected an address like 10.0.1.5/24",
         ),
         (
             "CreateEndpoint",

@@ -26,4 +26,4 @@ def test_a_token_either_deploys_or_only_reads(cli: Cli) -> None:
     cli("token", "create", "tv", code=2)
     assert "missing option --stack" in cli.err
     cli("token", "create", "tv", "--read-only", "--stack", "shop", code=2)
-    assert "--read-only: leave --stack, --allow and --network out" in cli.err
+    assert "--read-only: cannot be combined with --stack" in cli.err

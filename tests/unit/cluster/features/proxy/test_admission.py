@@ -174,7 +174,7 @@ async def test_a_token_needs_a_permission_for_each_domain_and_never_gets_the_pro
     [
         ("--ca", "http://ca.test", "give a URL with https://"),
         ("--email", "{env.HOME}@a.test", "braces"),
-        ("--header", "api-key", "write it like api_key"),
+        ("--header", "api-key", "like api_key"),
         ("--behind", "front", "write it like"),
         ("--certificate", "empty", "needs a certificate and its key"),
         ("--ca-root", "missing", "No such file"),
@@ -188,7 +188,7 @@ async def test_a_wrong_option_deploys_no_proxy(
 
 async def test_the_proxy_gets_a_second_replica_when_a_second_manager_can_run_it(shop: Shop) -> None:
     await add_nodes(shop, "worker", "worker")
-    assert "choose others with --constraint" in await shop(*UP, code=1)
+    assert "change --constraint" in await shop(*UP, code=1)
     for findings, replicas in ((0, 1), (1, 2), (0, 2)):
         await add_nodes(shop, "manager")
         assert len(list(PROXY.findings(shop.state, 0))) == findings

@@ -56,7 +56,7 @@ async def test_a_blob_with_a_wrong_digest_is_rejected(store: ImageStore) -> None
 async def test_blobs_take_at_most_half_of_the_free_space(tmp_path: Path) -> None:
     files = BlobFiles(tmp_path / "blobs")
     disk = os.statvfs(tmp_path)
-    with pytest.raises(FailedPrecondition, match="half of the space that other files leave"):
+    with pytest.raises(FailedPrecondition, match="half of the space not used by other files"):
         files.write(DIGEST, 0, disk.f_bavail * disk.f_frsize * 2 // 3, DATA)
     assert not (tmp_path / "blobs").exists()
 

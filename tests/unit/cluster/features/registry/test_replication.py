@@ -262,7 +262,7 @@ async def test_an_image_goes_only_to_managers_where_all_of_it_fits(
     assert (copies.copies, copies.pending, len(copies.refusals)) == (2, 0, 1)
     assert third.images._files.used_bytes() < 10_000
     used = first.images._files.used_bytes()
-    with pytest.raises(FailedPrecondition, match=r"a majority must have it; manager .* no space"):
+    with pytest.raises(FailedPrecondition, match=r"of managers must store it; manager .* no space"):
         await push("down", second)
     assert [one.name for one in second.replication.images] == ["left:latest"]
     assert first.images._files.used_bytes() == used

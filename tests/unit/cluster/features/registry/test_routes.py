@@ -319,7 +319,7 @@ async def test_a_missing_digest_is_explained_by_a_push_for_other_stacks(api: Cli
     hint = "deploy token ci has pushed redis:8 for its own stacks only"
     assert (status, said) == (403, {"message": f"denied; {hint}"})
     _, said = await api("GET", "/distribution/redis:8/json")
-    assert said["message"].endswith(f"{hint}, and this client does not say for which stack it asks")
+    assert said["message"].endswith(f"{hint}, and this client did not specify a stack")
     _, found = await api("GET", "/distribution/redis:9/json?stack=shop")
     assert found["Descriptor"]["digest"] == "sha256:9"
 
