@@ -14,6 +14,7 @@ import pytest
 from stack.version import VERSION
 
 pytest.importorskip("hatchling", reason="run scripts/bootstrap --python")
+pytestmark = pytest.mark.skipif(not shutil.which("git"), reason="needs git")
 
 ROOT = Path(__file__).parents[2]
 UNTRACKED = (

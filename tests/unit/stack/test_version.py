@@ -3,12 +3,16 @@
 import os
 import re
 import runpy
+import shutil
 import subprocess
 from pathlib import Path
 
+import pytest
 from packaging.version import Version
 
 from stack.version import VERSION
+
+pytestmark = pytest.mark.skipif(not shutil.which("git"), reason="needs git")
 
 ROOT = Path(__file__).parents[3]
 
