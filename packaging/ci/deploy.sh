@@ -5,7 +5,7 @@ set -euo pipefail
 
 client=$(dirname "$0")/../../.client/stackyard
 summary=${STACKYARD_SUMMARY:-${GITHUB_STEP_SUMMARY:-/dev/null}}
-arguments=(--atomic --output=plain "--timeout=${STACKYARD_TIMEOUT:-10m}")
+arguments=(--atomic --require-variables --output=plain "--timeout=${STACKYARD_TIMEOUT:-10m}")
 logs=$(mktemp -d)
 trap 'rm -r "$logs"' EXIT
 
@@ -63,11 +63,11 @@ urls=$(sed -En 's|^[^ ]+: (https://[^ ]+) \(.*|\1|p' "$logs/out")
 {
     echo "## $result${STACKYARD_STACK:+: $STACKYARD_STACK}"
     [ -z "$urls" ] || awk 'NR == 1 { print "" } { print "- <" $0 ">" }' <<<"$urls"
-    if [ "$code" = 0 ]; then
-        sed -n 's/^warning: //p' "$logs/err" | tail -n 40 | section Warnings
-    else
-        tail -n 40 "$logs/err" | section Reason
+    if [ "$code" != 0 ]; then # without the output of the builds that succeeded
+        awk '!/^warning: / { text = text $0 "\n" } /^[^ ]+: pushed, / { text = "" } END { printf "%s", text }' \
+            <(tail -n 60 "$logs/err") | section Reason
     fi
+    sed -n 's/^warning: //p' "$logs/err" | tail -n 40 | section Warnings
     sed -En '\|^[^ ]+: https://|d; 1,500p' "$logs/out" | section Changes
 } >>"$summary"
 printf 'url=%s\nexit-code=%s\n' "${urls%%$'\n'*}" "$code" >>"${GITHUB_OUTPUT:-/dev/null}"

@@ -82,6 +82,11 @@ the last lines of its log.
     is_flag=True,
     help="Copy the images into the cluster, so that no node needs their registries or a login.",
 )
+@click.option(
+    "--require-variables",
+    is_flag=True,
+    help="Fail if a ${VARIABLE} in the compose file is not set and has no default.",
+)
 @repeated_option("--ignore RULE", "Silence a rule of stack check. Repeatable.", "ignored")
 @click.pass_context
 def deploy(  # noqa: PLR0913 (one for each group of options)
@@ -98,6 +103,7 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
     builds: bool,
     no_build: bool,
     stores: bool,
+    require_variables: bool,
     ignored: tuple[str, ...],
     names: tuple[str, ...] = (),  # these two and the returned stack are for `stack up`
     no_deps: bool = False,
@@ -107,7 +113,7 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
     STACK is the name of the stack; it defaults to 'name:' in the file, or to the name of the file's
     directory. Unchanged services are not updated.
     """
-    project = replace(project, services=names, no_deps=no_deps)
+    project = replace(project, services=names, no_deps=no_deps, require_variables=require_variables)
     with output.showing_errors():
         if stack_options.atomic:
             _check_times(waiting)

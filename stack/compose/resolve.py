@@ -360,7 +360,7 @@ class _ProjectLoader:
         if name not in self._unset:
             self._unset.add(name)
             problem = f"variable {name} is not set, defaulting to an empty string"
-            self.warn(Notice(mark, problem))
+            self.warn(Notice(mark, problem, unset_variable=name))
 
     def warn(self, notice: Notice) -> None:
         """Add a warning."""

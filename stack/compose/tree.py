@@ -36,6 +36,7 @@ class Notice(msgspec.Struct, frozen=True):
     mark: Mark
     text: str
     harmless: bool = False  # not an error with --strict, as the stack runs as the file says
+    unset_variable: str = ""
 
     def __str__(self) -> str:
         return f"{self.mark}: {self.text}"

@@ -21,6 +21,11 @@ from stack.errors import ComposeError
 if TYPE_CHECKING:  # imported when used: not every command with these options loads a project
     from stack.compose.loader import Loaded
 
+_SET_VARIABLES = (
+    "Nothing was deployed. Set each variable (on GitHub, under 'env:' in the workflow),"
+    " or write ${NAME:-} in the compose file if it may be empty."
+)
+
 _SOURCE_OPTIONS = (
     repeated_option(
         "-c, -f, --compose-file, --file FILE",
@@ -56,6 +61,7 @@ class ProjectOptions(msgspec.Struct, frozen=True):
     strict: bool = False  # warnings are errors
     services: tuple[str, ...] = ()  # as in `Loaded`; their profiles are enabled
     no_deps: bool = False
+    require_variables: bool = False
     mounts: str = ""  # the text of a last file, for `stack run -v`
 
     def source(self, further_files: tuple[str, ...] = ()) -> Source:
@@ -90,6 +96,10 @@ def load_project(project: ProjectOptions, stack: str, *, builds: bool = False) -
     source = project.source()
     resolved = resolve(source, Options(stack, project.profiles, services=project.services))
     loaded = load(source, stack, builds=builds, resolved=resolved)
+    unset = [one for one in loaded.notices if one.unset_variable]
+    if unset and project.require_variables:
+        lines = [f"{one.mark}: variable {one.unset_variable} is not set" for one in unset]
+        raise ComposeError("\n".join([*lines, _SET_VARIABLES]))
     report(loaded.notices, strict=project.strict)
     return msgspec.structs.replace(loaded, services=project.services, no_deps=project.no_deps)
 

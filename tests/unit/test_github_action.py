@@ -24,7 +24,7 @@ def test_inputs_become_arguments_and_never_code(tmp_path: Path) -> None:
     inputs = {"files": "my app.yml\n*\n", "stack": "$(echo x)", "options": "--profile=a; b"}
     done = job(tmp_path, 'printf "%s\\n" "$@"', **inputs)
     assert done.log.splitlines()[1:-1] == [
-        *("deploy", "--atomic", "--output=plain", "--timeout=10m"),
+        *("deploy", "--atomic", "--require-variables", "--output=plain", "--timeout=10m"),
         *("--build", "--store-images", "--compose-file=my app.yml", "--compose-file=*"),
         *("--profile=a; b", "--", "$(echo x)"),
     ]
@@ -46,6 +46,13 @@ def test_a_failure_is_annotated_and_logs_are_no_commands(tmp_path: Path) -> None
     assert resume == f"::{stop.removeprefix('::stop-commands::')}::"
     assert (done.code, annotation) == (3, "::error title=Rolled back::error: 100%25%0Afull")
     assert "### Reason\n\n    ::notice::log\n" in done.summary
+
+
+def test_the_summary_of_a_failure_has_the_warnings_and_no_successful_build(tmp_path: Path) -> None:
+    said = "warning: early\nStep 1/1\nshop-web: pushed, 0 B sent\nerror: crashed"
+    assert job(tmp_path, f"echo '{said}' >&2; exit 3").summary == (
+        "## Rolled back\n\n### Reason\n\n    error: crashed\n\n### Warnings\n\n    early\n"
+    )
 
 
 @pytest.mark.parametrize(
