@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-_FURTHER = "Many keys that Docker ignores take effect, such as `shm_size` and `security_opt`."
+_FURTHER = "Many keys that Swarm ignores take effect, such as `shm_size` and `security_opt`."
 
 DIFFERENCES: dict[str, str] = {
     "container-name": "`container_name` becomes a DNS name of the service, as long as it has one replica.",
@@ -10,8 +10,8 @@ DIFFERENCES: dict[str, str] = {
     "ignored": _FURTHER,
     "links": "An alias in `links` becomes a DNS name of the linked service.",
     "oom-score": _FURTHER,
-    "restart-no": '`restart: "no"` is honoured. Docker ignores it and always restarts the service.',
-    "restart-on-failure": "`restart: on-failure` omits `MaxAttempts`, where Docker sends the equivalent 0.",
+    "restart-no": '`restart: "no"` is honoured. Swarm ignores it and always restarts the service.',
+    "restart-on-failure": "`restart: on-failure` retries without limit, as in Swarm, but `inspect` shows no `MaxAttempts: 0`.",
     "shm-size": _FURTHER,
     "tmpfs-key": _FURTHER,
     "tmpfs-mode": _FURTHER,
