@@ -70,7 +70,11 @@ def service_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
             remedy = f"stack service rollback {facts.name}"
             if stack := stack_of(service.spec.labels):  # its previous spec may have failed too
                 remedy = f"roll back as 'stack status {stack}' says"
-            yield _finding(state, facts, "warning", facts.stopped, remedy, facts.culprits)
+            if facts.is_filled or any(task.state == "running" for task in facts.tasks):
+                yield _finding(state, facts, "warning", facts.stopped, remedy, facts.culprits)
+            else:
+                text = f"no task is running, and {facts.stopped}"
+                yield _finding(state, facts, "error", text, remedy, facts.culprits)
         elif facts.loops and not (facts.hopeless or facts.unplaced):
             yield _finding(state, facts, "warning", RESTART_LOOP, RESTART_LOOP_REMEDY, ())
         elif not facts.is_done:

@@ -115,6 +115,15 @@ def test_a_paused_update_is_a_warning() -> None:
     assert "stack service rollback web" in remedy
 
 
+def test_a_paused_update_does_not_hide_that_the_service_is_down() -> None:
+    paused = UpdateStatus(state="paused", message="update paused due to failure of task t1")
+    [(severity, _, text, _)] = found(
+        replace(WEB, update_status=paused), failed("t1", NOW - 5, "no")
+    )
+    assert severity == "error"
+    assert text.startswith("service web: no task is running, and the update is paused")
+
+
 def test_the_task_that_has_paused_an_update_is_named() -> None:
     paused = UpdateStatus(state="paused", message="update paused due to failure of task t1")
     [(_, node, text, _)] = found(replace(WEB, update_status=paused), failed("t1", NOW - 5, "no"))
