@@ -73,6 +73,7 @@ def test_a_filling_disk_costs_no_task_and_a_prune_frees_it(
         lines = cluster.stack("image", "prune", "--yes").stdout.splitlines()
         return [line for line in lines if line.startswith(f"h{TIGHT}: ") and "team/web" in line]
 
+    pruned()  # what earlier tests have pulled
     push(cluster, registry, "2")
     deploy("1")
     deploy("2")
