@@ -337,7 +337,7 @@ MARKDOWN = {
     "filters": ("docs/design/scheduling.md", filters_block),
     "error-differences": ("docs/api.md", error_differences_block),
     "stack-differences": ("docs/compose.md", stack_differences_block),
-    "compose-differences": ("docs/compose.md", compose_differences_block),
+    "compose-differences": ("docs/design/compose-differences.md", compose_differences_block),
 }
 
 
