@@ -294,10 +294,13 @@ def _few_managers(state: ClusterState) -> Iterator[Finding]:
     members = [node for node in state.nodes if not node.status.has_left]
     workers = [node for node in members if node.spec.role != "manager"]
     ready = sorted((node for node in workers if node.is_reporting), key=lambda n: n.shown_name)
-    if 0 < (managers := len(members) - len(workers)) < 3 <= managers + len(ready):
+    if 0 < (managers := len(members) - len(workers)) < 3 <= len(members):
         names = " ".join(_typed_name(node, state) for node in ready[: 3 - managers])
         text = f"the cluster does not survive the loss of a manager: it has only {managers}"
-        yield finding("warning", "quorum", None, text, f"stack node promote {names}")
+        remedy = f"stack node promote {names}"
+        if managers + len(ready) < 3:
+            remedy = "bring back or replace the nodes that are down, then run the doctor again"
+        yield finding("warning", "quorum", None, text, remedy)
 
 
 def _versions(state: ClusterState) -> Iterator[Finding]:

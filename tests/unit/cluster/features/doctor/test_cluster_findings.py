@@ -310,7 +310,8 @@ def test_three_nodes_should_have_three_managers(roles: str, promoted: list[str])
 
 def test_the_doctor_does_not_advise_promoting_a_node_that_is_down() -> None:
     nodes = make_node("h1", role="manager"), make_node("h2"), make_node("h3", state="down")
-    assert [one.check for one in findings(make_state(*nodes), None, NOW)] == ["nodes"]
+    [found] = (one for one in findings(make_state(*nodes), None, NOW) if one.check == "quorum")
+    assert found.remedy.startswith("bring back or replace the nodes")
 
 
 @pytest.mark.parametrize(
