@@ -4,10 +4,8 @@ import asyncio
 import ipaddress
 import os
 import random
-import resource
 import socket
-from collections.abc import AsyncIterator, Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
@@ -23,6 +21,7 @@ from cluster.network.names.dns_forwarder import (
     connected_socket,
     parse_resolv_conf,
 )
+from tests.support.open_file_limit import open_file_limit
 
 Asked = asyncio.Task[bytes | None]
 
@@ -187,21 +186,9 @@ async def test_a_query_without_a_response_goes_to_the_next_resolver(
     assert await asked == query()
 
 
-@contextmanager
-def no_free_descriptor() -> Iterator[None]:
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    lowest = os.dup(0)
-    os.close(lowest)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (lowest, hard))
-    try:
-        yield
-    finally:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
-
-
 async def test_queries_without_a_free_descriptor_fail_and_give_their_place_back(host: Host) -> None:
     assert host.forwarder.servers()
-    with no_free_descriptor():
+    with open_file_limit(3):
         for _ in range(MAX_PENDING + 1):
             assert await host.forwarder.forward("shop", "10.0.0.1", query()) is None
         assert await host.forwarder.forward("shop", "10.0.0.1", query(), over_tcp=True) is None
