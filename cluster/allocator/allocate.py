@@ -9,7 +9,7 @@ released.
 
 import contextlib
 from collections.abc import Iterable
-from itertools import count, filterfalse
+from itertools import count
 
 from msgspec.structs import replace
 
@@ -70,6 +70,7 @@ class Allocator:
 
     def __init__(self) -> None:
         self._cursors = AddressCursors()
+        self._lowest_free = 1  # nodes have all indexes below it
 
     def keys_of(self, change: Change, state: ClusterState) -> Iterable[str]:
         is_gone = isinstance(change, Deleted)
@@ -81,10 +82,11 @@ class Allocator:
                     *_waiting_tasks(state),
                     *([NODES] if _incomplete_nodes(state) else []),
                 ]
+            case Node() if is_gone:
+                self._lowest_free = 1
+                return ()
             case Node() as node:
-                return (
-                    (NODES,) if not is_gone and _is_incomplete(node, ingress_network(state)) else ()
-                )
+                return (NODES,) if _is_incomplete(node, ingress_network(state)) else ()
             case Service() as service:
                 keys = [] if is_gone else [_SERVICE + service.id]
                 waiting = waiting_services(state, stack_of(service.spec.labels))
@@ -127,7 +129,10 @@ class Allocator:
     def _reconcile_nodes(self, state: ClusterState) -> Plan:
         addresses = AddressAllocator(state, self._cursors)
         ingress = ingress_network(state)
-        free = map(int, filterfalse(state.nodes.index("index").__contains__, map(str, count(1))))
+        taken = state.nodes.index("index")
+        while str(self._lowest_free) in taken:
+            self._lowest_free += 1
+        free = (index for index in count(self._lowest_free) if str(index) not in taken)
         full: NoFreeAddress | None = None
         updated = []
         for node in _incomplete_nodes(state):

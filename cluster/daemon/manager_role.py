@@ -391,7 +391,7 @@ class ManagerRole:
         return self.raft.conf.voters == (self.raft.raft_id,)
 
     def leave_warning(self) -> str:
-        managers = [node for node in self.store.view().nodes if node.manager_status is not None]
+        managers = self.store.view().nodes.find("manager", "")
         reachable = sum(1 for node in managers if node.is_reporting)
         if len(managers) <= 1:
             return LAST_MANAGER_LEAVES

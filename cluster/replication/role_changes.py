@@ -76,7 +76,7 @@ def next_step(state: ClusterState, group: Group) -> Step | None:
     other nodes.
     """
     waiting: Wait | None = None
-    for node in state.nodes:
+    for node in state.nodes.find("role", "manager"):
         step = _step_for(node, group)
         if isinstance(step, Wait):
             waiting = waiting or step
@@ -138,9 +138,8 @@ def _demotion(node: Node, group: Group) -> Step:
 
 def _remove_orphan(state: ClusterState, group: Group) -> Step | None:
     """Remove a member whose node was removed."""
-    known = {node.manager_status.raft_id for node in state.nodes if node.manager_status}
     for raft_id in group.conf.members:
-        if raft_id not in known and raft_id != group.own_id:
+        if state.manager(raft_id) is None and raft_id != group.own_id:
             refusal = quorum_refusal(group, raft_id)
             if refusal is not None:
                 return Wait(reason=f"raft member {raft_id}, which belongs to no node: {refusal}")

@@ -10,6 +10,7 @@ the one that this host had before its clock jumped, and behind the host's only f
 """
 
 import math
+from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from cluster.ca.identity import NodeIdentity
@@ -54,6 +55,7 @@ class ClusterClock:
         self._host = host
         self.own = own
         self._callers: dict[NodeId, _Caller] = {}
+        self._managers: set[NodeId] = set()  # all that have called as managers
         self._decided_s = host.monotonic_s()
         self._origin_ns = self._host_origin_ns = self._origin_of(host.now())
         self._held_until_s = math.inf
@@ -76,8 +78,10 @@ class ClusterClock:
         if self.is_doubtful and caller.node_id != self.own.node_id:
             self.is_doubtful = False
             self._set_by_s = min(self._set_by_s, self.monotonic_s() + RETURN_S)
-        if caller.role == "manager" and (before is None or not _agree(before.origin_ns, origin_ns)):
-            self._decided_s = -_DECIDE_EVERY_S  # at once: this manager may just have been elected
+        if caller.role == "manager":
+            self._managers.add(caller.node_id)
+            if before is None or not _agree(before.origin_ns, origin_ns):
+                self._decided_s = -_DECIDE_EVERY_S  # at once: this one may just have been elected
 
     def forget(self, node_id: NodeId, *, as_manager: bool = False) -> None:
         """Stop counting the clock of a removed node; with `as_manager` only a manager's vote."""
@@ -116,14 +120,15 @@ class ClusterClock:
 
     def _elect(self, host_ns: int, *, since_s: float) -> int:
         """Return the clock with most managers, then with most nodes, then the one held so far."""
-        voters = [
-            caller
-            for node_id, caller in self._callers.items()
-            if caller.heard_s >= since_s and node_id != self.own.node_id
-        ]
-        managers = [caller.origin_ns for caller in voters if caller.identity.role == "manager"]
+
+        def voters(among: Iterable[NodeId]) -> list[_Caller]:
+            callers = (self._callers.get(one) for one in among if one != self.own.node_id)
+            return [caller for caller in callers if caller and caller.heard_s >= since_s]
+
+        known = voters(sorted(self._managers))
+        managers = [caller.origin_ns for caller in known if caller.identity.role == "manager"]
         others = [one for one in (self._origin_ns, *managers) if not _agree(one, host_ns)]
-        nodes = [host_ns, *(caller.origin_ns for caller in voters)]
+        nodes = [host_ns, *(caller.origin_ns for caller in voters(self._callers))] if others else []
         if managers:  # the only manager would always outvote its workers
             managers.append(host_ns)
 

@@ -114,7 +114,8 @@ def needs_of(state: ClusterState) -> tuple[int, str] | None:
 
 def _managers(state: ClusterState) -> list[Node]:
     """Return the managers, with those that are being promoted or demoted."""
-    return [node for node in state.nodes if "manager" in (node.role, node.spec.role)]
+    nodes = state.nodes.find("role", "manager")
+    return [node for node in nodes if "manager" in (node.role, node.spec.role)]
 
 
 def _names(nodes: list[Node]) -> str:

@@ -123,6 +123,9 @@ class ClusterState(ObjectStruct, frozen=True, kw_only=True, gc=False, eq=False):
             ),
             "mounts": lambda n: ("\0".join(n.description.network_mounts),) if n.description else (),
             "manager": lambda node: () if node.manager_status is None else ("",),
+            "role": lambda node: _distinct(  # both roles while it changes from one to the other
+                (node.role, node.spec.role, "manager" if node.manager_status else "worker")
+            ),
             "family": lambda node: (
                 (family_of(node.status.addr),)
                 if node.status.addr and not node.status.has_left

@@ -9,6 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.allocator.address_allocator import AddressAllocator
+from cluster.allocator.allocate import NODES, Allocator
 from cluster.api.filters import Filters
 from cluster.api.routes.tasks import _TaskFilter
 from cluster.daemon.feature_list import FEATURES
@@ -17,6 +18,8 @@ from cluster.dispatcher.network_views import NetworkViews
 from cluster.locality.claims import observe
 from cluster.model.service import GlobalJobMode, ReplicatedJobMode, UpdateStatus
 from cluster.model.task_state import TaskState
+from cluster.raft.entry import ConfState
+from cluster.replication.role_changes import BecomeManager, Group, next_step
 from cluster.store.change import Deleted, Updated
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
@@ -80,6 +83,8 @@ def cost(state: ClusterState, change, *, without: str = "") -> int:
     """Return the lines that a change and all that follows from it take."""
     reconcilers = [one for one in all_reconcilers(FEATURES) if one.name != without]
     views, new_id = NetworkViews(state), counting_ids("new")
+    [allocator] = [one for one in reconcilers if isinstance(one, Allocator)]
+    allocator.reconcile(state, NODES, NOW, new_id)  # as a leader does when its term begins
 
     def work() -> None:
         tx = Transaction(state, NOW)
@@ -176,3 +181,13 @@ def test_a_label_filter_skips_the_tasks_of_other_services() -> None:
         return lines_of(chosen.tasks)
 
     assert listing(2000) < listing(10) + 1000
+
+
+def test_the_search_for_a_changed_role_skips_the_workers() -> None:
+    def searching(size: int) -> int:
+        group, node = Group(own_id=1, conf=ConfState((1,), ())), make_node("z")
+        node = replace(node, spec=replace(node.spec, role="manager"), manager_addr="10.9.9.9:2377")
+        assert next_step(nodes(size).apply([Updated(node)]), group) == BecomeManager(node_id="z")
+        return lines_of(lambda: next_step(nodes(size), group))
+
+    assert searching(2000) < searching(10) + 1000

@@ -8,6 +8,7 @@ from cluster.ca.identity import NodeIdentity
 from cluster.model.ids import ClusterId, NodeId
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.rpc.cluster_clock import HOLD_S, RETURN_S, SETTING_S, VOTE_S, ClusterClock
+from tests.support.growth import lines_of
 from tests.support.manual_clock import START, ManualClock
 
 DAY_NS = 86_400 * SECOND_NS
@@ -145,3 +146,12 @@ def test_that_wait_ends_soon_after_another_node_has_connected() -> None:
     assert manager.clock.shuts_out(NodeId("w1"))
     manager.host.advance(RETURN_S)
     assert not manager.clock.shuts_out(NodeId("w1"))
+
+
+def test_workers_are_not_counted_while_the_managers_agree() -> None:
+    def reading(workers: int) -> int:
+        manager = Manager()
+        manager.hears(m2=0, **{f"w{n}": 0 for n in range(workers)})
+        return lines_of(manager.clock.now)
+
+    assert reading(2000) < reading(10) + 1000
