@@ -123,8 +123,8 @@ class BackupSteps:
     async def _dump(self, step: steps.Dump) -> int:
         if "exec" in self._forbidden:  # unlike a hook, the command is no part of the task
             raise PermissionDenied(
-                "this node forbids others to enter the containers of its tasks (stackd --forbid"
-                " exec): leave out dump and restore, so that the files are copied"
+                "this node does not allow running commands in containers (stackd --forbid exec):"
+                " remove dump and restore from the volume's settings to back up its files instead"
             )
         files = self._volumes.mirror(step.transfer_id, step.volume).files
         loop = asyncio.get_running_loop()
