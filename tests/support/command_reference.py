@@ -17,7 +17,7 @@ from stack.cli.commands import FORMER_NAMES
 from stack.cli.root_command import cli as stack
 
 WIDTH = 100
-MANY = 5
+MANY = 4
 """So many commands must share an option before it is described at the top."""
 FORMER_OPTIONS = {
     "stack volume rm --copies": "stack backup rm",
