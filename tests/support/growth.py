@@ -5,20 +5,28 @@ from __future__ import annotations
 import gc
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+
+@contextmanager
+def no_garbage_collection() -> Iterator[None]:
+    """Keep the objects that earlier tests have left, and their finalizers, out of a measurement."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if was_enabled:
+            gc.enable()
 
 
 def seconds_of(work: Callable[[], object]) -> float:
     """Do something and return the processor's time for it, which other processes do not change."""
-    was_enabled = gc.isenabled()
-    gc.disable()  # a collection takes as long as earlier tests have left objects
-    try:
+    with no_garbage_collection():
         start = time.thread_time()
         work()
         return time.thread_time() - start
-    finally:
-        if was_enabled:
-            gc.enable()
 
 
 def lines_of(work: Callable[[], object]) -> int:
@@ -31,11 +39,12 @@ def lines_of(work: Callable[[], object]) -> int:
         return trace
 
     before = sys.gettrace()
-    sys.settrace(trace)
-    try:
-        work()
-    finally:
-        sys.settrace(before)
+    with no_garbage_collection():
+        sys.settrace(trace)
+        try:
+            work()
+        finally:
+            sys.settrace(before)
     return lines
 
 

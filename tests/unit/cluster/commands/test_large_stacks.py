@@ -30,6 +30,7 @@ from cluster.model.stack import Stack
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
 from tests.compat.memory_node import counting_ids
+from tests.support.growth import no_garbage_collection
 from tests.support.memory_store import MemoryStore
 from tests.unit.cluster.api.test_long_services import INGRESS, NODE
 from tests.unit.cluster.commands.test_token_scope import TOKEN
@@ -125,7 +126,7 @@ def live_through(shape: Callable[[int], Json], count: int) -> None:
 
 
 def calls_of(shape: str, count: int) -> Counter[str]:
-    with cProfile.Profile(builtins=False) as profile:
+    with no_garbage_collection(), cProfile.Profile(builtins=False) as profile:
         live_through(SHAPES[shape], count)
     calls: Counter[str] = Counter()
     for one in profile.getstats():

@@ -25,6 +25,7 @@ from cluster.rpc.messages import (
     AssignmentsMessage,
 )
 from tests.support.builders import make_network, make_service
+from tests.support.growth import no_garbage_collection
 from tests.support.memory_store import MemoryStore
 from tests.unit.cluster.dispatcher.peers import (
     Peer,
@@ -130,7 +131,8 @@ def lines_for_one_removal(services: int) -> int:
         assert [t.id for t in message.tasks] == ["t5"]
         assert message.view.networks[0].removed_services == ("s5",)
 
-    remove()
+    with no_garbage_collection():
+        remove()
     return lines
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from stack.cli.main import run
-from tests.support.growth import grows_too_fast, seconds_of
+from tests.support.growth import grows_too_fast, no_garbage_collection, seconds_of
 
 
 @pytest.fixture(autouse=True)
@@ -42,7 +42,7 @@ def test_four_times_the_services_need_four_times_the_calls(
     def calls(count: int) -> int:
         for name, text in files(count).items():
             Path(name).write_text(text)
-        with cProfile.Profile() as profile:
+        with no_garbage_collection(), cProfile.Profile() as profile:
             assert run([command]) == 0
         return sum(entry.callcount for entry in profile.getstats())
 
