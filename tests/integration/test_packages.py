@@ -125,7 +125,8 @@ def test_the_deb_is_installed_upgraded_removed_and_purged(host: SystemdHost) -> 
         return host.run("stack", "node", "ls", "--quiet").stdout.split()
 
     before = host.run("sh", "-c", FILES).stdout
-    assert "gf05db087 is running" in dpkg("--install", release_deb("f05db087"))
+    older = release_deb("f05db087")  # the length of the ID in its version depends on the clone
+    assert f"stackd {older.name.split('_')[1]} is running" in dpkg("--install", older)
     host.run("stackd", "install", "--log-level", "debug")
     host.run("stack", "cluster", "init")
     (first,) = node()
