@@ -19,6 +19,8 @@ from stack.cli.root_command import cli as stack
 WIDTH = 100
 MANY = 4
 """So many commands must share an option before it is described at the top."""
+SEVERAL = 3
+"""A command refers to an earlier one with which it shares so many other options."""
 FORMER_OPTIONS = {
     "stack volume rm --copies": "stack backup rm",
     "stack volume rm --old-copies": "stack backup rm --stale",
@@ -32,8 +34,9 @@ def command_reference() -> str:
     found = [one for name, program in programs.items() for one in _commands(name, program)]
     uses = Counter(record for context in found for record in _options(context))
     shared = [record for record, count in uses.items() if count >= MANY]
-    head = f"## Options of many commands\n\n{_fenced(_table(shared))}"
-    return "\n\n".join([head, *(_section(context, shared) for context in found), _former_names()])
+    head = f"## Common options\n\n{_fenced(_table(shared))}"
+    sections = (_section(context, shared, found[1:at]) for at, context in enumerate(found))
+    return "\n\n".join([head, *sections, _former_names()])
 
 
 def _former_names() -> str:
@@ -79,7 +82,9 @@ def _options(context: click.Context) -> list[tuple[str, str]]:
     return [record for record in records if record[0]]
 
 
-def _section(context: click.Context, shared: list[tuple[str, str]]) -> str:
+def _section(
+    context: click.Context, shared: list[tuple[str, str]], earlier: list[click.Context]
+) -> str:
     command = context.command
     if command is stack:
         return f"## stack\n\n{_fenced(click.Context(stack, info_name='stack', terminal_width=78).get_help())}"
@@ -88,16 +93,25 @@ def _section(context: click.Context, shared: list[tuple[str, str]]) -> str:
     command.format_help_text(context, formatter)
     options = _options(context)
     own = [record for record in options if record not in shared]
-    if own:
+    common = {other.command_path: [r for r in _options(other) if r in own] for other in earlier}
+    similar, same = max(common.items(), key=lambda item: len(item[1]), default=("", []))
+    if len(same) < SEVERAL:
+        same = []
+    if own := [record for record in own if record not in same]:
         formatter.write(f"\n{_table(own)}")
-    also = [re.findall(r"--[\w-]+", names)[0] for names, text in options if (names, text) in shared]
-    if also:
-        formatter.write(f"\n  And {', '.join(also)}: see above.\n")
+    if same:
+        formatter.write(f"\n  As for '{similar}': {_names(same)}\n")
+    if also := [record for record in options if record in shared]:
+        formatter.write(f"\n  Common options: {_names(also)}\n")
     if isinstance(command, click.Group):
         command.format_commands(context, formatter)
     command.format_epilog(context, formatter)
     is_below_a_group = context.parent is not None and context.parent.parent is not None
     return f"{'###' if is_below_a_group else '##'} {context.command_path}\n\n{_fenced(formatter.getvalue())}"
+
+
+def _names(records: list[tuple[str, str]]) -> str:
+    return ", ".join(re.findall(r"--[\w-]+", names)[0] for names, _ in records)
 
 
 def _table(records: list[tuple[str, str]]) -> str:
