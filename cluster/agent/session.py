@@ -148,7 +148,7 @@ class Session:
         self._leaving = asyncio.Lock()  # held while this node says goodbye
         self._had_opened = True  # whether the last attempt opened a session; True before the first
         self._period_s = 0.0  # of heartbeats; the more nodes a manager has, the longer
-        self._is_crowded, self._spread_s = False, 0.0  # see `SessionMessage`
+        self._is_crowded, self.spread_s = False, 0.0  # see `SessionMessage`
         self._last_leader = ""  # its address, until it is known to be lost
         self._turn_s = 0.0  # how long to wait once a manager can be reached again
         self._is_urgent = asyncio.Event()  # ends that wait
@@ -215,15 +215,15 @@ class Session:
 
     async def _choose_turn(self, addr: str, error: ClusterError) -> None:
         """Spread the return of many nodes to a new leader, and their retries at a busy one."""
-        if not self._spread_s or isinstance(error, EngineOutage | DescriptionChanged):
+        if not self.spread_s or isinstance(error, EngineOutage | DescriptionChanged):
             return
         if self._had_opened:
             self._last_leader = addr
         is_redirected = isinstance(error, LeaderRedirect) and error.leader_addr
         if addr == self._last_leader and await self._is_leader_lost(addr, error):
-            self._last_leader, self._turn_s = "", self._spread_s * self.rng.random()
+            self._last_leader, self._turn_s = "", self.spread_s * self.rng.random()
         elif not (self._had_opened or is_redirected or isinstance(error, NotConnected)):
-            self._turn_s = self._spread_s * self.rng.uniform(0.25, 1.0)
+            self._turn_s = self.spread_s * self.rng.uniform(0.25, 1.0)
 
     async def _is_leader_lost(self, addr: str, error: ClusterError) -> bool:
         """Whether the sessions of all nodes have ended; a leader that stays waits less long."""
@@ -478,7 +478,7 @@ class Session:
 
     def _handle_message(self, message: SessionMessage) -> None:
         self._check_generation(message)
-        self._is_crowded, self._spread_s = message.is_crowded, message.spread_s
+        self._is_crowded, self.spread_s = message.is_crowded, message.spread_s
         self.worker.update_managers(message.managers)
         self.on_message(message)
 

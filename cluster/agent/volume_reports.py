@@ -29,7 +29,10 @@ CALL_TIMEOUT_S: Final = 10.0
 RETRY_S: Final = 1.0
 OLD_MANAGER_RETRY_S: Final = 15.0
 REPORT_EVERY_S: Final = 120.0
-"""Some homes are recorded with reports, so one comes even if nothing has changed."""
+"""Some homes are recorded with reports, so one comes even if nothing has changed.
+
+The workers of a large cluster repeat no empty report: each costs a round trip between the managers.
+"""
 
 SETTLE_S: Final = 0.2
 """Volumes of one deployment are reported together."""
@@ -115,9 +118,11 @@ class VolumeReports:
             await asyncio.sleep(RETRY_S)
 
     async def _report(self) -> None:
+        sent = None
         while True:
             await wait_at_most(REPORT_EVERY_S, self._is_due.wait())
             await asyncio.sleep(SETTLE_S)
+            may_skip = self._session.spread_s > 0 and not self._is_due.is_set()
             self._is_due.clear()
             if not self._session.is_open:
                 continue  # `follow` reports to the next leader
@@ -125,6 +130,8 @@ class VolumeReports:
             try:
                 volumes, backups = await self._volumes.list(), await self.list_backups()
                 request = VolumesReport(volumes=volumes, removed=removed, backups=backups)
+                if may_skip and request == sent == VolumesReport():
+                    continue
                 await self._session.call(
                     methods.REPORT_VOLUMES, within_limit(request), timeout_s=CALL_TIMEOUT_S
                 )
@@ -137,7 +144,7 @@ class VolumeReports:
                         log.warning("cannot report the volumes", error=self.error)
                 await asyncio.sleep(OLD_MANAGER_RETRY_S if is_old else RETRY_S)
             else:
-                self.error = ""
+                self.error, sent = "", request
                 self._removed.difference_update(removed)
 
 

@@ -22,6 +22,7 @@ from cluster.model.registry_login import RegistryLogin
 from cluster.model.secrets_configs import Secret
 from cluster.model.task import OneOff, Task, TaskStatus
 from cluster.model.task_state import TaskState
+from cluster.model.units import Timestamp
 from cluster.rpc.messages import AssignmentsMessage
 from cluster.store.state import ClusterState
 from stack.engine_api.project_files import ARCHIVE_LABEL
@@ -227,4 +228,4 @@ def _has_changed(sent: Task | None, task: Task) -> bool:
 
 
 def _wanted(task: Task) -> Task:
-    return msgspec.structs.replace(task, meta=_NO_META, status=_NO_STATUS)
+    return replace(task, meta=_NO_META, status=_NO_STATUS, running_since=Timestamp(0))

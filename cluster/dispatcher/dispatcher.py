@@ -117,6 +117,9 @@ _PEERS_A_SECOND: Final = 50
 """Nodes that learn of changed peers; without a limit a thousand that join would cause a million
 messages. Each is also acknowledged, and costs the manager about as much as five heartbeats."""
 
+_PEERS_PAUSE_A_NODE_S: Final = 0.001
+"""The pause between two rounds, so that nodes that join together share one message."""
+
 
 @dataclass(eq=False, repr=False)
 class Dispatcher:
@@ -568,6 +571,7 @@ class _Term:
                 for session in some:
                     session.tasks_changed.set()
                 await asyncio.sleep(len(some) / _PEERS_A_SECOND)
+            await asyncio.sleep(len(self._sessions) * _PEERS_PAUSE_A_NODE_S)
 
     def update_drained(self) -> None:
         """Notify nodes of tasks that get no new connections any more."""

@@ -287,3 +287,26 @@ async def test_every_node_is_notified_of_joined_and_removed_nodes(
         store.remove(third)
         view = merge(view, (await next_message(stream)).view)
         assert not [peer for peer in view.nodes if peer.index == 3]
+
+
+@leading(*PEERS, *(node(f"other-{number}") for number in range(1000)))
+async def test_nodes_that_join_a_large_cluster_together_share_a_message(
+    store: MemoryStore, dispatcher: Dispatcher
+) -> None:
+    for number in range(1000):
+        await Peer(dispatcher, f"other-{number}").register()
+    one = Peer(dispatcher, "w1")
+    await one.register()
+
+    async def join() -> None:
+        for index in range(3, 8):
+            await asyncio.sleep(0.1)
+            new = node(f"w{index}", network_index=index)
+            status = msgspec.structs.replace(new.status, addr=f"192.0.2.{index}")
+            store.put(msgspec.structs.replace(new, status=status))
+
+    async with aclosing(one.assignments()) as stream, asyncio.TaskGroup() as group:
+        view = merge(None, (await anext(stream)).view)
+        group.create_task(join())
+        view = merge(view, (await anext(stream)).view)
+    assert [peer.index for peer in view.nodes] == [1, 3, 4, 5, 6, 7]

@@ -18,6 +18,7 @@ from cluster.model.secrets_configs import Config, ConfigSpec, Secret, SecretSpec
 from cluster.model.service import Service, ServiceSpec, TaskSpec
 from cluster.model.task import Task, TaskStatus
 from cluster.model.task_state import TaskState
+from cluster.model.units import Timestamp
 from stack.engine_api.project_files import ARCHIVE_LABEL, MOST_BYTES
 from tests.support.memory_store import MemoryStore
 
@@ -93,7 +94,7 @@ def test_a_status_reported_by_the_node_is_not_sent_back() -> None:
     store = MemoryStore(task("a"))
     stream = Stream(store)
     stream.next()
-    store.put(task("a", state=TaskState.RUNNING))
+    store.put(task("a").observed(TaskStatus(state=TaskState.RUNNING, timestamp=Timestamp(5))))
     assert stream.next() is None
     store.put(task("a", state=TaskState.RUNNING, desired=TaskState.SHUTDOWN))
     assert [t.id for t in stream.next().tasks] == ["a"]
