@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-_OWN_DECODER = "The error for a malformed request names the field instead of quoting Go's decoder."
+_OWN_DECODER = "The error for a malformed request is worded differently and names the field."
 _OURS_IS_400 = "Invalid requests get status 400 in cases where Docker Swarm 20.10 returns 500."
 
 DIFFERENCES: dict[str, str] = {

@@ -11,7 +11,7 @@ DIFFERENCES: dict[str, str] = {
     "links": "An alias in `links` becomes a DNS name of the linked service.",
     "oom-score": _FURTHER,
     "restart-no": '`restart: "no"` is honoured. Swarm ignores it and always restarts the service.',
-    "restart-on-failure": "For `restart: on-failure`, Swarm reports unlimited retries as `MaxAttempts: 0`, while Stackyard omits the field.",
+    "restart-on-failure": "`restart: on-failure` behaves as in Swarm. Only the output of `docker service inspect` differs: it omits `MaxAttempts: 0`.",
     "shm-size": _FURTHER,
     "tmpfs-key": _FURTHER,
     "tmpfs-mode": _FURTHER,

@@ -104,7 +104,7 @@ def _section(
     if also := [record for record in options if record in shared]:
         formatter.write(f"\n  Common options: {_names(also)}\n")
     if isinstance(command, click.Group):
-        command.format_commands(context, formatter)
+        formatter.write(f"\n  Commands: {', '.join(command.list_commands(context))}\n")
     command.format_epilog(context, formatter)
     is_below_a_group = context.parent is not None and context.parent.parent is not None
     return f"{'###' if is_below_a_group else '##'} {context.command_path}\n\n{_fenced(formatter.getvalue())}"
