@@ -11,7 +11,7 @@ DIFFERENCES: dict[str, str] = {
     "links": "An alias in `links` becomes a DNS name of the linked service.",
     "oom-score": _FURTHER,
     "restart-no": '`restart: "no"` is honoured. Swarm ignores it and always restarts the service.',
-    "restart-on-failure": "`restart: on-failure` behaves as in Swarm. Only the output of `docker service inspect` differs: it omits `MaxAttempts: 0`.",
+    "restart-on-failure": "For `restart: on-failure`, the output of `docker service inspect` omits `MaxAttempts: 0`; retries are still unlimited.",
     "shm-size": _FURTHER,
     "tmpfs-key": _FURTHER,
     "tmpfs-mode": _FURTHER,
