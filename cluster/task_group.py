@@ -11,7 +11,7 @@ A group raises a failure only when all its tasks have ended, which may be never.
 import asyncio
 import contextlib
 import sys
-from collections.abc import AsyncIterator, Awaitable, Coroutine, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
 from contextvars import ContextVar
 from types import TracebackType
 from typing import Any, Protocol, TypeVar
@@ -109,6 +109,19 @@ def errors_in(group: BaseExceptionGroup[E]) -> list[E]:
     for error in group.exceptions:
         found += errors_in(error) if isinstance(error, BaseExceptionGroup) else [error]
     return found
+
+
+async def listen(
+    create: Callable[..., Awaitable[asyncio.Server]], *arguments: object, **options: object
+) -> asyncio.Server:
+    """Call a function such as `create_server`, which leaves its port open if it is cancelled."""
+    server = await create(*arguments, **options, start_serving=False)
+    try:
+        await server.start_serving()
+    except BaseException:
+        server.close()
+        raise
+    return server
 
 
 async def wait_at_most(seconds: float | None, waiting: Awaitable[object]) -> None:

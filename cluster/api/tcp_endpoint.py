@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from cluster.log import log
 from cluster.model.units import Timestamp
+from cluster.task_group import listen
 
 if TYPE_CHECKING:
     import ssl
@@ -57,7 +58,7 @@ async def serve_when_free(
     while True:
         await asyncio.sleep(_RETRY_S)
         try:
-            server = await loop.create_server(protocol, endpoint.host, endpoint.port)
+            server = await listen(loop.create_server, protocol, endpoint.host, endpoint.port)
         except OSError:
             continue
         log.info("serving on a TCP address", address=address)

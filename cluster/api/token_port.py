@@ -15,6 +15,7 @@ from cluster.commands.tokens import remote_key
 from cluster.errors import NotManager, Unavailable
 from cluster.model.token import RemoteKey
 from cluster.rpc.tls_context import server_context
+from cluster.task_group import listen
 from stack.engine_api.well_known import TOKEN_PORT
 
 _ALL_ADDRESSES: Final = TcpEndpoint("", TOKEN_PORT)
@@ -42,7 +43,7 @@ async def _listen(key: RemoteKey, protocol_of: _ProtocolOf) -> None:
     endpoint = _ALL_ADDRESSES._replace(context=server_context(key))
     loop, protocol = asyncio.get_running_loop(), protocol_of(endpoint)
     try:
-        with closing(await loop.create_server(protocol, endpoint.host, endpoint.port)):
+        with closing(await listen(loop.create_server, protocol, endpoint.host, endpoint.port)):
             await asyncio.Event().wait()
     except OSError as error:
         await serve_when_free(endpoint, protocol, error)

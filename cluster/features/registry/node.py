@@ -26,6 +26,7 @@ from cluster.features.registry.blob_source import BlobSource
 from cluster.features.registry.manifest import read_manifest
 from cluster.log import log
 from cluster.model.image_origin import tagged_name
+from cluster.task_group import listen
 
 HOST: Final = "127.0.0.1"
 PORT: Final = 2374
@@ -86,7 +87,7 @@ class PullRegistry:
         """Serve as long as the context is open."""
         server = web.Server(self._handle, access_log=None)
         listener = _listen()
-        listening = await asyncio.get_running_loop().create_server(server, sock=listener)
+        listening = await listen(asyncio.get_running_loop().create_server, server, sock=listener)
         self._address = f"{HOST}:{listener.getsockname()[1]}"
         try:
             yield

@@ -26,7 +26,7 @@ from cluster.network.names.dns_forwarder import MAX_DATAGRAM_BYTES, Forwarder
 from cluster.network.names.dns_records import Directory, build_directory, look_up
 from cluster.network.shares import Shares
 from cluster.open_files import is_reserved
-from cluster.task_group import TaskGroup
+from cluster.task_group import TaskGroup, listen
 
 PORT: Final = 53
 RECEIVE_BUFFER_BYTES: Final = 1 << 20
@@ -92,7 +92,7 @@ class DnsServer:
                 listener.bind((gateway, PORT))
             opened.enter_context(self.serving_udp(datagrams, network_id))
             serve = functools.partial(self.serve_tcp, network_id)
-            opened.callback((await asyncio.start_server(serve, sock=streams)).close)
+            opened.callback((await listen(asyncio.start_server, serve, sock=streams)).close)
             return opened.pop_all()
 
     @contextlib.contextmanager

@@ -19,6 +19,7 @@ from cluster.errors import Unavailable
 from cluster.features.volumes.node.child_process import CHUNK_BYTES
 from cluster.features.volumes.node.handlers import Received
 from cluster.features.volumes.node.programs import Send
+from cluster.task_group import listen
 
 _KEPT_FILES: Final = 3  # restic reads a file in parts, and the leader sends it whole
 _REST_V2: Final = "application/vnd.x.restic.rest.v2"
@@ -79,7 +80,7 @@ async def relayed(received: Received, send: Send) -> AsyncIterator[str]:
         return web.Response(body=answer[request.http_range], status=status, content_type=_REST_V2)
 
     server = web.Server(handle, access_log=None)
-    listener = await asyncio.get_running_loop().create_server(server, "127.0.0.1", 0)
+    listener = await listen(asyncio.get_running_loop().create_server, server, "127.0.0.1", 0)
     try:
         yield f"rest:http://{login}@127.0.0.1:{listener.sockets[0].getsockname()[1]}/"
     finally:

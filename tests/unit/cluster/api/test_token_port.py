@@ -281,3 +281,23 @@ async def test_a_leader_that_ignores_the_options_keeps_no_token(
     assert not await shell.remote(code=1)
     assert "stack cluster upgrade" in shell.err
     assert not await shell.stack("token", "ls", "-q")
+
+
+async def test_a_port_that_is_given_up_while_it_opens_does_not_stay_open(
+    shell: Shell, local_node: MemoryNode
+) -> None:
+    await shell.remote()
+    key = remote_key(local_node.replica().view())
+    await shell.stack("token", "rm", "ci")
+    await port_is(is_open=False)
+
+    def is_open() -> bool:
+        with socket.socket() as probe:
+            return probe.connect_ex((HOST, TOKEN_PORT)) == 0
+
+    async with asyncio.TaskGroup() as group:
+        opening = group.create_task(token_port._listen(key, lambda _: asyncio.Protocol))
+        while not is_open():
+            await asyncio.sleep(0)
+        opening.cancel()
+    assert not is_open()
