@@ -112,6 +112,9 @@ _SHORTEST_DELAY_S: Final = 0.2
 
 _LOGGED_DELAY_S: Final = 1.0
 
+_REGISTRATION_GROUPS: Final = 400
+"""The workers of a large cluster return in so many groups, which Raft commits together."""
+
 _PEERS_AT_ONCE: Final = 10
 _PEERS_A_SECOND: Final = 50
 """Nodes that learn of changed peers; without a limit a thousand that join would cause a million
@@ -196,6 +199,8 @@ class Dispatcher:
             PermissionDenied: the node is not in the cluster.
             NotFound: the session was replaced, or the node was silent for too long.
         """
+        if pause_s := self._leading().until_next_group_s(caller.node_id):
+            await asyncio.sleep(pause_s)
         term = self._leading()
         session = await term.register(caller.node_id, request)
         sent: SessionMessage | None = None
@@ -413,6 +418,12 @@ class _Term:
         for session in self._sessions.values():
             session.end(NotLeader("this manager is no longer leader"))
         self._sessions.clear()
+
+    def until_next_group_s(self, node_id: NodeId) -> float:
+        """Return how long a registration waits for others; 0 in small clusters and for managers."""
+        state = self._store.view()
+        tick_s = spread_s(state, state.node(node_id)) / _REGISTRATION_GROUPS
+        return -self._clock.monotonic_s() % tick_s if tick_s else 0.0
 
     async def register(self, node_id: NodeId, request: SessionRequest) -> Session:
         """Open a session for a node, in place of its earlier one."""

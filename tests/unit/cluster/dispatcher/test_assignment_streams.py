@@ -293,8 +293,9 @@ async def test_every_node_is_notified_of_joined_and_removed_nodes(
 async def test_nodes_that_join_a_large_cluster_together_share_a_message(
     store: MemoryStore, dispatcher: Dispatcher
 ) -> None:
-    for number in range(1000):
-        await Peer(dispatcher, f"other-{number}").register()
+    async with asyncio.TaskGroup() as group:
+        for number in range(1000):
+            group.create_task(Peer(dispatcher, f"other-{number}").register())
     one = Peer(dispatcher, "w1")
     await one.register()
 

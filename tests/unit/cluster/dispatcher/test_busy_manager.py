@@ -178,3 +178,16 @@ async def test_nodes_put_off_their_return_only_if_every_manager_would_wait(
         status = ManagerStatus(raft_id=1, addr="m1:1")
         store.put(node("m1", manager_status=status, description=NodeDescription(features=features)))
         assert (await peer.register()).spread_s == spread_s
+
+
+@pytest.mark.parametrize(("nodes", "groups"), [(CROWDED_NODES, {12}), (2000, {3, 4})])
+@in_virtual_time
+async def test_only_large_clusters_register_their_workers_in_groups(nodes, groups) -> None:
+    async def register(number: int, peer: Peer) -> float:
+        await asyncio.sleep(number / 12)
+        await peer.register()
+        return round(asyncio.get_running_loop().time(), 3)
+
+    async with cluster(nodes) as (_, peers), asyncio.TaskGroup() as group:
+        times = [group.create_task(register(number, peers[number])) for number in range(12)]
+    assert len({one.result() for one in times}) in groups
