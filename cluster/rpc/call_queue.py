@@ -18,7 +18,7 @@ from cluster.errors import ClusterError
 from cluster.rpc.channel import NodeChannel
 from cluster.rpc.messages import Empty
 from cluster.rpc.methods import Method
-from cluster.rpc.settings import LONGEST_WAIT_S, SERVER_OPTIONS, SESSION_OPTIONS
+from cluster.rpc.settings import LONGEST_WAIT_S, SESSION_OPTIONS, Options
 
 _NO_METHOD: Final = Method("Server/Nothing", Empty, Empty)
 _STOP_GRACE_S: Final = 0.5
@@ -32,8 +32,9 @@ class CallQueue(grpc.GenericRpcHandler):
         methods: Mapping[str, grpc.RpcMethodHandler[bytes, bytes]],
         configuration: Callable[[], grpc.ServerCertificateConfiguration],
         own: Callable[[], NodeCredentials],
+        options: Options,
     ) -> None:
-        """Serve `methods` by their paths; the others return the manager's newest certificates."""
+        """Serve `methods` by their paths; the functions return the manager's newest certificates."""
         self._methods = methods
         self._configuration = configuration
         self._own = own
@@ -42,7 +43,7 @@ class CallQueue(grpc.GenericRpcHandler):
         # An abstract socket leaves no file behind, however the process ends. Local processes can
         # connect to it, and need a certificate like everyone else.
         self.name = f"stackd-rpc-{secrets.token_hex(16)}"
-        self.server = grpc.aio.server(handlers=(self,), options=SERVER_OPTIONS)
+        self.server = grpc.aio.server(handlers=(self,), options=options)
         credentials = grpc.dynamic_ssl_server_credentials(
             self._fetched,
             self._fetch_configuration,  # type: ignore[arg-type]  # None means "no change", which the stubs lack

@@ -69,7 +69,7 @@ from cluster.rpc.error_status import KIND_KEY, LEADER_KEY, LeaderRedirect, code_
 from cluster.rpc.messages import RaftBatch
 from cluster.rpc.methods import RAFT_MESSAGES, Method
 from cluster.rpc.refusal_log import RefusalLog
-from cluster.rpc.settings import CLOCK_KEY
+from cluster.rpc.settings import CLOCK_KEY, CROWDED_SERVER_OPTIONS, SERVER_OPTIONS
 from cluster.rpc.unix_relay import relay_to_unix
 from cluster.rpc.write_limit import WriteLimit
 from cluster.task_group import TaskGroup
@@ -263,8 +263,9 @@ class RpcServer:
     async def _queue(self, *, is_preferred: bool) -> CallQueue:
         """Return a queue, which is started when it is first needed."""
         if is_preferred not in self._queues:  # its socket takes connections from here on
+            options = SERVER_OPTIONS if is_preferred else CROWDED_SERVER_OPTIONS
             self._queues[is_preferred] = CallQueue(
-                self._methods, lambda: self._configuration, lambda: self.credentials
+                self._methods, lambda: self._configuration, lambda: self.credentials, options
             )
             await asyncio.shield(self._queues[is_preferred].server.start())
         return self._queues[is_preferred]

@@ -66,6 +66,9 @@ SERVER_OPTIONS: Final[Options] = (
     ("grpc.server_max_unrequested_time_in_server", LONGEST_WAIT_S),
 )
 
+CROWDED_SERVER_OPTIONS: Final[Options] = (*SERVER_OPTIONS, ("grpc.tsi.max_frame_size", 2048))
+"""For many nodes: each connection keeps a buffer for one TLS record, by default of 16 KiB."""
+
 CHANNEL_OPTIONS: Final[Options] = (
     *COMMON_OPTIONS,
     ("grpc.keepalive_time_ms", KEEPALIVE_INTERVAL_MS),

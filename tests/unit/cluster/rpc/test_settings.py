@@ -5,9 +5,9 @@ from pathlib import Path
 import pytest
 from grpc._cython import cygrpc
 
-from cluster.rpc.settings import CHANNEL_OPTIONS, SERVER_OPTIONS, SESSION_OPTIONS
+from cluster.rpc.settings import CHANNEL_OPTIONS, CROWDED_SERVER_OPTIONS, SESSION_OPTIONS
 
-NAMES = sorted({name for name, _ in (*CHANNEL_OPTIONS, *SERVER_OPTIONS, *SESSION_OPTIONS)})
+NAMES = sorted({name for name, _ in (*CHANNEL_OPTIONS, *CROWDED_SERVER_OPTIONS, *SESSION_OPTIONS)})
 
 
 @pytest.fixture(scope="module")
