@@ -5,6 +5,7 @@ import contextlib
 import ctypes
 import gc
 import resource
+import sys
 from collections.abc import Awaitable, Callable
 from typing import Final
 
@@ -20,6 +21,9 @@ _MMAP_THRESHOLD: Final = -3
 """``M_MMAP_THRESHOLD``."""
 
 _LARGE_BYTES: Final = 128 << 10
+
+_LARGE_HEAP_BLOCKS: Final = 1_000_000
+"""The leader of 2,000 nodes has allocated about 1.4 million."""
 
 
 def raise_file_limit() -> None:
@@ -61,6 +65,15 @@ async def run_process(run: Callable[[asyncio.Event], Awaitable[None]], trim_s: f
         trimming.cancel()
 
 
+def pace_collections() -> None:
+    """Make full garbage collections rarer while the heap is large.
+
+    With 2,000 nodes, each blocks the event loop for half a second and finds almost no garbage.
+    """
+    young, middle, _ = gc.get_threshold()
+    gc.set_threshold(young, middle, 100 if sys.getallocatedblocks() > _LARGE_HEAP_BLOCKS else 10)
+
+
 async def _return_free_memory(interval_s: float) -> None:
     """Give the system back what is free between other things on the heap, until cancelled.
 
@@ -70,3 +83,4 @@ async def _return_free_memory(interval_s: float) -> None:
     while trim is not None:
         await asyncio.sleep(interval_s)
         trim(0)
+        pace_collections()
