@@ -34,7 +34,7 @@ class CallQueue(grpc.GenericRpcHandler):
         own: Callable[[], NodeCredentials],
         options: Options,
     ) -> None:
-        """Serve `methods` by their paths; the functions return the manager's newest certificates."""
+        """Serve `methods` by path; the functions return the manager's newest certificates."""
         self._methods = methods
         self._configuration = configuration
         self._own = own
