@@ -78,7 +78,7 @@ CANNOT = {
             f"{UNIT}commands/test_token_policy.py::test_a_member_that_was_not_judged_is_refused",
             f"{UNIT}api/test_token_access.py::test_only_the_intended_routes_are_open_to_tokens",
         ),
-        "exhaust the managers' resources": (
+        "exceed its quotas or fill a manager's memory with requests": (
             f"{UNIT}api/test_token_access.py::test_repeated_writes_of_a_token_are_limited",
             f"{UNIT}api/test_token_access.py::test_the_number_of_tasks_of_a_token_is_limited",
             f"{UNIT}daemon/test_memory_limit.py::test_requests_of_a_deploy_token_do_not_fill_the_memory_of_a_manager",
@@ -115,7 +115,7 @@ CANNOT = {
         ),
     },
     "a container": {
-        "reach networks of other stacks": (
+        "from an ordinary network, reach networks of other stacks": (
             "integration/network/test_overlay.py::test_networks_of_other_stacks_cannot_be_reached",
             "integration/network/test_recovery.py::test_containers_cannot_send_to_tunnels",
             "integration/network/test_recovery.py::test_containers_on_a_node_without_networks_cannot_send_to_tunnels",
