@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import re
-import shutil
-import subprocess
 import tomllib
 from configparser import RawConfigParser
 from pathlib import Path
 
 import pytest
+
+from tests.support.systemd_units import assert_systemd_accepts
 
 ROOT = Path(__file__).parents[2]
 DIRECTORY = ROOT / "cluster/daemon/install/files"
@@ -79,17 +79,8 @@ def test_the_units_are_also_at_their_path_of_the_first_release() -> None:
         assert (ROOT / "scripts/systemd" / path.name).read_text() == path.read_text()
 
 
-@pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd is not installed")
 def test_systemd_accepts_every_option(tmp_path: Path) -> None:
-    (tmp_path / "docker.service").write_text("[Service]\nExecStart=/bin/true\n")
     for path in UNITS:  # with a program that is there
         text = re.sub(r"(?m)^ExecStart=.*", "ExecStart=/bin/true", path.read_text())
         (tmp_path / path.name).write_text(text)
-    done = subprocess.run(
-        ["systemd-analyze", "verify", "--man=no", *(tmp_path / path.name for path in UNITS)],
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    about_ours = [line for line in done.stderr.splitlines() if str(tmp_path) in line]
-    assert (done.returncode, about_ours) == (0, [])
+    assert_systemd_accepts(tmp_path)

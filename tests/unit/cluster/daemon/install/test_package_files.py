@@ -1,13 +1,10 @@
 from __future__ import annotations
 
 import re
-import shutil
-import subprocess
 from pathlib import Path
 
-import pytest
-
 from cluster.daemon.install.package_files import link_directory, quoted, unit_files
+from tests.support.systemd_units import assert_systemd_accepts
 
 PROGRAMS = Path("/opt/stackyard/bin")
 
@@ -43,22 +40,13 @@ def test_arguments_are_quoted_for_systemd() -> None:
     assert quoted("") == '""'
 
 
-@pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd is not installed")
 def test_systemd_accepts_units_with_unusual_options(tmp_path: Path) -> None:
     for name in ("stackd", "stack-netd"):
         (tmp_path / name).write_text("#!/bin/sh\n")
         (tmp_path / name).chmod(0o755)
-    paths = []
     for unit in unit_files(tmp_path, {"--hostname": ('a "b" \\ 100% $c ; d',)}):
-        paths.append(tmp_path / unit.path.name)
-        paths[-1].write_text(unit.text)
-    (tmp_path / "docker.service").write_text("[Service]\nExecStart=/bin/true\n")
-    done = subprocess.run(
-        ["systemd-analyze", "verify", "--man=no", *paths],
-        capture_output=True, text=True, check=False,
-    )  # fmt: skip
-    assert [line for line in done.stderr.splitlines() if str(tmp_path) in line] == []
-    assert done.returncode == 0
+        (tmp_path / unit.path.name).write_text(unit.text)
+    assert_systemd_accepts(tmp_path)
 
 
 def test_links_are_in_a_directory_that_sudo_searches() -> None:
