@@ -16,6 +16,7 @@ from stack.engine.transport import open_socket
 LISTEN = """
 import socket, sys, time
 _, path = sys.argv[1:]
+print("started", flush=True)
 time.sleep(0.5)
 with socket.socket(socket.AF_UNIX) as opened:
     opened.bind(path)
@@ -30,10 +31,11 @@ def daemon(tmp_path: Path) -> Iterator[Path]:
     program = tmp_path / "stackd"
     program.write_text(LISTEN)
     path = tmp_path / "stackd.sock"
-    process = subprocess.Popen([sys.executable, program, "--socket", path])
-    yield path
-    process.kill()
-    process.wait()
+    command = [sys.executable, program, "--socket", path]
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
+        process.stdout.readline()  # Popen can return before /proc shows the command line
+        yield path
+        process.kill()
 
 
 def test_a_starting_daemon_is_awaited(daemon: Path, capsys: pytest.CaptureFixture[str]) -> None:
