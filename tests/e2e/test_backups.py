@@ -158,7 +158,7 @@ def test_the_highest_slots_are_scaled_away_and_keep_their_volumes_and_backups(
     cluster.stack("backup", "run", "shard-2")
     assert "one-of-2" in backed_up(soak, 3, "shard-2")
     doctor = cluster.stack("cluster", "doctor", code=None).stdout
-    assert "a backup of volume shard-3 is kept" in doctor
+    assert "a stale backup of volume shard-3 is kept" in doctor
     assert "backup rm" not in doctor
 
     scale(1)

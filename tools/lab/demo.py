@@ -96,6 +96,8 @@ def tour(lab: Lab) -> None:
     say("scene 3 of 3: the database's host dies, and the database is restored from a backup")
     lose_database(lab, url)
     show_dashboard(lab)
+    say("to use the cluster yourself, run this in a root shell")
+    print('   eval "$(scripts/lab env h1)"; stack ps shop')
     say("the shop keeps running until you run sudo scripts/demo --down")
 
 

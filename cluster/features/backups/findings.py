@@ -108,7 +108,7 @@ def _stale_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
         why = why if name in backed_up else "no service asks for backups"
         for node, backup in {node.id: (node, backup) for node, backup in found}.values():
             text = (
-                f"a backup of volume {name} is kept, but not updated, as {why};"
+                f"a stale backup of volume {name} is kept ({why});"
                 f" it is {age_of(backup.taken_at, now).text} old"
             )
             yield finding("warning", "volumes", node, text, remedy)

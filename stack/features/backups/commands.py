@@ -72,6 +72,9 @@ def run(client: EngineClient, names: tuple[str, ...]) -> None:
     """Back up volumes to other nodes now, and wait until done.
 
     The volumes need 'x-stack: {backups: N}'. 'stack backup offsite run' makes an off-site backup.
+
+    The next backup of the same day normally replaces this one. To keep the data as it is now, for
+    example before a migration, use 'stack volume save'.
     """
     too_old = "this cluster cannot start a backup run by hand: upgrade stackd on the managers"
     for name in dict.fromkeys(names):

@@ -44,7 +44,7 @@ class Health(NamedTuple):
             return "has only backups that are too old"
         if len(fresh) < self.group.backups and not is_under_way:
             some = f"has {len(fresh)} of {self.group.backups} backups"
-            return some if fresh else "has no backup yet"
+            return some if fresh else "has no backup of its current data yet"
         return "was not backed up last time" if self.home.backup_error else ""
 
 

@@ -154,6 +154,12 @@ async def test_an_empty_or_missing_volume_replaces_no_copy(lab: Lab) -> None:
     assert lab.newest() == before
 
 
+async def test_a_volume_whose_first_backup_fails_is_reported(lab: Lab) -> None:
+    lab.a.data().rename(lab.a.data().with_name("moved"))
+    assert "No such file" in await lab.back_up()
+    assert any("has no backup of its current data yet" in one for one in lab.findings())
+
+
 async def test_the_backup_of_a_volume_that_was_made_anew_stays_beside_the_new_one(lab: Lab) -> None:
     await lab.back_up()
     [(node, old)], before = lab.backups(), digest(lab.a.data())
@@ -165,7 +171,7 @@ async def test_the_backup_of_a_volume_that_was_made_anew_stays_beside_the_new_on
     assert lab.newest() == lab.present()
     assert digest(lab.files(node, old)) == before
     [finding] = lab.findings()
-    assert "a backup of volume data is kept, but not updated, as the volume's data" in finding
+    assert "a stale backup of volume data is kept (the volume's data" in finding
     await lab.runs.remove("data", only_left=True)
     await lab.report()
     assert (lab.findings(), lab.newest()) == ([], lab.present())
