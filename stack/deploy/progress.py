@@ -104,7 +104,7 @@ class Progress(NamedTuple):
     def event(self) -> ServiceEvent:
         """The progress as an event, with a reason while the service is not done."""
         facts = self.facts
-        culprits = facts.recoverable or facts.hopeless or facts.failed
+        culprits = facts.recoverable or facts.hopeless or _recent_failures(facts)
         errors = [task.error for task in culprits if task.error]
         ends = (f"{RESTART_LOOP}: {RESTART_LOOP_REMEDY}",) if facts.loops else ()
         reasons = (*ends, self.remark) if facts.is_done else errors or self.waiting or ends
@@ -295,6 +295,13 @@ def failed_task(service: str, task: Task) -> FailedTask:
         has_terminal=bool(((task.get("Spec") or {}).get("ContainerSpec") or {}).get("TTY", False)),
         may_have_logs=_state(task) in ("failed", "complete", "shutdown", "running", "starting"),
     )
+
+
+def _recent_failures(facts: ServiceFacts) -> list[TaskFacts]:
+    """Return the failed tasks, except those whose replacement has since been stopped on purpose."""
+    order = {task.id: number for number, task in enumerate(facts.tasks)}
+    stopped = {task.place: order[task.id] for task in facts.tasks if task.state == "shutdown"}
+    return [task for task in facts.failed if order[task.id] > stopped.get(task.place, -1)]
 
 
 def _has_failed_soon(task: Task) -> bool:

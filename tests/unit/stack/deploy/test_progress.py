@@ -45,6 +45,19 @@ def test_a_pending_task_shows_its_reason() -> None:
     assert progress.line == f"web: 1/2 running: {reason}"
 
 
+@pytest.mark.parametrize(
+    ("stopped_at", "slot", "reason"), [("3", 1, ""), ("1", 1, "exit 255"), ("3", 2, "exit 255")]
+)
+def test_a_failure_from_before_a_planned_restart_is_not_shown(stopped_at, slot, reason) -> None:
+    tasks = {
+        "2": task("a", "failed", "exit 255", desired="shutdown"),
+        stopped_at: task("b", "shutdown", desired="shutdown", slot=slot),
+        "4": task("c", "starting"),
+    }
+    dated = [{**one, "CreatedAt": f"2026-01-0{day}T00:00:00Z"} for day, one in tasks.items()]
+    assert judge(service(), *dated).event.reason == reason
+
+
 def test_a_running_hook_is_shown() -> None:
     reason = "pre_start step 1 of 2 (migrate) is running"
     progress = judge(service(), task("a", "preparing", reason, desired="ready"))
