@@ -78,7 +78,7 @@ def command_line() -> argparse.ArgumentParser:
     add("down", lambda lab, _: lab.down(), "remove hosts, processes, namespaces and data")
     add("status", do_status, "show hosts and what runs in them")
     add("check", do_check, "say whether this machine can have a lab")
-    inside = add("exec", do_exec, "run a command inside a host")
+    inside = add("exec", do_exec, "run a command inside a host, in / and without DOCKER_HOST")
     inside.add_argument("host", metavar="HOST")
     inside.add_argument("command", metavar="CMD", nargs=argparse.REMAINDER)
     laptop = add("laptop", do_laptop, "run a command where 'ssh root@h1' reaches hosts of up --ssh")

@@ -196,17 +196,17 @@ def remove_backups(
     listed = {one["Name"]: all_backups(one) for one in answer.get("Copies", ())}
     ready = (one for one in answer["Volumes"] if one.get("NodeState", "ready") == "ready")
     with_data = {one["Name"] for one in ready if one["Use"] != "copy"}
+    what = f"backup {backup_id}" if backup_id else f"{'stale ' * only_stale}backups"
     shown = {}
     for name in names:
         kept = [one for one in listed.get(name, ()) if not (only_stale and one["IsRenewed"])]
         kept = [one for one in kept if one.get("ID", "").startswith(backup_id)]
         if not kept:
-            what = f"backup {backup_id}" if backup_id else f"{'stale ' * only_stale}backups"
             raise NotFound(404, f"volume {name} has no {what}")
         shown[name] = f"{name} ({backups_text({'Kept': kept}, client.now_s())})"
         if name not in with_data and len(kept) == len(listed[name]):
             print_warnings([f"no ready node has volume {name}: these backups may be its only data"])
-    confirm(f"Remove the backups of {' and '.join(shown.values())}?", yes=yes)
+    confirm(f"Remove the {what} of {' and '.join(shown.values())}?", yes=yes)
     left = []
     for name in shown:
         try:
@@ -214,7 +214,7 @@ def remove_backups(
                 nodes = _on_backup(client, "DELETE", name, backup_id)["Nodes"]
             else:
                 nodes = client.remove_backups(name, only_stale=only_stale)
-            say(f"backups of {name} on {', '.join(nodes)}")
+            say(f"{what} of {name} on {', '.join(nodes)}")
         except StackError as error:
             left.append(str(error))
     if left:

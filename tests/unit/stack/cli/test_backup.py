@@ -126,7 +126,7 @@ def test_older_backups_are_listed_restored_and_removed_by_their_id(cli, requests
     ]
     assert "2 MB; 1 older; off-site" in cli("volume", "ls")
     cli("backup", "restore", "data", "--id", "aaa", "-y")
-    cli("backup", "rm", "data", "--id", "aaa", "-y")
+    assert cli("backup", "rm", "data", "--id", "aaa", "-y").startswith("backup aaa of data on")
     for words, code in ((("rm", "data", "--id", "b"), 1), (("rm", "data", "--id", ""), 2)):
         cli("backup", *words, "-y", code=code)
     assert requests == [
@@ -138,5 +138,5 @@ def test_older_backups_are_listed_restored_and_removed_by_their_id(cli, requests
 def test_removing_what_may_be_the_only_data_says_so(cli: Cli, requests: list[str]) -> None:
     cli("backup", "rm", "data", "-y")
     assert "only data" not in cli.err
-    cli("backup", "rm", "gone", "--stale", "-y")
+    assert cli("backup", "rm", "gone", "--stale", "-y").startswith("stale backups of gone on")
     assert "no ready node has volume gone: these backups may be its only data" in cli.err
