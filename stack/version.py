@@ -5,7 +5,7 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
-VERSION = "0.4.0"
+VERSION = "0.5.0.dev"
 """This release; between releases the next one with ``.dev``, such as ``0.5.0.dev``."""
 
 _ROOT = Path(__file__).resolve().parent.parent
