@@ -17,6 +17,7 @@ from cluster.model.spec_struct import Labels, ObjectStruct, SpecStruct, always
 from cluster.model.units import SECOND_NS, DurationNs, Timestamp, Uint64
 from cluster.model.volume import PathHome, VolumeHome
 from cluster.model.volume_recovery import LeftVolume
+from stack.engine_api.path_records import PathRecord
 
 DEFAULT_HEARTBEAT_PERIOD_NS = 1 * SECOND_NS
 MIN_HEARTBEAT_PERIOD_NS = 1 * SECOND_NS
@@ -179,6 +180,7 @@ class Cluster(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="cluster", 
     offsite: Offsite | None = msgspec.field(default=None, name="elsewhere")  # has secrets
     volume_homes: Mapping[str, VolumeHome] = {}  # by name; written by `cluster.locality`
     path_homes: tuple[PathHome, ...] = ()  # oldest first; written by `cluster.locality`
+    project_paths: Mapping[str, tuple[PathRecord, ...]] = {}  # by stack, also of removed ones
     left_volumes: tuple[LeftVolume, ...] = ()  # written by recoveries
     receivers: Mapping[str, AlertReceiver] = {}  # by name
     stored_format: int = 1  # written by `store.formats`, and never lowered

@@ -12,6 +12,7 @@ import msgspec
 from cluster.model.ids import NodeId
 from cluster.model.spec_struct import Labels, ObjectStruct
 from cluster.model.units import Timestamp
+from stack.engine_api.path_records import Content
 from stack.engine_api.well_known import SCRATCH, VOLUME_LABEL
 
 LOCAL_DRIVERS: Final = frozenset({"", "local"})
@@ -41,7 +42,8 @@ _Time = Annotated[Timestamp, msgspec.Meta(ge=0, le=2**62)]
 class NodeVolume(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """A named volume of a node's engine. `options` contain no passwords.
 
-    `writers` are the names of some plain containers that run with it and may write.
+    `writers` are the names of some plain containers that run with it and may write. `directory` is
+    the directory of a project on this node that it has taken over in place.
     """
 
     name: str
@@ -50,6 +52,8 @@ class NodeVolume(ObjectStruct, frozen=True, kw_only=True, gc=False):
     options: Mapping[str, str] = {}
     created_at: Timestamp = Timestamp(0)
     writers: tuple[str, ...] = ()
+    content: Content = ""
+    directory: str = ""
 
     @property
     def has_own_data(self) -> bool:

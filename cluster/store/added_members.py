@@ -36,6 +36,7 @@ ADDED: Final[Mapping[str, tuple[int, str]]] = {
     "Cluster.path_homes": (3, "the nodes of bind mounts"),
     "ContainerExtensions.project_files": (3, "files of a project"),
     "ContainerExtensions.volume_fills": (3, "files of a project"),
+    "Cluster.project_paths": (4, "the paths of a project"),
 }
 """Kinds ("Class") and members ("Class.member") with their format, and the feature's name in errors.
 
@@ -48,6 +49,8 @@ PASSED_OVER: Final = frozenset(
         "Node.is_unreported",
         "NodeDescription.network_mounts",
         "NodeDescription.wireguard",
+        "NodeVolume.content",
+        "NodeVolume.directory",
         "NodeVolume.writers",
         "Offsite.older_nodes",  # an older leader gives the credentials to all nodes anyway
         "PlainEndpoint.address6",

@@ -17,7 +17,7 @@ from cluster.model.node import Node
 from cluster.store.change import StoredObject
 from cluster.store.state import ClusterState
 
-NEWEST_FORMAT: Final = 3
+NEWEST_FORMAT: Final = 4
 """This release reads all formats from 1 up to this one."""
 
 FORMAT_FEATURES: Final = tuple(f"format {number}" for number in range(2, NEWEST_FORMAT + 1))

@@ -1,7 +1,8 @@
 """Defines the archive in which files of a project's directory travel to the nodes.
 
-An archive is the content of a secret. It has no times and no owners, so every checkout of a project
-gives the same bytes. Services refer to it by a target below `TARGETS`, which is not mounted; the
+An archive is the content of a secret. It has no times, and owners and modes only where they are
+unusual, so every checkout of a project gives the same bytes. It is written in format 1 unless it
+needs a member of format 2. Services refer to it by a target below `TARGETS`, which is not mounted; the
 settings `project_files` and `volume_fills` of `stack.engine_api.extensions` say what becomes of it.
 No client can read it back, so its labels say which paths it holds, and in which versions.
 """
@@ -26,6 +27,18 @@ MOST_BYTES: Final = 8 << 20
 MOST_ENTRIES: Final = 5000
 
 _HEADER: Final = b"stackyard files 1\n"
+_HEADER_2: Final = b"stackyard files 2\n"
+_MEMBERS_OF_FORMAT_1: Final = 6
+
+Origin = Literal["", "tracked", "untracked"]
+"""Whether git tracks a file; "" outside a repository, and for paths that are only read."""
+
+
+class Stored(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """Stands for the content of a file that is not in the archive itself."""
+
+    sha256: bytes
+    size_bytes: int
 
 
 class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -33,6 +46,10 @@ class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     `top` is the mounted path, relative to the project's directory, and `path` is relative to that:
     "" for the mounted file or directory itself. Only its owner may read what `is_private`.
+
+    The members from `origin` on are of format 2. `mode` has the permission bits if they give other
+    access than those of a usual checkout, and `owner` the numbers of user and group if access
+    depends on them. `is_deployers` says that this owner is the user who has deployed.
     """
 
     top: str
@@ -41,35 +58,97 @@ class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
     content: bytes = b""
     is_executable: bool = False
     is_private: bool = False
+    origin: Origin = ""
+    mode: int | None = None
+    owner: tuple[int, int] | None = None
+    is_deployers: bool = False
+    stored: Stored | None = None  # then `content` is empty
 
     def __repr__(self) -> str:
         """Hide the content, which may be a key."""
         return f"Entry({self.top!r}, {self.path!r}, {self.kind!r})"
 
 
+class Overwrite(msgspec.Struct, frozen=True, kw_only=True):
+    """A user's order to replace what containers have written at or below some paths of a volume.
+
+    A volume obeys each `id` once, and none after the time `until`, in nanoseconds since 1970. So a
+    restart, a rollback or a restore does not repeat it.
+    """
+
+    paths: tuple[str, ...]  # "" is the whole volume
+    id: str
+    until: int
+
+
+class Archive(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The entries of some paths, and how they are delivered; the other members are of format 2.
+
+    With `parts`, the entries are only those at, below and above these paths of a volume, and a
+    delivery leaves the rest of the volume alone. `packs` tells where a large path's files are.
+    """
+
+    entries: tuple[Entry, ...] = ()
+    parts: tuple[str, ...] = ()
+    overwrite: Overwrite | None = None
+    packs: bytes = b""
+
+    def __repr__(self) -> str:
+        """Hide the content, which may have keys."""
+        return f"Archive({len(self.entries)} entries)"
+
+
+class _Rows(msgspec.Struct):
+    entries: list[msgspec.Raw] = []
+
+
 def pack(entries: Iterable[Entry]) -> bytes:
     """Return the archive of some entries, in which a directory precedes what it contains."""
-    return _HEADER + msgspec.msgpack.encode(sorted(entries, key=lambda one: (one.top, one.path)))
+    return pack_archive(Archive(entries=tuple(entries)))
+
+
+def pack_archive(archive: Archive) -> bytes:
+    """Return the bytes of an archive, in the oldest format that can hold it."""
+    entries = tuple(sorted(archive.entries, key=lambda one: (one.top, one.path)))
+    rows = [msgspec.structs.astuple(one)[:_MEMBERS_OF_FORMAT_1] for one in entries]
+    archive = msgspec.structs.replace(archive, entries=entries)
+    if archive == Archive(entries=tuple(Entry(*row) for row in rows)):
+        return _HEADER + msgspec.msgpack.encode(rows)
+    return _HEADER_2 + msgspec.msgpack.encode(archive)
 
 
 def unpack(archive: bytes) -> Sequence[Entry]:
-    """Return the entries of an archive. Written in this order, none of them leaves its top.
+    """Return the entries of an archive; raises as `unpack_archive` does."""
+    return unpack_archive(archive).entries
+
+
+def unpack_archive(data: bytes, most_entries: int = MOST_ENTRIES) -> Archive:
+    """Read an archive. Written in their order, none of its entries leaves its top.
 
     Raises:
         ValueError: it is no such archive; the message has none of its content.
     """
-    if not archive.startswith(_HEADER):
+    if not data.startswith((_HEADER, _HEADER_2)):
         raise ValueError("it is no archive of project files that this release knows")
+    body, is_format_1 = data[len(_HEADER) :], data.startswith(_HEADER)
+    decode = msgspec.msgpack.decode
     try:
-        rows = msgspec.msgpack.decode(archive[len(_HEADER) :], type=list[msgspec.Raw])
-        if len(rows) > MOST_ENTRIES:
-            raise ValueError(f"it has {len(rows)} files, and the limit is {MOST_ENTRIES}")
-        entries = [msgspec.msgpack.decode(row, type=Entry) for row in rows]
+        rows = (
+            decode(body, type=list[msgspec.Raw])
+            if is_format_1
+            else decode(body, type=_Rows).entries
+        )
+        if len(rows) > most_entries:
+            raise ValueError(f"it has {len(rows)} files, and the limit is {most_entries}")
+        if is_format_1:
+            archive = Archive(entries=decode(body, type=tuple[Entry, ...]))
+        else:
+            archive = decode(body, type=Archive)
     except (msgspec.DecodeError, RecursionError, UnicodeDecodeError):
         raise ValueError("the archive is damaged") from None
-    for problem in _problems(entries):
+    for problem in _problems(archive.entries):
         raise ValueError(problem)
-    return entries
+    return archive
 
 
 def archived_paths(labels: Mapping[str, str] | None) -> tuple[str, ...]:

@@ -1,0 +1,33 @@
+"""Defines how a client asks what a delivery of the project's files would do to a volume.
+
+The volume's node answers with the rule by which it delivers (`cluster.executor.fill_rules`).
+"""
+
+from typing import Final
+
+import msgspec
+
+from stack.engine_api.path_records import Content
+
+MOST_NAMED: Final = 1000
+"""A list of a comparison is cut off after so many paths."""
+
+
+class Comparison(msgspec.Struct, frozen=True, kw_only=True, rename="pascal", omit_defaults=True):
+    """What a delivery would do; the paths are relative to the volume's top.
+
+    Attributes:
+        content: what the volume has now.
+        changed: the files that would be new or different for the containers, also by their mode.
+        removed: the files that would be removed, because the project no longer has them.
+        withheld: the project's changes that would not arrive, because containers have written.
+        in_the_way: some of the files of containers that are the reason for that.
+        overwritten: what containers have written, and the user's option would replace or remove.
+    """
+
+    content: Content = ""
+    changed: tuple[str, ...] = ()
+    removed: tuple[str, ...] = ()
+    withheld: tuple[str, ...] = ()
+    in_the_way: tuple[str, ...] = ()
+    overwritten: tuple[str, ...] = ()
