@@ -2,9 +2,11 @@
 
 An archive is the content of a secret. It has no times, and owners and modes only where they are
 unusual, so every checkout of a project gives the same bytes. It is written in format 1 unless it
-needs a member of format 2. Services refer to it by a target below `TARGETS`, which is not mounted; the
-settings `project_files` and `volume_fills` of `stack.engine_api.extensions` say what becomes of it.
-No client can read it back, so its labels say which paths it holds, and in which versions.
+needs a member of format 2.
+
+Services refer to an archive by a target below `TARGETS`, which is not mounted; the settings
+`project_files` and `volume_fills` of `stack.engine_api.extensions` say what becomes of it. No
+client can read it back, so its labels say which paths it holds, and in which versions.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
