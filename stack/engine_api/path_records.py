@@ -5,6 +5,7 @@ every machine. The table outlives ``stack rm``. `stack.project_files` reads it, 
 before a deployment changes a service.
 """
 
+from collections.abc import Mapping
 from typing import Final, Literal
 
 import msgspec
@@ -35,6 +36,8 @@ class PathRecord(msgspec.Struct, frozen=True, kw_only=True, rename="pascal", omi
         is_declared: the compose file has asked for the bind mount, with ``host_path: true``.
         left_at: when the data ceased to live in `directory`, in nanoseconds since 1970; else 0.
         mounts: where the last deployment mounted it, each as ``SERVICE:TARGET``.
+        passed_over: directories on nodes that had files for the path and are not used, each as
+            ``NODE_ID:DIRECTORY``, with the time from which a new file there counts as data again.
     """
 
     path: str
@@ -46,3 +49,4 @@ class PathRecord(msgspec.Struct, frozen=True, kw_only=True, rename="pascal", omi
     is_declared: bool = False
     left_at: int = 0
     mounts: tuple[str, ...] = ()
+    passed_over: Mapping[str, int] = {}
