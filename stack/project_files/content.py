@@ -9,22 +9,32 @@ from stack.engine_api.project_files import MOST_BYTES, MOST_ENTRIES, Entry
 
 Kind = Literal["missing", "file", "directory", "special"]
 
-_PLACEHOLDERS: Final = frozenset({".gitkeep", ".gitignore", ".keep"})
+PLACEHOLDERS: Final = frozenset({".gitkeep", ".gitignore", ".keep"})
+"""The names of files that only keep a directory in git."""
 
 
 class Limits(msgspec.Struct, frozen=True):
-    """How much of a path goes into an archive."""
+    """How much of a path is read, and for what.
+
+    Entries `for_volume` have an `origin` and say who else may write, and Python's caches are left
+    out. With `is_stored`, files have `stored` in place of their content.
+    """
 
     size_bytes: int
     entries: int
     file_bytes: int = 0  # if given, larger files are passed over
+    for_volume: bool = False
+    is_stored: bool = False
+    only_tracked: bool = False  # then nothing is read without git
 
     def __str__(self) -> str:
         return f"{self.size_bytes >> 20} MiB or {self.entries} files"
 
 
 READ_ONLY: Final = Limits(MOST_BYTES, MOST_ENTRIES)
-WRITABLE: Final = Limits(MOST_BYTES // 2, 2000)
+WRITABLE: Final = Limits(MOST_BYTES // 2, 2000, for_volume=True)
+LARGE: Final = Limits(1 << 30, 50_000, for_volume=True, is_stored=True)
+LARGE_READ_ONLY: Final = msgspec.structs.replace(LARGE, for_volume=False)
 SMALL_FILES: Final = Limits(1 << 20, 2000, 256 << 10)
 
 
@@ -45,7 +55,7 @@ class Content(msgspec.Struct, frozen=True, kw_only=True):
     def is_empty(self) -> bool:
         """Whether it is missing, or has nothing but what keeps a directory in git."""
         files = (one.path for one in self.entries if one.kind != "directory")
-        only_kept = all(path.rpartition("/")[2] in _PLACEHOLDERS for path in files)
+        only_kept = all(path.rpartition("/")[2] in PLACEHOLDERS for path in files)
         return only_kept and not (self.is_large or self.problem)
 
 
@@ -58,4 +68,12 @@ class Disk(Protocol):
 
     def read(self, path: str, without: Collection[str], limits: Limits) -> Content:
         """Read a path, except the paths `without` below it."""
+        ...
+
+    def has_untracked(self, path: str, without: Collection[str], since_ns: int = 0) -> bool:
+        """Whether a path has a file that git does not track and that was modified after a time.
+
+        Without git every file counts, and so does a directory that cannot be read. Placeholders
+        and Python's caches do not.
+        """
         ...

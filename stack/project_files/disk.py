@@ -5,23 +5,28 @@ what it leads to. Reading stops at the limits, so a huge directory takes no long
 """
 
 import functools
+import hashlib
 import os
 import stat
-from collections.abc import Collection
+from collections.abc import Callable, Collection, Iterator
 from itertools import islice, takewhile
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from stack.compose.variables import is_utf8
 from stack.engine_api.host_paths import is_within
-from stack.engine_api.project_files import Entry
-from stack.project_files.content import Content, Kind, Limits
+from stack.engine_api.project_files import Entry, Origin, Stored
+from stack.project_files.access import Checkout
+from stack.project_files.content import PLACEHOLDERS, Content, Kind, Limits
 from stack.project_files.names import relative_path
+from stack.project_files.tracked import Tracked, repository_of, tracked_in
 
 _OF_DATABASES: Final = frozenset({"PG_VERSION", "ibdata1", "WiredTiger", "aria_log_control"})
 _DEEPEST: Final = 100
-_OTHERS_READ: Final = stat.S_IRGRP | stat.S_IROTH
+_CACHE: Final = "__pycache__"
+_USUAL_MODE: Final = 0o644
 
 
 class ProjectDisk:
@@ -30,9 +35,8 @@ class ProjectDisk:
     def __init__(self, directory: str, compose_file: str) -> None:
         self._directory = directory
         self._real = functools.cache(os.path.realpath)  # many files have the same directory
-        beside = compose_file if os.path.isfile(compose_file) else directory
-        # under a strict umask all files are private, which then says nothing about one of them
-        self._has_private = os.path.exists(beside) and bool(os.stat(beside).st_mode & _OTHERS_READ)
+        self._tracked_in = functools.cache(tracked_in)
+        self._checkout = _checkout(compose_file if os.path.isfile(compose_file) else directory)
 
     def kind(self, path: str) -> Kind:
         """Return what a path is; one that cannot be looked at counts as a directory."""
@@ -51,8 +55,7 @@ class ProjectDisk:
         project = self._real(os.path.normpath(os.path.join(self._directory, *above)))
         if "\0" in path:
             return Content(problem="has a null character in its name")
-        parent, name = os.path.split(path)
-        real = self._real(path) if os.path.islink(path) else os.path.join(self._real(parent), name)
+        real = self._place_of(path)
         if not is_within(real, project):
             return Content(problem=f"is a link to {real}, which is outside the project")
         if (kind := self.kind(path)) in {"missing", "special"}:
@@ -60,7 +63,54 @@ class ProjectDisk:
         if os.path.islink(real):
             return Content(problem="is a link that leads to itself")
         left = {os.path.relpath(one, path) for one in without}
-        return _Walk(top, real, project, left, limits, has_private=self._has_private).content()
+        needs_git = limits.for_volume or limits.only_tracked or self._checkout.is_strict
+        tracked = self._tracked_at(real) if needs_git else Tracked()
+        return _Walk(top, real, project, left, limits, self._checkout, tracked.origin).content()
+
+    def has_untracked(self, path: str, without: Collection[str], since_ns: int = 0) -> bool:
+        """Whether a path has a file that git does not track and that was modified after a time."""
+        if self.kind(path) == "missing":
+            return False
+        real = self._place_of(path)
+        tracked = self._tracked_at(real)
+        left = {os.path.join(real, os.path.relpath(one, path)) for one in without}
+        files = (one for one in _files_at(real, left) if tracked.origin(one) != "tracked")
+        try:
+            return any(not since_ns or os.lstat(one).st_mtime_ns > since_ns for one in files)
+        except OSError:
+            return True
+
+    def _place_of(self, path: str) -> str:
+        parent, name = os.path.split(path)
+        return self._real(path) if os.path.islink(path) else os.path.join(self._real(parent), name)
+
+    def _tracked_at(self, real: str) -> Tracked:
+        return self._tracked_in(repository_of(real), self._real(self._directory))
+
+
+def _checkout(beside: str) -> Checkout:
+    try:
+        found = os.stat(beside)
+    except OSError:
+        return Checkout(os.geteuid(), os.getegid(), _USUAL_MODE)
+    return Checkout(found.st_uid, found.st_gid, found.st_mode)
+
+
+def _files_at(real: str, without: Collection[str]) -> Iterator[str]:
+    """Yield the files and links that could be data, without listing more than is asked for."""
+    if os.path.isfile(real):
+        yield real
+        return
+    directories = [real]
+    while directories:
+        with os.scandir(directories.pop()) as listing:
+            for one in listing:
+                if one.name in {".git", _CACHE, *PLACEHOLDERS} or one.path in without:
+                    continue
+                if one.is_dir(follow_symlinks=False):
+                    directories.append(one.path)
+                elif one.is_symlink() or one.is_file():
+                    yield one.path
 
 
 class _TooMuch(Exception):
@@ -73,30 +123,40 @@ class _Walk(msgspec.Struct):
     project: str
     without: Collection[str]
     limits: Limits
-    has_private: bool
-    _read_bytes: int = 0
+    checkout: Checkout
+    origin: Callable[[str], Origin]
+    _size_bytes: int = 0
     _entries: list[Entry] = []
+    _places: dict[str, str] = {}  # of the files, which are read once all are known to fit
     _left_out: list[str] = []
     _is_database: bool = False
 
     def content(self) -> Content:
-        problem, is_large = "", False
+        entries: tuple[Entry, ...] = ()
+        problem = ""
+        is_large = False
         try:
-            self._add("", self.real, ())
+            if self._is_wanted(self.real):
+                self._add("", self.real, ())
+            entries = tuple(map(self._with_content, self._entries))
         except _TooMuch:
             is_large = True
         except OSError as error:
-            problem, is_large = f"cannot be read: {error.filename}: {error.strerror}", True
+            problem = f"cannot be read: {error.filename}: {error.strerror}"
+            is_large = True
         if odd := next((one.path for one in self._entries if not is_utf8(one.path)), ""):
             problem = f"has a file whose name is not UTF-8, {os.fsencode(odd)!r}"
         return Content(
-            entries=() if problem or is_large else tuple(self._entries),
+            entries=() if problem else entries,
             is_large=is_large,
             is_database=self._is_database,
             is_source_tree=os.path.lexists(os.path.join(self.real, ".git")),
             problem=problem,
             left_out=tuple(self._left_out),
         )
+
+    def _is_wanted(self, place: str) -> bool:
+        return not self.limits.only_tracked or self.origin(place) == "tracked"
 
     def _add(self, path: str, place: str, parents: tuple[str, ...]) -> None:
         """Add what is at `place` as `path`; `parents` are the directories that led to it."""
@@ -108,27 +168,51 @@ class _Walk(msgspec.Struct):
         elif stat.S_ISREG(found.st_mode):
             self._add_file(path, place, found)
         elif stat.S_ISDIR(found.st_mode):
-            self._entries.append(Entry(self.top, path, "directory"))
-            with os.scandir(place) as listing:
-                names = sorted(one.name for one in islice(listing, self.limits.entries + 1))
-            self._is_database |= not _OF_DATABASES.isdisjoint(names)
-            for name in names:
-                if name != ".git" and (below := os.path.join(path, name)) not in self.without:
-                    self._add(below, os.path.join(place, name), (*parents, place))
+            self._keep(Entry(self.top, path, "directory"), place, found)
+            for name in self._names_in(path, place):
+                self._add(os.path.join(path, name), os.path.join(place, name), (*parents, place))
         else:
             self._leave_out(path, "is a socket, device or pipe")
+
+    def _names_in(self, path: str, place: str) -> list[str]:
+        never = {".git", _CACHE} if self.limits.for_volume else {".git"}
+        with os.scandir(place) as listing:
+            wanted = (one.name for one in listing if self._is_wanted(one.path))
+            sent = (name for name in wanted if name not in never)
+            names = (name for name in sent if os.path.join(path, name) not in self.without)
+            first = sorted(islice(names, self.limits.entries + 1))
+        self._is_database |= not _OF_DATABASES.isdisjoint(first)
+        return first
 
     def _add_file(self, path: str, place: str, found: os.stat_result) -> None:
         if 0 < self.limits.file_bytes < found.st_size:
             return
-        self._read_bytes += found.st_size
-        if self._read_bytes > self.limits.size_bytes:
+        self._size_bytes += found.st_size
+        if self._size_bytes > self.limits.size_bytes:
             raise _TooMuch
-        with open(place, "rb") as file:
-            content = file.read(found.st_size)
-        is_private = self.has_private and not found.st_mode & _OTHERS_READ
+        self._places[path] = place
         is_executable = bool(found.st_mode & stat.S_IXUSR)
-        self._entries.append(Entry(self.top, path, "file", content, is_executable, is_private))
+        self._keep(Entry(self.top, path, "file", is_executable=is_executable), place, found)
+
+    def _keep(self, entry: Entry, place: str, found: os.stat_result) -> None:
+        """Add a file or directory, with its owner and mode if they are unusual."""
+        # The project's own directory is often private, as a home or a temporary directory is.
+        is_hidden = place != self.project and self.checkout.hides(place, found, self.origin(place))
+        if is_hidden or (self.limits.for_volume and self.checkout.has_other_writers(found)):
+            entry = self.checkout.with_access(entry, found)
+        self._entries.append(self._with_origin(entry, place))
+
+    def _with_origin(self, entry: Entry, place: str) -> Entry:
+        return replace(entry, origin=self.origin(place)) if self.limits.for_volume else entry
+
+    def _with_content(self, entry: Entry) -> Entry:
+        if entry.kind != "file":
+            return entry
+        with open(self._places[entry.path], "rb") as file:
+            if not self.limits.is_stored:
+                return replace(entry, content=file.read(os.fstat(file.fileno()).st_size))
+            digest = hashlib.file_digest(file, "sha256").digest()
+            return replace(entry, stored=Stored(digest, file.tell()))
 
     def _add_link(self, path: str, place: str, parents: tuple[str, ...]) -> None:
         real, written = os.path.realpath(place), os.readlink(place)
@@ -137,7 +221,8 @@ class _Walk(msgspec.Struct):
         if is_within(real, self.real):
             stays = not named.startswith(("/", "../")) and here == os.path.dirname(place)
             target = written if stays else os.path.relpath(real, here)
-            self._entries.append(Entry(self.top, path, "link", os.fsencode(target)))
+            link = Entry(self.top, path, "link", os.fsencode(target))
+            self._entries.append(self._with_origin(link, place))
         elif not is_within(real, self.project):
             self._leave_out(path, f"is a link to {written}, which is outside the project")
         elif not os.path.exists(real):

@@ -1,0 +1,89 @@
+"""Asks git which files it tracks, for `stack.project_files.disk`.
+
+Only the index is read. No program that a repository's configuration names is run, so root may do
+this in another user's checkout, which git refuses unless it is told where the repository is.
+"""
+
+import os
+import posixpath
+import subprocess
+from collections.abc import Iterator
+from typing import Final
+
+import msgspec
+
+from stack.engine_api.host_paths import is_within
+from stack.engine_api.project_files import Origin
+
+_TIMEOUT_S: Final = 60
+_MODE_OF_SUBMODULES: Final = "160000"
+_WITHOUT_PROGRAMS: Final = ("-c", "core.fsmonitor=", "-c", f"core.hooksPath={os.devnull}")
+_WITHOUT_FETCHING: Final = {"GIT_NO_LAZY_FETCH": "1", "GIT_ALLOW_PROTOCOL": ""}
+
+
+class Tracked(msgspec.Struct, frozen=True):
+    """The real paths of the files that a repository tracks, and of the directories above them."""
+
+    paths: frozenset[str] = frozenset()
+    submodules: tuple[str, ...] = ()
+
+    def origin(self, place: str) -> Origin:
+        """Return whether git tracks a real path, or something below it."""
+        if not self.paths:
+            return ""
+        if place in self.paths or any(is_within(place, one) for one in self.submodules):
+            return "tracked"
+        return "untracked"
+
+
+def repository_of(place: str) -> str:
+    """Return the top of the nearest checkout at or above a real path; "" if there is none."""
+    holders = (one for one in _upwards(place) if os.access(posixpath.join(one, ".git"), os.F_OK))
+    return next(holders, "")
+
+
+def tracked_in(repository: str, project: str) -> Tracked:
+    """Return what a checkout tracks; nothing if it lies around `project` but has none of it."""
+    paths: set[str] = set()
+    submodules: list[str] = []
+    for line in index_of(repository):
+        facts, _, name = line.partition("\t")
+        place = posixpath.join(repository, name)
+        if facts.startswith(_MODE_OF_SUBMODULES):
+            submodules.append(place)
+        for one in _upwards(place):
+            if one in paths:
+                break
+            paths.add(one)
+    if is_within(project, repository) and project not in paths:
+        return Tracked()
+    return Tracked(frozenset(paths), tuple(submodules))
+
+
+def index_of(repository: str) -> list[str]:
+    """Return the lines of a checkout's index; none if git is missing or cannot read it."""
+    if not repository:
+        return []
+    places = (f"--git-dir={posixpath.join(repository, '.git')}", f"--work-tree={repository}")
+    # In a hook, git's variables name another index.
+    inherited = {key: value for key, value in os.environ.items() if not key.startswith("GIT_")}
+    try:
+        listed = subprocess.run(
+            ["git", *places, *_WITHOUT_PROGRAMS, "ls-files", "--stage", "-z"],
+            cwd=repository,
+            env=inherited | _WITHOUT_FETCHING,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            timeout=_TIMEOUT_S,
+            check=True,
+        )
+    except (OSError, subprocess.SubprocessError):
+        return []
+    return os.fsdecode(listed.stdout).split("\0")[:-1]
+
+
+def _upwards(place: str) -> Iterator[str]:
+    yield place
+    while place != posixpath.dirname(place):
+        place = posixpath.dirname(place)
+        yield place
