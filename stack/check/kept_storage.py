@@ -12,8 +12,9 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.errors import InvalidArgument
-from cluster.locality.storage import StorageGroup, StorageMap, Use, uses_of
+from cluster.locality.storage import Storage, StorageGroup, StorageMap, Use, uses_of
 from cluster.model.constraint import node_fits, parse
+from cluster.model.hooks import extensions_of
 from cluster.model.ids import NodeId, ServiceId
 from cluster.model.meta import Meta
 from cluster.model.node import Node, NodeDescription, NodeSpec, NodeStatus
@@ -24,9 +25,15 @@ from stack.check.project import Part, Project, ServicePart
 from stack.check.rule import Finding
 from stack.check.storage_rules import STORAGE_APART, STORAGE_GROUP, VOLUME_MOVES, VOLUME_REPLICAS
 from stack.engine_api.backup_policy import BACKUPS_LABEL
+from stack.engine_api.host_paths import is_within
 from stack.translate.stack_spec import StackSpec
 
 _MOST_NAMED = 5
+_DATA_DIRECTORIES = (
+    *("/var/lib", "/data", "/bitnami"),
+    *("/usr/share/elasticsearch/data", "/usr/share/opensearch/data"),
+)
+_SETUP_DIRECTORIES = ("/etc", "/docker-entrypoint-initdb.d")
 
 
 def kept_storage(project: Project, wanted: StackSpec) -> Iterator[Finding]:
@@ -36,23 +43,28 @@ def kept_storage(project: Project, wanted: StackSpec) -> Iterator[Finding]:
     storages = StorageMap(services)
     uses = [(by_name[service.id], use) for service in services for use in uses_of(service)]
     bound = {use.storage for _, use in uses if use.is_binding}
+    delivered = _delivered_volumes(services)
+    waited_for: set[Storage] = set()
     for part, use in uses:
         if use.is_of_step or (mount := _mount_of(part, use)) is None:
             continue
         options = use.mount.volume_options
         has_backups = options is not None and BACKUPS_LABEL in (options.labels or {})
         is_only_copy = use.storage.kind == "volume" and not use.is_of_slot and not has_backups
-        if use.is_binding and is_only_copy and use.is_written and is_database(part):
+        is_of_project = mount.text("type") == "bind" and use.storage.kind != "path"
+        is_data = not is_of_project or _is_data(use, has_files=use.storage.name in delivered)
+        if use.is_binding and is_only_copy and use.is_written and is_data and is_database(part):
             text = f"the database {part.name} has no backup, and is lost with its node"
             yield VOLUME_MOVES.finding(mount.place, text)
-        elif mount.text("type") == "bind" and use.storage.kind != "path":
+        elif is_of_project:
             continue  # the decision about the project's paths has said it
         elif not use.is_binding:
             is_temporary = use.storage.kind == "temporary" and use.storage in bound
             is_expected = is_temporary or bool(storages.group_of(use.storage).services)
             if use.storage.kind == "volume" or (is_expected and not part.is_global):
                 yield _not_shared(part, mount, use)
-        elif is_only_copy and not part.is_pinned:
+        elif is_only_copy and not part.is_pinned and use.storage not in waited_for:
+            waited_for.add(use.storage)
             text = f"{part.name} waits while the node with the data in {mount.text('source')}"
             yield VOLUME_MOVES.finding(mount.place, f"{text} is away")
     for group in storages.groups:
@@ -84,6 +96,20 @@ def _services(wanted: StackSpec) -> Iterator[Service]:
         spec = replace(spec, task_template=replace(spec.task_template, extensions=steps))
         name = ServiceId(spec.name)
         yield Service(id=name, meta=Meta(), spec=spec, spec_version=1, follows_storage=True)
+
+
+def _delivered_volumes(services: Iterable[Service]) -> set[str]:
+    """Return the volumes that get files of the project."""
+    containers = (extensions_of(one.spec.task_template).container for one in services)
+    return {fill.volume for one in containers for fill in one.volume_fills if fill.archive}
+
+
+def _is_data(use: Use, *, has_files: bool) -> bool:
+    """Whether a database is likely to write to a path of the project, and not only to read it."""
+    target = use.mount.target
+    if any(is_within(target, one) for one in _DATA_DIRECTORIES):
+        return True
+    return not has_files and not any(is_within(target, one) for one in _SETUP_DIRECTORIES)
 
 
 def _mount_of(service: ServicePart, use: Use) -> Part | None:

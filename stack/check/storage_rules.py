@@ -1,12 +1,15 @@
 """The rules of ``stack check`` about bind mounts and volumes, which exist on one node only."""
 
+import posixpath
+import re
 from collections.abc import Iterator
 
 from stack.check.project import Part, Project, ServicePart
 from stack.check.proxy_rules import OF_STACKD, proxy_of
-from stack.check.rule import Found, Rule, RuleTable, Severity
+from stack.check.rule import Found, FoundInService, Rule, RuleTable, Severity
 from stack.compose.tree import Scalar
 from stack.compose.volume_keys import SAFE_RESTORE, restore_risk
+from stack.engine_api.host_paths import is_within
 
 _OF_THE_SYSTEM = ("/etc/localtime", "/etc/timezone", "/proc", "/sys", "/dev", "/run/udev")
 _ENGINE_SOCKETS = ("/var/run/docker.sock", "/run/docker.sock")
@@ -14,6 +17,8 @@ _ON_MANAGERS = (
     f"mount the directory {OF_STACKD}:{OF_STACKD}, keep the service on managers "
     "(deploy.placement.constraints: [node.role == manager]), and"
 )
+_OFFICIAL = re.compile(r"(?:docker\.io/)?(?:library/)?(?P<name>\w+)(?::(?P<major>\d{1,4})?.*)?")
+_LAST_POSTGRES_WITH_DATA = 17  # later images declare /var/lib/postgresql itself
 
 RULES = RuleTable()
 
@@ -29,8 +34,8 @@ BIND_RELATIVE = Rule(
     "bind-relative",
     Severity.NOTE,
     "Mount from the project's directory",
-    "Read-only paths are copied to the nodes. Writable paths become volumes, or stay bind mounts "
-    "if you run stack on a node. A path that cannot be copied is an error.",
+    "Read-only paths are copied to the nodes. Writable paths become volumes, which follow the "
+    "project until a container writes to them. A path that cannot be copied is an error.",
     "nothing needs to change; see docs/project-files.md",
 )
 RULES.append(BIND_RELATIVE)  # `stack.project_files` decides
@@ -184,13 +189,47 @@ def _restore_errors(project: Project) -> Found:
     "volume-anonymous",
     Severity.NOTE,
     "Volume without a name",
-    "An anonymous volume is deleted with its container, whereas docker compose reuses it.",
-    "name the volume, or use tmpfs if the data may be lost",
+    "An anonymous volume outlasts updates and restarts. But a service without other storage starts "
+    "with an empty one when it moves to another node.",
+    "name the volume if its data matters, or use tmpfs if it does not",
 )
 def _volume_anonymous(project: Project) -> Found:
     for _, mount, source in _mounts(project, "volume"):
         if not source:
-            text = (
-                f"the volume at {mount.text('target')} has no name: each new task gets an empty one"
-            )
+            text = f"the volume at {mount.text('target')} has no name: it has no backups of its own"
             yield mount.place, text
+
+
+@RULES.add_for_services(
+    "volume-above-data",
+    Severity.NOTE,
+    "Database volume mounted one level too high",
+    "The official images of MongoDB, and of PostgreSQL up to 17, declare a VOLUME at their data "
+    "directory. Below another mount it becomes an anonymous volume, which is kept, moved and "
+    "backed up with that mount. But stack up -V discards it, and an archive of the mount lacks it.",
+    "in a new project, mount the volume at the data directory itself; where the database has data "
+    "already, leave the mount as it is",
+)
+def _volume_above_data(service: ServicePart) -> FoundInService:
+    data = _data_directory(service)
+    mounts = {posixpath.normpath(one.text("target")): one for one in service.items("volumes")}
+    above = mounts.get(posixpath.dirname(data))
+    is_mounted = data in mounts and mounts[data].has("source")
+    if data and above is not None and above.has("source") and not is_mounted:
+        text = f"the database is not in {above.text('source')}, but in an anonymous volume"
+        yield above.place, f"{text} at {data}"
+
+
+def _data_directory(service: ServicePart) -> str:
+    """Return the VOLUME in which an official image keeps its database; "" if it is not known."""
+    image = _OFFICIAL.fullmatch(service.text("image").partition("@")[0])
+    if image is None:
+        return ""
+    if image["name"] == "mongo":
+        return "/data/db"
+    if image["name"] != "postgres" or not image["major"]:
+        return ""
+    declared = "/var/lib/postgresql/data"
+    chosen = service.below("environment").text("PGDATA") or declared
+    is_used = is_within(posixpath.normpath(chosen), declared)
+    return declared if is_used and int(image["major"]) <= _LAST_POSTGRES_WITH_DATA else ""

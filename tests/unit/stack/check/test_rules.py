@@ -42,6 +42,11 @@ RESTORED = "volumes: {data: {x-stack: {backups: 1, dump: a, restore: %s}}}"
 SAME = "{type: bind, source: %s, target: /d, x-stack: {same_on_all_nodes: true}}"
 
 
+def mounted_in(image: str, mounts: str, more: str = "") -> str:
+    text = web(f"volumes: [{mounts}]", more, top="volumes: {data: }")
+    return text.replace("nginx:1.27", image)
+
+
 def pair(mount: str, own: str = "", others: str = "", top: str = "volumes: {data: }") -> str:
     """Two services with one mount; those of web are in line 4, and the worker is in line 6."""
     return (
@@ -114,6 +119,9 @@ FOUND = [  # rule, file, line
     ("storage-apart", pair("data:/d", on("node.hostname == a"), on("node.hostname == b")), 6),
     ("storage-apart", pair("data:/d", on("node.role == manager"), on("node.role != Manager")), 6),
     ("volume-anonymous", web("volumes: [/var/lib/x]"), 4),
+    ("volume-above-data", mounted_in("postgres:17-alpine", "data:/var/lib/postgresql"), 4),
+    ("volume-above-data", mounted_in("docker.io/library/postgres:9.6", "./db:/var/lib/postgresql/"), 4),
+    ("volume-above-data", mounted_in("mongo", "data:/data"), 4),
     ("port-taken", web("ports: ['8080:80']") + "  api:\n    image: api:1\n    " + ON_HOST + "\n", 7),
     ("port-taken", web("ports: ['80-82:80']") + "  api:\n    ports: ['81:80']\n", 6),
     ("port-range", web("ports: ['8000-8002:80']"), 4),
@@ -189,6 +197,17 @@ def test_a_rule_finds_its_case_at_its_line(rule: str, text: str, line: int) -> N
 
 
 QUIET = [
+    ("volume-above-data", mounted_in("postgres:18", "data:/var/lib/postgresql")),
+    ("volume-above-data", mounted_in("postgres", "data:/var/lib/postgresql")),
+    ("volume-above-data", mounted_in("postgres:17", "data:/var/lib/postgresql/data")),
+    ("volume-above-data", mounted_in("bitnami/postgres:17", "data:/var/lib/postgresql")),
+    ("volume-above-data", mounted_in("mongo:8", "data:/data, ./db:/data/db")),
+    (
+        "volume-above-data",
+        mounted_in(
+            "postgres:17", "data:/var/lib/postgresql", "environment: [PGDATA=/var/lib/postgresql/a]"
+        ),
+    ),
     ("proxy-labels", web("labels: {traefik.enable: false, caddyshack: 1}")),
     (
         "proxy-provider",
@@ -443,6 +462,23 @@ def test_a_volume_with_backups_gets_no_note(image: str, keys: str) -> None:
     path = web(f"volumes: [{{type: bind, source: ./d, target: /d, x-stack: {{{keys}}}}}]")
     for text in (named, path):
         assert {one.rule for one in look(text.replace("nginx", image))} <= {"bind-relative"}
+
+
+def test_the_files_of_a_project_are_no_database_without_a_backup(tmp_path: Path) -> None:
+    for name in ("init.sql", "db.conf", "rows/old"):
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_text("text")
+    mounts = (
+        "./init.sql:/docker-entrypoint-initdb.d/init.sql, ./db.conf:/conf/db.conf,"
+        " ./rows:/var/lib/postgresql/data"
+    )
+    file = SourceFile(f"{tmp_path}/compose.yml", mounted_in("postgres:17", mounts).encode())
+    found = check(Source((file,), str(tmp_path), {}, "/home/u"))
+    assert [one.path for one in found if one.rule == "volume-moves"] == ["services.web.volumes[2]"]
+
+
+def test_a_volume_of_several_services_is_said_once_to_keep_them() -> None:
+    assert [one.rule for one in look(pair("data:/d"))].count("volume-moves") == 1
 
 
 def test_swarm_cronjob_at_the_engine_of_a_manager_is_to_be_removed() -> None:
