@@ -24,7 +24,9 @@ from cluster.model.task import OneOff, Task, TaskStatus
 from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.rpc.messages import AssignmentsMessage
+from cluster.store.deployed_services import is_deployed_by_stack
 from cluster.store.state import ClusterState
+from stack.engine_api.anonymous_volumes import KEEPS_LABEL
 from stack.engine_api.project_files import ARCHIVE_LABEL
 
 K = TypeVar("K", bound=str)
@@ -128,8 +130,8 @@ class Assignments:
             sent, task = self._tasks.pop(task_id, None), state.task(task_id)
             if task and task.node_id == self._node_id and task.status.state >= TaskState.ASSIGNED:
                 self._tasks[task_id] = task
-                if _has_changed(sent, task):  # nodes store tasks, which must not hold a login
-                    tasks.append(replace(task, one_off=OneOff()) if task.one_off else task)
+                if _has_changed(sent, task):
+                    tasks.append(_for_node(state, task))
             elif sent is not None:
                 removed.append(task_id)
             for needed in (self._secrets, self._configs, self._logins):
@@ -191,6 +193,15 @@ def _first_tasks(tasks: list[Task]) -> set[TaskId]:
     sizes = sorted((len(msgspec.msgpack.encode(task)), task.id) for task in history)
     fitting = bisect(list(accumulate(size for size, _ in sizes)), _HISTORY_BYTES)
     return {task.id for task in tasks} - {task_id for _, task_id in sizes[fitting:]}
+
+
+def _for_node(state: ClusterState, task: Task) -> Task:
+    """Return a task as its node gets it."""
+    if task.one_off:  # nodes store tasks, which must not hold a login
+        task = replace(task, one_off=OneOff())
+    if is_deployed_by_stack(state, task.service_name, task.service_labels):
+        task = replace(task, service_labels={**task.service_labels, KEEPS_LABEL: "true"})
+    return task
 
 
 def _secrets_of(task: Task) -> list[SecretId]:

@@ -5,15 +5,36 @@ A node mounts such a volume in place of a new anonymous one, so the next task of
 
 import hashlib
 import re
+from collections.abc import Mapping
 from typing import Final
+
+from stack.engine_api.well_known import NAMESPACE_LABEL
 
 SERVICE_LABEL: Final = "com.stackyard.anonymous.service"
 TARGET_LABEL: Final = "com.stackyard.anonymous.target"
 SLOT_LABEL: Final = "com.stackyard.anonymous.slot"
 """On such a volume: the service's full name, the path in the container, and the slot."""
 
+UNADOPTED_LABEL: Final = "com.stackyard.anonymous.unadopted"
+"""In a node's report of such a volume: its files are still in the engine's own anonymous volume.
+
+A container of an earlier release runs with that. The named volume gets the files when the container
+stops, so until then it cannot be saved, backed up or moved.
+"""
+
+KEEPS_LABEL: Final = "com.stackyard.anonymous.kept"
+"""Among the service's labels of a task, as its node gets it: ``stack`` has deployed the service.
+
+The leader adds it, so no spec and no stored task has it.
+"""
+
 _READABLE_LETTERS: Final = 40
 _DIGITS: Final = 6
+
+
+def keeps_anonymous(service_labels: Mapping[str, str] | None) -> bool:
+    """Whether a task that a node was sent gets the volumes of its slot."""
+    return KEEPS_LABEL in (service_labels or ())
 
 
 def anonymous_name(service: str, slot: int | str, target: str) -> str:
@@ -21,3 +42,21 @@ def anonymous_name(service: str, slot: int | str, target: str) -> str:
     readable = "-".join(re.findall(r"[A-Za-z0-9]+", target))[-_READABLE_LETTERS:]
     digest = hashlib.sha256(target.encode(errors="replace")).hexdigest()[:_DIGITS]
     return f"{service}.{slot}-{readable}-{digest}"
+
+
+def anonymous_labels(stack: str, service: str, slot: int, target: str) -> dict[str, str]:
+    """Return the labels of such a volume."""
+    return {
+        NAMESPACE_LABEL: stack,
+        SERVICE_LABEL: service,
+        SLOT_LABEL: str(slot),
+        TARGET_LABEL: target,
+    }
+
+
+def is_anonymous(name: str, labels: Mapping[str, str] | None) -> bool:
+    """Whether a volume is such a one; a compose file can give the labels to any other, too."""
+    if not labels or SERVICE_LABEL not in labels:
+        return False
+    slot, target = labels.get(SLOT_LABEL, ""), labels.get(TARGET_LABEL, "")
+    return name == anonymous_name(labels[SERVICE_LABEL], slot, target)
