@@ -16,6 +16,7 @@ from cluster.model.image_origin import IMAGE, repository
 from cluster.model.placement import Platform
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.units import Timestamp
+from stack.engine_api.packs import REPOSITORIES
 
 _DIGEST: Final = re.compile(r"sha256:[0-9a-f]{64}")
 _IMAGE_ID: Final = re.compile(r"[0-9a-f]{64}")
@@ -54,6 +55,11 @@ class PushedImage(ObjectStruct, frozen=True, kw_only=True, gc=False):
     def is_stored(self) -> bool:
         """Whether it is a copy from a registry. It then has only its `platforms`, if any."""
         return self.name.endswith(stored_name("", self.digest))
+
+    @property
+    def is_packs(self) -> bool:
+        """Whether it is no image, but the packs of a project's large path."""
+        return self.name.startswith(REPOSITORIES) and self.is_stored
 
     @property
     def is_kept(self) -> bool:

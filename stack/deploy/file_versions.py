@@ -14,7 +14,7 @@ import msgspec
 
 from stack.engine.payloads import Json, Named, Service
 from stack.engine_api.content_digest import content_digest, versioned_name
-from stack.engine_api.project_files import PATH_DIGESTS_LABEL, archived_paths, pack, unpack
+from stack.engine_api.project_files import PATH_DIGESTS_LABEL, archived_paths, pack, unpack_archive
 from stack.engine_api.well_known import CONTENT_LABEL, NAMESPACE_LABEL, VERSION_LABEL
 from stack.translate.json_members import plain
 from stack.translate.stack_spec import StackSpec
@@ -123,8 +123,11 @@ def _version(request: Json, files: Files) -> Json:
 @functools.cache
 def _path_digests(data: str, stack: str, paths: tuple[str, ...]) -> str:
     """Return the start of a digest for each path of a new archive, by which `diff` names a file."""
-    entries = unpack(base64.b64decode(data))
-    parts = ((path, pack(one for one in entries if one.top == path)) for path in paths)
+    archive = unpack_archive(base64.b64decode(data))
+    parts = (
+        (path, archive.packs or pack(one for one in archive.entries if one.top == path))
+        for path in paths
+    )
     return " ".join(content_digest(part, f"{stack} {path}", "")[:8] for path, part in parts)
 
 

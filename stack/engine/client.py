@@ -123,8 +123,8 @@ class EngineClient(Connection):
 
     # images that the cluster keeps
 
-    def pushed_images(self) -> list[Json]:
-        return self._list("/stackyard/images")
+    def pushed_images(self, *, with_paths: bool = False) -> list[Json]:
+        return self._list("/stackyard/images", all=1 if with_paths else None)
 
     def pushed_blob(self, digest: str, image: str = "", push: str = "") -> Json:
         """Return how much of an image's blob the server has: Received (bytes) and Complete.

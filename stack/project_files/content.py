@@ -1,11 +1,12 @@
 """Describes what a mounted path has on this machine; `stack.project_files.disk` reads it."""
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final, Literal, Protocol
 
 import msgspec
 
-from stack.engine_api.project_files import MOST_BYTES, MOST_ENTRIES, Entry
+from stack.engine_api.packs import MOST_PATH_BYTES, MOST_PATH_ENTRIES
+from stack.engine_api.project_files import MOST_BYTES, MOST_ENTRIES, Entry, Overwrite
 
 Kind = Literal["missing", "file", "directory", "special"]
 
@@ -33,7 +34,7 @@ class Limits(msgspec.Struct, frozen=True):
 
 READ_ONLY: Final = Limits(MOST_BYTES, MOST_ENTRIES)
 WRITABLE: Final = Limits(MOST_BYTES // 2, 2000, for_volume=True)
-LARGE: Final = Limits(1 << 30, 50_000, for_volume=True, is_stored=True)
+LARGE: Final = Limits(MOST_PATH_BYTES, MOST_PATH_ENTRIES, for_volume=True, is_stored=True)
 LARGE_READ_ONLY: Final = msgspec.structs.replace(LARGE, for_volume=False)
 SMALL_FILES: Final = Limits(1 << 20, 2000, 256 << 10)
 
@@ -59,6 +60,41 @@ class Content(msgspec.Struct, frozen=True, kw_only=True):
         return only_kept and not (self.is_large or self.problem)
 
 
+class Piece(msgspec.Struct, frozen=True, gc=False):
+    """A range of bytes in the file at the absolute path `place`."""
+
+    place: str
+    start: int
+    size_bytes: int
+
+
+class Blob(msgspec.Struct, frozen=True):
+    """A blob for the managers: its `content`, or the `pieces` that `key` encrypts to that."""
+
+    digest: str
+    size_bytes: int
+    content: bytes = b""
+    pieces: tuple[Piece, ...] = ()
+    key: bytes = b""
+
+    def __repr__(self) -> str:
+        """Hide the key."""
+        return f"Blob({self.digest!r})"
+
+
+class Packed(msgspec.Struct, frozen=True, kw_only=True):
+    """A large path: the content and labels of its secret, and the blobs that managers need."""
+
+    archive: bytes
+    labels: Mapping[str, str]
+    shown: str  # the path, for messages
+    blobs: tuple[Blob, ...]  # the manifest is the last
+
+    def __repr__(self) -> str:
+        """Hide the keys."""
+        return f"Packed({self.shown!r})"
+
+
 class Disk(Protocol):
     """The files of this machine; paths are absolute."""
 
@@ -68,6 +104,17 @@ class Disk(Protocol):
 
     def read(self, path: str, without: Collection[str], limits: Limits) -> Content:
         """Read a path, except the paths `without` below it."""
+        ...
+
+    def packed(
+        self,
+        stack: str,
+        local: str,
+        entries: Sequence[Entry],
+        parts: tuple[str, ...] = (),
+        overwrite: Overwrite | None = None,
+    ) -> Packed:
+        """Pack entries of the path `local` that have `stored`, as `packing.packed` does."""
         ...
 
     def has_untracked(self, path: str, without: Collection[str], since_ns: int = 0) -> bool:

@@ -21,6 +21,7 @@ from stack.engine_api.project_files import Entry, Origin, Stored
 from stack.project_files.access import Checkout
 from stack.project_files.content import PLACEHOLDERS, Content, Kind, Limits
 from stack.project_files.names import relative_path
+from stack.project_files.packing import packed
 from stack.project_files.tracked import Tracked, repository_of, tracked_in
 
 _OF_DATABASES: Final = frozenset({"PG_VERSION", "ibdata1", "WiredTiger", "aria_log_control"})
@@ -31,6 +32,8 @@ _USUAL_MODE: Final = 0o644
 
 class ProjectDisk:
     """The files of the project in `directory`."""
+
+    packed = staticmethod(packed)
 
     def __init__(self, directory: str, compose_file: str) -> None:
         self._directory = directory

@@ -3,6 +3,7 @@
 A manager that fails is replaced by the next one in the middle of a blob.
 """
 
+import asyncio
 import hashlib
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing
@@ -61,13 +62,32 @@ class BlobSource(msgspec.Struct, frozen=True):
         raise NotFound(f"no manager has the blob {digest}")
 
     async def manifest(self, digest: str) -> bytes:
-        """Return a manifest; errors as for `chunks`, and `Unavailable` if it arrives damaged."""
-        content = b""
-        async with aclosing(self.chunks(digest)) as chunks:
-            async for chunk in chunks:
-                content += chunk.data
-                if len(content) > MAX_MANIFEST_BYTES:
-                    raise NotFound(f"blob {digest} is not a manifest")
-        if f"sha256:{hashlib.sha256(content).hexdigest()}" != digest:
-            raise Unavailable(f"a manager sent corrupt data for {digest}")
-        return content
+        """Return a manifest; errors as for `blob`."""
+        return await self.blob(digest, MAX_MANIFEST_BYTES)
+
+    async def blob(self, digest: str, most_bytes: int) -> bytes:
+        """Return a whole blob. If it arrives damaged, the next manager is asked first.
+
+        Raises:
+            NotFound: no manager has it, or it is larger than `most_bytes`.
+            Unavailable: a manager that might have it does not respond, or all copies are damaged.
+        """
+        managers = list(self.managers())
+        for _ in range(len(managers) or 1):
+            source = msgspec.structs.replace(self, managers=managers.copy)
+            content = await _joined(source, digest, most_bytes)
+            found = await asyncio.to_thread(hashlib.sha256, content)
+            if f"sha256:{found.hexdigest()}" == digest:
+                return content
+            managers.append(managers.pop(0))
+        raise Unavailable(f"a manager sent corrupt data for {digest}")
+
+
+async def _joined(source: BlobSource, digest: str, most_bytes: int) -> bytes:
+    content = bytearray()
+    async with aclosing(source.chunks(digest)) as chunks:
+        async for chunk in chunks:
+            content += chunk.data
+            if len(content) > most_bytes:
+                raise NotFound(f"blob {digest} has more than the expected {most_bytes} bytes")
+    return bytes(content)

@@ -23,7 +23,7 @@ def _on_manager(manager: ManagerContext) -> None:
     images = ImageReplication(files, manager.store, manager.other_managers, manager.connect)
 
     async def add_metrics(page: MetricsPage) -> None:
-        page.add(of_managers.PUSHED_IMAGES, len(images.images))
+        page.add(of_managers.PUSHED_IMAGES, sum(not one.is_packs for one in images.images))
 
     manager.add(images).serve_on(manager.server)
     manager.add(NodeImages(manager.store, manager.dispatcher, manager.new_id))

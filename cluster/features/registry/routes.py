@@ -16,7 +16,7 @@ from cluster.api.context import RequestContext
 from cluster.api.convert.objects import all_members, rfc3339
 from cluster.api.error_response import json_response
 from cluster.api.payloads.decoding import decode_body
-from cluster.api.query import read_number
+from cluster.api.query import read_number, strict_flag
 from cluster.api.request import ApiRequest
 from cluster.api.routes.images import ask_registry
 from cluster.api.routing import NOT_AUDITED, Routes
@@ -49,10 +49,10 @@ class _PushBody(SpecStruct, frozen=True, kw_only=True, gc=False):
 
 @ROUTES.add("GET", "/stackyard/images", dashboard="look", is_plain=True)
 async def list_images(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """List the images that were pushed to the cluster."""
-    images = sorted(
-        api.node.part(ImageReplication).images, key=lambda one: (one.name, -one.pushed_at)
-    )
+    """List the images that were pushed to the cluster; with ``all``, large paths too."""
+    with_packs = strict_flag(request.query, "all")
+    kept = (one for one in api.node.part(ImageReplication).images if with_packs or not one.is_packs)
+    images = sorted(kept, key=lambda one: (one.name, -one.pushed_at))
     state = api.node.replica().view()
     return json_response(
         [{**_image_json(one), "Stacks": stacks_of_image(state, one)} for one in images]
@@ -131,7 +131,8 @@ async def push(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     pushed = result.image
     former = [one for one in before if (one.name, one.token) == (pushed.name, pushed.token)]
     newest = max(former, key=lambda one: one.pushed_at, default=None)
-    if newest is None or newest.digest != wanted.digest:  # clients ask again until all have it
+    is_change = newest is None or newest.digest != wanted.digest  # clients ask until all have it
+    if is_change and not pushed.is_packs:  # the deployment that names packs is recorded
         await _record(api, pushed, is_new=newest is None)
     counts = {"Managers": result.managers, "Copies": result.copies, "Pending": result.pending}
     return json_response({**_image_json(result.image), **counts, "Warnings": result.refusals})
@@ -145,7 +146,8 @@ async def prune(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """
     _ = api.store  # only the leader reaches all nodes
     images = api.node.part(ImageReplication)
-    removed, freed = await api.run_to_completion(images.remove_unused(_JUST_PUSHED_NS))
+    unused, freed = await api.run_to_completion(images.remove_unused(_JUST_PUSHED_NS))
+    removed = [one for one in unused if not one.is_packs]
     if removed:
         names, author, action = [one.name for one in removed], api.author, api.action
         await api.store.update(lambda tx: record_removed_images(tx, author, action, names))

@@ -43,9 +43,10 @@ def push(client: EngineClient, *, images: tuple[str, ...]) -> None:
 
 @image.command("ls")
 @click.option("--nodes", "by_node", is_flag=True, help="Count the images on each node instead.")
+@click.option("--all", "with_paths", is_flag=True, help="Also list the large paths of projects.")
 @list_options
 @pass_client
-def ls(client: EngineClient, *, by_node: bool, listing: Listing) -> None:
+def ls(client: EngineClient, *, by_node: bool, with_paths: bool, listing: Listing) -> None:
     """List the images that were pushed to the cluster.
 
     With --nodes, UNUSED counts the images that 'stack image prune' would remove from the node,
@@ -58,7 +59,7 @@ def ls(client: EngineClient, *, by_node: bool, listing: Listing) -> None:
         if listing.form != "json":
             print_warnings(_problems(found))
         return
-    images = client.pushed_images()
+    images = client.pushed_images(with_paths=with_paths)
     now_s = client.now_s()
     rows = images if listing.form == "json" else [_row(one, now_s) for one in images]
     listing.show(rows, _COLUMNS, "Name")

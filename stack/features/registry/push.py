@@ -205,19 +205,23 @@ def _push(engine: LocalEngine, registry: PushRegistry, image: str) -> bytes:
 
 
 def name_image(
-    client: EngineClient, image: str, digest: str, notify: Callable[[str], None]
+    client: EngineClient, image: str, digest: str, notify: Callable[[str], None], shown: str = ""
 ) -> Json:
-    """Name the image, and wait until a majority of the managers has it."""
+    """Name the image, and wait until a majority of the managers has it.
+
+    Warnings call it `shown`, if that is given.
+    """
+    shown = shown or image
     deadline_s = time.monotonic() + COPY_FOR_S
     while True:
         found = _patiently(lambda: client.push_image(image, digest))
         if found["Copies"] * 2 > found["Managers"]:
             for warning in found.get("Warnings") or ():
-                notify(f"warning: {image}: {warning}")
+                notify(f"warning: {shown}: {warning}")
             return found
         if not found["Pending"] or time.monotonic() > deadline_s:
             notify(
-                f"warning: {image}: only {found['Copies']} of {found['Managers']} managers have it "
+                f"warning: {shown}: only {found['Copies']} of {found['Managers']} managers have it "
                 "so far; the others copy it once they are reachable"
             )
             return found

@@ -29,6 +29,9 @@ RECORDS_FILE: Final = "images.json"
 UNUSED_FOR_NS: Final = 7 * 24 * 3600 * SECOND_NS
 """An image that no service uses is removed this long after its last push."""
 
+PACKS_UNUSED_FOR_NS: Final = 3600 * SECOND_NS
+"""The same for a large path that no secret names; each deployment of it sends it again."""
+
 UNFINISHED_FOR_NS: Final = 24 * 3600 * SECOND_NS
 """A push that broke off can go on this long, unless a user prunes."""
 
@@ -268,7 +271,7 @@ class ImageStore:
         """
         now = self._clock.now()
         kept = [one for one in self._images.values() if one.is_kept]
-        recent = {one.digest for one in kept if one.pushed_at + unused_for_ns > now}
+        recent = {one.digest for one in kept if _spared_until(one, unused_for_ns) > now}
         removed = [
             msgspec.structs.replace(one, removed_at=now)
             for one in kept
@@ -333,6 +336,11 @@ class ImageStore:
         except asyncio.CancelledError:
             await asyncio.wait([running])
             raise
+
+
+def _spared_until(image: PushedImage, unused_for_ns: int) -> int:
+    spared_for_ns = min(unused_for_ns, PACKS_UNUSED_FOR_NS) if image.is_packs else unused_for_ns
+    return image.pushed_at + spared_for_ns
 
 
 def _key(image: PushedImage) -> _Key:

@@ -43,6 +43,7 @@ from cluster.store.state import ClusterState
 from cluster.store.table import Table
 from cluster.store.transaction import ClusterStore
 from cluster.task_group import TaskGroup, wait_at_most
+from stack.engine_api.packs import PACKS_LABEL
 
 _ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64"}
 CHUNK_BYTES: Final = 1024 * 1024
@@ -258,8 +259,10 @@ def _with_stacks(image: PushedImage, tokens: Table[DeployToken]) -> PushedImage:
 
 
 def used_digests(state: ClusterState) -> frozenset[str]:
-    """Return the digests of images that must stay on the managers."""
-    return frozenset(image.partition("@")[2] for image in used_images(state).all if "@" in image)
+    """Return the digests of the images, and of large paths, that must stay on the managers."""
+    images = (image.partition("@")[2] for image in used_images(state).all)
+    paths = ((secret.spec.labels or {}).get(PACKS_LABEL, "") for secret in state.secrets)
+    return frozenset(filter(None, (*images, *paths)))
 
 
 def used_images(state: ClusterState) -> UsedImages:

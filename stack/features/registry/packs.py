@@ -1,0 +1,64 @@
+"""Sends the packs of a project's large paths to the managers, as `store` does with images."""
+
+import re
+import time
+from collections.abc import Callable, Sequence
+from contextlib import closing
+from io import BytesIO
+from typing import Final
+
+from stack.console.terminal import show_progress
+from stack.engine.client import EngineClient
+from stack.engine_api.packs import PACKS_LABEL, REPOSITORIES
+from stack.engine_api.wording import format_size
+from stack.errors import EngineError
+from stack.features.registry.push import BlobSender, name_image
+from stack.project_files.content import Packed
+from stack.project_files.packing import content_of
+
+_PROGRESS_EVERY_S: Final = 5.0
+
+
+def send_packs(
+    client: EngineClient,
+    stack: str,
+    packs: Sequence[Packed],
+    notify: Callable[[str], None] = show_progress,
+) -> None:
+    """Send what the managers lack. They keep it for an hour, and then while a secret names it.
+
+    Raises:
+        StackError: a file has changed since it was packed, or the managers have no room.
+    """
+    for one in packs:
+        try:
+            _send(client, one, notify)
+            _name(client, stack, one, notify)
+        except EngineError as error:
+            error.args = (f"{one.shown} cannot be stored on the managers: {error.args[0]}",)
+            raise
+    for one in packs[:-1]:  # their hour begins now, however long the others have taken
+        _name(client, stack, one, notify)
+
+
+def _send(client: EngineClient, packed: Packed, notify: Callable[[str], None]) -> None:
+    blobs = {one.digest: one for one in packed.blobs}
+    with closing(BlobSender(client, notify)) as sender:
+        lacking = [one for one in blobs.values() if sender.size_of(one.digest) is None]
+        if not lacking:
+            return
+        total = format_size(sum(one.size_bytes for one in lacking))
+        notify(f"Sending {total} of {packed.shown} to the managers")
+        shown_at_s = time.monotonic()
+        for blob in lacking:
+            sender.send(blob.digest, blob.size_bytes, BytesIO(content_of(blob, packed.shown)))
+            if time.monotonic() > shown_at_s + _PROGRESS_EVERY_S:
+                notify(f"{packed.shown}: {format_size(sender.sent_bytes)} of {total} sent")
+                shown_at_s = time.monotonic()
+
+
+def _name(client: EngineClient, stack: str, packed: Packed, notify: Callable[[str], None]) -> None:
+    """Name the manifest by its digest, so that it can take the place of no other."""
+    digest = packed.labels[PACKS_LABEL]
+    repository = REPOSITORIES + "-".join(re.findall(r"[a-z0-9]+", stack.lower()))
+    name_image(client, f"{repository}@{digest}", digest, notify, shown=packed.shown)
