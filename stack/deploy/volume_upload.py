@@ -43,13 +43,19 @@ class FileChanged(ValueError):
     """A file has changed while its directory was read; the message is its path."""
 
 
-def local_files(source: str, without: Collection[str] = ()) -> Iterator[LocalFile]:
+def local_files(
+    source: str, without: Collection[str] = (), deployer: tuple[int, int] | None = None
+) -> Iterator[LocalFile]:
     """Yield what a file or directory gives to a volume: no sockets, devices, pipes or ``.git``.
+
+    What belongs to the `deployer`, by default the user of this process, is yielded as root's. A
+    node gives that to the container's user.
 
     Raises:
         OSError: something cannot be read.
     """
     top = Path(source)
+    user, group = deployer or (os.getuid(), os.getgid())
     waiting = [("." if top.is_dir() else top.name, str(top.resolve()))]
     while waiting:
         name, path = waiting.pop()
@@ -65,7 +71,13 @@ def local_files(source: str, without: Collection[str] = ()) -> Iterator[LocalFil
         if stat.S_IFMT(found.st_mode) in _KINDS:
             inode = (found.st_dev, found.st_ino) if is_file and found.st_nlink > 1 else None
             status = found.st_mode, found.st_uid, found.st_gid, found.st_size if is_file else 0
-            yield LocalFile(name, path, *status, found.st_mtime_ns, found.st_ctime_ns, inode)
+            file = LocalFile(name, path, *status, found.st_mtime_ns, found.st_ctime_ns, inode)
+            yield _as_roots(file, group) if file.uid == user else file
+
+
+def _as_roots(file: LocalFile, own_group: int) -> LocalFile:
+    mode = file.mode & ~stat.S_ISUID  # or the user's program would run as root
+    return file._replace(uid=0, gid=0 if file.gid == own_group else file.gid, mode=mode)
 
 
 def archive_chunks(files: list[LocalFile], again: Iterator[LocalFile]) -> Iterator[bytes]:
@@ -93,7 +105,6 @@ def archive_chunks(files: list[LocalFile], again: Iterator[LocalFile]) -> Iterat
 
 
 def _tar(files: list[LocalFile]) -> Iterator[bytes]:
-    """Iterate over a tar archive in which the user's own files belong to root."""
     if files[0].name != ".":
         yield _header(files[0]._replace(name=".", mode=stat.S_IFDIR | 0o755, size_bytes=0)).tobuf()
     first_names: dict[tuple[int, int], str] = {}
@@ -120,9 +131,6 @@ def _header(one: LocalFile) -> tarfile.TarInfo:
     header.type, header.mode = _KINDS[stat.S_IFMT(one.mode)], stat.S_IMODE(one.mode)
     header.size, header.mtime = one.size_bytes, one.modified_ns // 10**9
     header.uid, header.gid = one.uid, one.gid
-    if one.uid == os.getuid():
-        header.uid, header.gid = 0, 0 if one.gid == os.getgid() else one.gid
-        header.mode &= ~stat.S_ISUID  # or the user's program would run as root
     return header
 
 

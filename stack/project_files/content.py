@@ -98,6 +98,9 @@ class Packed(msgspec.Struct, frozen=True, kw_only=True):
 class Disk(Protocol):
     """The files of this machine; paths are absolute."""
 
+    deployer: tuple[int, int]
+    """The user and group that own the compose file."""
+
     def kind(self, path: str) -> Kind:
         """Return what a path is, or the link at it leads to."""
         ...

@@ -40,6 +40,7 @@ class ProjectDisk:
         self._real = functools.cache(os.path.realpath)  # many files have the same directory
         self._tracked_in = functools.cache(tracked_in)
         self._checkout = _checkout(compose_file if os.path.isfile(compose_file) else directory)
+        self.deployer = (self._checkout.user, self._checkout.group)
 
     def kind(self, path: str) -> Kind:
         """Return what a path is; one that cannot be looked at counts as a directory."""

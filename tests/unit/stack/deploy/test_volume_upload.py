@@ -57,6 +57,13 @@ def test_the_files_of_the_user_become_those_of_root(
     assert (found["./shared"], found["./db"]) == ((0, 33, 0o750), (999, 100, 0o4750))
 
 
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
+def test_root_sends_a_users_checkout_as_that_user_would(tmp_path: Path) -> None:
+    os.chown(tmp_path, 1000, 100)
+    [top] = local_files(str(tmp_path), deployer=(1000, 100))
+    assert (top.uid, top.gid) == (0, 0)
+
+
 @pytest.mark.parametrize(
     ("name", "change"),
     [
