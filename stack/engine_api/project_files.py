@@ -23,6 +23,9 @@ PATH_DIGESTS_LABEL: Final = "com.stackyard.path-digests"
 FEATURE: Final = "project files"
 """Nodes that list it in their description unpack archives; no others get such tasks."""
 
+FEATURE_2: Final = "project files 2"
+"""Nodes that list it read archives of format 2, and deliver changes all together or not at all."""
+
 TARGETS: Final = "/.project-files/"
 MOST_BYTES: Final = 8 << 20
 """The limit of an archive, and of all archives of a stack, which must fit into one request."""
@@ -31,6 +34,7 @@ MOST_ENTRIES: Final = 5000
 _HEADER: Final = b"stackyard files 1\n"
 _HEADER_2: Final = b"stackyard files 2\n"
 _MEMBERS_OF_FORMAT_1: Final = 6
+_OWNER_NUMBERS: Final = range(2**31)
 
 Origin = Literal["", "tracked", "untracked"]
 """Whether git tracks a file; "" outside a repository, and for paths that are only read."""
@@ -185,4 +189,6 @@ def _problems(entries: Iterable[Entry]) -> Iterator[str]:
             yield f"entry {number} is repeated, or lies in no directory of the archive"
         if one.kind == "link" and (not one.content or b"\0" in one.content):
             yield f"entry {number} is a link without a valid target"
+        if not all(part in _OWNER_NUMBERS for part in one.owner or ()):
+            yield f"entry {number} has no valid owner"
         kinds[one.top, one.path] = one.kind
