@@ -1,10 +1,188 @@
-"""Finds the directory with the files of a volume of the local engine."""
+"""Finds the directory with the files of a volume of the local engine.
 
-from collections.abc import Mapping
+A volume that has taken over a directory of the host has a symbolic link in place of its data. The
+engine mounts what the link leads to, and refuses to remove it. Whatever replaces or removes the
+volume's data acts on the link, so the directory stays as it is.
+
+A single file cannot be linked so. It is copied, and a link beside the data names the original
+until the first task starts: a task with the former bind mount may write to it until then.
+
+All functions but `data_directory` block.
+"""
+
+import contextlib
+import fcntl
+import os
+import shutil
+import stat
+from collections.abc import Iterator, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
+
+from cluster.durable_files import closing_descriptor
+from cluster.errors import FailedPrecondition
+
+_ORIGINAL: Final = ".stackyard-original"
+"""Beside the data: a directory with one link, which has the copy's name and leads to the file."""
+
+_MARK: Final = ".stackyard-directory"
+"""Beside the link: the `mark_of` the directory when it was taken over."""
+
+_COPY: Final = ".stackyard-copy"
+_DETACHED: Final = ".stackyard-detached"
+_FS_IOC_GETVERSION: Final = 0x80087601  # <linux/fs.h>
 
 
 def data_directory(volume: Mapping[str, Any]) -> Path:
-    """Return where the files of an inspected volume are, whether or not a container mounts it."""
+    """Return where the files of an inspected volume are, whether or not a container mounts it.
+
+    The path's last name may be a link to follow. What lies beside it is in the engine's directory.
+    """
     return Path(volume["Mountpoint"])
+
+
+def source_of(top: Path) -> str:
+    """Return the directory or file of the host in which a volume's data lives, "" for none."""
+    with contextlib.suppress(OSError):
+        return str((_original_link(top) or top).readlink())
+    return ""
+
+
+def prepare_for_task(top: Path) -> None:
+    """Check that a volume's directory is still there, or make the copy of its file final.
+
+    Raises:
+        FailedPrecondition: the directory is gone.
+        OSError: the file cannot be copied.
+    """
+    check_directory(top)
+    with _locked_original(top) as link:
+        if link is not None:
+            _copy(link, top)
+            _forget(link)
+
+
+def check_directory(top: Path) -> None:
+    """Check that the directory which a volume has taken over is still there.
+
+    Raises:
+        FailedPrecondition: it is missing, or an empty one has its place.
+    """
+    if not top.is_symlink():
+        return
+    if not top.is_dir():
+        problem = "is missing"
+    elif not any(top.iterdir()) and _first_mark(top) not in ("", mark_of(top)):
+        problem = "was replaced by an empty one"
+    else:
+        return
+    name = top.parent.name
+    raise FailedPrecondition(
+        f"the data of volume {name} is in directory {top.readlink()}, which {problem}",
+        "bring it back or mount its disk; if the project was moved on this node, deploy from its"
+        f" new place; to give the data up, run `stack volume rm {name}`",
+    )
+
+
+def note_directory(top: Path) -> None:
+    """Remember which directory a volume's link leads to now."""
+    top.with_name(_MARK).write_text(mark_of(top))
+
+
+def copy_file(top: Path, original: Path, name: str) -> None:
+    """Copy a file into a volume under a name, and note that the copy is not final."""
+    top.with_name(_ORIGINAL).mkdir(mode=0o700, exist_ok=True)
+    (top.with_name(_ORIGINAL) / name).symlink_to(original)
+    renew_copy(top)
+
+
+def renew_copy(top: Path) -> None:
+    """Copy a volume's file again, unless the copy is final."""
+    with _locked_original(top) as link:
+        if link is not None:
+            _copy(link, top)
+
+
+def forget_source(top: Path) -> None:
+    """Forget what is noted about the directory or file of a volume that gets other data."""
+    top.with_name(_MARK).unlink(missing_ok=True)
+    with _locked_original(top) as link:
+        if link is not None:
+            _forget(link)
+
+
+def detach(top: Path) -> None:
+    """Put a volume's link out of the way, so that the engine removes it; none can mount it then."""
+    if top.is_symlink():
+        top.rename(top.with_name(_DETACHED))
+
+
+def attach_again(top: Path) -> None:
+    """Undo `detach` for a volume that was not removed."""
+    if top.with_name(_DETACHED).is_symlink():
+        top.with_name(_DETACHED).rename(top)
+
+
+def mark_of(directory: Path) -> str:
+    """Return what tells a directory from an earlier one of its name, or one on another disk."""
+    version = bytearray(8)
+    with closing_descriptor(_opened(directory)) as descriptor:
+        with contextlib.suppress(OSError):  # numbers of inodes are used again, with a new version
+            fcntl.ioctl(descriptor, _FS_IOC_GETVERSION, version)
+        return f"{os.fstat(descriptor).st_ino:x}-{version.hex()}"
+
+
+def _original_link(top: Path) -> Path | None:
+    try:
+        return next(top.with_name(_ORIGINAL).iterdir(), None)
+    except FileNotFoundError:
+        return None
+
+
+@contextlib.contextmanager
+def _locked_original(top: Path) -> Iterator[Path | None]:
+    """Yield the link to the original; no copy may land on a file that a task has begun to use."""
+    if _original_link(top) is None:
+        yield None
+        return
+    with closing_descriptor(_opened(top.with_name(_ORIGINAL))) as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield _original_link(top)
+
+
+def _copy(link: Path, top: Path) -> None:
+    """Copy the original with owner, mode and times; if it is gone, the last copy stays."""
+    if not link.is_file():
+        return
+    new = top.with_name(_COPY)
+    with link.open("rb") as original, new.open("wb") as copy:
+        status = os.fstat(original.fileno())
+        shutil.copyfileobj(original, copy)
+        copy.flush()
+        os.fchown(copy.fileno(), status.st_uid, status.st_gid)
+        os.fchmod(copy.fileno(), stat.S_IMODE(status.st_mode))
+        os.utime(copy.fileno(), ns=(status.st_atime_ns, status.st_mtime_ns))
+        os.fsync(copy.fileno())
+    new.rename(top / link.name)
+    _write_out(top)
+
+
+def _forget(link: Path) -> None:
+    link.unlink()
+    _write_out(link.parent)
+
+
+def _first_mark(top: Path) -> str:
+    try:
+        return top.with_name(_MARK).read_text()
+    except FileNotFoundError:
+        return ""
+
+
+def _write_out(directory: Path) -> None:
+    with closing_descriptor(_opened(directory)) as descriptor:
+        os.fsync(descriptor)
+
+
+def _opened(directory: Path) -> int:
+    return os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
