@@ -4,7 +4,7 @@ Combines the rules of `stack.check.rules`, which look at the merged tree, with t
 warnings of the loader and with violations of the Compose Specification's schema.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 
 from msgspec.structs import replace
@@ -27,6 +27,7 @@ from stack.compose.source import Source
 from stack.compose.tree import Mapping, Node
 from stack.compose.yaml_reader import read_yaml
 from stack.errors import ComposeError, UsageError
+from stack.project_files.layout import Note
 from stack.translate.stack_spec import stack_spec
 
 _OF_PATHS = ("bind-absolute", "volume-device")
@@ -34,11 +35,17 @@ _OF_PATHS = ("bind-absolute", "volume-device")
 
 
 def check(
-    source: Source, stack: str = "", *, profiles: tuple[str, ...] = (), nodes: int | None = None
+    source: Source,
+    stack: str = "",
+    *,
+    profiles: tuple[str, ...] = (),
+    nodes: int | None = None,
+    decide_paths: Callable[[Loaded], tuple[Loaded, list[Note]]] = first_deployed,
 ) -> list[Finding]:
     """Find problems that a project would have on several nodes, in the order of the files.
 
-    `nodes` is their number, if it is known. The other arguments are those of `load`.
+    `nodes` is their number, if it is known. `decide_paths` tells what mounted paths become. The
+    other arguments are those of `load`.
     """
     files = [file.name for file in source.files]
     findings: list[Finding] = []
@@ -59,7 +66,7 @@ def check(
         findings.append(refusal)
     else:
         findings += map(rules.of_notice, loaded.notices)
-        loaded, notes = first_deployed(loaded)
+        loaded, notes = decide_paths(loaded)
         decided = {note.key for note in notes}
         findings = [one for one in findings if one.rule not in _OF_PATHS or one.path not in decided]
         for note in notes:

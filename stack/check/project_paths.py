@@ -6,6 +6,7 @@ That is one from a machine that is no node. `stack.project_files.decision` has t
 from msgspec.structs import replace
 
 from stack.compose.loader import Loaded
+from stack.project_files.cluster import NoCluster
 from stack.project_files.decision import decide
 from stack.project_files.disk import ProjectDisk
 from stack.project_files.facts import Facts
@@ -16,8 +17,13 @@ from stack.project_files.mounting import mounted
 def first_deployed(loaded: Loaded) -> tuple[Loaded, list[Note]]:
     """Return the project with what its paths become, and all that is to be said of them."""
     disk = ProjectDisk(loaded.directory, loaded.root.mark.file)
-    layout = Layout(loaded.compose, loaded.directory, disk, Facts())
-    decide(layout, lambda *_: "")
+    layout = Layout(loaded.compose, loaded.directory, disk, NoCluster(), Facts(), loaded.choices)
+    decide(layout)
+    return as_laid_out(loaded, layout)
+
+
+def as_laid_out(loaded: Loaded, layout: Layout) -> tuple[Loaded, list[Note]]:
+    """Return a project with what was decided about its paths, and the notes on them."""
     compose = mounted(layout)
     refused = {one.key for one in layout.notes if one.level == "error"}
     notes = (one for one in layout.notes if one.level == "error" or one.key not in refused)

@@ -1,14 +1,21 @@
 """``stack check``: prints the findings of `stack.check`."""
 
+from contextlib import suppress
+
 import click
 
 from stack.check.check import check as find
+from stack.check.project_paths import as_laid_out, first_deployed
 from stack.check.report import json_report, sarif_report, text_report
 from stack.check.rule import Severity
 from stack.check.rules import RULES, check_ignored
+from stack.compose.loader import Loaded
+from stack.console.command_context import api_client
 from stack.console.option_groups import choice_option, repeated_option
 from stack.console.project import ProjectOptions, source_options
 from stack.console.terminal import say
+from stack.errors import StackError
+from stack.project_files.layout import Note
 from stack.version import package_version
 
 
@@ -30,7 +37,10 @@ Exit codes:
 )
 @repeated_option("--ignore RULE", "Ignore a rule. Repeatable.", "ignored")
 @click.option("--strict", is_flag=True, help="Exit with 1 on warnings too.")
+@click.option("--offline", is_flag=True, help="Do not ask a cluster what mounted paths become.")
+@click.pass_context
 def check(
+    ctx: click.Context,
     *,
     arguments: tuple[str, ...],
     project: ProjectOptions,
@@ -38,15 +48,29 @@ def check(
     nodes: int | None,
     ignored: tuple[str, ...],
     strict: bool,
+    offline: bool,
 ) -> int:
     """Check a compose project for problems on several nodes.
 
     Reports errors in the files, and settings that do not work as on one machine, with a suggested
-    fix for each. Several FILEs are merged, as with -c. Nothing is sent to a cluster.
+    fix for each. Several FILEs are merged, as with -c. It needs no cluster and changes none. If the
+    project mounts relative paths and a cluster answers, it tells what they become in a deployment
+    from here.
     """
     check_ignored(ignored, "check")
     source = project.source(further_files=arguments)
-    found = find(source, profiles=project.profiles, nodes=nodes)
+
+    def decide_paths(loaded: Loaded) -> tuple[Loaded, list[Note]]:
+        if loaded.compose.mounts_own_paths and not offline:
+            from stack.cli.project_paths import laid_out  # other projects do not need it
+
+            with suppress(StackError):
+                client = api_client(ctx)
+                if client.has_project_files(loaded.compose.name):
+                    return as_laid_out(loaded, laid_out(loaded, client))
+        return first_deployed(loaded)
+
+    found = find(source, profiles=project.profiles, nodes=nodes, decide_paths=decide_paths)
     findings = [one for one in found if one.rule not in ignored]
     match form:
         case "json":

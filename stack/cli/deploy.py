@@ -13,10 +13,11 @@ from msgspec.structs import replace
 from stack.check.refusals import misnamed_images
 from stack.cli.deployable import apply_rules, deployable, stack_of
 from stack.cli.preflight import Preflight
+from stack.compose.path_choices import PathChoices
 from stack.compose.source import open_file
 from stack.console.command_context import api_client
 from stack.console.image_options import ImageOptions, StackPinning, image_options
-from stack.console.option_groups import repeated_option, text_option
+from stack.console.option_groups import option_group, repeated_option, text_option
 from stack.console.output.deploy_output import JsonLines, Output, output_option
 from stack.console.project import ProjectOptions, load_project, project_options, report
 from stack.console.wait_options import lock_options, waiting_options
@@ -50,6 +51,34 @@ For 1, 3, 4 and 5 standard error has the failed task, its node, the reason and
 the last lines of its log.
 """
 
+_path_options = option_group(
+    "path_choices",
+    PathChoices,
+    repeated_option(
+        "--overwrite PATH",
+        "Replace what containers have written at this mounted path, such as ./data/app.db, by the "
+        "files here, and list what is lost. Repeatable.",
+        "overwrite",
+    ),
+    repeated_option(
+        "--use-directory PATH",
+        "If a node's directory and a volume both have data for this path, use the directory and "
+        "set the volume's data aside. Repeatable.",
+        "use_directory",
+    ),
+    repeated_option(
+        "--use-volume PATH",
+        "In that case use the volume, and leave the directory as it is. Repeatable.",
+        "use_volume",
+    ),
+    click.option(
+        "--take-over",
+        is_flag=True,
+        help="Turn the bind mounts that earlier releases made of relative paths into volumes, in "
+        "place.",
+    ),
+)
+
 
 @click.command(epilog=_EXIT_CODES)
 @click.argument("stack", required=False, default="")
@@ -67,6 +96,7 @@ the last lines of its log.
     "plan_path",
 )
 @lock_options
+@_path_options
 @image_options
 @click.option(
     "--build",
@@ -99,6 +129,7 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
     dry_run: bool,
     plan_path: str,
     stack_options: StackOptions,
+    path_choices: PathChoices,
     images: ImageOptions,
     builds: bool,
     no_build: bool,
@@ -113,7 +144,13 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
     STACK is the name of the stack; it defaults to 'name:' in the file, or to the name of the file's
     directory. Unchanged services are not updated.
     """
-    project = replace(project, services=names, no_deps=no_deps, require_variables=require_variables)
+    project = replace(
+        project,
+        services=names,
+        no_deps=no_deps,
+        require_variables=require_variables,
+        choices=path_choices,
+    )
     with output.showing_errors():
         if stack_options.atomic:
             _check_times(waiting)

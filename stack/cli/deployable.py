@@ -11,13 +11,14 @@ from msgspec.structs import replace
 
 from stack.check.refusals import Refusal, refusals, translated
 from stack.compose.loader import Loaded
+from stack.compose.path_choices import PathChoices
 from stack.console.project import report
 from stack.deploy.plan import in_order
 from stack.deploy.secret_values import with_secret_values
 from stack.engine.client import EngineClient
 from stack.errors import ComposeError, EngineUnreachable, StackError
 from stack.translate.object_names import full_name, scoped, stack_label
-from stack.translate.stack_spec import StackSpec
+from stack.translate.stack_spec import PathTable, StackSpec
 
 _NEWER_NAME = (
     "with the stack's prefix, Docker Swarm and managers of earlier releases allow a service 63 "
@@ -47,7 +48,7 @@ def stack_of(loaded: Loaded, connect: Callable[[], EngineClient], *, strict: boo
         ComposeError: what no request can say, or a mounted path that cannot be deployed.
     """
     _refuse_newer_names(loaded, connect)
-    if not loaded.compose.mounts_own_paths:
+    if not loaded.compose.mounts_own_paths and loaded.choices == PathChoices():
         return _selected(translated(loaded), loaded)
     from stack.cli.project_paths import stack_with_paths  # other projects do not need it
 
@@ -67,7 +68,20 @@ def _selected(whole: StackSpec, loaded: Loaded) -> StackSpec:
         secrets=tuple(one for one in whole.secrets if one["Name"] in used),
         configs=tuple(one for one in whole.configs if one["Name"] in used),
         first_fills=tuple(one for one in whole.first_fills if one.volume in used),
+        take_overs=tuple(one for one in whole.take_overs if one.volume in used),
+        path_table=_table_of_selected(whole, used),
     )
+
+
+def _table_of_selected(whole: StackSpec, used: set[str]) -> PathTable | None:
+    """Keep the records of directories as they are that only other services would take over."""
+    table = whole.path_table
+    if table is None:
+        return None
+    waiting = {one.path for one in whole.take_overs if one.volume not in used}
+    after = [one for one in table.after if one.path not in waiting]
+    after += (one for one in table.before if one.path in waiting)
+    return replace(table, after=tuple(sorted(after, key=lambda one: one.path)))
 
 
 def apply_rules(wanted: StackSpec, connect: Callable[[], EngineClient]) -> None:

@@ -15,6 +15,7 @@ from stack.console.option_groups import choice_option, text_option
 from stack.console.project import ProjectOptions, load_project, project_options
 from stack.console.terminal import say
 from stack.deploy.differences import changes_of, text_lines
+from stack.deploy.path_table import check_take_overs
 from stack.deploy.plan import make_plan
 from stack.deploy.plan_file import plan_file
 from stack.deploy.stack_reader import read_stack
@@ -93,6 +94,7 @@ def show_differences(
     observed = read_stack(client, wanted, is_preview=not out)
     images = msgspec.structs.replace(images, is_preview=not out)
     pinned = StackPinning(images, client).pinned(wanted, observed)
+    check_take_overs(client, wanted)
     tasks = client.tasks({"label": stack_label(wanted.name)})
     names = {node["ID"]: node_name(node) for node in client.nodes()}
     all_steps = make_plan(pinned, observed, prune=True)
@@ -108,9 +110,14 @@ def show_differences(
         for change in changes:
             for line in text_lines(change):
                 say(line)
-        if not unchangeable and not any(change.is_carried_out for change in changes):
+        for one in wanted.take_overs:
+            say(f"+ volume {one.volume}: takes over {one.directory}")
+        if not (unchangeable or wanted.take_overs) and not any(
+            change.is_carried_out for change in changes
+        ):
             say(f"stack {wanted.name}: no changes")
     if out:
         plan = plan_file(pinned, observed, changes, prune=prune, salt=os.urandom(16).hex())
         write_private(out, msgspec.json.format(msgspec.json.encode(plan)) + b"\n")
-    return CHANGES_EXIT_CODE if any(change.is_carried_out for change in changes) else 0
+    has_changes = bool(wanted.take_overs) or any(change.is_carried_out for change in changes)
+    return CHANGES_EXIT_CODE if has_changes else 0

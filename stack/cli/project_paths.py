@@ -3,29 +3,45 @@
 `stack.project_files.decision` has the rules. `deployable` loads this only for such projects.
 """
 
+import base64
 import contextlib
 import functools
 import os
+import time
+import zlib
 from collections.abc import Sequence
 
+import msgspec
 from msgspec.structs import replace
 
 from stack.check.refusals import translated
 from stack.compose.loader import Loaded
+from stack.compose.path_choices import PathChoices
+from stack.console.command_context import print_warnings
 from stack.console.project import report
 from stack.console.terminal import one_line, say
 from stack.engine.client import EngineClient
 from stack.engine.own_node import own_node
+from stack.engine_api.file_comparison import Comparison
 from stack.engine_api.host_paths import may_hold_data
-from stack.errors import ComposeError, EngineError
+from stack.engine_api.project_files import Archive, pack_archive
+from stack.errors import ComposeError, EngineError, NotFound, UsageError
+from stack.project_files.cluster import CannotCompare
+from stack.project_files.content import Packed
 from stack.project_files.decision import decide
 from stack.project_files.disk import ProjectDisk
 from stack.project_files.facts import Facts, Node, facts_of
 from stack.project_files.layout import Layout
 from stack.project_files.mounting import mounted
+from stack.project_files.records import new_records
 from stack.project_files.uses import uses_in
 from stack.translate.object_names import stack_label
-from stack.translate.stack_spec import StackSpec
+from stack.translate.stack_spec import PathTable, StackSpec, TakeOver
+
+_FORBIDDEN = 403
+_TOO_OLD = 501
+_AWAY = 503
+_NEEDS_UPGRADE = "needs this release on all managers: run `stack cluster upgrade`"
 
 
 def stack_with_paths(
@@ -38,28 +54,43 @@ def stack_with_paths(
     Raises:
         ComposeError: a path cannot be deployed, or with `strict` there is a warning.
     """
-    compose = loaded.compose
-    if not client.has_project_files(compose.name):
+    if not client.has_project_files(loaded.compose.name):
         _warn_of_bind_mounts(loaded)
         return translated(loaded)
-    disk = ProjectDisk(loaded.directory, loaded.root.mark.file)
-    layout = Layout(compose, loaded.directory, disk, _facts(client, compose.name))
-    decide(layout, (lambda *_: "") if is_remote else _OwnNode(client).find)
+    layout = laid_out(loaded, client, is_remote=is_remote)
     compose = mounted(layout)
-    notes = [one for one in dict.fromkeys(layout.notes) if one.is_news]
-    keys = [one.path.key for one in layout.uses]
-    notes.sort(key=lambda one: keys.index(one.key))
-    if errors := [str(one) for one in notes if one.level == "error"]:
-        raise ComposeError("\n".join(errors))
-    report((str(one) for one in notes if one.level == "warning"), strict=strict)
-    for note in (one for one in notes if one.level == "note"):
-        say(f"note: {one_line(str(note))}", err=True)
+    _report(layout, strict=strict)
+    send_packs = functools.partial(_send_packs, client, compose.name, layout.packs)
     return replace(
         translated(replace(loaded, compose=compose)),
         created_paths=frozenset(layout.created),
         first_fills=tuple(layout.first_fills),
+        take_overs=_take_overs(layout),
+        path_table=_table(layout),
+        send_packs=send_packs if layout.packs else None,
         seen_storage=layout.facts.mounted,
     )
+
+
+def laid_out(loaded: Loaded, client: EngineClient, *, is_remote: bool = False) -> Layout:
+    """Decide what the paths of a project become in a deployment to this cluster.
+
+    Raises:
+        UsageError: an option about paths would have no effect.
+    """
+    facts = _facts(client, loaded.compose.name)
+    if loaded.choices.overwrite and facts.archive_format < 2:
+        raise UsageError("--overwrite needs this release on all nodes: run `stack cluster upgrade`")
+    disk = ProjectDisk(loaded.directory, loaded.root.mark.file)
+    cluster = _Cluster(client, facts, is_remote=is_remote)
+    layout = Layout(loaded.compose, loaded.directory, disk, cluster, facts, loaded.choices)
+    decide(layout)
+    for local, held in layout.volumes() if not facts.has_table else ():
+        if held.taken is not None:
+            text = f"{layout.shown(local)} has data on a node, and taking it over {_NEEDS_UPGRADE}"
+            layout.notes = [one for one in layout.notes if one.level != "note"]
+            layout.say("error", layout.uses_of(local)[0], text)
+    return layout
 
 
 def create_paths(wanted: StackSpec) -> None:
@@ -75,9 +106,57 @@ def create_paths(wanted: StackSpec) -> None:
             raise ComposeError(f"{path} cannot be created: {error.strerror}") from None
 
 
+def _report(layout: Layout, *, strict: bool) -> None:
+    notes = [one for one in dict.fromkeys(layout.notes) if one.is_news]
+    order = {one.path.key: number for number, one in enumerate(layout.uses)}
+    notes.sort(key=lambda one: order[one.key])
+    if errors := [str(one) for one in notes if one.level == "error"]:
+        raise ComposeError("\n".join(errors))
+    warnings = [one for one in notes if one.level == "warning"]
+    print_warnings(str(one) for one in warnings if one.is_harmless)
+    report((str(one) for one in warnings if not one.is_harmless), strict=strict)
+    for note in (one for one in notes if one.level == "note"):
+        say(f"note: {one_line(str(note))}", err=True)
+
+
+def _take_overs(layout: Layout) -> tuple[TakeOver, ...]:
+    found = []
+    for local, held in layout.volumes():
+        if held.taken is None:
+            continue
+        mounted_at = layout.uses_of(local)[0].path
+        one = TakeOver(
+            volume=held.name,
+            path=layout.relative(local),
+            node_id=held.taken.node_id,
+            directory=held.taken.directory,
+            is_file=held.is_file,
+            replaces=held.taken.replaces,
+            place=f"{mounted_at.mark}: {mounted_at.key}",
+        )
+        found.append(one)
+    return tuple(found)
+
+
+def _table(layout: Layout) -> PathTable | None:
+    if not layout.facts.has_table:
+        return None
+    before = tuple(sorted(layout.records.values(), key=lambda one: one.path))
+    return PathTable(stored=layout.facts.records, before=before, after=new_records(layout))
+
+
+def _send_packs(client: EngineClient, stack: str, packs: Sequence[Packed]) -> None:
+    from stack.features.registry.packs import send_packs  # few deployments need it
+
+    send_packs(client, stack, packs)
+
+
 def _warn_of_bind_mounts(loaded: Loaded) -> None:
     uses = [one for one in uses_in(loaded.compose) if one.mount.project and not one.is_on_hosts]
+    uses = [one for one in uses if one.is_enabled]
     lack = "the server takes no files of a project, which needs this release on all managers"
+    if loaded.choices != PathChoices():
+        raise UsageError(f"{lack}: leave out the options about mounted paths")
     for use in (one for one in uses if one.wants_volume or one.path.is_on_hosts is False):
         raise ComposeError(f"{use.path.mark}: {use.path.key}.x-stack: {lack}: use a named volume")
     for use in [one for one in uses if one.path.is_relative][:1]:
@@ -86,36 +165,73 @@ def _warn_of_bind_mounts(loaded: Loaded) -> None:
 
 
 def _facts(client: EngineClient, stack: str) -> Facts:
-    label = {"label": stack_label(stack)}
-    services, volumes = client.services(label), client.volumes()
+    label = stack_label(stack)
+    services, volumes = client.services({"label": label}), client.volumes()
     facts = facts_of(stack, services, volumes)
     unheld = {one.source for one in facts.binds if not one.held_on} - facts.homes.keys()
-    is_in_doubt = any(map(may_hold_data, unheld))  # an older client may have sent a laptop's paths
-    return facts_of(stack, services, volumes, client.tasks(label)) if is_in_doubt else facts
+    if any(map(may_hold_data, unheld)):  # an older client may have sent a laptop's paths
+        facts = facts_of(stack, services, volumes, client.tasks({"label": label}))
+    if not any(one.secret for one in facts.fills):
+        return facts
+    secrets = client.request(
+        "GET", "/secrets", {"filters": {"label": {label: True}}, "checksums": 1}
+    )
+    return replace(facts, secrets={one["Spec"]["Name"]: one for one in secrets})
 
 
-class _OwnNode:
-    """Asks whether this client runs on a node; one that does not asks only once."""
+class _Cluster:
+    """Asks the managers; the methods are described in `stack.project_files.cluster.Cluster`."""
 
-    def __init__(self, client: EngineClient) -> None:
+    def __init__(self, client: EngineClient, facts: Facts, *, is_remote: bool) -> None:
         self._client = client
-        self._is_elsewhere = False
+        self._facts = facts
+        self._is_elsewhere = is_remote  # a machine that is no node asks only once
+        self._own_nodes: dict[str, Node | str] = {}
         self._inspect = functools.cache(client.node)
 
-    def find(self, path: str, constraints: Sequence[str]) -> Node | str:
+    def now_ns(self) -> int:
+        return time.time_ns()
+
+    def own_node(self, path: str) -> Node | str:
+        if path not in self._own_nodes:
+            self._own_nodes[path] = "" if self._is_elsewhere else self._ask_for_own_node(path)
+        return self._own_nodes[path]
+
+    def _ask_for_own_node(self, path: str) -> Node | str:
         found = None
         with contextlib.suppress(EngineError):  # a token that may only read
-            found = None if self._is_elsewhere else own_node(self._client, [path])
+            found = own_node(self._client, [path])
         self._is_elsewhere = found is None
-        if found is None:
-            return ""
-        if path not in found.same:
-            return f"{found.name} does not offer it for a bind mount" * (path in found.unknown)
+        if found is not None and path in found.same:
+            return Node(found.id, found.name)
+        if found is not None and path in found.unknown:
+            return f"{found.name} does not offer it for a bind mount"
+        return ""
+
+    def why_not_on(self, node: Node, constraints: Sequence[str]) -> str:
         from stack.check.kept_storage import suits
 
-        node = self._inspect(found.id)
-        if node["Spec"].get("Availability", "active") != "active":
-            return f"{found.name} takes no new tasks"
-        if not suits(constraints, node):
-            return f"constraints keep its services away from {found.name}"
-        return Node(found.id, found.name)
+        inspected = self._inspect(node.id)
+        if inspected["Spec"].get("Availability", "active") != "active":
+            return f"{node.name} takes no new tasks"
+        if not suits(constraints, inspected):
+            return f"constraints keep its services away from {node.name}"
+        return ""
+
+    def compare(self, volume: str, path: str, archive: Archive) -> Comparison | None:
+        if not self._facts.has_table:
+            raise CannotCompare
+        body = {"Archive": base64.b64encode(zlib.compress(pack_archive(archive))).decode()}
+        route = f"/stackyard/volumes/{volume}/compare"
+        try:
+            return msgspec.convert(
+                self._client.request("POST", route, {"path": path}, body), Comparison
+            )
+        except NotFound:
+            return None
+        except EngineError as error:
+            if error.status == _TOO_OLD:
+                raise CannotCompare from None
+            if error.status in {_AWAY, _FORBIDDEN}:  # the node applies its rule all the same
+                return None
+            raise

@@ -13,6 +13,7 @@ from stack.console.project_choice import stack_argument
 from stack.console.terminal import say
 from stack.deploy import deployment_status
 from stack.deploy.converge import read_progress
+from stack.deploy.path_owners import OwnedPath, owned_paths
 from stack.deploy.way_back import way_back
 from stack.engine.client import EngineClient
 from stack.errors import EngineError, StackError
@@ -28,8 +29,9 @@ _COLUMNS = table_columns("name", "phase", "counts=RUNNING", "reason")
 def status(client: EngineClient, stack: str, *, listing: Listing) -> None:
     """Show the status of a stack's services, with the reason if one is not running.
 
-    Below the table are the stack's domains, the current deployment and who started it. In JSON and
-    templates, each service's fields revision, rollout and lease describe the deployment.
+    Below the table are the mounted paths of the project with their owners, the stack's domains, the
+    current deployment and who started it. In JSON and templates, each service's fields revision,
+    rollout and lease describe the deployment, and paths lists the paths that it mounts, if any.
     """
     state = deployment_status.stack_state(client, stack)
     note = deployment_status.describe_rollout(state)
@@ -38,7 +40,9 @@ def status(client: EngineClient, stack: str, *, listing: Listing) -> None:
     if not found:
         raise StackError(f"nothing found in stack: {stack}{note and f': {note}'}")
     rows = [{**row, "counts": _counts(row)} for row in found]
+    paths = owned_paths(client, stack)
     if listing.form != "table":
+        rows = [row | _paths_of(row["name"], paths) for row in rows]
         deployment = msgspec.to_builtins(deployment_status.read_status(client, stack))
         rows = [{**row, **deployment} for row in rows]
     if listing.form == "json":
@@ -57,10 +61,15 @@ def status(client: EngineClient, stack: str, *, listing: Listing) -> None:
         is_left = any(row["phase"] == "stopped" for row in found) and not state.get("Lease")
         advice = way_back(client, stack) if is_left else []
         domains = "\n".join(_domains(client, {row["name"] for row in found}))
-        for line in filter(
-            None, (domains, note, deployment_status.describe_holder(state), *advice)
-        ):
+        owners = "\n".join(map(str, paths))
+        holder = deployment_status.describe_holder(state)
+        for line in filter(None, (owners, domains, note, holder, *advice)):
             say(f"\n{line}")
+
+
+def _paths_of(service: str, paths: list[OwnedPath]) -> dict[str, object]:
+    own = [one.as_json() for one in paths if service in one.services]
+    return {"paths": own} if own else {}
 
 
 def _domains(client: EngineClient, services: set[str]) -> Iterator[str]:

@@ -42,9 +42,10 @@ import msgspec
 from stack.compose.builds import Build, read_builds
 from stack.compose.keys import ROOT
 from stack.compose.normalise import with_image_names
+from stack.compose.path_choices import PathChoices
 from stack.compose.reader import Reader
 from stack.compose.resolve import Options, Resolved, project_name, resolve
-from stack.compose.service_reader import LoadContext, read_service
+from stack.compose.service_reader import LoadContext, read_mounts, read_service
 from stack.compose.shell_words import has_operators
 from stack.compose.source import Source
 from stack.compose.structure import one_of
@@ -74,6 +75,7 @@ class Loaded(msgspec.Struct, frozen=True):
     environment: AbstractMapping[str, str] = {}  # the variables that were filled in
     services: tuple[str, ...] = ()  # only these are deployed, if any are named
     no_deps: bool = False  # and not even their dependencies
+    choices: PathChoices = PathChoices()
 
 
 def load(
@@ -112,7 +114,15 @@ def load(
     context = LoadContext(environment, source.read_file, notices.append, source.directory)
     compose = _project(root, resolved.name, context)
     former = _former_reading(source, stack)
-    compose = msgspec.structs.replace(compose, former=former, disabled=resolved.disabled)
+    others = Reader(resolved.whole, "", ROOT).below("services")
+    compose = msgspec.structs.replace(
+        compose,
+        former=former,
+        disabled=resolved.disabled,
+        of_other_profiles=tuple(
+            read_mounts(key, others.below(key), context) for key in resolved.disabled
+        ),
+    )
     files = [file.name for file in source.files]
 
     def position(notice: Notice) -> tuple[int, int]:

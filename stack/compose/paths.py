@@ -111,7 +111,12 @@ def _resolver(base: BaseDirectory, empty: str) -> Callable[[Node], Node]:
         if not isinstance(node, Scalar) or not isinstance(node.value, str):
             return node
         path = base.local(node.value) or empty
-        is_relative = node.is_relative or (path != node.value and not node.value.startswith("~"))
-        return Scalar(path, node.mark, node.tag, is_relative=is_relative)
+        if not node.value.startswith("~"):
+            is_relative = node.is_relative or path != node.value
+            return Scalar(path, node.mark, node.tag, is_relative=is_relative, home=node.home)
+        home = posixpath.normpath(base.home)
+        if path.startswith(f"{home.rstrip('/')}/") and path != home:
+            return Scalar(path, node.mark, node.tag, is_relative=True, home=home)
+        return Scalar(path, node.mark, node.tag)  # the whole home directory is no part of a project
 
     return resolve

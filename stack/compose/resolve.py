@@ -61,6 +61,7 @@ class Resolved(msgspec.Struct, frozen=True):
     notices: tuple[Notice, ...]
     all_profiles: tuple[str, ...]  # of all services, sorted
     disabled: tuple[str, ...]  # the services whose profiles are not enabled
+    whole: Mapping  # with those services, which nothing has checked
 
 
 class Options(msgspec.Struct, frozen=True):
@@ -108,6 +109,7 @@ def resolve(source: Source, options: Options = Options()) -> Resolved:  # noqa: 
         notices=tuple(loader.notices),
         all_profiles=_all_profiles(whole),
         disabled=tuple(sorted(disabled)),
+        whole=whole,
     )
 
 

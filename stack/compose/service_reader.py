@@ -1,5 +1,6 @@
 """Reads the services of compose files into the typed model."""
 
+import contextlib
 import re
 from collections.abc import Callable, Iterator
 from collections.abc import Mapping as AbstractMapping
@@ -41,6 +42,7 @@ from stack.engine_api.extensions import (
     Hook,
     NetworkExtensions,
 )
+from stack.errors import ComposeError
 
 
 class LoadContext(msgspec.Struct, frozen=True):
@@ -174,6 +176,21 @@ def _published(mark: Mark, item: Reader, text: str) -> tuple[int, int]:
         problem = f"{text!r} is not a port: write a number from 0 (any) to {_HIGHEST_PORT}"
         raise fail(mark, f"{item.path}.published", problem)
     return first, last
+
+
+def read_mounts(name: str, reader: Reader, context: LoadContext) -> Service:
+    """Return a service of a profile that is off with only its mounts, and those of its steps.
+
+    Nothing is said about them, and an invalid one is left out: the service is not deployed.
+    """
+    silent = replace(context, notice=lambda _: None)
+    mounts = []
+    with contextlib.suppress(ComposeError):
+        containers = (reader, *(step for _, step in reader.maps("pre_start")))
+        for mark, item in (one for each in containers for one in each.maps("volumes")):
+            with contextlib.suppress(ComposeError):
+                mounts.append(_mount(mark, item, silent))
+    return Service(name=name, image="", mounts=tuple(mounts))
 
 
 def _mount(mark: Mark, reader: Reader, context: LoadContext) -> Mount:

@@ -110,6 +110,7 @@ class Scalar(_Value, frozen=True, eq=False, gc=False):
     tag: str = ""
     is_cut: bool = False  # YAML took the beginning of the text for a tag, anchor or comment
     is_relative: bool = False  # a path that was written relative to a directory of the project
+    home: str = ""  # the directory that such a path has named as "~"
 
     @property
     def text(self) -> str:

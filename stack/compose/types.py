@@ -66,6 +66,7 @@ class ProjectPath(_Part, frozen=True, kw_only=True):
     mark: Mark
     key: str  # such as "services.web.volumes[0]"
     is_relative: bool = True  # else it is an absolute path that lies in the project's directory
+    home: str = ""  # the user's home directory, if the path was written as ~/NAME
     is_on_hosts: bool | None = None  # host_path
     must_exist: bool = False  # create_host_path is false
     role: str = ""  # as of a `Volume`, and so is `policy`
@@ -341,6 +342,7 @@ class Compose(_Part, frozen=True, kw_only=True):
     secrets: Mapping[str, FileObject] = {}
     built_images: tuple[str, ...] = ()  # those of services with a `build`
     disabled: tuple[str, ...] = ()  # the services whose profiles are not enabled
+    of_other_profiles: tuple[Service, ...] = ()  # those services, with nothing but their mounts
     former: FormerReading | None = None
 
     @property

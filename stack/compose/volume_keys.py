@@ -139,6 +139,7 @@ def mounted_path(mark: Mark, mount: Reader, directory: str) -> ProjectPath | Non
         mark=mark,
         key=mount.path,
         is_relative=is_relative,
+        home=source.home if isinstance(source, Scalar) else "",
         is_on_hosts=is_on_hosts,
         must_exist=mount.below("bind").boolean("create_host_path") is False,
         role=role,
@@ -162,4 +163,6 @@ def device_path(volume: Reader, directory: str) -> ProjectPath | None:
     role, policy = volume_keys(volume)
     source = normal_path(posixpath.join(directory, device.text))
     key = f"{options.path}.device"
-    return ProjectPath(source=source, mark=device.mark, key=key, role=role, policy=policy)
+    return ProjectPath(
+        source=source, mark=device.mark, key=key, home=device.home, role=role, policy=policy
+    )

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 import click
 import msgspec
 
+from stack.compose.path_choices import PathChoices
 from stack.compose.source import Source, SourceFile
 from stack.compose.tree import Notice
 from stack.console.command_context import print_warnings
@@ -63,6 +64,7 @@ class ProjectOptions(msgspec.Struct, frozen=True):
     no_deps: bool = False
     require_variables: bool = False
     mounts: str = ""  # the text of a last file, for `stack run -v`
+    choices: PathChoices = PathChoices()
 
     def source(self, further_files: tuple[str, ...] = ()) -> Source:
         """Read the files, then `further_files`, which are merged over them."""
@@ -101,7 +103,9 @@ def load_project(project: ProjectOptions, stack: str, *, builds: bool = False) -
         lines = [f"{one.mark}: variable {one.unset_variable} is not set" for one in unset]
         raise ComposeError("\n".join([*lines, _SET_VARIABLES]))
     report(loaded.notices, strict=project.strict)
-    return msgspec.structs.replace(loaded, services=project.services, no_deps=project.no_deps)
+    return msgspec.structs.replace(
+        loaded, services=project.services, no_deps=project.no_deps, choices=project.choices
+    )
 
 
 def report(notices: Iterable[Notice | str], *, strict: bool) -> None:

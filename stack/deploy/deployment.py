@@ -36,6 +36,12 @@ from stack.deploy.failure_details import failure_events
 from stack.deploy.image_pulls import pull_job_images, pull_new_images
 from stack.deploy.lease import StackLease, author
 from stack.deploy.options import StackOptions, WaitOptions
+from stack.deploy.path_table import (
+    check_take_overs,
+    record_former_paths,
+    record_paths,
+    take_over,
+)
 from stack.deploy.plan import (
     ObservedStack,
     Step,
@@ -140,6 +146,8 @@ class Deployment:
         """
         found = self._compare_and_judge()
         self.options.store(found.steps)
+        if self.described.send_packs is not None:
+            self.described.send_packs()
         for message in found.observed.unchangeable:
             self.notify(WarningEvent(message=message))
         if self._is_unchanged(found) and not self._logins():
@@ -197,7 +205,8 @@ class Deployment:
         """Whether nothing has to be sent; managers that prune need the list of surplus objects."""
         is_surplus = any(one.kind in _PRUNED_AT_ONCE for one in found.removals)
         is_same = all(step.action == "keep" for step in found.steps)
-        return is_same and not (is_surplus and self._managers_prune) and not found.observed.unfilled
+        needs_volumes = bool(found.observed.unfilled or self.described.take_overs)
+        return is_same and not (is_surplus and self._managers_prune) and not needs_volumes
 
     def _lock(self) -> StackLease:
         options = self.options.stack
@@ -215,6 +224,7 @@ class Deployment:
         Notifies of each service, and sends logins, which may be newer than the ones in use.
         """
         applied = self._apply_each(found, exact=False)
+        record_paths(self.client, self.described)
         for warning in found.observed.other_volumes:
             self.notify(WarningEvent(message=warning))
         if "rollback_completed" in map(update_state, found.observed.services.values()):
@@ -235,11 +245,13 @@ class Deployment:
     def _deploy(self, lease: StackLease, found: Comparison) -> Comparison:
         """Send the changes and wait for them; return the comparison that they were made from."""
         found = self._compare_with(adopt(self.client, self._wanted, found.observed))
-        if found.observed.unfilled:
-            self._fill_volumes(lease, found)
+        record_former_paths(self.client, self.described)
+        if found.observed.unfilled or self.described.take_overs:
+            self._make_volumes(lease, found)
         seen = self._ended() if self._waiting is not None else frozenset()
         try:
             applied, found = self._apply(lease, found)
+            record_paths(self.client, self.described)
             is_new = any(
                 step.action == "create" or (step.action == "update" and step.kind == "service")
                 for step in found.steps
@@ -255,15 +267,18 @@ class Deployment:
             raise
         return found
 
-    def _fill_volumes(self, lease: StackLease, found: Comparison) -> None:
-        """Copy large paths into their new volumes, once nothing refuses the deployment."""
+    def _make_volumes(self, lease: StackLease, found: Comparison) -> None:
+        """Take directories over and copy large paths, once nothing refuses the deployment."""
         from stack.deploy.first_fills import check_fills, send_fill  # few deployments need it
 
         client, wanted, prune = self.client, self.described, self._prunes
         steps = [*found.steps, *found.removals]
         if refusals := try_steps(client, wanted, steps, prune=prune).refusals:
             raise StackError("\n".join(refusals))
-        for one in check_fills(client, wanted, found.observed.unfilled, steps, prune=prune):
+        check_take_overs(client, wanted)
+        fills = check_fills(client, wanted, found.observed.unfilled, steps, prune=prune)
+        take_over(client, wanted, lease.token)
+        for one in fills:
             send_fill(client, one, lease.token, self.notify, self.poller)
 
     def _apply(self, lease: StackLease, found: Comparison) -> tuple[Applied, Comparison]:

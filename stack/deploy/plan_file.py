@@ -123,9 +123,9 @@ def _differences(before: Base, after: Base) -> Iterator[str]:
 
 def _digest(wanted: StackSpec, salt: str) -> str:
     notes = tuple(note.partition(": ")[2] for note in wanted.notes)  # without file and line
-    described = msgspec.to_builtins(msgspec.structs.replace(wanted, notes=notes, tree=None))
+    wanted = msgspec.structs.replace(wanted, notes=notes)
     # The digests of images count, no matter who built them. Other members name paths of this
     # machine, and plans travel; the data of a first fill is no part of a plan.
-    described = {name: described[name] for name in _DESCRIBING}
+    described = {name: msgspec.to_builtins(getattr(wanted, name)) for name in _DESCRIBING}
     text = json.dumps(described, sort_keys=True).encode()
     return hashlib.scrypt(text, salt=salt.encode(), n=16384, r=8, p=1, dklen=16).hex()

@@ -1,17 +1,18 @@
-"""Tells from the API's responses what a stack uses, or has used, for the paths of its project."""
+"""Reads from the API's responses what the cluster knows of a stack and the paths of its project."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 import msgspec
 
-from stack.engine.payloads import Json, Service, Task
+from stack.engine.payloads import Json, Named, Service, Task
 from stack.engine_api.host_paths import PATH_LABEL, held_paths_in, normal_path
+from stack.engine_api.path_records import Content, PathRecord
 from stack.engine_api.project_files import TARGETS
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL, SHARED, VOLUME_LABEL
-from stack.project_files.names import EMPTY
+from stack.project_files.names import COPY, EMPTY
 
-_NO_PATH = "bind source path does not exist"
+_NO_PATH = "bind source path does not exist"  # the engine's words
 _STARTING = ("new", "allocated", "pending", "assigned", "accepted", "preparing")
 
 
@@ -32,6 +33,11 @@ class Bind(NamedTuple):
     held_on: str
     replicas: int
 
+    @property
+    def place(self) -> tuple[str, str]:
+        """The service's name and the target."""
+        return self.service, self.target
+
 
 class Fill(NamedTuple):
     """A running service's mount of a volume that stands for a path.
@@ -47,17 +53,38 @@ class Fill(NamedTuple):
     secret: str
 
 
-class Facts(msgspec.Struct, frozen=True, kw_only=True):
-    """What the cluster knows of a stack; services are named without its prefix."""
+class KnownVolume(msgspec.Struct, frozen=True, kw_only=True):
+    """A volume that the cluster has; `directory` is the one that it has taken over in place."""
 
+    path: str = ""  # of the project, if a label or a service says so
+    content: Content = ""
+    directory: str = ""
+    is_shared: bool = False  # it was made with that role
+
+    @property
+    def has_data(self) -> bool:
+        """Whether containers have written to it, or may have."""
+        return self.content in {"", "written"}
+
+
+class Facts(msgspec.Struct, frozen=True, kw_only=True):
+    """What the cluster knows of a stack; services are named without its prefix.
+
+    `records` is None for a stack that is not in the table of paths. Only managers with
+    `has_table` keep that table, take directories over and compare files.
+    """
+
+    records: tuple[PathRecord, ...] | None = None
+    has_table: bool = True
+    archive_format: int = 2  # the newest that all nodes read
     binds: tuple[Bind, ...] = ()
     fills: tuple[Fill, ...] = ()
     sent: Mapping[str, bool] = {}  # the read-only paths that travel, and whether they have files
     mounted: frozenset[str] = frozenset()  # the volumes and paths that services mount
-    in_volumes: frozenset[str] = frozenset()  # the paths that they have in volumes
-    volumes: Mapping[str, str] = {}  # all by name, with the path that a label says, if any
-    shared: frozenset[str] = frozenset()  # those that were made with that role
+    volumes: Mapping[str, KnownVolume] = {}  # all, by name
     homes: Mapping[str, Node] = {}  # of volumes by name, and of the stack's paths on hosts
+    node_names: Mapping[str, str] = {}  # by ID, of the nodes that have data
+    secrets: Mapping[str, Named] = {}  # by name; only if a service fills a volume
 
 
 def facts_of(
@@ -67,50 +94,80 @@ def facts_of(
 
     A bind mount that `tasks` were rejected with counts if another has it, or could write to it.
     """
-    unused: dict[tuple[str, str], bool] = {}  # by service and source
-    for task in (one for one in tasks if one["Status"]["State"] not in _STARTING):
-        for mount in task["Spec"].get("ContainerSpec", {}).get("Mounts") or ():
-            if task["Status"]["State"] != "shutdown" or not mount.get("ReadOnly"):
-                key = task["ServiceID"], normal_path(mount.get("Source", ""))
-                unused[key] = unused.get(key, True) and _NO_PATH in task["Status"].get("Err", "")
+    never_had = _never_had(tasks)
     binds: list[Bind] = []
     fills: list[Fill] = []
     sent: dict[str, bool] = {}
     mounted: set[str] = set()
-    in_volumes: set[str] = set()
     for service in services:
         spec = service["Spec"]
         name = spec["Name"].removeprefix(f"{stack}_")
-        references = spec["TaskTemplate"].get("ContainerSpec", {}).get("Secrets") or ()
-        secrets = {(one.get("File") or {}).get("Name"): one["SecretName"] for one in references}
         for mounts, settings in _containers(spec):
             mounted |= {one.get("Source", "") for one in mounts}
             found = _binds(name, spec, mounts)
-            binds += (b for b in found if not unused.get((service["ID"], b.source)))
+            binds += (one for one in found if (service["ID"], one.source) not in never_had)
+            fills += _fills(name, spec, mounts, settings)
             for one in settings.get("project_files", ()):
                 sent[one["path"]] = not one["archive"].startswith(TARGETS + EMPTY)
-            written = {one.get("Source") for one in mounts if not one.get("ReadOnly")}
-            for one in settings.get("volume_fills", ()):
-                volume, target = one["volume"], one.get("archive", "")
-                archive = target.removeprefix(TARGETS), secrets.get(target, "")
-                fills.append(Fill(name, volume, one["path"], volume in written, *archive))
-                options = (m.get("VolumeOptions") for m in mounts if m.get("Source") == volume)
-                in_volumes |= {f"{one['path']}/{(o or {}).get('Subpath', '')}" for o in options}
-    volumes = {one["Name"]: "" for one in listing["Volumes"]}
-    labels = [(one["Name"], one.get("Labels") or {}) for one in listing["Volumes"]]
-    volumes |= {n: of.get(PATH_LABEL, "") for n, of in labels if of.get(NAMESPACE_LABEL) == stack}
-    data = [one for one in listing["Volumes"] if one["Use"] == "data"]
-    data += (one for one in listing.get("Paths", ()) if one["Stack"] == stack)
+    sent |= {one.path: True for one in fills if one.volume.startswith(f"{stack}_{COPY}")}
+    with_data = [one for one in listing["Volumes"] if one["Use"] == "data" or "IsHome" in one]
+    with_data += (one for one in listing.get("Paths", ()) if one["Stack"] == stack)
     return Facts(
+        records=recorded_paths(stack, listing),
+        has_table="ProjectPaths" in listing,
+        archive_format=listing.get("ArchiveFormat", 1),
         binds=tuple(binds),
         fills=tuple(fills),
         sent=sent,
         mounted=frozenset(mounted),
-        in_volumes=frozenset(in_volumes),
-        volumes=volumes | {one.volume: one.path for one in fills},
-        shared=frozenset(name for name, of in labels if of.get(VOLUME_LABEL) == SHARED),
-        homes={one["Name"]: Node(one["NodeID"], one["Node"]) for one in data},
+        volumes=_volumes(stack, listing["Volumes"], fills),
+        homes={one["Name"]: Node(one["NodeID"], one["Node"]) for one in with_data},
+        node_names={one["NodeID"]: one["Node"] for one in (*listing["Volumes"], *with_data)},
     )
+
+
+def recorded_paths(stack: str, listing: Json) -> tuple[PathRecord, ...] | None:
+    """Return the records of a stack in the list of volumes; None if it is not in the table."""
+    records = (listing.get("ProjectPaths") or {}).get(stack)
+    return None if records is None else msgspec.convert(records, tuple[PathRecord, ...])
+
+
+def _volumes(stack: str, listed: Iterable[Json], fills: Iterable[Fill]) -> dict[str, KnownVolume]:
+    """Return the volumes by name; of several with one name, that with the data counts."""
+    paths = {one.volume: one.path for one in fills if not one.volume.startswith(f"{stack}_{COPY}")}
+    found: dict[str, KnownVolume] = {}
+    for one in sorted(listed, key=_importance):
+        labels = one.get("Labels") or {}
+        label = labels.get(PATH_LABEL, "") if labels.get(NAMESPACE_LABEL) == stack else ""
+        is_chosen_only = "Labels" not in one and not (one.get("IsMissing") or one.get("NodeState"))
+        found[one["Name"]] = KnownVolume(
+            path=paths.get(one["Name"], label),
+            content=one.get("Content", "empty" if is_chosen_only else ""),
+            directory=one.get("Directory", ""),
+            is_shared=labels.get(VOLUME_LABEL) == SHARED,
+        )
+    return {name: KnownVolume(path=path, content="empty") for name, path in paths.items()} | found
+
+
+def _importance(volume: Json) -> tuple[bool, bool, bool]:
+    is_home = volume["Use"] == "data" or "IsHome" in volume
+    return is_home, volume["Use"] != "copy", volume.get("Content", "") in {"", "written"}
+
+
+def _never_had(tasks: Iterable[Task]) -> set[tuple[str, str]]:
+    """Return the services' IDs with those sources that every task was rejected with."""
+    rejected, had = set(), set()
+    for task in (one for one in tasks if one["Status"]["State"] not in _STARTING):
+        status = task["Status"]
+        for mount in task["Spec"].get("ContainerSpec", {}).get("Mounts") or ():
+            if status["State"] == "shutdown" and mount.get("ReadOnly"):
+                continue
+            key = task["ServiceID"], normal_path(mount.get("Source", ""))
+            if _NO_PATH in status.get("Err", ""):
+                rejected.add(key)
+            else:
+                had.add(key)
+    return rejected - had
 
 
 def _containers(spec: Json) -> Iterator[tuple[list[Json], Json]]:
@@ -131,3 +188,19 @@ def _binds(name: str, spec: Json, mounts: Iterable[Json]) -> Iterator[Bind]:
         if mount.get("Type") == "bind":
             is_written = not mount.get("ReadOnly")
             yield Bind(name, mount["Target"], source, is_written, held.get(source, ""), replicas)
+
+
+def _fills(name: str, spec: Json, mounts: Iterable[Json], settings: Json) -> Iterator[Fill]:
+    references = spec["TaskTemplate"].get("ContainerSpec", {}).get("Secrets") or ()
+    secrets = {(one.get("File") or {}).get("Name"): one["SecretName"] for one in references}
+    written = {one.get("Source") for one in mounts if not one.get("ReadOnly")}
+    for one in settings.get("volume_fills", ()):
+        target = one.get("archive", "")
+        yield Fill(
+            service=name,
+            volume=one["volume"],
+            path=one["path"],
+            is_written=one["volume"] in written,
+            archive=target.removeprefix(TARGETS),
+            secret=secrets.get(target, ""),
+        )

@@ -3,33 +3,40 @@
 `stack.project_files.decision` fills it in, and `stack.project_files.mounting` applies it.
 """
 
+import posixpath
 from collections.abc import Iterable
 from shlex import quote
 from typing import Final, Literal, NamedTuple
 
 import msgspec
 
+from stack.compose.path_choices import PathChoices
 from stack.compose.tree import Mark
 from stack.compose.types import Compose, Volume
-from stack.engine_api.host_paths import PATH_LABEL, is_within, overlap
+from stack.engine_api.host_paths import PATH_LABEL, is_within, normal_path, overlap
+from stack.engine_api.path_records import PathRecord
 from stack.engine_api.project_files import Entry, shown_path
+from stack.engine_api.well_known import SCRATCH
 from stack.engine_api.wording import name_some
-from stack.project_files.content import Content, Disk
-from stack.project_files.facts import Facts
-from stack.project_files.names import relative_path, volume_key
+from stack.project_files.cluster import Cluster
+from stack.project_files.content import Content, Disk, Limits, Packed
+from stack.project_files.facts import Facts, KnownVolume
+from stack.project_files.names import COPY, relative_path, volume_key
 from stack.project_files.uses import Use, uses_in
 from stack.translate.object_names import scoped
 from stack.translate.stack_spec import FirstFill
 
 IF_ON_HOSTS: Final = "if the nodes have it, add x-stack: {host_path: true} to the mount"
-FOR_A_VOLUME: Final = "add x-stack: {host_path: false} for a volume that is filled from here"
 _MOST_NAMED: Final = 3
 
 Level = Literal["error", "warning", "note"]
 
 
 class Note(NamedTuple):
-    """Something to say at a mount. A deployment says only what `is_news`."""
+    """Something to say at a mount.
+
+    A deployment says only what `is_news`, and ``--strict`` lets a warning pass that `is_harmless`.
+    """
 
     level: Level
     mark: Mark
@@ -37,26 +44,50 @@ class Note(NamedTuple):
     text: str
     instead: str
     is_news: bool
+    is_harmless: bool
 
     def __str__(self) -> str:
-        return f"{self.mark}: {self.key}: {self.text}" + f": {self.instead}" * bool(self.instead)
+        return ": ".join(filter(None, (str(self.mark), self.key, self.text, self.instead)))
 
 
 class OnHost(msgspec.Struct, frozen=True):
-    """A path that is a bind mount of `name`; with a `node_id` its services are held there."""
+    """A path that is a bind mount of `name`; with a `node_id` its services are held there.
+
+    It `is_declared` if the compose file asks for that, or for something that no volume can do.
+    """
 
     name: str
     node_id: str = ""
+    is_declared: bool = False
+
+
+class Taken(msgspec.Struct, frozen=True):
+    """A directory or file on a node that this deployment takes over as a volume.
+
+    With `replaces`, the data that the volume has now is set aside.
+    """
+
+    node_id: str
+    directory: str
+    replaces: bool = False
 
 
 class InVolume(msgspec.Struct, frozen=True):
-    """A path that is the volume `name`, filled from `archive`: `entries`, or an existing secret."""
+    """A path that is the volume `name`; each node has its own of one that `is_copy`."""
 
     name: str
     volume: Volume
     is_file: bool
-    archive: str = ""
-    entries: tuple[Entry, ...] = ()
+    taken: Taken | None = None
+    is_copy: bool = False
+
+
+class Delivery(msgspec.Struct, frozen=True):
+    """The archive `key` that a service brings to a volume: new `content`, or a stored `secret`."""
+
+    key: str
+    content: bytes = b""
+    labels: dict[str, str] = {}
     secret: str = ""
 
 
@@ -64,22 +95,83 @@ class Layout:
     """The paths of a project, as absolute paths of this machine.
 
     Attributes:
-        uses: their mounts.
+        uses: their mounts, by the services of all profiles.
+        records: what the cluster has recorded of them.
         data: those that stay on a node, with all that is below them.
-        sent: the files of those that travel.
-        first_fills: the volumes whose files are too many for an archive, or a database's.
-        created: the directories that are to be created on this node.
+        sent: the files of those that travel read-only.
+        deliveries: what each service brings to a volume, by the names of both.
+        packs: the files of large deliveries, which go to the managers' storage.
+        first_fills: the volumes that are filled once, before the services are created.
+        passed_over: the new members of `PathRecord.passed_over`, by path.
+        created: the directories of bind mounts that are to be created on this node.
         notes: what is to be said; with an error among them the rest must not be deployed.
     """
 
-    def __init__(self, compose: Compose, directory: str, disk: Disk, facts: Facts) -> None:
-        self.compose, self.directory, self.disk, self.facts = compose, directory, disk, facts
+    def __init__(
+        self,
+        compose: Compose,
+        directory: str,
+        disk: Disk,
+        cluster: Cluster,
+        facts: Facts,
+        choices: PathChoices,
+    ) -> None:
+        self.compose = compose
+        self.directory = directory
+        self.disk = disk
+        self.cluster = cluster
+        self.facts = facts
+        self.choices = choices
         self.uses = list(uses_in(compose))
+        self.records: dict[str, PathRecord] = {}
         self.data: dict[str, OnHost | InVolume] = {}
         self.sent: dict[str, tuple[Entry, ...]] = {}
+        self.deliveries: dict[tuple[str, str], Delivery] = {}
+        self.packs: list[Packed] = []
         self.first_fills: list[FirstFill] = []
+        self.passed_over: dict[str, dict[str, int]] = {}
         self.created: set[str] = set()
         self.notes: list[Note] = []
+        self._contents: dict[tuple[str, tuple[str, ...], Limits], Content] = {}
+        self._in_home = [one.local for one in self.uses if one.path.home]
+        self._home = next((one.path.home for one in self.uses if one.path.home), "")
+
+    # -- names ---------------------------------------------------------------------------------
+
+    def relative(self, local: str) -> str:
+        """Return a path as the cluster knows it."""
+        if any(is_within(local, one) for one in self._in_home):
+            return f"~/{relative_path(local, self._home)}"
+        return relative_path(local, self.directory)
+
+    def local(self, path: str) -> str:
+        """Return where this machine has a path that the cluster knows, or a user has typed."""
+        if path.startswith("~/") and self._home:
+            return normal_path(posixpath.join(self._home, path.removeprefix("~/")))
+        return normal_path(posixpath.join(self.directory, path))
+
+    def shown(self, local: str) -> str:
+        """Return a path as users write it."""
+        return shown_path(self.relative(local))
+
+    def place_of(self, name: str, node_id: str = "") -> str:
+        """Describe a volume or a path on a host, with its node."""
+        home = self.facts.homes.get(name)
+        node = self.facts.node_names.get(node_id) or (home.name if home else "")
+        shown = name if name.startswith("/") else f"the volume {name}"
+        return f"{shown} on {node}" if node else shown
+
+    def volume_for(self, path: str, *, is_file: bool) -> InVolume:
+        """Return the volume of a relative path."""
+        volume = Volume(key=volume_key(path, is_file=is_file), labels={PATH_LABEL: path})
+        return InVolume(scoped(self.compose.name, volume.key), volume, is_file)
+
+    def copy_for(self, path: str, *, is_file: bool) -> InVolume:
+        """Return the volume of a path that is only read, and too large for the nodes' memory."""
+        volume = Volume(key=COPY + volume_key(path, is_file=is_file), role=SCRATCH)
+        return InVolume(scoped(self.compose.name, volume.key), volume, is_file, is_copy=True)
+
+    # -- what has been decided -----------------------------------------------------------------
 
     def holder_of(self, local: str) -> str:
         """Return the innermost path with data that contains a path; "" if there is none."""
@@ -94,42 +186,69 @@ class Layout:
         inner = self.below(local)
         uses = (one for one in self.uses if overlap(one.local, local))
         own = (one for one in uses if not any(is_within(one.local, path) for path in inner))
-        return sorted(own, key=lambda one: one.local != local)
+        return sorted(own, key=lambda one: (one.local != local, not one.is_enabled))
+
+    def volumes(self) -> list[tuple[str, InVolume]]:
+        """Return the paths that are volumes."""
+        return [(local, one) for local, one in self.data.items() if isinstance(one, InVolume)]
+
+    # -- what there is -------------------------------------------------------------------------
+
+    def read(self, local: str, limits: Limits) -> Content:
+        """Read a path without those below it that have data of their own."""
+        key = local, tuple(self.below(local)), limits
+        if key not in self._contents:
+            content, top = self.disk.read(*key), self.relative(local)
+            entries = tuple(msgspec.structs.replace(one, top=top) for one in content.entries)
+            self._contents[key] = msgspec.structs.replace(content, entries=entries)
+        return self._contents[key]
+
+    def with_mount_points(self, local: str, entries: Iterable[Entry]) -> tuple[Entry, ...]:
+        """Return the entries of a path, with an empty one for each path with data in it."""
+        found = {one.path: one for one in entries}
+        for inner in self.below(local) if found else ():
+            held, names = self.data[inner], posixpath.relpath(inner, local).split("/")
+            is_file = (
+                held.is_file if isinstance(held, InVolume) else self.disk.kind(inner) == "file"
+            )
+            for end in range(1, len(names) + 1):
+                path = "/".join(names[:end])
+                is_last = is_file and end == len(names)
+                made = Entry(found[""].top, path, "file" if is_last else "directory")
+                if found.setdefault(path, made).kind != "directory":
+                    break
+        return tuple(found.values())
+
+    def known(self, held: InVolume) -> KnownVolume | None:
+        """Return what the cluster has under the name of a path's volume."""
+        return self.facts.volumes.get(held.name)
 
     def keeps_bind(self, use: Use) -> bool:
-        """Whether the running service has a path by a bind mount, as from an earlier release."""
+        """Whether a running service goes on reading a path by a bind mount of an early release."""
+        if use.path.is_on_hosts is not None or self.choices.take_over:
+            return False
         binds = (one for one in self.facts.binds if one.service == use.service.name)
-        return use.path.is_on_hosts is None and any(one.source == use.local for one in binds)
+        return any(one.source == use.local and not one.is_written for one in binds)
 
     def had_files(self, local: str) -> bool:
         """Whether running services have read-only files of a path, or of one below it."""
         path = self.relative(local)
         return any(has and is_within(one, path) for one, has in self.facts.sent.items())
 
-    def volume_for(self, path: str, *, is_file: bool) -> InVolume:
-        """Return the volume of a relative path."""
-        volume = Volume(key=volume_key(path, is_file=is_file), labels={PATH_LABEL: path})
-        return InVolume(scoped(self.compose.name, volume.key), volume, is_file)
-
-    def relative(self, local: str) -> str:
-        """Return a path as the cluster knows it."""
-        return relative_path(local, self.directory)
-
-    def shown(self, local: str) -> str:
-        """Return a path as users write it."""
-        return shown_path(self.relative(local))
-
-    def place_of(self, name: str) -> str:
-        """Describe a volume or a path on a host, with its node."""
-        home = self.facts.homes.get(name)
-        shown = name if name.startswith("/") else f"the volume {name}"
-        return f"{shown} on {home.name}" if home else shown
+    # -- what is to be said --------------------------------------------------------------------
 
     def say(
-        self, level: Level, use: Use, text: str, instead: str = "", *, news: bool = True
+        self,
+        level: Level,
+        use: Use,
+        text: str,
+        instead: str = "",
+        *,
+        news: bool = True,
+        harmless: bool = False,
     ) -> None:
         """Add a note at the line of a mount."""
-        self.notes.append(Note(level, use.path.mark, use.path.key, text, instead, news))
+        self.notes.append(Note(level, use.path.mark, use.path.key, text, instead, news, harmless))
 
     def leave(self, use: Use, name: str) -> None:
         """Warn that a mount no longer shows the data of a path on a host, or of a volume."""
@@ -139,24 +258,23 @@ class Layout:
             instead = "they stay there, and only the files here are sent"
         self.say("warning", use, f"{text} {self.place_of(name)}", instead)
 
-    def refuse(self, use: Use, local: str, content: Content, too_much: str) -> None:
-        """Say that a path cannot be sent, for the problem of its content or as it is `too_much`."""
-        problem, instead = content.problem or too_much, IF_ON_HOSTS
-        if use.is_propagated:
-            problem = f"is mounted with propagation {use.mount.propagation}"
-        elif not content.problem:
-            copy = f"copy it into the image (COPY {self.relative(local)} {use.mount.target})"
-            other = "remove :ro for a volume that is filled once"
-            other = "mount only the parts that are needed" if content.is_source_tree else other
-            instead = f"{copy}, or {other}; {instead}"
-        self.say("error", use, f"{self.shown(local)} cannot be sent, as it {problem}", instead)
+    def refuse(self, use: Use, local: str, problem: str) -> None:
+        """Say that a path cannot be sent; `problem` continues its name."""
+        self.say("error", use, f"{self.shown(local)} cannot be sent, as it {problem}", IF_ON_HOSTS)
 
     def say_left_out(self, use: Use, content: Content) -> None:
         """Warn of the links and special files in a path that do not travel."""
-        if content.left_out:
-            more = f" (nor are {len(content.left_out) - 1} more)" * (len(content.left_out) > 1)
-            text = f"{shown_path(content.left_out[0])}, and is not sent{more}"
-            self.say("warning", use, text, "remove it, or put a copy in its place")
+        if not content.left_out:
+            return
+        text = f"{shown_path(content.left_out[0])}, and is not sent"
+        if len(content.left_out) > 1:
+            text += f" (nor are {len(content.left_out) - 1} more)"
+        self.say("warning", use, text, "remove it, or put a copy in its place")
+
+
+def in_format_1(entry: Entry) -> Entry:
+    """Return an entry without what nodes of 0.4.0 cannot read."""
+    return msgspec.structs.replace(entry, origin="", mode=None, owner=None, is_deployers=False)
 
 
 def some(names: Iterable[str]) -> str:

@@ -13,9 +13,9 @@ from msgspec.structs import replace
 from stack.compose.types import Compose, FileObject, FileReference, Mount, Service
 from stack.engine_api.extensions import ProjectFile, VolumeFill
 from stack.engine_api.host_paths import held_paths_labels, is_within, normal_path
-from stack.engine_api.project_files import ARCHIVE_LABEL, MOST_BYTES, TARGETS, Entry, pack
+from stack.engine_api.project_files import ARCHIVE_LABEL, MOST_BYTES, TARGETS, pack
 from stack.project_files.content import Content
-from stack.project_files.layout import IF_ON_HOSTS, InVolume, Layout, OnHost
+from stack.project_files.layout import IF_ON_HOSTS, Delivery, InVolume, Layout, OnHost
 from stack.project_files.names import EMPTY, archive_key, secret_name
 from stack.project_files.uses import Use, containers_of, has_replicas
 
@@ -24,7 +24,7 @@ def mounted(layout: Layout) -> Compose:
     """Return the project as it is deployed; too many files add an error to the layout."""
     compose, archives = layout.compose, _Archives(layout)
     services = tuple(_Mounts(layout, archives, one).service() for one in compose.services)
-    held = (one for one in layout.data.values() if isinstance(one, InVolume))
+    held = (one for _, one in layout.volumes())
     sizes = {key: len(one.content or b"") for key, one in archives.secrets.items()}
     if sum(sizes.values()) > MOST_BYTES:
         use = archives.uses[max(sizes, key=sizes.__getitem__)]
@@ -47,38 +47,33 @@ class _Archives:
         self.secrets: dict[str, FileObject] = {}
         self.uses: dict[str, Use] = {}
 
-    def of_sent(self, use: Use, paths: Sequence[str]) -> str:
+    def of_sent(self, use: Use, paths: Sequence[str]) -> FileReference:
+        """Add the archive of some read-only paths."""
         layout = self._layout
         is_empty = all(Content(entries=layout.sent[one]).is_empty for one in paths)
-        key = archive_key(EMPTY if is_empty else "files-", tuple(map(layout.relative, paths)))
-        return self.add(use, key, (one for path in paths for one in self._with_mount_points(path)))
+        names = tuple(map(layout.relative, paths))
+        key = archive_key(EMPTY if is_empty else "files-", names)
+        if key not in self.secrets:
+            trees = (layout.with_mount_points(one, layout.sent[one]) for one in paths)
+            self._add(use, Delivery(key, pack(one for tree in trees for one in tree)), names)
+        return FileReference(source=key, target=TARGETS + key)
 
-    def add(self, use: Use, key: str, entries: Iterable[Entry], existing: str = "") -> str:
-        if existing:
-            self.secrets[key] = FileObject(key=key, name=existing, external=True)
-        elif key and key not in self.secrets:
-            entries, name = list(entries), secret_name(self._layout.compose.name, key)
-            tops = msgspec.json.encode(sorted({one.top for one in entries})).decode()
-            labels = {ARCHIVE_LABEL: tops}
-            self.secrets[key] = FileObject(key=key, name=name, labels=labels, content=pack(entries))
-            self.uses[key] = use
-        return key
+    def of_delivery(self, use: Use, delivery: Delivery, path: str) -> FileReference:
+        """Add the archive that a service brings to the volume of a path."""
+        source = delivery.key
+        if delivery.secret:  # services may run with different versions under one key
+            source = f"running-{delivery.secret}"
+            self.secrets[source] = FileObject(key=source, name=delivery.secret, external=True)
+        else:
+            self._add(use, delivery, [path])
+        return FileReference(source=source, target=TARGETS + delivery.key)
 
-    def _with_mount_points(self, local: str) -> Iterable[Entry]:
-        """Return the files of a path, with an empty one for each data path in it."""
-        layout = self._layout
-        entries = {one.path: one for one in layout.sent[local]}
-        for inner in layout.below(local):
-            held, names = layout.data[inner], posixpath.relpath(inner, local).split("/")
-            is_file = layout.disk.kind(inner) == "file"
-            is_file = held.is_file if isinstance(held, InVolume) else is_file
-            for end in range(1, len(names) + 1):
-                path = "/".join(names[:end])
-                is_last = is_file and end == len(names)
-                made = Entry(entries[""].top, path, "file" if is_last else "directory")
-                if entries.setdefault(path, made).kind != "directory":
-                    break
-        return entries.values()
+    def _add(self, use: Use, delivery: Delivery, paths: Iterable[str]) -> None:
+        key = delivery.key
+        labels = {ARCHIVE_LABEL: msgspec.json.encode(sorted(paths)).decode(), **delivery.labels}
+        name = secret_name(self._layout.compose.name, key)
+        self.secrets[key] = FileObject(key=key, name=name, labels=labels, content=delivery.content)
+        self.uses.setdefault(key, use)
 
 
 class _Mounts:
@@ -87,7 +82,7 @@ class _Mounts:
     def __init__(self, layout: Layout, archives: _Archives, service: Service) -> None:
         self._layout, self._archives, self._service = layout, archives, service
         self._uses = {id(one.mount): one for one in layout.uses if one.service is service}
-        self._keys: set[str] = set()
+        self._secrets: dict[str, FileReference] = {}  # by target
         self._held: dict[str, str] = {}
         sent = {one.local for one in self._uses.values() if self._is_sent(one)}
         self._files = sorted(one for one in sent if layout.sent[one][0].kind == "file")
@@ -95,7 +90,7 @@ class _Mounts:
     def service(self) -> Service:
         service = self._service
         own, *steps = map(self._container, containers_of(service))
-        secrets = (FileReference(source=key, target=TARGETS + key) for key in sorted(self._keys))
+        secrets = (self._secrets[target] for target in sorted(self._secrets))
         labels = {**service.deploy.labels, **held_paths_labels(self._held)}
         pairs = zip(service.pre_start, steps, strict=True)
         return replace(
@@ -128,8 +123,8 @@ class _Mounts:
                 if isinstance(held, OnHost):
                     mounts.append(self._bind(use, held, below, target))
                     continue
-                key = self._archives.add(use, held.archive, held.entries, held.secret)
-                archive, path = self._target(key), layout.relative(holder)
+                path = layout.relative(holder)
+                archive = self._delivered(use, held, path)
                 fills[VolumeFill(volume=held.name, path=path, archive=archive)] = None
                 made = Mount(
                     type="volume",
@@ -148,9 +143,14 @@ class _Mounts:
     def _is_sent(self, use: Use) -> bool:
         return use.local in self._layout.sent and not self._layout.keeps_bind(use)
 
-    def _target(self, key: str) -> str:
-        self._keys.update(filter(None, [key]))
-        return key and TARGETS + key
+    def _delivered(self, use: Use, held: InVolume, path: str) -> str:
+        """Return the target of the archive that this service brings to a volume; "" for none."""
+        delivery = self._layout.deliveries.get((self._service.name, held.name))
+        return self._target(self._archives.of_delivery(use, delivery, path)) if delivery else ""
+
+    def _target(self, secret: FileReference) -> str:
+        self._secrets[secret.target] = secret
+        return secret.target
 
     def _data_in(self, use: Use, container: Service) -> Iterator[tuple[str, str]]:
         """Yield the paths with data that a mount shows, each with its target."""

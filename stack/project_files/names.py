@@ -7,8 +7,8 @@ from typing import Final
 
 EMPTY: Final = "empty-"
 """Begins the key of an archive that has no files."""
-PARTIAL: Final = "part-"
-"""Begins the key of an archive that has only the small files of a large path."""
+COPY: Final = "copy-"
+"""Begins the key of the volume in which a node has a large path that is only read."""
 
 _LONGEST_SECRET: Final = 64
 _LONGEST_PATH: Final = 100

@@ -11,11 +11,15 @@ from stack.engine_api.backup_policy import BackupPolicy
 
 
 class Use(NamedTuple):
-    """A mount of a path of the project, by a service or one of its steps."""
+    """A mount of a path of the project, by a service or one of its steps.
+
+    Unless it `is_enabled`, the service is of another profile: it counts, but is not deployed.
+    """
 
     service: Service
     mount: Mount
     path: ProjectPath
+    is_enabled: bool = True
 
     @property
     def local(self) -> str:
@@ -56,14 +60,20 @@ class Use(NamedTuple):
 def uses_in(compose: Compose) -> Iterator[Use]:
     """Yield the mounts of project paths, also those through a volume with such a device."""
     for service in compose.services:
-        for container in containers_of(service):
-            for mount in container.mounts:
-                volume = compose.volumes.get(mount.source) if mount.type == "volume" else None
-                if path := mount.project:
-                    yield Use(service, mount, path)
-                elif volume and (path := volume.project):
-                    source = posixpath.normpath(posixpath.join(path.source, mount.subpath))
-                    yield Use(service, mount, replace(path, source=source))
+        yield from _uses_by(compose, service)
+    for service in compose.of_other_profiles:
+        yield from (one._replace(is_enabled=False) for one in _uses_by(compose, service))
+
+
+def _uses_by(compose: Compose, service: Service) -> Iterator[Use]:
+    for container in containers_of(service):
+        for mount in container.mounts:
+            volume = compose.volumes.get(mount.source) if mount.type == "volume" else None
+            if path := mount.project:
+                yield Use(service, mount, path)
+            elif volume and (path := volume.project):
+                source = posixpath.normpath(posixpath.join(path.source, mount.subpath))
+                yield Use(service, mount, replace(path, source=source))
 
 
 def containers_of(service: Service) -> tuple[Service, ...]:
@@ -97,9 +107,10 @@ def joined_with(compose: Compose, uses: list[Use], first: list[Use]) -> list[Ser
         }
         for service in compose.services
     }
-    for one in (one for one in uses if one.local in written and fits_one_node(one.service)):
-        storage[one.service.name].add(one.local)
-    names = list(dict.fromkeys(one.service.name for one in first))
+    for use in (one for one in uses if one.is_enabled):
+        if use.local in written and fits_one_node(use.service):
+            storage[use.service.name].add(use.local)
+    names = list(dict.fromkeys(one.service.name for one in first if one.is_enabled))
     for name in names:  # grows
         names += [
             other for other in storage if other not in names and storage[name] & storage[other]

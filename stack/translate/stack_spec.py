@@ -8,6 +8,7 @@ import msgspec
 from stack.compose.tree import Mapping as Tree
 from stack.compose.types import Compose, DeclaredObject, FormerReading
 from stack.engine.payloads import Json
+from stack.engine_api.path_records import PathRecord
 from stack.translate.networks import link_aliases, network_request
 from stack.translate.object_names import full_name, is_predefined, scoped
 from stack.translate.preparation import prepared
@@ -25,6 +26,33 @@ class FirstFill(msgspec.Struct, frozen=True, kw_only=True):
     source: str  # absolute, on this machine
     place: str  # of a mount in the compose files, for errors
     without: tuple[str, ...] = ()  # paths below it, relative to it, with data of their own
+    deployer: tuple[int, int] | None = None  # the user and group that own the compose file
+
+
+class TakeOver(msgspec.Struct, frozen=True, kw_only=True):
+    """A directory or file on a node that becomes a volume in place; see `stack.deploy.path_table`.
+
+    With `replaces`, the data that the volume has is set aside.
+    """
+
+    volume: str
+    path: str  # relative to the project's directory
+    node_id: str
+    directory: str
+    is_file: bool
+    replaces: bool
+    place: str  # of a mount in the compose files, for errors
+
+
+class PathTable(msgspec.Struct, frozen=True, kw_only=True):
+    """The records of a project's paths: those in the cluster, before and after the deployment.
+
+    `stored` is None for a stack of an earlier release, whose `before` a migration has found.
+    """
+
+    stored: tuple[PathRecord, ...] | None
+    before: tuple[PathRecord, ...]
+    after: tuple[PathRecord, ...]
 
 
 class StackSpec(msgspec.Struct, frozen=True):
@@ -42,6 +70,9 @@ class StackSpec(msgspec.Struct, frozen=True):
     built_images: tuple[str, ...] = ()  # as in `Compose`
     disabled: tuple[str, ...] = ()  # full names of the services whose profiles are not enabled
     first_fills: tuple[FirstFill, ...] = ()
+    take_overs: tuple[TakeOver, ...] = ()
+    path_table: PathTable | None = None  # None if the project or the managers have none
+    send_packs: Callable[[], None] | None = None  # stores the files of large paths on the managers
     created_paths: frozenset[str] = frozenset()  # sources of bind mounts to create on this node
     seen_storage: frozenset[str] | None = None  # what was mounted when its paths were decided
     former: FormerReading | None = None

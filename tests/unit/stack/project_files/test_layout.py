@@ -61,7 +61,8 @@ def said(given: Source) -> list[str]:
         ("'${PWD}/data:/d'", "shop_dir-data"),
         ("{type: bind, source: $PWD/a/../data, target: /d}", "shop_dir-data"),
         ("{type: bind, source: data, target: /d}", "shop_dir-data"),
-        ("'~/data:/d'", "{}/data"),
+        ("'~/data:/d'", f"shop_{volume_key('~/data', is_file=False)}"),
+        ("'~:/d'", "{}"),
         ("'{}/data:/d'", "{}/data"),
         ("'./d-{{.Task.Slot}}:/d'", "{}/d-{{.Task.Slot}}"),
         (keyed("./data", "host_path: true"), "{}/data"),
@@ -85,9 +86,28 @@ def test_paths_of_other_files_are_named_from_the_project(tmp_path: Path) -> None
     assert names == {"shop_dir-base--data", "shop_dir-inc--data", "shop_dir-late"}
 
 
-def test_a_writer_whose_profile_is_off_does_not_count(tmp_path: Path) -> None:
-    dev = "  dev: {image: i, profiles: [dev], volumes: ['.:/src']}"
-    assert not mounts(source(tmp_path, web("'./a:/a:ro'", more=dev), files={"a": "a"}))
+def test_a_writer_whose_profile_is_off_counts(tmp_path: Path) -> None:
+    tool = "  issue: {image: i, profiles: [tools], volumes: ['./certs:/certs', './own:/own']}"
+    given = source(tmp_path, web("'./certs:/certs:ro'", more=tool))
+    assert [one["Source"] for one in mounts(given)] == ["shop_dir-certs"]
+    assert not any("./own" in one for one in said(given))
+
+
+def test_an_invalid_mount_of_another_profile_stops_nothing(tmp_path: Path) -> None:
+    tool = f"  dev: {{image: i, profiles: [dev], volumes: [{keyed('/srv', 'backups: 1')}]}}"
+    assert not mounts(source(tmp_path, web("'./a:/a:ro'", more=tool), files={"a": "a"}))
+
+
+def test_a_path_in_the_home_directory_has_one_name_for_all_users(tmp_path: Path) -> None:
+    def of_user(name: str) -> StackSpec:
+        home = tmp_path / name
+        given = source(home, web("'~/notes:/n'", "'~/rc:/rc:ro'"), files={"notes/a": "a", "rc": ""})
+        project = home / "src" / name
+        project.mkdir(parents=True)
+        return deployed(Source(given.files, str(project), {}, str(home)))
+
+    first, second = of_user("ann"), of_user("bo")
+    assert (first.services, first.secrets) == (second.services, second.secrets)
 
 
 def test_different_paths_have_different_valid_names(tmp_path: Path) -> None:
@@ -112,7 +132,6 @@ MIB = "x" * (1 << 20)
 @pytest.mark.parametrize(
     ("text", "files", "words"),
     [
-        (web(".:/app"), {".git/HEAD": "", "big": MIB * 5}, "is a source tree with more than 4 MiB"),
         (web("'./a:/a:ro'", "'./b:/b:ro'"), {"a": MIB * 5, "b": MIB * 4}, "8 MiB together"),
         (web("'./mnt:/m:rshared'"), {}, "propagation rshared"),
         (web("./d:/d", more="volumes: {dir-d: }"), {}, "which the file declares"),
@@ -123,7 +142,7 @@ MIB = "x" * (1 << 20)
             "says",
         ),
     ],
-    ids=["source", "sum", "propagation", "name", "keys", "hosts"],
+    ids=["sum", "propagation", "name", "keys", "hosts"],
 )
 def test_check_refuses_at_the_line(
     tmp_path: Path, text: str, files: dict[str, str], words: str
@@ -136,7 +155,7 @@ def test_check_says_briefly_what_paths_become(tmp_path: Path) -> None:
     files = {f"f{number}": "x" for number in range(100)}
     text = web(*(f"'./{name}:/{name}:ro'" for name in files), "./data:/data")
     assert sorted(said(source(tmp_path, text, files=files))) == [
-        "note 4: ./data is kept in the volume shop_dir-data",
+        "note 4: ./data is kept in the volume shop_dir-data, which belongs to the cluster",
         "note 4: web gets ./f0, ./f1, ./f2 and 97 more on any node, read-only",
     ]
 
@@ -144,12 +163,12 @@ def test_check_says_briefly_what_paths_become(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("files", "archives", "words"),
     [
-        ({"d/model": MIB * 5, "d/settings": "s"}, 1, "do not arrive in files above 256 KiB"),
-        ({"d/model": MIB * 5, "d/z/PG_VERSION": "16"}, 0, "it is a database"),
+        ({"d/model": MIB * 5, "d/settings": "s"}, 1, "belongs to the project"),
+        ({"d/model": MIB * 5, "d/z/PG_VERSION": "16"}, 0, "is filled once"),
     ],
     ids=["model", "database"],
 )
-def test_small_files_of_a_large_path_still_arrive_but_not_of_a_database(
+def test_a_large_path_is_the_projects_and_a_database_the_clusters(
     tmp_path: Path, files: dict[str, str], archives: int, words: str
 ) -> None:
     given = source(tmp_path, web("./d:/d"), files=files)

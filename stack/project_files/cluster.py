@@ -1,0 +1,62 @@
+"""Defines what the decision about a project's paths asks the cluster while it is being made.
+
+`stack.cli.project_paths` asks the managers. Without a cluster, `NoCluster` answers.
+"""
+
+from collections.abc import Sequence
+from typing import Protocol
+
+from stack.engine_api.file_comparison import Comparison
+from stack.engine_api.project_files import Archive
+from stack.project_files.facts import Node
+
+
+class CannotCompare(Exception):
+    """The node of a volume has a release that would mix the project's files with its data."""
+
+
+class Cluster(Protocol):
+    """The questions; none of them changes anything."""
+
+    def now_ns(self) -> int:
+        """Return the time, in nanoseconds since 1970."""
+        ...
+
+    def own_node(self, path: str, /) -> Node | str:
+        """Return the node on which ``stack`` runs, if it sees a path as this process does.
+
+        Otherwise return why that node cannot use the path, or "" if ``stack`` runs on no node.
+        """
+        ...
+
+    def why_not_on(self, node: Node, constraints: Sequence[str], /) -> str:
+        """Return why a node takes no tasks with these constraints; "" if it does."""
+        ...
+
+    def compare(self, volume: str, path: str, archive: Archive, /) -> Comparison | None:
+        """Return what a delivery would do; None if the volume is nowhere or its node is away.
+
+        Raises:
+            CannotCompare: its node or the leader is too old.
+        """
+        ...
+
+
+class NoCluster:
+    """Answers as an empty cluster does to a machine that is none of its nodes."""
+
+    def now_ns(self) -> int:
+        """Return no time, as nothing is deployed."""
+        return 0
+
+    def own_node(self, _path: str, /) -> Node | str:
+        """Return that ``stack`` runs on no node."""
+        return ""
+
+    def why_not_on(self, _node: Node, _constraints: Sequence[str], /) -> str:
+        """Return that nothing speaks against a node."""
+        return ""
+
+    def compare(self, _volume: str, _path: str, _archive: Archive, /) -> Comparison | None:
+        """Return that the volume is nowhere."""
+        return None

@@ -1,0 +1,373 @@
+"""Plans what a deployment brings to the volume of a path, and says what will arrive there.
+
+The volume's node has the rule that protects data (`cluster.executor.fill_rules`), and is asked what
+it would do. Each service gets an archive of the part that it sees. It keeps the archive that it
+runs with if the new one would make no difference, so only a visible change restarts it.
+"""
+
+import hashlib
+import posixpath
+from collections.abc import Iterable, Sequence
+from shlex import quote
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from stack.engine_api.content_digest import content_digest
+from stack.engine_api.file_comparison import Comparison
+from stack.engine_api.host_paths import overlap
+from stack.engine_api.project_files import Archive, Entry, Overwrite, Stored, pack_archive
+from stack.project_files.cluster import CannotCompare
+from stack.project_files.content import LARGE, LARGE_READ_ONLY, WRITABLE, Content, Limits
+from stack.project_files.facts import Fill
+from stack.project_files.layout import Delivery, InVolume, Layout, in_format_1, some
+from stack.project_files.names import archive_key
+from stack.project_files.uses import Use
+from stack.translate.stack_spec import FirstFill
+
+FILES_LABEL: Final = "com.stackyard.files-digest"
+SOURCE_LABEL: Final = "com.stackyard.source-digest"
+"""On an archive: a digest of all its files, and of those that may arrive beside data."""
+
+_OVERWRITE_NS: Final = 3600 * 10**9
+"""A task that starts later than this no longer obeys ``--overwrite``."""
+
+_MOST_OPTIONS: Final = 5
+"""Advice for more files than these names their directory."""
+
+_Parts = tuple[str, ...]
+
+
+def plan_deliveries(layout: Layout, local: str, held: InVolume) -> None:
+    """Add to a layout what each service brings to a volume."""
+    plan = _Plan(layout, local, held)
+    for parts, services in _services_by_parts(layout, local).items():
+        plan.deliver(parts, services)
+    plan.say()
+
+
+def _services_by_parts(layout: Layout, local: str) -> dict[_Parts, list[str]]:
+    """Return the services that see the same paths in a volume; () stands for all of it."""
+    seen: dict[str, set[str]] = {}
+    for use in (one for one in layout.uses_of(local) if one.is_enabled):
+        inner = max(local, use.local, key=len)
+        seen.setdefault(use.service.name, set()).add(_path_in(local, inner))
+    found: dict[_Parts, list[str]] = {}
+    for service, parts in seen.items():
+        found.setdefault(() if "" in parts else tuple(sorted(parts)), []).append(service)
+    return found
+
+
+class _Plan:
+    """The deliveries to one volume."""
+
+    def __init__(self, layout: Layout, local: str, held: InVolume) -> None:
+        self._layout = layout
+        self._local = local
+        self._held = held
+        self._path = layout.relative(local)
+        uses = layout.uses_of(local)
+        self._use: Use = next((one for one in uses if one.is_written), uses[0])
+        self._known = None if held.taken else layout.known(held)
+        self._fills = [one for one in layout.facts.fills if one.volume == held.name and one.archive]
+        self._overwrite = self._overwrite_order()
+        self._comparisons: list[Comparison] = []
+        self._entries = self._read()
+
+    # -- what the project has ------------------------------------------------------------------
+
+    def _read(self) -> tuple[Entry, ...]:
+        """Return the entries that may be delivered; have those copied once that cannot be."""
+        layout = self._layout
+        content = self._only_source() if self._is_in_place() else self._deliverable()
+        entries = layout.with_mount_points(self._local, content.entries)
+        if layout.facts.archive_format < 2:
+            return tuple(in_format_1(one) for one in entries)
+        return entries
+
+    def _is_in_place(self) -> bool:
+        """Whether a directory is taken over, or the one here is the volume: it is never copied."""
+        layout, held = self._layout, self._held
+        if held.taken is not None:
+            return not held.is_file
+        if self._known is None or self._known.directory != self._local:
+            return False
+        return layout.cluster.own_node(self._local) == layout.facts.homes.get(held.name)
+
+    def _deliverable(self) -> Content:
+        layout, content = self._layout, self._whole()
+        is_copied_once = content.is_large or content.is_database
+        if self._held.is_copy or (self._overwrite and not content.is_large):
+            is_copied_once = False
+        if not (is_copied_once or content.problem):
+            layout.say_left_out(self._use, content)
+            return content
+        if self._held.taken is not None:
+            return Content()
+        if is_copied_once:
+            self._copy_once()
+        if self._known is not None:
+            self._say_only_source(content, has_data=self._known.has_data)
+        elif not is_copied_once:
+            layout.refuse(self._use, self._local, content.problem)
+        return self._only_source()
+
+    def _whole(self) -> Content:
+        if self._held.is_copy:
+            return self._layout.read(self._local, LARGE_READ_ONLY)
+        return self._read_with(WRITABLE, LARGE)
+
+    def _only_source(self) -> Content:
+        content = self._read_with(*(replace(one, only_tracked=True) for one in (WRITABLE, LARGE)))
+        return Content() if content.is_database else content
+
+    def _read_with(self, small: Limits, large: Limits) -> Content:
+        content = self._layout.read(self._local, small)
+        if (
+            content.is_large
+            and not (content.problem or content.is_database)
+            and self._layout.facts.archive_format >= 2
+        ):
+            return self._layout.read(self._local, large)
+        return content
+
+    def _copy_once(self) -> None:
+        """Have a database, or what is too large for the managers, copied if the volume is new."""
+        layout, use = self._layout, self._use
+        without = tuple(posixpath.relpath(one, self._local) for one in layout.below(self._local))
+        fill = FirstFill(
+            volume=self._held.name,
+            path=self._path,
+            source=self._local,
+            place=f"{use.path.mark}: {use.path.key}",
+            without=without,
+            deployer=layout.disk.deployer,
+        )
+        layout.first_fills.append(fill)
+
+    def _overwrite_order(self) -> Overwrite | None:
+        layout = self._layout
+        typed = map(layout.local, layout.choices.overwrite)
+        paths = [
+            _path_in(self._local, one) for one in typed if layout.holder_of(one) == self._local
+        ]
+        if not paths:
+            return None
+        now_ns = layout.cluster.now_ns()
+        return Overwrite(paths=tuple(paths), id=f"{now_ns:x}", until=now_ns + _OVERWRITE_NS)
+
+    # -- what a service brings -----------------------------------------------------------------
+
+    def deliver(self, parts: _Parts, services: Sequence[str]) -> None:
+        """Decide on the archive of the services that see these parts."""
+        if self._layout.facts.archive_format < 2:
+            parts = ()
+        entries = tuple(one for one in self._entries if _is_seen(one.path, parts))
+        overwrite = self._overwrite
+        if overwrite and not any(_is_seen(one, parts) for one in overwrite.paths):
+            overwrite = None
+        archive = Archive(entries=entries, parts=parts, overwrite=overwrite)
+        key = archive_key("fill-", (self._path, *parts))
+        own = [one for one in self._fills if one.service in services]
+        running = own or [one for one in self._fills if one.archive == key]
+        if Content(entries=entries).is_empty and overwrite is None:
+            kept, new = running, None if running else self._directories(key, archive)
+        else:
+            kept, new = self._kept_or_new(key, archive, running)
+        for service in services:
+            fill = next((one for one in kept if one.service == service), kept[0] if kept else None)
+            delivery = Delivery(fill.archive, secret=fill.secret) if fill else new
+            if delivery is not None:
+                self._layout.deliveries[service, self._held.name] = delivery
+
+    def _directories(self, key: str, archive: Archive) -> Delivery | None:
+        """Return the empty directories of a path without files, if a new volume needs them."""
+        entries = tuple(one for one in archive.entries if one.kind == "directory")
+        is_needed = len(entries) > 1 or any(one.mode or one.owner for one in entries)
+        is_running = self._held.name in self._layout.facts.mounted
+        if not is_needed or (is_running and not self._fills) or self._held.taken:
+            return None
+        return Delivery(key, pack_archive(replace(archive, entries=entries)))
+
+    def _kept_or_new(
+        self, key: str, archive: Archive, running: list[Fill]
+    ) -> tuple[list[Fill], Delivery | None]:
+        """Return the running archives that are as good as the new one, or else the new one."""
+        if running and all(self._has_same_bytes(one, archive) for one in running):
+            return running, None
+        try:
+            comparison = self._compare(archive)
+        except CannotCompare:
+            self._say_too_old()
+            return running, None
+        is_written = comparison.content == "written"
+        labels = self._digests(archive.entries)
+        label = SOURCE_LABEL if is_written else FILES_LABEL
+        is_idle = bool(comparison.content) and not (
+            comparison.changed or comparison.removed or comparison.overwritten
+        )
+        is_withheld = is_idle and bool(self._withheld_source(comparison))
+        kept = []
+        for fill in running if archive.overwrite is None else ():
+            digest = self._labels_of(fill).get(label)
+            is_unlabelled = digest is None and is_idle  # as the archives of 0.4.0 are
+            if digest == labels[label] or is_withheld or is_unlabelled:
+                kept.append(fill)
+        if kept and {one.secret for one in kept} == {one.secret for one in running}:
+            return kept, None
+        if is_written:
+            archive = _without_untracked(archive)
+        is_running = self._held.name in self._layout.facts.mounted
+        is_needless = Content(entries=archive.entries).is_empty or (is_running and is_idle)
+        if is_written and is_needless and not (archive.overwrite or running):
+            return [], None
+        return [], self._packed(key, archive, labels)
+
+    def _compare(self, archive: Archive) -> Comparison:
+        if self._known is None or self._held.is_copy:
+            return Comparison()
+        listed = replace(archive, entries=tuple(map(_without_content, archive.entries)))
+        found = self._layout.cluster.compare(self._held.name, self._path, listed)
+        if found is None:
+            return Comparison()
+        self._comparisons.append(found)
+        return found
+
+    def _packed(self, key: str, archive: Archive, labels: dict[str, str]) -> Delivery:
+        if not any(one.stored for one in archive.entries):
+            return Delivery(key, pack_archive(archive), labels)
+        layout = self._layout
+        packed = layout.disk.packed(
+            layout.compose.name, self._local, archive.entries, archive.parts, archive.overwrite
+        )
+        layout.packs.append(packed)
+        return Delivery(key, packed.archive, {**labels, **packed.labels})
+
+    def _has_same_bytes(self, fill: Fill, archive: Archive) -> bool:
+        checksum = self._layout.facts.secrets.get(fill.secret, {}).get("Checksum")
+        return checksum == hashlib.sha256(pack_archive(archive)).hexdigest()
+
+    def _labels_of(self, fill: Fill) -> dict[str, str]:
+        secret = self._layout.facts.secrets.get(fill.secret)
+        return dict(secret["Spec"].get("Labels") or {}) if secret else {}
+
+    def _digests(self, entries: Sequence[Entry]) -> dict[str, str]:
+        source = (one for one in entries if one.origin != "untracked")
+        return {FILES_LABEL: self._digest(entries), SOURCE_LABEL: self._digest(source)}
+
+    def _digest(self, entries: Iterable[Entry]) -> str:
+        """Return a digest of what containers see of some entries; a guess is slow to check."""
+        seen = (replace(_without_content(one), origin="") for one in entries)
+        listed = hashlib.sha256(msgspec.msgpack.encode(sorted(seen, key=lambda one: one.path)))
+        return content_digest(listed.digest(), f"{self._held.name} files", "")
+
+    # -- what is said --------------------------------------------------------------------------
+
+    def say(self) -> None:
+        """Say what the path is, and which files do not arrive, are removed or are overwritten."""
+        layout, use = self._layout, self._use
+        if self._held.taken is None:
+            layout.say("note", use, self._what(), news=self._held.name not in layout.facts.mounted)
+        found = self._comparisons
+        if removed := self._shown(path for one in found for path in one.removed):
+            layout.say("note", use, f"{some(removed)}: removed, as the project no longer has that")
+        for path in self._shown(path for one in found for path in one.overwritten):
+            layout.say("note", use, f"{path}: --overwrite discards what containers have written")
+        source = self._shown(path for one in found for path in self._withheld_source(one))
+        if source:
+            in_the_way = self._shown(path for one in found for path in one.in_the_way)
+            why = f"containers have written {some(in_the_way) or 'there'}"
+            self._say_withheld(source, why, harmless=False)
+        withheld = self._shown(path for one in found for path in one.withheld)
+        if untracked := [one for one in withheld if one not in source]:
+            why = "git does not track that, and containers have written to the volume"
+            self._say_withheld(untracked, why, harmless=True)
+
+    def _what(self) -> str:
+        shown, name = self._layout.shown(self._local), self._held.name
+        if self._held.is_copy:
+            return f"{shown} is large, so each node that needs it has a copy in the volume {name}"
+        text = f"{shown} is kept in the volume {name}"
+        if self._known is None and any(one.volume == name for one in self._layout.first_fills):
+            return f"{text}, which is filled once from here and belongs to the cluster"
+        if Content(entries=self._entries).is_empty or (self._known and self._known.has_data):
+            return f"{text}, which belongs to the cluster"
+        return f"{text}, and belongs to the project until a container writes to it"
+
+    def _withheld_source(self, comparison: Comparison) -> list[str]:
+        untracked = {one.path for one in self._entries if one.origin == "untracked"}
+        if self._held.is_file and untracked:
+            return []
+        present = {one.path for one in self._entries}
+        has_git = any(one.origin for one in self._entries)
+        return [
+            path
+            for path in comparison.withheld
+            if path not in untracked and (path in present or comparison.in_the_way or not has_git)
+        ]
+
+    def _say_withheld(self, paths: list[str], why: str, *, harmless: bool) -> None:
+        common = posixpath.commonpath([self._layout.local(one) for one in paths])
+        options = [f"--overwrite {quote(self._layout.shown(common))}"]
+        if len(paths) <= _MOST_OPTIONS:
+            options = [f"--overwrite {quote(one)}" for one in paths]
+        text = f"{some(paths)} will not arrive in the volume {self._held.name}, as {why}"
+        instead = (
+            f"if the files here are to replace what it has, run `stack deploy {' '.join(options)}`;"
+            " with --dry-run it lists what is lost"
+        )
+        self._layout.say("warning", self._use, text, instead, harmless=harmless)
+
+    def _say_only_source(self, content: Content, *, has_data: bool) -> None:
+        """Say why an existing volume gets no more of a path than what git tracks."""
+        why = content.problem or ("is a database" if content.is_database else f"has over {LARGE}")
+        text = f"{self._layout.shown(self._local)} {why} here, so only files that git tracks arrive"
+        instead = f"`stack volume load {self._held.name} --plain` replaces the volume's files"
+        if self._overwrite is not None:
+            self._layout.say("error", self._use, f"{text}, even with --overwrite", instead)
+        else:
+            self._layout.say("warning", self._use, text, instead, harmless=has_data)
+
+    def _say_too_old(self) -> None:
+        text = (
+            f"changes in {self._layout.shown(self._local)} will not arrive, as the cluster has an"
+            " older release, which would mix them with what containers have written"
+        )
+        self._layout.say("warning", self._use, text, "run `stack cluster upgrade`")
+
+    def _shown(self, paths: Iterable[str]) -> list[str]:
+        """Return paths in the volume as users write them."""
+        if self._held.is_file:
+            return [self._layout.shown(self._local)] if list(paths) else []
+        inside = (posixpath.join(self._local, one) for one in dict.fromkeys(paths))
+        return [self._layout.shown(one) for one in inside]
+
+
+def _path_in(volume: str, local: str) -> str:
+    return local.removeprefix(volume).lstrip("/")
+
+
+def _is_seen(path: str, parts: _Parts) -> bool:
+    """Whether a path in a volume is at, below or above one of some parts."""
+    return not parts or any(overlap(f"/{path}", f"/{one}") for one in parts)
+
+
+def _without_content(entry: Entry) -> Entry:
+    if entry.kind != "file" or entry.stored:
+        return entry
+    stored = Stored(hashlib.sha256(entry.content).digest(), len(entry.content))
+    return replace(entry, content=b"", stored=stored)
+
+
+def _without_untracked(archive: Archive) -> Archive:
+    """Leave out what never arrives beside data, so that a laptop's database stays on the laptop."""
+    forced = archive.overwrite.paths if archive.overwrite else ()
+
+    def is_sent(entry: Entry) -> bool:
+        if entry.origin != "untracked" or (entry.kind == "directory" and not entry.path):
+            return True
+        path = f"/{entry.path}"
+        return any(overlap(path, f"/{one}") for one in forced)
+
+    return replace(archive, entries=tuple(filter(is_sent, archive.entries)))

@@ -1,0 +1,113 @@
+"""Decides about the files that a path has on the node on which ``stack`` runs.
+
+Nobody saw who wrote them. What git tracks is the project's, and anything else may be the data of
+containers that Compose ran. A directory with such files is taken over in place.
+"""
+
+from collections.abc import Collection
+
+from msgspec.structs import replace
+
+from stack.engine_api.host_paths import may_hold_data, overlap
+from stack.project_files import two_places
+from stack.project_files.content import WRITABLE
+from stack.project_files.facts import Node
+from stack.project_files.layout import InVolume, Layout, OnHost, Taken, some
+from stack.project_files.uses import fits_one_node, joined_with
+from stack.translate.object_names import full_name
+
+
+def node_with_data(layout: Layout, local: str, without: Collection[str]) -> Node | None:
+    """Return the node on which ``stack`` runs, if a path may have data there that is not used.
+
+    With ``host_path: false``, the files there are the project's, as on any other machine.
+    """
+    if layout.disk.kind(local) == "missing":
+        return None
+    if any(one.path.is_on_hosts is False for one in layout.uses_of(local)):
+        return None
+    node = layout.cluster.own_node(local)
+    if isinstance(node, str):
+        return None
+    since_ns = two_places.passed_over_until(layout, local, node, local)
+    if two_places.is_named(layout, local, layout.choices.use_directory):
+        since_ns = 0
+    return node if layout.disk.has_untracked(local, without, since_ns) else None
+
+
+def without_data(layout: Layout, local: str, held: InVolume) -> InVolume:
+    """Return the volume of a path that has no data yet; it takes over what this node has."""
+    node = node_with_data(layout, local, layout.below(local))
+    if node is None:
+        _say_if_refused(layout, local, held)
+        return held
+    use, shown = layout.uses_of(local)[0], layout.shown(local)
+    if held.is_file and not layout.read(local, WRITABLE).problem:
+        return copied(layout, local, held, node)
+    if why_not := _why_not_here(layout, local, held, node):
+        _say_copied(layout, local, held, why_not)
+        return copied(layout, local, held, node)
+    text = (
+        f"{shown} may have data that containers have written, so it is taken over in place on"
+        f" {node.name}, as the volume {held.name}, and belongs to the cluster"
+    )
+    instead = "if it has only files of the project, add :ro, or x-stack: {host_path: false}"
+    layout.say("note", use, text, instead)
+    return replace(held, taken=Taken(node.id, local))
+
+
+def copied(layout: Layout, local: str, held: InVolume, node: Node) -> InVolume:
+    """Return a volume that gets a copy of this node's files, which are then no second place."""
+    two_places.pass_over(layout, local, node, local, layout.cluster.now_ns())
+    return held
+
+
+def keep_as_bind(layout: Layout, local: str) -> bool:
+    """Make a bind mount of what no volume can stand for, such as a socket, if this node has it."""
+    node = layout.cluster.own_node(local)
+    if isinstance(node, str) or _why_not_here(layout, local, None, node):
+        return False
+    layout.data[local] = OnHost(local, node.id, is_declared=True)
+    uses = layout.uses_of(local)
+    text = f"{layout.shown(local)} cannot be sent, so it is a bind mount on this node, {node.name},"
+    layout.say("note", uses[0], f"{text} and keeps {some(one.service.name for one in uses)} here")
+    return True
+
+
+def _say_if_refused(layout: Layout, local: str, held: InVolume) -> None:
+    """Say why files are copied although ``stack`` runs on a node, as with a deploy token."""
+    why_not = layout.cluster.own_node(local)
+    if why_not and isinstance(why_not, str) and layout.disk.has_untracked(local, ()):
+        _say_copied(layout, local, held, why_not)
+
+
+def _say_copied(layout: Layout, local: str, held: InVolume, why_not: str) -> None:
+    text = f"{layout.shown(local)} is copied into the volume {held.name}, and containers do not"
+    layout.say("note", layout.uses_of(local)[0], f"{text} write to it here, as {why_not}")
+
+
+def _why_not_here(layout: Layout, local: str, held: InVolume | None, node: Node) -> str:
+    """Return why the services of a path cannot all run on a node; "" if they can."""
+    compose, facts = layout.compose, layout.facts
+    group = joined_with(compose, layout.uses, layout.uses_of(local))
+    constraints = [text for one in group for text in one.deploy.placement.constraints]
+    if why_not := layout.cluster.why_not_on(node, constraints):
+        return why_not
+    names = {one.name for one in group}
+    paths = {one.local for one in layout.uses if one.service.name in names}
+    mounts = (one for each in group for one in each.mounts if one.type == "volume" and one.source)
+    needed = [full_name(compose.name, compose.volumes[one.source]) for one in mounts]
+    needed += (one.source for one in facts.binds if one.service in names)
+    for holder, other in layout.data.items():
+        known = facts.volumes.get(other.name)
+        is_renewable = known is not None and not known.has_data
+        is_taken = isinstance(other, InVolume) and other.taken is not None
+        if not (is_renewable or is_taken) and any(overlap(holder, one) for one in paths):
+            needed.append(other.name)
+    for name in needed:
+        if (held is None or name != held.name) and facts.homes.get(name, node) != node:
+            return f"its services need {layout.place_of(name)}"
+    for service in group:
+        if not fits_one_node(service):
+            return f"{service.name} runs on several nodes"
+    return "" if may_hold_data(local) else "it is a part of the system"

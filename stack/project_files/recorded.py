@@ -1,0 +1,167 @@
+"""Lets the paths of a project go on with the data that the cluster has recorded for them.
+
+That is a volume, or a bind mount that an earlier release has made. A bind mount stays until the
+user asks for a volume, which then takes its directory over in place.
+"""
+
+from msgspec.structs import replace
+
+from stack.engine_api.host_paths import is_within, overlap
+from stack.engine_api.path_records import PathRecord
+from stack.project_files import own_node, two_places
+from stack.project_files.content import READ_ONLY
+from stack.project_files.facts import Node
+from stack.project_files.layout import InVolume, Layout, OnHost, Taken
+from stack.project_files.uses import Use
+
+
+def keep_recorded(layout: Layout) -> None:
+    """Place the paths that have data, or say what their mounts no longer show."""
+    for local, record in sorted(layout.records.items()):
+        if not layout.uses_of(local):
+            continue
+        if record.kind == "bind" and _has_data_on_host(layout, record):
+            _keep_bind(layout, local, record)
+        elif record.volume in layout.facts.volumes:
+            _keep_volume(layout, local, record)
+    layout.data = {local: held for local, held in layout.data.items() if layout.uses_of(local)}
+    for local, held in layout.volumes():
+        if held.taken is None:
+            layout.data[local] = _beside_directories(layout, local, held)
+
+
+def _has_data_on_host(layout: Layout, record: PathRecord) -> bool:
+    """Whether the cluster has seen a task with a directory; ``stack volume rm`` forgets that."""
+    facts = layout.facts
+    written = (one.source for one in facts.binds if one.is_written or not record.is_declared)
+    return any(overlap(record.directory, one) for one in (*facts.homes, *written))
+
+
+def _keep_bind(layout: Layout, local: str, record: PathRecord) -> None:
+    facts, uses = layout.facts, layout.uses_of(local)
+    directory, holder = record.directory, layout.holder_of(local)
+    around = layout.data.get(holder)
+    below = local.removeprefix(holder)
+    if isinstance(around, OnHost) and (around.is_declared or around.name + below == directory):
+        return
+    if (
+        isinstance(around, InVolume)
+        and around.taken
+        and around.taken.directory + below == directory
+    ):
+        return
+    binds = [one for one in facts.binds if is_within(one.source, directory)]
+    is_only_read = binds and not any(one.is_written for one in binds)
+    is_asked = _is_volume_asked_for(layout, local, uses)
+    if (is_asked or not is_only_read) and _travels_instead(layout, local, uses):
+        if not is_only_read:
+            layout.leave(uses[0], directory)
+        return
+    home = facts.homes.get(directory)
+    node = home or Node(record.node_id, facts.node_names.get(record.node_id, "its node"))
+    if not binds and _has_moved(layout, local, node, directory):
+        return
+    volume = facts.volumes.get(record.volume)
+    has_two = volume is not None and volume.has_data and volume.directory != directory
+    held = layout.volume_for(record.path, is_file=record.is_file or _is_file(layout, local))
+    if has_two and (is_asked or not binds):
+        layout.data[local] = two_places.chosen(layout, local, held, node, directory)
+    elif is_asked:
+        _convert(layout, local, held, node, directory)
+    else:
+        layout.data[local] = OnHost(directory, node.id)
+        text = f"{layout.shown(local)} stays {layout.place_of(directory)}, where its data is"
+        if directory != local:
+            text += ", and the files here are not used"
+        instead = "`stack deploy --take-over` makes a volume of it, without a copy"
+        layout.say("note", uses[0], text, instead)
+
+
+def _is_volume_asked_for(layout: Layout, local: str, uses: list[Use]) -> bool:
+    choices = layout.choices
+    if any(one.wants_volume or one.path.is_on_hosts is False for one in uses):
+        return True
+    if two_places.is_named(layout, local, (*choices.use_directory, *choices.use_volume)):
+        return True
+    can_be_volume = layout.disk.kind(local) != "special" and not any(u.is_propagated for u in uses)
+    return choices.take_over and can_be_volume
+
+
+def _is_file(layout: Layout, local: str) -> bool:
+    return layout.disk.kind(local) == "file"
+
+
+def _has_moved(layout: Layout, local: str, node: Node, directory: str) -> bool:
+    """Whether the project was moved on this node with its data, which is then taken over anew."""
+    is_gone = directory != local and layout.disk.kind(directory) == "missing"
+    return is_gone and own_node.node_with_data(layout, local, ()) == node
+
+
+def _convert(layout: Layout, local: str, held: InVolume, node: Node, directory: str) -> None:
+    use, shown = layout.uses_of(local)[0], layout.shown(local)
+    if not node.id:
+        text = f"{shown} is {directory} on whichever node a task runs, so it cannot be one volume"
+        layout.say("error", use, text, "add x-stack: {host_path: true} to keep the bind mount")
+    else:
+        layout.say(
+            "note", use, f"{shown} becomes the volume {held.name}, of {directory} on {node.name}"
+        )
+    layout.data[local] = replace(held, taken=Taken(node.id, directory))
+
+
+def _keep_volume(layout: Layout, local: str, record: PathRecord) -> None:
+    uses, known = layout.uses_of(local), layout.facts.volumes[record.volume]
+    is_mounted = record.volume in layout.facts.mounted
+    around = layout.data.get(layout.holder_of(local))
+    is_on_host = isinstance(around, OnHost) and (local in layout.data or not is_mounted)
+    is_other_kind = layout.disk.kind(local) == ("directory" if record.is_file else "file")
+    if is_on_host or is_other_kind or _travels_instead(layout, local, uses):
+        if known.has_data and (is_mounted or record.kind == "volume"):
+            layout.leave(uses[0], record.volume)
+    elif known.has_data or is_mounted:
+        layout.data[local] = layout.volume_for(record.path, is_file=record.is_file)
+
+
+def _travels_instead(layout: Layout, local: str, uses: list[Use]) -> bool:
+    """Whether a path is only read from now on, and the project has files for it."""
+    if any(one.is_data for one in uses) or layout.holder_of(local):
+        return False
+    if all(layout.relative(one.local) in layout.facts.sent for one in uses):
+        return True
+    paths = {max(local, one.local, key=len) for one in uses}
+    contents = (layout.disk.read(one, (), READ_ONLY) for one in paths)
+    return all(not (one.is_empty or one.problem or one.is_large) for one in contents)
+
+
+def _beside_directories(layout: Layout, local: str, held: InVolume) -> InVolume:
+    """Return an existing volume, given the directories on nodes that may have data for its path."""
+    known = layout.known(held)
+    if known is None or layout.records[local].kind == "bind":  # `_keep_bind` has compared them
+        return held
+    if known.has_data and (found := _running_directory(layout, local, known.directory)):
+        return two_places.chosen(layout, local, held, *found)
+    node = own_node.node_with_data(layout, local, layout.below(local))
+    if node is None:
+        return held
+    is_at_home = layout.facts.homes.get(held.name) == node
+    if known.directory == local and is_at_home:
+        return held
+    if known.directory and is_at_home and _has_moved(layout, local, node, known.directory):
+        return own_node.without_data(layout, local, held)
+    if known.has_data:
+        return two_places.chosen(layout, local, held, node, local)
+    if known.content == "given":  # the cluster has seen that the path is the project's
+        return own_node.copied(layout, local, held, node)
+    return own_node.without_data(layout, local, held)
+
+
+def _running_directory(layout: Layout, local: str, taken: str) -> tuple[Node, str] | None:
+    """Return a directory that a service writes to where it is to get a path's volume again."""
+    record = layout.records[local]
+    places = {one.place for one in layout.uses if one.local == local}
+    for bind in layout.facts.binds:
+        node = layout.facts.homes.get(bind.source)
+        is_own = bind.source in {taken, record.directory}
+        if bind.place in places and bind.is_written and node is not None and not is_own:
+            return node, bind.source
+    return None

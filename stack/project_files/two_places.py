@@ -1,0 +1,56 @@
+"""Guards that no deployment chooses between two places that both have data for a path.
+
+It is refused until the user has chosen, with ``--use-directory`` or ``--use-volume``. The place
+that is not chosen keeps its files. `recorded` asks here, for every volume that has data.
+"""
+
+from shlex import quote
+from typing import Final
+
+from msgspec.structs import replace
+
+from stack.project_files.facts import Node
+from stack.project_files.layout import InVolume, Layout, Taken
+
+FOR_EVER: Final = 2**62
+"""The time in `PathRecord.passed_over` of a directory that the user has decided against."""
+
+
+def chosen(layout: Layout, local: str, held: InVolume, node: Node, directory: str) -> InVolume:
+    """Return the volume of a path for which a directory on a node has data too."""
+    use, shown = layout.uses_of(local)[0], layout.shown(local)
+    there, volume = f"{directory} on {node.name}", layout.place_of(held.name)
+    if is_named(layout, local, layout.choices.use_directory):
+        layout.say("note", use, f"{shown} takes over {there}, and what {volume} has is set aside")
+        return replace(held, taken=Taken(node.id, directory, replaces=True))
+    if is_named(layout, local, layout.choices.use_volume):
+        layout.say("note", use, f"{shown} is {volume}; {there} stays as it is, and is not used")
+        pass_over(layout, local, node, directory, FOR_EVER)
+        return held
+    instead = (
+        f"`stack deploy --use-directory {quote(shown)}` goes on with the directory and sets the"
+        f" volume's data aside; `stack deploy --use-volume {quote(shown)}` goes on with the volume"
+        " and leaves the directory as it is"
+    )
+    layout.say("error", use, f"two places have data for {shown}, {there} and {volume}", instead)
+    return held
+
+
+def is_named(layout: Layout, local: str, typed: tuple[str, ...]) -> bool:
+    """Whether a path is among those that the user has given to an option."""
+    return local in map(layout.local, typed)
+
+
+def pass_over(layout: Layout, local: str, node: Node, directory: str, until_ns: int) -> None:
+    """Record that what a directory has got until some time is no second place of a path."""
+    layout.passed_over.setdefault(local, {})[f"{node.id}:{directory}"] = until_ns
+
+
+def passed_over_until(layout: Layout, local: str, node: Node, directory: str) -> int:
+    """Return the time until which the files of a directory are accounted for; 0 if never."""
+    record = layout.records.get(local)
+    if record is None:
+        return 0
+    was_used = (record.node_id, record.directory) == (node.id, directory)
+    until_ns = record.passed_over.get(f"{node.id}:{directory}", 0)
+    return max(until_ns, record.left_at) if was_used else until_ns
