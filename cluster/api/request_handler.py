@@ -320,7 +320,7 @@ class RequestHandler:
                 if match is None:
                     raise denied(token, f"send {method} {path[:80]}")
                 if not token.is_read_only:
-                    check_target(token, api.state, request)
+                    check_target(token, api, request)
                 return await match.route.handler(api, request)
             except PermissionDenied as error:
                 await api.record_refusal(str(error))

@@ -9,8 +9,10 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Final
 
+from cluster.api.context import RequestContext
 from cluster.api.request import ApiRequest
 from cluster.commands.lookup import find_file, find_network, find_service, find_task
+from cluster.commands.name_owners import OtherStacks
 from cluster.commands.token_scope import denied
 from cluster.errors import NotFound
 from cluster.model.token import DeployToken
@@ -28,18 +30,22 @@ _FINDERS: Final[Mapping[str, Callable[[ClusterState, str], object]]] = {
 _ID: Final = re.compile(r"[0-9a-z]{25}")
 
 
-def check_target(token: DeployToken, state: ClusterState, request: ApiRequest) -> None:
+def check_target(token: DeployToken, api: RequestContext, request: ApiRequest) -> None:
     """Check that a token may use the object that a request's path names.
 
-    A name that cannot belong to the token's stacks is refused whether it exists or not. `state` is
-    what the token may see.
+    A name that cannot belong to the token's stacks is refused whether it exists or not.
 
     Raises:
         PermissionDenied: it may not.
         NotFound: there is no such object.
     """
+    state = api.state
     kind = request.path.removeprefix("/stackyard").split("/")[1]
-    if "name" in request.parameters:
+    if "name" in request.parameters and kind == "volumes":
+        volume = request.parameter("name")
+        if not OtherStacks(api.node.replica().view(), token).is_own_volume(volume):
+            raise denied(token, f"use volume {volume}")
+    elif "name" in request.parameters:
         stack = request.parameter("name")
         if not token.covers(stack):
             raise denied(token, f"use stack {stack}")

@@ -47,6 +47,10 @@ class OtherStacks:
         """
         return self._owner(volume) or self._owner(_ASIDE.sub("", volume))
 
+    def is_own_volume(self, volume: str) -> bool:
+        """Whether a volume belongs to a stack of the token, and to no other one."""
+        return self._token.covers_name(volume) and not self.owner_of_volume(volume)
+
     def why_not_given(self, volume: str) -> str:
         """Return why a service of the token may not mount a volume, "" if it may."""
         if owner := self.owner_of_volume(volume):

@@ -94,15 +94,20 @@ def stack_object(tx: Transaction, name: str, new_id: NewId) -> Stack:
     """
     stack = tx.state.stack_by_name(name)
     if stack is None:
-        if not _NAME.fullmatch(name):
-            raise InvalidArgument(
-                f"invalid stack name {name[:_LONGEST_NAME]!r}: use at most {_LONGEST_NAME} of "
-                "[a-zA-Z0-9_.-], and begin with a letter or digit"
-            )
+        check_stack_name(name)
         tx.create(Stack(id=StackId(new_id()), meta=Meta(), name=name))
         stack = tx.state.stack_by_name(name)
         assert stack is not None
     return stack
+
+
+def check_stack_name(name: str) -> None:
+    """Raise `InvalidArgument` unless a stack may have this name."""
+    if not _NAME.fullmatch(name):
+        raise InvalidArgument(
+            f"invalid stack name {name[:_LONGEST_NAME]!r}: use at most {_LONGEST_NAME} of "
+            "[a-zA-Z0-9_.-], and begin with a letter or digit"
+        )
 
 
 def archive_if_empty(tx: Transaction, name: str) -> None:

@@ -47,6 +47,9 @@ MOST_PORTS: Final = 2_000
 MOST_MOUNTS: Final = 20_000
 """If one has a template, the leader works out all mounts of that service for each slot."""
 
+MOST_KIB_OF_PATHS: Final = 512
+"""The records of paths are part of the cluster object, which is written as a whole."""
+
 MOST_DOMAINS: Final = 250
 MOST_ROUTES: Final = 2_500
 MOST_RUNS: Final = 600
@@ -151,6 +154,7 @@ def _taken(state: ClusterState, token: DeployToken, sizes: Sizes) -> list[tuple[
         (sum(map(_sources, services)), MOST_SOURCES, "allowed sources of ports"),
         (_volumes(state, token, services), MOST_VOLUMES, "volumes"),
         (sum(map(_mounts, services)), MOST_MOUNTS, "mounts"),
+        (-(-_bytes_of_paths(state, token) >> 10), MOST_KIB_OF_PATHS, "KiB of records of paths"),
         (len({route.name for route in routes}), MOST_DOMAINS, "domains"),
         (len(routes), MOST_ROUTES, "paths of domains"),
         (sum(count for _, count in runs), MOST_RUNS, "runs of cron jobs a minute"),
@@ -176,6 +180,11 @@ def _bytes_of_tasks(state: ClusterState, token: DeployToken, services: Iterable[
         size += ended * max(0, size - _FREE_HISTORY_BYTES)
         found[service.id] = max(found[service.id], _copies(state, service) * size)
     return found.total()
+
+
+def _bytes_of_paths(state: ClusterState, token: DeployToken) -> int:
+    table = state.cluster.project_paths if state.cluster is not None else {}
+    return encoded_bytes({stack: one for stack, one in table.items() if token.covers(stack)})
 
 
 def _bytes_of_run(state: ClusterState, service: Service) -> int:

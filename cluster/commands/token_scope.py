@@ -15,6 +15,7 @@ from cluster.commands.name_owners import OtherStacks
 from cluster.commands.token_policy import check_permissions
 from cluster.commands.tokens import remote_key
 from cluster.errors import PermissionDenied
+from cluster.model.audit import AuditEntry
 from cluster.model.cluster import Cluster
 from cluster.model.hooks import Run, runs_of
 from cluster.model.ids import NetworkId
@@ -36,7 +37,7 @@ from cluster.store.transaction import Transaction
 from stack.engine_api.extensions import dependencies_of
 from stack.engine_api.well_known import PREDEFINED_NETWORKS, TOKEN_PORT
 
-_CHANGED_WITH_PATHS = ("meta", "path_homes", "stored_format", "format_reason")
+_CHANGED_WITH_PATHS = ("meta", "path_homes", "project_paths", "stored_format", "format_reason")
 _NAMING = re.compile(
     r"\b(by|to|of|overlaps) (?:\S+ of )?(?:the following )?(service|network|stack)"
 )
@@ -189,6 +190,8 @@ def _check_owner(
         name = plain_name(item.name if isinstance(item, Stack) else item.stack)
         if not token.covers(name):
             raise denied(token, f"deploy stack {name}")
+    elif isinstance(item, AuditEntry):
+        return  # handlers record what a token does outside the state, and old entries make room
     elif not (isinstance(item, Cluster) and _has_only_own_paths(before.cluster, item, token)):
         raise denied(token, f"change a {type(item).__name__.lower()}")
 
@@ -196,18 +199,30 @@ def _check_owner(
 def _has_only_own_paths(former: Cluster | None, cluster: Cluster, token: DeployToken) -> bool:
     """Whether only the stored format has risen, or the token's stacks have recorded paths.
 
-    Paths are recorded when a service is changed or removed, and the oldest make room. The format
-    rises with the first object that needs it.
+    The nodes of paths are recorded when a service is changed or removed. There and in the table of
+    paths, the oldest records make room. The format rises with the first object that needs it.
     """
     if former is None or cluster is former:  # the object before a change is checked too
         return former is not None
     same = {name: getattr(former, name) for name in _CHANGED_WITH_PATHS}
+    is_rest_same = replace(cluster, **same) == former
+    has_own_homes = _has_only_own_homes(former, cluster, token)
+    return is_rest_same and has_own_homes and _has_only_own_records(former, cluster, token)
+
+
+def _has_only_own_homes(former: Cluster, cluster: Cluster, token: DeployToken) -> bool:
     added = {*cluster.path_homes} - {*former.path_homes}
-    is_raised = cluster.stored_format > former.stored_format
-    is_own = all(token.covers(one.stack) for one in added) and (
-        bool(added) or (is_raised and cluster.path_homes == former.path_homes)
-    )
-    return is_own and replace(cluster, **same) == former
+    if not added:
+        return cluster.path_homes == former.path_homes
+    return all(token.covers(one.stack) for one in added)
+
+
+def _has_only_own_records(former: Cluster, cluster: Cluster, token: DeployToken) -> bool:
+    before, after = former.project_paths, cluster.project_paths
+    written = {stack for stack, records in after.items() if records != before.get(stack)}
+    dropped = before.keys() - after.keys()
+    has_written_own = any(map(token.covers, written | dropped))
+    return all(map(token.covers, written)) and (has_written_own or not dropped)
 
 
 def _continues(former: Service, service: Service) -> bool:

@@ -77,6 +77,12 @@ def record_volume(
     _add(tx, author, action, [change])
 
 
+def record_paths(tx: Transaction, author: Author, action: str, stack: str) -> None:
+    """Add an entry about a user who has changed the records of a stack's paths."""
+    change = AuditedChange(deed="updated", kind="paths of stack", name=stack)
+    _add(tx, author, action, [change], stack)
+
+
 def record_removed_images(
     tx: Transaction, author: Author, action: str, names: Sequence[str]
 ) -> None:

@@ -22,6 +22,12 @@ All tasks run there, also replicas and readers, until the cluster records anothe
 PATH_LABEL: Final = "com.stackyard.project-path"
 """On a volume: the path of a project that it stands for, relative to the project's directory."""
 
+DIRECTORY_LABEL: Final = "com.stackyard.directory"
+"""On a volume of a node's engine: the directory that it was made to take over in place.
+
+It is for those who look at the engine. Nothing is decided by it, and nodes do not report it.
+"""
+
 _OF_THE_HOST: Final = (
     *("/dev", "/proc", "/sys", "/run", "/var/run"),
     *("/etc/localtime", "/etc/timezone", "/etc/machine-id", "/lib/modules"),

@@ -292,6 +292,8 @@ OWN_OPERATIONS: dict[str, str] = {
     "POST /stackyard/volumes/{name}/backups/{id}/restore": _YESTERDAY,
     "DELETE /stackyard/volumes/{name}/backups/{id}": _YESTERDAY,
     "POST /stackyard/volumes/{name}/use": _VOLUMES,
+    "PUT /stackyard/project-paths/{name}": "unit/cluster/features/volumes/test_path_table.py::test_records_are_stored_listed_and_audited_once",
+    "POST /stackyard/volumes/{name}/compare": "unit/cluster/features/volumes/test_comparisons.py::test_the_route_says_why_no_node_can_compare",
     "POST /stackyard/paths/use": _PATHS,
     "DELETE /stackyard/paths": _PATHS,
     "POST /stackyard/volumes/{name}/move": _VOLUME_DATA,

@@ -136,6 +136,7 @@ def _aside(one: Mapping[str, Any], left: set[tuple[str, NodeId]]) -> dict[str, s
 
 
 def _volume(volume: NodeVolume, node: Node, use: Use, services: Iterable[str]) -> dict[str, Any]:
+    optional = {"Content": volume.content, "Directory": volume.directory}
     return {
         "Name": volume.name,
         "Driver": volume.driver,
@@ -147,7 +148,7 @@ def _volume(volume: NodeVolume, node: Node, use: Use, services: Iterable[str]) -
         "NodeState": node.status.state,
         "Use": use,
         "Services": sorted(services),
-    }
+    } | {member: value for member, value in optional.items() if value}
 
 
 def _services(state: ClusterState) -> Mapping[str, set[str]]:

@@ -3,11 +3,14 @@
 from typing import Final
 
 from cluster.features.interface import Feature, ManagerContext, NodeContext
-from cluster.features.volumes import routes
+from cluster.features.volumes import path_routes, routes
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.leader.holds import VolumeHolds
+from cluster.features.volumes.leader.left_directories import LeftDirectories
+from cluster.features.volumes.node.comparisons import Comparisons
 from cluster.features.volumes.node.direct_links import DirectLinks
 from cluster.features.volumes.node.steps import VolumeSteps
+from cluster.features.volumes.steps import COMPARES
 from cluster.model.volume import FEATURE
 
 
@@ -18,7 +21,8 @@ def _on_manager(manager: ManagerContext) -> None:
 
 def _on_node(node: NodeContext) -> None:
     steps = node.add(VolumeSteps(node.engine, node.directories.tasks))
-    node.capabilities.append(FEATURE)
+    steps.handle(Comparisons(steps).action)
+    node.capabilities += (FEATURE, COMPARES)
     node.loops.append(steps.recover)
     links = DirectLinks(steps.carry_out, node.credentials, node.listening_host)
     node.steps.append((steps.kinds, links.carry_out))
@@ -26,8 +30,8 @@ def _on_node(node: NodeContext) -> None:
 
 VOLUMES: Final = Feature(
     name="volumes",
-    routes=routes.ROUTES,
-    reconcilers=(VolumeHolds,),
+    routes=(*routes.ROUTES, *path_routes.ROUTES),
+    reconcilers=(VolumeHolds, LeftDirectories),
     on_manager=_on_manager,
     on_node=_on_node,
 )

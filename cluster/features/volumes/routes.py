@@ -21,6 +21,7 @@ from cluster.errors import ClusterError, FailedPrecondition, InvalidArgument, No
 from cluster.features.volumes.convert import Sizes, paths_json, volumes_json
 from cluster.features.volumes.first_fills import FirstFill
 from cluster.features.volumes.leader.control import VolumeControl
+from cluster.features.volumes.path_table import table_of
 from cluster.features.volumes.paths import forget_path, use_path
 from cluster.locality.homes import forget_home, home_node, homes_of, load_target, use_volume
 from cluster.model.audit import Deed
@@ -31,6 +32,7 @@ from cluster.model.volume import SaveOptions
 from cluster.store.audit_log import record_volume
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.project_files import FEATURE_2
 from stack.engine_api.spare_volumes import unused_volumes
 
 ROUTES = Routes()
@@ -274,7 +276,7 @@ def _part(api: RequestContext, state: ClusterState, token: DeployToken) -> dict[
     others = OtherStacks(state, token)
 
     def is_own(one: dict[str, Any]) -> bool:
-        return token.covers_name(one["Name"]) and not others.owner_of_volume(one["Name"])
+        return others.is_own_volume(one["Name"])
 
     shown, answer = [], _answer(api, state, {}, is_own)
     for one in answer["Volumes"]:
@@ -284,7 +286,8 @@ def _part(api: RequestContext, state: ClusterState, token: DeployToken) -> dict[
             rest["Services"] = [name for name in one["Services"] if name in own]
             shown.append({**rest, "RestorableBy": stacks} if stacks else rest)
     paths = [one for one in answer.pop("Paths", ()) if token.covers(one["Stack"])]
-    return {**answer, "Volumes": shown} | ({"Paths": paths} if paths else {})
+    table = {stack: one for stack, one in answer["ProjectPaths"].items() if token.covers(stack)}
+    return {**answer, "Volumes": shown, "ProjectPaths": table} | ({"Paths": paths} if paths else {})
 
 
 def _answer(
@@ -295,8 +298,16 @@ def _answer(
 ) -> dict[str, Any]:
     now = api.clock.now()
     answer: dict[str, Any] = {"Volumes": volumes_json(state, now, sizes)}
+    answer["ProjectPaths"] = table_of(state)
+    answer["ArchiveFormat"] = _archive_format(state)
     if paths := list(paths_json(state)):
         answer["Paths"] = paths
     for listing in api.node.part(VolumeControl).listings:
         answer |= listing(state, now, is_own)
     return answer | {"Unreported": sorted(n.shown_name for n in state.nodes if n.volumes is None)}
+
+
+def _archive_format(state: ClusterState) -> int:
+    """Return the newest format of a project's archives that all nodes read which are not down."""
+    nodes = (one for one in state.nodes if one.status.state != "down")
+    return 2 if all(one.supports(FEATURE_2) for one in nodes) else 1

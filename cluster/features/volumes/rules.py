@@ -8,8 +8,9 @@ from itertools import accumulate
 from shlex import quote
 from typing import Final, NamedTuple
 
-from cluster.errors import FailedPrecondition, NotFound, Unavailable
+from cluster.errors import FailedPrecondition, NotFound, Unavailable, Unimplemented
 from cluster.features.volumes.paths import kept_paths
+from cluster.features.volumes.steps import COMPARES
 from cluster.locality.homes import check_free, check_homes, homes_of
 from cluster.locality.paths import is_on_network
 from cluster.locality.places import VolumePlaces, suits
@@ -103,6 +104,29 @@ def source_of(state: ClusterState, name: str, now: Timestamp) -> Node:
     if not node.has_volume(name):
         raise NotFound(f"volume {name} is missing on {node.shown_name}")
     check_release(node)
+    return node
+
+
+def node_to_compare(state: ClusterState, name: str, now: Timestamp) -> Node:
+    """Return the node that says what a delivery would do to a volume; of several, a ready one.
+
+    Raises:
+        NotFound: no node has the volume's data.
+        Unavailable: the node is away.
+        Unimplemented: it runs an older release.
+    """
+    home_id = VolumePlaces(state, now).home_of(name)
+    having = [one for one in state.nodes if one.has_volume(name) and home_id in (None, one.id)]
+    if not having:
+        raise NotFound(f"volume {name} not found")
+    node = min(having, key=lambda one: (one.status.state != "ready", one.id))
+    if node.status.state == "down":
+        raise Unavailable(f"volume {name} is on {node.shown_name}, which is down")
+    if not node.supports(COMPARES):
+        raise Unimplemented(
+            f"volume {name} is on {node.shown_name}, whose stackd cannot compare files",
+            "finish the upgrade with `stack cluster upgrade`",
+        )
     return node
 
 

@@ -4,12 +4,15 @@ A transfer of a volume's data reads a mirror beside the volume on the source nod
 staging directory beside the volume on the target node. `node.steps` carries the steps out.
 """
 
-from typing import ClassVar
+from typing import ClassVar, Final
 
 import msgspec
 
 from cluster.model.node_step import NodeStep
 from cluster.model.spec_struct import Labels
+
+COMPARES: Final = "volume comparisons"
+"""What a node reports if it accepts `Compare`."""
 
 
 class TransferStep(NodeStep, frozen=True, kw_only=True):
@@ -57,6 +60,14 @@ class Digest(NodeStep, frozen=True, kw_only=True, tag="digest"):
 
     volume: str
     transfer_id: str = msgspec.field(default="", name="copy")
+
+
+class Compare(NodeStep, frozen=True, kw_only=True, tag="compare"):
+    """Receives a client's request, and returns the `Comparison` of its files with the volume."""
+
+    is_bulk: ClassVar[bool] = True
+    volume: str
+    path: str = ""  # of the project
 
 
 # -- on the source node ----------------------------------------------------------------------

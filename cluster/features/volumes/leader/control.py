@@ -13,16 +13,17 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final
 
+import msgspec
 from msgspec.structs import replace
 
 from cluster.clock import Clock
-from cluster.dispatcher.node_requests import NodeRequests
+from cluster.dispatcher.node_requests import NodeRequests, time_limit
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, NotLeader, Unavailable
 from cluster.features.volumes.first_fills import FirstFill, plan_first_fill, unfinished_on
 from cluster.features.volumes.leader.pipes import Write
 from cluster.features.volumes.leader.transfers import Report, VolumeTransfers
-from cluster.features.volumes.rules import companions, lack_of_room
-from cluster.features.volumes.steps import GetSizes, Remove
+from cluster.features.volumes.rules import companions, lack_of_room, node_to_compare
+from cluster.features.volumes.steps import Compare, GetSizes, Remove
 from cluster.locality.homes import check_free, forget_home, release_all
 from cluster.log import log
 from cluster.model.ids import NewId, NodeId
@@ -33,9 +34,12 @@ from cluster.rpc.bounded_stream import BoundedStream
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
 from cluster.task_group import TaskGroup, results_of
+from stack.engine_api.file_comparison import Comparison
 
 SIZES_TIMEOUT_S: Final = 60.0
 REMOVE_TIMEOUT_S: Final = 60.0
+COMPARE_TIMEOUT_S: Final = 300.0
+PART_BYTES: Final = 256 << 10
 KEPT_JOBS: Final = 100
 MAX_CHUNKS: Final = 8
 """Chunks of a client's archive in memory; the client waits when there are so many."""
@@ -59,6 +63,7 @@ class VolumeControl:
         """Work on the nodes in `store`."""
         self._store = store
         self._requests = requests
+        self._clock = clock
         self._new_id = new_id
         self.transfers = VolumeTransfers(store, requests, clock, new_id)
         self.loops: list[Callable[[], Coroutine[Any, Any, None]]] = []
@@ -97,6 +102,19 @@ class VolumeControl:
         ready = (n for n in self._store.view().nodes if n.status.state == "ready" and n.volumes)
         await results_of(query(node) for node in ready if not name or node.has_volume(name))
         return found
+
+    async def compare(self, name: str, path: str, body: bytes) -> Comparison:
+        """Pass a client's request to the node of a volume, and return what that finds."""
+        node = node_to_compare(self._store.view(), name, self._clock.now())
+        step = Compare(volume=name, path=path)
+        async with time_limit(node, COMPARE_TIMEOUT_S), self._requests.open(node, step) as request:
+            for start in range(0, len(body), PART_BYTES):
+                await request.send(body[start : start + PART_BYTES])
+            await request.send_end()
+            result = await request.result()
+        invalid = f"node {node.shown_name} sent an invalid response"
+        with FailedPrecondition.wraps(invalid, msgspec.DecodeError):
+            return msgspec.json.decode(result, type=Comparison)
 
     async def remove(self, name: str, node: Node) -> None:
         """Remove a volume from a node, and forget that its data was there."""

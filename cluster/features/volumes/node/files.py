@@ -4,10 +4,8 @@ Everything here reads through `closed_directory`, as links in a volume may lead 
 """
 
 import asyncio
-import contextlib
 import ctypes
 import errno
-import fcntl
 import hashlib
 import os
 import shutil
@@ -19,6 +17,7 @@ from pathlib import Path
 from typing import BinaryIO, Final, ParamSpec, TypeVar
 
 from cluster.durable_files import closing_descriptor
+from cluster.engine.volume_directory import mark_of as mark_of  # noqa: PLC0414
 from cluster.errors import Unavailable
 from cluster.features.volumes.node.confinement import check_result, closed_directory, path_of
 from cluster.model.room import room_bytes
@@ -34,7 +33,6 @@ _COMMON_DEVICES: Final = frozenset(
 )
 """null, zero, full, random, urandom, tty, ptmx; overlay file systems mark removed files by 0, 0."""
 
-_FS_IOC_GETVERSION: Final = 0x80087601  # <linux/fs.h>
 _AT_FDCWD: Final = -100
 _RENAME_EXCHANGE: Final = 2
 
@@ -100,15 +98,6 @@ def room_at(directory: Path) -> int:
     """Return how many bytes of new data fit on the disk of a directory."""
     disk = shutil.disk_usage(directory)
     return room_bytes(free_bytes=disk.free, total_bytes=disk.total)
-
-
-def mark_of(directory: Path) -> str:
-    """Return what tells a directory from an earlier one of its name, or one on another disk."""
-    version = bytearray(8)
-    with closing_descriptor(os.open(directory, os.O_RDONLY | os.O_DIRECTORY)) as descriptor:
-        with contextlib.suppress(OSError):  # numbers of inodes are used again, with a new version
-            fcntl.ioctl(descriptor, _FS_IOC_GETVERSION, version)
-        return f"{os.fstat(descriptor).st_ino:x}-{version.hex()}"
 
 
 def digest(root: Path) -> str:

@@ -24,6 +24,7 @@ from typing import Final
 import msgspec
 
 from cluster.durable_files import closing_descriptor
+from cluster.engine.volume_directory import mark_of
 from cluster.errors import RUN_AGAIN, FailedPrecondition, Unavailable
 from cluster.features.volumes.node import files
 from cluster.features.volumes.node.confinement import check_mounts, closed_directory, path_of
@@ -74,7 +75,7 @@ class Mirror:
     def __init__(self, root: Path, directory: Path, *, notes_changes: bool) -> None:
         """Mirror the volume in `root` in `directory` beside it; nothing is done yet."""
         self.files = directory / "files"
-        self.mark = files.mark_of(root)
+        self.mark = mark_of(root)
         self._root = root
         self._directory = directory
         self._notes_changes = notes_changes
