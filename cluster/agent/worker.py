@@ -39,10 +39,12 @@ from cluster.agent.task_runner import RETRY_PAUSE_S, TaskRunner
 from cluster.clock import Clock
 from cluster.errors import ClusterError, Unavailable
 from cluster.locality.former_writers import common_storage
+from cluster.locality.runs import contested
 from cluster.log import log
 from cluster.model.ids import TaskId
 from cluster.model.logs import LogLine, LogOptions
 from cluster.model.task import Task, TaskStatus
+from cluster.model.task_state import TaskState
 from cluster.rpc.messages import AssignmentsMessage, ManagerAddress, TaskStatusUpdate
 from cluster.task_group import TaskGroup
 
@@ -200,6 +202,8 @@ class Worker:
         for other in (*self._runners.values(), *self._leaving.values()):
             if other.is_ending and (storage := common_storage(task, other.task)):
                 raise Unavailable(f"waiting: {other.task.name} still writes to {storage}")
+            if _is_ahead(other, task) and (shared := contested(task, other.task)):
+                raise Unavailable(f"waiting: {other.task.name} still writes to {shared}")
 
     async def _drive(self, runner: TaskRunner, formers: Sequence[TaskRunner]) -> None:
         for former in formers:
@@ -257,6 +261,17 @@ class Worker:
 
     def _is_known(self, task_id: TaskId) -> bool:
         return task_id in self._runners or task_id in self._leaving
+
+
+def _is_ahead(other: TaskRunner, task: Task) -> bool:
+    """Whether another task has a container that runs, or starts one and is the older of the two."""
+    if other.is_at_work or other.is_ending:
+        return True
+    is_starting = other.task.is_wanted and other.status.state is TaskState.STARTING
+    return is_starting and (other.task.meta.created_at, other.task.id) < (
+        task.meta.created_at,
+        task.id,
+    )
 
 
 def _must_follow(task: Task, leaving: TaskRunner) -> bool:

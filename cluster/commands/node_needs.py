@@ -1,12 +1,15 @@
 """Finds the paths and devices that changed services need, and that their nodes lack.
 
 A trial of a deployment (`stack_trial`) gives the state, and the nodes say which paths they have.
-Only what is certain to fail is refused; the rest is a warning.
+Only what is certain to fail is refused; the rest is a warning. A deployment asks them again, and
+records with each service which nodes have its paths, so that the scheduler tries these first.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cache
 from typing import Final, NamedTuple
+
+from msgspec.structs import replace
 
 from cluster.locality.places import VolumePlaces
 from cluster.locality.task_places import TaskPlaces
@@ -28,6 +31,7 @@ from cluster.rules.containers import CONTAINER
 from cluster.rules.extensions import PLACE
 from cluster.scheduler.requirements import requirements_of
 from cluster.store.state import ClusterState
+from cluster.store.transaction import Transaction
 from stack.engine_api.host_paths import is_within, normal_path
 from stack.engine_api.rollout_rules import RolloutFailure
 from stack.engine_api.wording import name_some
@@ -65,10 +69,7 @@ class NodeNeeds:
         services = filter(None, map(state.service_by_name, names))
         self._needs = [self._need(before, one) for one in services if _has_tasks(one.spec)]
         self.nodes = {node.id: node for one in self._needs if one.paths for node in one.nodes}
-        paths = [*dict.fromkeys(path for one in self._needs for path in one.paths)][:MOST_PATHS]
-        while sum(map(len, paths)) > MOST_CHARACTERS:
-            paths.pop()
-        self.paths = tuple(paths)
+        self.paths = _one_query(path for one in self._needs for path in one.paths)
 
     def lacks(self, reports: Mapping[NodeId, PathsReport]) -> Iterator[Lack]:
         """Yield what is lacking; a node without a report may have any path."""
@@ -134,7 +135,9 @@ class NodeNeeds:
         self, need: _Need, path: str, present: list[str], missing: list[str], unknown: list[str]
     ) -> Lack:
         text = f"{path} does not exist on {name_some(missing, _NAMED)}"
-        if len(present) == 1 or (present and len(missing) <= _NAMED):
+        if present and not need.service.spec.is_global:
+            text += f", so its tasks run on {name_some(present, _NAMED)}"
+        elif len(present) == 1 or (present and len(missing) <= _NAMED):
             rules = [f"== {present[0]}"] if len(present) == 1 else [f"!= {n}" for n in missing]
             constraints = ", ".join(f"node.hostname {one}" for one in rules)
             text += f", where tasks fail: add deploy.placement.constraints: [{constraints}]"
@@ -169,6 +172,37 @@ class NodeNeeds:
             if is_within(path, "/dev") and extensions_of(template).container.privileged:
                 return True  # it may load a driver
         return "/volumes/" in path and "/_data" in path
+
+
+def paths_to_find(state: ClusterState, specs: Iterable[ServiceSpec]) -> tuple[str, ...]:
+    """Return the absolute paths that decide where the tasks of some services can start."""
+    volumes = VolumePlaces(state, Timestamp(0))
+    placed = (spec for spec in specs if not spec.is_global)
+    return _one_query(path for spec in placed for path, _ in _paths_of(spec, volumes))
+
+
+def record_paths(
+    tx: Transaction,
+    names: Iterable[str],
+    paths: Sequence[str],
+    reports: Mapping[NodeId, PathsReport],
+) -> None:
+    """Store with each named service the nodes that have all its paths, unless none lacks one."""
+    found = {node: dict(zip(paths, one.states, strict=True)) for node, one in reports.items()}
+    for service in filter(None, map(tx.state.service_by_name, names)):
+        needed = paths_to_find(tx.state, [service.spec])
+        states = {node: {of.get(path) for path in needed} for node, of in found.items()}
+        having = sorted(node for node, own in states.items() if own == {"present"})
+        is_lacking = any("missing" in own for own in states.values())
+        tx.update(replace(service, nodes_with_paths=tuple(having) if is_lacking else ()))
+
+
+def _one_query(paths: Iterable[str]) -> tuple[str, ...]:
+    """Return as many of some paths as nodes accept at once."""
+    asked = [*dict.fromkeys(paths)][:MOST_PATHS]
+    while sum(map(len, asked)) > MOST_CHARACTERS:
+        asked.pop()
+    return tuple(asked)
 
 
 def _has_tasks(spec: ServiceSpec) -> bool:

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from cluster.locality.storage import PathIndex, Storage, mounted_by, storage_map, uses_of
 from cluster.model.service import Service
+from cluster.model.stack import stack_of
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.model.volume_mounts import is_shared, is_single
@@ -30,7 +31,7 @@ class FormerWriters:
 
         Of the replicas of a removed service, one stands for all.
         """
-        for storage in _written_by(task):
+        for storage in (*_written_by(task), *self._directories_of(task)):
             others = [one for one in self._all.find(storage) if one.service_id != task.service_id]
             if others and not self._writes_already(task, storage):
                 yield from ((other, storage) for other in others)
@@ -43,10 +44,20 @@ class FormerWriters:
                 if any(map(storage.overlaps, written)):
                     yield other, storage
 
+    def _directories_of(self, task: Task) -> Iterator[Storage]:
+        """Yield the directories that the volumes of a task have taken over in place."""
+        homes = self._state.cluster.volume_homes if self._state.cluster is not None else {}
+        for name in (one.name for one in _written_by(task) if one.name in homes):
+            node = self._state.node(homes[name].node_id)
+            for volume in node.volumes or () if node is not None else ():
+                if volume.name == name and volume.directory:
+                    yield Storage("path", volume.directory, stack_of(task.service_labels))
+
     def _writes_already(self, task: Task, storage: Storage) -> bool:
         """Whether the task replaces one that writes there, so that nothing is taken over."""
         live = self._state.tasks.find("load", place_key(task.service_id, task.place))
-        return any(storage in _written_by(one) for one in live)
+        written = ((*_written_by(one), *self._directories_of(one)) for one in live)
+        return any(storage in some for some in written)
 
     @cached_property
     def _all(self) -> PathIndex[Task]:

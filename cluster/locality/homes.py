@@ -14,6 +14,7 @@ from collections.abc import Iterator, Mapping, Sequence, Set
 from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition, InvalidArgument, Unavailable
+from cluster.locality.anonymous import hand_down, record_anonymous
 from cluster.locality.places import VolumePlaces
 from cluster.locality.restored import settle_homes
 from cluster.model.ids import NodeId
@@ -52,7 +53,9 @@ def report_volumes(
 
     `removed` are those that a user has removed there.
     """
-    tx.update(replace(node, volumes=tuple(volumes), is_unreported=False))
+    before = tx.state
+    node = replace(node, volumes=tuple(volumes), is_unreported=False)
+    tx.update(node)
     reported = frozenset(volume.name for volume in volumes)
     homes = dict(homes_of(tx.state))
     for name, home in homes_of(tx.state).items():
@@ -72,7 +75,13 @@ def report_volumes(
                 del homes[name]  # the data itself was removed before
     if has_homes(tx.state):  # a removal is reported once, and counts in any case
         _follow_tasks(tx, homes, node, reported)
+    for volume in volumes:
+        if volume.name in homes and homes[volume.name].node_id == node.id:
+            homes[volume.name] = replace(homes[volume.name], content=volume.content)
     _write(tx, homes)
+    if has_homes(tx.state):
+        record_anonymous(tx, node)
+    hand_down(tx, before)
     settle_homes(tx)
 
 
@@ -157,8 +166,10 @@ def forget_home(tx: Transaction, name: str, node_id: NodeId) -> None:
         tx.update(replace(node, volumes=tuple(one for one in node.volumes if one.name != name)))
     homes = dict(homes_of(tx.state))
     if name in homes and homes[name].node_id == node_id:
-        _forget(tx.state, homes, name)
+        before = tx.state
+        _forget(before, homes, name)
         _write(tx, homes)
+        hand_down(tx, before)
 
 
 def inherit_homes(tx: Transaction, former: Node, node: Node, node_name: str) -> None:
@@ -287,7 +298,7 @@ def _forget(state: ClusterState, homes: dict[str, VolumeHome], name: str) -> Non
     """
     if any(state.node(one) is not None for one in homes[name].former_nodes):
         homes[name] = replace(
-            homes[name], may_create=True, generation=0, origin=None, restore_test=None
+            homes[name], may_create=True, generation=0, origin=None, restore_test=None, content=""
         )
     else:
         del homes[name]
@@ -319,6 +330,7 @@ def _same_data(home: VolumeHome, former: VolumeHome) -> VolumeHome:
         origin=former.origin,
         keepers=former.keepers,
         restore_test=former.restore_test,
+        content=former.content,
     )
 
 

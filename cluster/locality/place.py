@@ -15,15 +15,18 @@ ANYWHERE: Final[frozenset[NodeId]] = frozenset()
 class Place(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """Where a task may run: on any node if `nodes` is empty, on none with a `refusal`.
 
-    `reason` explains the restriction. A refusal that `is_brief` ends by itself within moments.
-    `lost` is the volume whose data is out of reach.
+    `reason` explains the restriction. A refusal that `is_brief` ends by itself within moments,
+    or at the time `until`. `lost` is the volume whose data is out of reach, and `last_resort` the
+    advice if it has no backup.
     """
 
     nodes: frozenset[NodeId] = ANYWHERE
     reason: str = ""
     refusal: str = ""
     is_brief: bool = False
+    until: Timestamp | None = None
     lost: str = ""
+    last_resort: str = ""
 
 
 def common_place(places: Iterable[Place], way_out: str) -> Place:

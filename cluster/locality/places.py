@@ -13,7 +13,7 @@ Other tasks only prefer nodes that have their volumes.
 """
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from functools import cached_property, lru_cache
 
 from cluster.errors import InvalidArgument
@@ -30,7 +30,7 @@ from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.model.volume import FEATURE, VolumeHold, VolumeHome
-from cluster.model.volume_mounts import is_shared, mounts_of, volumes_of
+from cluster.model.volume_mounts import mounts_of, volumes_of
 from cluster.store.state import ClusterState, carried_key
 from cluster.store.table import Table
 
@@ -55,13 +55,13 @@ class VolumePlaces:
         bound = (use.storage for use in uses if use.is_binding)
         return tuple(one.name for one in bound if one.kind == "volume" and self._is_own(one.name))
 
-    def has_one_writer(self, service: Service) -> bool:
-        """Whether a service has storage that its old and new tasks must not use at one time."""
+    def has_one_writer(self, service: Service, slot: int = 1) -> bool:
+        """Whether a slot has storage that its old and new tasks must not use at one time."""
         return any(
             use.storage.kind == "volume" or (use.is_written and service.follows_storage)
-            for use in uses_of(service)
+            for use in uses_of(service, slot)
             if use.is_binding and use.storage.kind != "temporary" and not use.is_of_step
-            if not is_shared(use.mount) and not elsewhere_in(self._state).has(use.storage)
+            if not use.is_shared and not elsewhere_in(self._state).has(use.storage)
         )
 
     def note(self, task: Task) -> None:
@@ -69,9 +69,13 @@ class VolumePlaces:
         for name in self.bound_volumes(task):
             self._placed[name] = task.node_id
 
-    def place_of(self, task: Task) -> Place:
-        """Return where a bound task may run, unless `hold_on` says that it must wait."""
-        places = (self._place_of_volume(name, task) for name in self.bound_volumes(task))
+    def place_of(self, task: Task, without: Collection[str] = ()) -> Place:
+        """Return where a bound task may run, unless `hold_on` says that it must wait.
+
+        The volumes `without` do not count.
+        """
+        names = (name for name in self.bound_volumes(task) if name not in without)
+        places = (self._place_of_volume(name, task) for name in names)
         return common_place(places, "move them to one node with `stack volume move`")
 
     def hold_on(self, task: Task) -> str:
@@ -136,12 +140,15 @@ class VolumePlaces:
                     refusal=f"{left.node_name} has volume {name} as it was before a recovery: wait"
                     f" until that is set aside, or choose: `stack volume use {name} NODE`"
                 )
-        if _shares(task, name) and len(having := self._nodes_with(name)) > 1:
+        having = [node for node in self._nodes_with(name) if not _has_only_given(node, name)]
+        if len(having) > 1 and self._shares(task, name):
             names = ", ".join(sorted(node.shown_name for node in having))
             return Place(
                 refusal=f"volume {name} is on several nodes ({names}), each with its own data:"
                 f" choose one with `stack volume use {name} NODE`"
             )
+        if len(having) == 1 < len(self._nodes_with(name)):
+            return self._on_node(name, having[0].id, task)
         last = self._last_run(task, name)
         if last is not None and (place := self._on_last(name, last, task)) is not None:
             return place
@@ -173,7 +180,8 @@ class VolumePlaces:
         node = self._state.node(home.node_id)
         if node is None:
             return Place(refusal=_removed(name, home.node_name), lost=name)
-        if not home.may_create and node.status.state == "ready" and _lacks(node, name):
+        may_be_missing = home.may_create or home.content == "given"
+        if not may_be_missing and node.status.state == "ready" and _lacks(node, name):
             return Place(
                 refusal=f"volume {name} was on {node.shown_name} and is missing there: restore it, "
                 f"or begin with an empty one: `stack volume use {name} NODE`",
@@ -202,9 +210,17 @@ class VolumePlaces:
             refusal = f"{where}, which {condition_of(node, self._now)}"
             if node.status.state == "ready" and node.spec.availability == "drain":
                 refusal += f": `stack volume move {name} NODE` moves it to another node"
-            return Place(refusal=refusal, lost=name if node.status.state == "down" else "")
+            if node.status.state != "down":
+                return Place(refusal=refusal)
+            last_resort = (
+                f"bring {node.shown_name} back, or begin without its data:"
+                f" `stack volume use {name} NODE`"
+            )
+            return Place(refusal=refusal, lost=name, last_resort=last_resort)
         if self._is_still_used(name, node_id, task):
             return Place(refusal=f"{where}, where another task still uses it", is_brief=True)
+        if self._state.cluster is not None and name in self._state.cluster.anonymous_volumes:
+            where += f": `stack volume move {name} NODE` moves it to another node"
         return Place(nodes=frozenset({node_id}), reason=where)
 
     # -- evidence ----------------------------------------------------------------------------
@@ -251,7 +267,12 @@ class VolumePlaces:
                 for volume in volumes_of(one)
             }
         ending = self._ending[node_id]  # each volume, with whether the service was removed
-        return (name, True) in ending or ((name, False) in ending and not _shares(task, name))
+        return (name, True) in ending or ((name, False) in ending and not self._shares(task, name))
+
+    def _shares(self, task: Task, name: str) -> bool:
+        service = self._state.service_of(task)
+        uses = uses_of(service, task.slot, task.spec) if service is not None else ()
+        return any(use.storage.name == name and use.is_shared for use in uses)
 
     def _nodes_with(self, name: str) -> list[Node]:
         return _nodes_by_volume(self._state.nodes).get(name, [])
@@ -297,8 +318,8 @@ def _lacks(node: Node, name: str) -> bool:
     return node.volumes is not None and all(volume.name != name for volume in node.volumes)
 
 
-def _shares(task: Task, name: str) -> bool:
-    return any(volume.name == name and volume.is_shared for volume in volumes_of(task))
+def _has_only_given(node: Node, name: str) -> bool:
+    return any(one.name == name and one.content == "given" for one in node.volumes or ())
 
 
 def _removed(name: str, node: str) -> str:

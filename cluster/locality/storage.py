@@ -6,6 +6,8 @@ the doctor. The answer follows from the services' specs; `task_places` adds wher
 | kind | mount | it keeps on one node |
 |---|---|---|
 | volume | a named local volume | a single task, the task of its slot, or all tasks if `shared` |
+| volume | that of a path of the project | all tasks, unless they have had one on each node |
+| volume | an anonymous volume to which a container has written | the task of its slot |
 | path | a bind mount that a single task of the stack may write | all single tasks that mount it |
 | path | a bind mount in the service's label of held paths | all its tasks, also if they only read |
 | temporary | a tmpfs or scratch volume of several services | their single tasks, on any node |
@@ -21,11 +23,12 @@ import functools
 import posixpath
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from itertools import count, islice
+from itertools import islice
 from typing import Generic, Literal, NamedTuple, TypeVar
 
 import msgspec
 
+from cluster.model.anonymous_volumes import anonymous_mounts, anonymous_mounts_of
 from cluster.model.container import Mount
 from cluster.model.ids import ServiceId
 from cluster.model.node import Node
@@ -36,11 +39,14 @@ from cluster.model.task_state import TaskState
 from cluster.model.volume_mounts import (
     all_mounts,
     has_own_data,
+    is_of_path,
     is_shared,
     is_single,
     is_temporary,
     lasting_name,
     mounts_of,
+    slot_order,
+    slots_of,
 )
 from cluster.store.state import ClusterState
 from cluster.store.table import Table
@@ -84,6 +90,8 @@ class Use(NamedTuple):
     is_of_slot: bool
     is_of_step: bool = False  # only a `pre_start` step has the mount
     is_held: bool = False  # a path that the service's label says to be on one node
+    is_shared: bool = False  # several tasks may write to it at once
+    is_anonymous: bool = False  # no spec has the mount
 
     @property
     def is_written(self) -> bool:
@@ -107,6 +115,8 @@ def uses_of(service: Service, slot: int = 1, spec: TaskSpec | None = None) -> It
     """Yield the storage that a slot of a service mounts, with its present spec or with a task's."""
     spec, labels = spec or service.spec.task_template, service.spec.labels
     own = mounts_of(spec)
+    has_one_task = is_single(service.spec)
+    shares_paths = service.shares_paths and not has_one_task
     for number, mount in enumerate(all_mounts(spec) if service.follows_storage else own):
         kind = _kind_of(mount)
         found = kind and lasting_name(
@@ -120,14 +130,25 @@ def uses_of(service: Service, slot: int = 1, spec: TaskSpec | None = None) -> It
             continue
         if kind != "path" or normal_path(mount.source) not in _same_paths(service):
             is_held = kind == "path" and storage.name in held_paths_in(labels)
-            binds = is_single(service.spec) or found.is_of_slot or is_shared(mount) or is_held
-            is_binding = binds and not service.spec.is_global
-            yield Use(storage, mount, is_binding, found.is_of_slot, number >= len(own), is_held)
+            is_common = is_shared(mount) or (shares_paths and is_of_path(mount))
+            binds = has_one_task or found.is_of_slot or is_common or is_held
+            yield Use(
+                storage,
+                mount,
+                is_binding=binds and not service.spec.is_global,
+                is_of_slot=found.is_of_slot,
+                is_of_step=number >= len(own),
+                is_held=is_held,
+                is_shared=is_common,
+            )
+    for mount in anonymous_mounts(service, slot, spec):
+        storage = Storage("volume", mount.source)
+        yield Use(storage, mount, is_binding=True, is_of_slot=True, is_anonymous=True)
 
 
 def mounted_by(task: Task) -> Iterator[tuple[Storage, Mount]]:
     """Yield all lasting storage of a task, also what does not bind it; it needs no service."""
-    for mount in all_mounts(task.spec):
+    for mount in (*all_mounts(task.spec), *anonymous_mounts_of(task)):
         found = lasting_name(
             mount.source,
             slot=task.slot,
@@ -141,16 +162,15 @@ def mounted_by(task: Task) -> Iterator[tuple[Storage, Mount]]:
                 yield storage, mount
 
 
-def slots_of(service: Service) -> range:
-    """Return the slots that may differ in their storage, from the spec alone; at least one."""
-    has_templates = any("{{" in mount.source for mount in all_mounts(service.spec.task_template))
-    number = service.spec.replicas if has_templates and not service.spec.is_global else 1
-    return range(1, max(1, number) + 1)
+def may_have_storage(service: Service) -> bool:
+    """Whether a service has any mounts, or anonymous volumes with data."""
+    return bool(service.anonymous_targets or all_mounts(service.spec.task_template))
 
 
 def has_storage_of_slots(service: Service) -> bool:
-    """Whether each slot of a service has storage of its own."""
-    return any(use.is_of_slot and use.is_binding for use in uses_of(service))
+    """Whether the spec of a service names storage of its own for each slot."""
+    named = (use for use in uses_of(service) if not use.is_anonymous)
+    return any(use.is_of_slot and use.is_binding for use in named)
 
 
 class PathIndex(Generic[T]):
@@ -240,7 +260,7 @@ class StorageMap:
 
     @functools.cached_property
     def _services(self) -> Mapping[ServiceId, Service]:
-        return {one.id: one for one in self._all if all_mounts(one.spec.task_template)}
+        return {one.id: one for one in self._all if may_have_storage(one)}
 
     @functools.cached_property
     def _uses(self) -> Mapping[tuple[ServiceId, int], list[Use]]:
@@ -302,13 +322,14 @@ def _elsewhere(nodes: Table[Node]) -> Elsewhere:
 
 @functools.lru_cache(maxsize=2)
 def _odd_slots(services: Table[Service], tasks: Table[Task]) -> _Slots:
-    """Return the slots of services whose tasks have others than 1 to the number of replicas."""
+    """Return the slots of services whose tasks have others than `slots_of` expects."""
     found = []
     for service in _with_slots(services):
         usual = slots_of(service)
         own = tasks.find("service", service.id)
         taken = {task.slot for task in own if task.desired_state < TaskState.REMOVE}
-        free = islice((n for n in count(1) if n not in taken), max(0, len(usual) - len(taken)))
+        untaken = (slot for slot in slot_order(service) if slot not in taken)
+        free = islice(untaken, max(0, len(usual) - len(taken)))
         if (slots := sorted((*taken, *free))[: len(usual)]) != list(usual):
             found.append((service.id, tuple(slots)))
     return tuple(found)
@@ -316,12 +337,12 @@ def _odd_slots(services: Table[Service], tasks: Table[Task]) -> _Slots:
 
 @functools.lru_cache(maxsize=2)
 def _with_slots(services: Table[Service]) -> Collection[Service]:
-    return [
-        one
-        for one in services
-        if any("{{" in mount.source for mount in mounts_of(one.spec.task_template))
-        if has_storage_of_slots(one)
-    ]
+    return [one for one in services if one.anonymous_targets or _names_slots(one)]
+
+
+def _names_slots(service: Service) -> bool:
+    has_templates = any("{{" in mount.source for mount in mounts_of(service.spec.task_template))
+    return has_templates and has_storage_of_slots(service)
 
 
 def _storage(kind: Kind, name: str, labels: Mapping[str, str]) -> Storage | None:

@@ -3,7 +3,8 @@
 A task's own data decides first: `places` finds that of volumes, and `paths` that of bind mounts.
 Where that leaves a choice, the task goes where its whole group can run: to the node that has other
 storage of the group, within the constraints of all its services. A group that no node suits as a
-whole restricts nothing, so services that ran apart before go on.
+whole restricts nothing, so services that ran apart before go on. The volumes that `renewal` makes
+anew do not count.
 """
 
 from collections import defaultdict
@@ -22,14 +23,17 @@ from cluster.locality.paths import (
 )
 from cluster.locality.place import Place, common_place, condition_of
 from cluster.locality.places import VolumePlaces, suits
+from cluster.locality.renewal import Renewal, renewal_of
 from cluster.locality.restored import has_begun_in_doubt
 from cluster.locality.storage import Storage, StorageGroup, StorageMap, storage_map
+from cluster.model.anonymous_volumes import anonymous_mounts_of
 from cluster.model.ids import NodeId, ServiceId
 from cluster.model.node import Node
 from cluster.model.task import Task
 from cluster.model.units import Timestamp
 from cluster.model.volume_mounts import all_mounts
 from cluster.store.state import ClusterState
+from stack.engine_api.host_paths import held_paths_in, overlap
 
 _NAMED = 5
 
@@ -48,6 +52,7 @@ class TaskPlaces:
         self._data: dict[frozenset[Storage], list[Node]] = {}  # by group
         self._users: dict[frozenset[Storage], dict[_Key, dict[NodeId, set[ServiceId]]]] = {}
         self._suited: dict[frozenset[Storage], list[Node]] = {}  # by group
+        self._renewals: dict[frozenset[Storage], Renewal] = {}  # by group
 
     @cached_property
     def storages(self) -> StorageMap:
@@ -57,7 +62,7 @@ class TaskPlaces:
     def needs_of(self, task: Task) -> list[Storage]:
         """Return the storage that must be on the node of a task, sorted."""
         state, service = self._state, self._state.service_of(task)
-        if service is None or not all_mounts(task.spec):
+        if service is None or not (service.anonymous_targets or all_mounts(task.spec)):
             return []
         needs = self.storages.needs_of_task(task, service)
         return sorted(one for one in needs if one.kind != "path" or binds(state, one, service))
@@ -66,6 +71,11 @@ class TaskPlaces:
         """Return the group of a task, if that has other services."""
         groups = (self.storages.group_of(one) for one in self.needs_of(task))
         return next((group for group in groups if len(group.services) > 1), None)
+
+    def renewal_for(self, task: Task) -> Renewal:
+        """Return the volumes that begin anew if a task is placed."""
+        found = (self._renewal(self.storages.group_of(one)) for one in self.needs_of(task))
+        return next((one for one in found if one.volumes), Renewal())
 
     def note(self, task: Task) -> None:
         """Bind the storage of a task that was just placed to its node."""
@@ -78,10 +88,12 @@ class TaskPlaces:
     def place_of(self, task: Task) -> Place:
         """Return where a task may run, unless `VolumePlaces.hold_on` says that it must wait."""
         paths = [one for one in self.needs_of(task) if one.kind == "path"]
+        renewal = self.renewal_for(task)
         own = common_place(
             (
-                self.volumes.place_of(task),
+                self.volumes.place_of(task, without=renewal.volumes),
                 *(place_of_path(self._state, one, task, self._now) for one in paths),
+                renewal.place,
             ),
             "move them to one node with `stack volume move`, or copy the path and name its node"
             " with `stack volume use PATH NODE`",
@@ -100,9 +112,10 @@ class TaskPlaces:
         with which it has nothing but temporary storage.
         """
         service = self._state.service_of(task)
-        if service is None or not service.follows_storage:
+        if service is None:
             return False
-        for storage in self.needs_of(task):
+        anonymous = (Storage("volume", mount.source) for mount in anonymous_mounts_of(task))
+        for storage in self.needs_of(task) if service.follows_storage else anonymous:
             if storage.kind == "volume":
                 home = self.volumes.recorded_home(storage.name)
                 if home is not None and home.node_id != task.node_id and home.hold is None:
@@ -154,18 +167,37 @@ class TaskPlaces:
         """Return the nodes that suit a group, and have all its volumes and paths that exist."""
         if (nodes := self._data.get(group.storage)) is None:
             nodes = self._nodes_for(group)
-            for having in filter(None, map(self._nodes_of, group.storage)):
+            renewed = self._renewal(group).volumes
+            kept = (self._nodes_of(one) for one in group.storage if one.name not in renewed)
+            for having in filter(None, kept):
                 nodes = [node for node in nodes if node.id in having]
             self._data[group.storage] = nodes
         return nodes
+
+    def _renewal(self, group: StorageGroup) -> Renewal:
+        if group.storage not in self._renewals:
+            nodes = {one: self._nodes_of(one) for one in group.storage}
+            self._renewals[group.storage] = renewal_of(self._state, group, nodes, self._now)
+        return self._renewals[group.storage]
 
     def _nodes_of(self, storage: Storage) -> frozenset[NodeId]:
         """Return the nodes that have the data of some storage; none if it may be made anywhere."""
         if storage.kind == "volume":
             return self.volumes.nodes_with_data(storage.name)
-        homes = homes_of_path(self._state, storage) if storage.kind == "path" else ()
-        nodes = {home.node_id for home in homes}
+        if storage.kind != "path":
+            return frozenset()
+        nodes = {home.node_id for home in homes_of_path(self._state, storage)}
+        nodes = nodes or self._first_nodes_of(storage)
         return frozenset(one for one in nodes if not is_on_network(self._state, one, storage))
+
+    def _first_nodes_of(self, path: Storage) -> set[NodeId]:
+        """Return the nodes that the services' labels name for a path that no task has used yet."""
+        return {
+            NodeId(node_id)
+            for service in self.storages.group_of(path).services
+            for source, node_id in held_paths_in(service.spec.labels).items()
+            if overlap(source, path.name)
+        }
 
     def _temporary_users(self, group: StorageGroup) -> dict[_Key, dict[NodeId, set[ServiceId]]]:
         """Return the services that run with the temporary storage of a group, by their nodes."""

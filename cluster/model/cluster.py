@@ -15,7 +15,7 @@ from cluster.model.network_view import DEFAULT_DATA_PORT
 from cluster.model.offsite import Offsite
 from cluster.model.spec_struct import Labels, ObjectStruct, SpecStruct, always
 from cluster.model.units import SECOND_NS, DurationNs, Timestamp, Uint64
-from cluster.model.volume import PathHome, VolumeHome
+from cluster.model.volume import AnonymousVolume, PathHome, VolumeHome
 from cluster.model.volume_recovery import LeftVolume
 from stack.engine_api.path_records import PathRecord
 
@@ -181,7 +181,8 @@ class Cluster(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="cluster", 
     volume_homes: Mapping[str, VolumeHome] = {}  # by name; written by `cluster.locality`
     path_homes: tuple[PathHome, ...] = ()  # oldest first; written by `cluster.locality`
     project_paths: Mapping[str, tuple[PathRecord, ...]] = {}  # by stack, also of removed ones
-    left_volumes: tuple[LeftVolume, ...] = ()  # written by recoveries
+    anonymous_volumes: Mapping[str, AnonymousVolume] = {}  # by name; written by `cluster.locality`
+    left_volumes: tuple[LeftVolume, ...] = ()  # written by recoveries and by `cluster.locality`
     receivers: Mapping[str, AlertReceiver] = {}  # by name
     stored_format: int = 1  # written by `store.formats`, and never lowered
     format_reason: str = ""  # the feature that first needed it

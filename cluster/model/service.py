@@ -11,7 +11,7 @@ import msgspec
 
 from cluster.model.container import ContainerSpec, Driver
 from cluster.model.endpoint import EndpointSpec, PortConfig, ServiceEndpoint
-from cluster.model.ids import ServiceId
+from cluster.model.ids import NodeId, ServiceId
 from cluster.model.image_origin import registry_host
 from cluster.model.meta import Meta
 from cluster.model.placement import Placement
@@ -29,7 +29,7 @@ from stack.engine_api.extensions import (
     PreStartStep,
     PullPolicy,
 )
-from stack.engine_api.well_known import STOPPED_CONSTRAINT
+from stack.engine_api.well_known import STOPPED_CONSTRAINT, STOPPED_LABEL
 
 
 class TaskExtensions(ExtensionStruct, frozen=True, kw_only=True, gc=False):
@@ -63,6 +63,7 @@ FailureAction = Literal["pause", "continue", "rollback"]
 DEFAULT_RESTART_DELAY_NS = 5 * SECOND_NS
 DEFAULT_MONITOR_NS = 5 * SECOND_NS
 DEFAULT_STOP_GRACE_PERIOD_NS = 10 * SECOND_NS
+_STOPPED_DIGITS: Final = 3  # nothing checks the label, and work is done for each slot
 
 
 class RestartPolicy(SpecStruct, frozen=True, kw_only=True, gc=False):
@@ -200,6 +201,14 @@ class ServiceSpec(SpecStruct, frozen=True, kw_only=True, gc=False):
         return mode.replicated.replicas
 
     @property
+    def replicas_when_started(self) -> int:
+        """The number of replicas, or the one from before ``stack stop``."""
+        former = self.labels.get(STOPPED_LABEL, "")
+        if self.replicas or not former.isdecimal() or len(former) > _STOPPED_DIGITS:
+            return self.replicas
+        return int(former)
+
+    @property
     def is_stopped(self) -> bool:
         """Whether it has no replicas, or ``stack stop`` keeps it away from all nodes."""
         placement = self.task_template.placement or Placement()
@@ -281,7 +290,8 @@ class Service(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="service", 
     rollback; `job_iteration` and `job_began_at` the commands; the credentials as the specs they
     belong to; `endpoint` the commands for ports, the allocator for addresses; `timetable` the
     commands and the reconciler of schedules, which also counts the iterations of such a service;
-    `follows_storage` the transaction that stores a spec with mounts.
+    `follows_storage` and `shares_paths` the transaction that stores a spec; `anonymous_targets`
+    that one and `cluster.locality.anonymous`; `nodes_with_paths` a deployment.
     """
 
     id: ServiceId
@@ -297,6 +307,9 @@ class Service(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="service", 
     endpoint: ServiceEndpoint = ServiceEndpoint()
     timetable: Timetable | None = None  # while the cluster follows its schedule
     follows_storage: bool = False  # False for a spec of a release that knew only named volumes
+    shares_paths: bool = False  # its replicas use one volume for each path of the project
+    anonymous_targets: Mapping[int, tuple[str, ...]] = {}  # of the volumes with data, by slot
+    nodes_with_paths: tuple[NodeId, ...] = ()  # that had its absolute paths, if not all nodes did
 
     def login_for(self, spec: ServiceSpec, former: RegistryAuth | None) -> RegistryAuth | None:
         """Return the login for a rollback to `spec`; its `former` one may have expired."""

@@ -64,6 +64,8 @@ class OneOff(ObjectStruct, frozen=True, kw_only=True, gc=False):
     made: tuple[str, ...] = ()  # IDs of networks, secrets and configs that are removed with it
     is_detached: bool = False
     ends_with_stack: bool = False  # its stack had services when it was created
+    is_sole_writer: bool = False  # it has the command of a service whose data takes one writer
+    shares_paths: bool = False  # as that service
 
 
 class Task(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="task", tag_field="kind"):
@@ -73,7 +75,8 @@ class Task(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="task", tag_fi
     orchestrator for global services); `assigned_generic_resources` the scheduler; `is_moving` the
     rebalancer; `is_restarted` and `stay` the API; `status` and `running_since` as in
     `task_state.TRANSITIONS`; `networks` the allocator, once, and `default_log_driver` with it; the
-    rest is fixed when the task is made. The scheduler also shuts down former writers of storage.
+    rest is fixed when the task is made. The scheduler also shuts down former writers of storage,
+    and `anonymous_targets` follow those of the service.
     """
 
     id: TaskId
@@ -101,6 +104,7 @@ class Task(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="task", tag_fi
     steps: tuple[int, ...] = ()  # the numbers, from 0, of the `pre_start` steps that it runs
     stay: Stay | None = None  # it counts while the task is wanted
     one_off: OneOff | None = None
+    anonymous_targets: tuple[str, ...] = ()  # of the anonymous volumes with data of its slot
 
     @property
     def is_of_job(self) -> bool:

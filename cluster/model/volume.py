@@ -143,7 +143,8 @@ class VolumeHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     With `may_create` the volume may begin empty there, as a user has chosen the node.
     `former_nodes` are the nodes where the data was before. The members after that are written by
-    `cluster.features.backups.leader.runs`, and `origin` by a recovery.
+    `cluster.features.backups.leader.runs`, and `origin` by a recovery. `content` is the node's last
+    report, and outlives the node.
     """
 
     node_id: NodeId
@@ -161,6 +162,16 @@ class VolumeHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
     # Why the failover has not happened, until the node is back.
     failover_error: str = msgspec.field(default="", name="recovery_error")
     restore_test: RestoreTest | None = msgspec.field(default=None, name="proof")  # the last one
+    content: Content = ""
+
+
+class AnonymousVolume(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """A volume that keeps what the tasks of a slot have written at `target`; it has a home."""
+
+    stack: str
+    service: str  # its name
+    slot: int
+    target: str
 
 
 class PathHome(ObjectStruct, frozen=True, kw_only=True, gc=False):

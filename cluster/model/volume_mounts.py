@@ -2,18 +2,22 @@
 
 import contextlib
 import re
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from itertools import chain, count, islice
 from typing import Final, NamedTuple
 
 from cluster.errors import InvalidArgument
-from cluster.model.container import ContainerSpec, Mount
+from cluster.model.anonymous_volumes import anonymous_mounts, anonymous_mounts_of
+from cluster.model.container import Mount
 from cluster.model.hooks import runs_of, step_spec
 from cluster.model.node import Node, NodeDescription
+from cluster.model.placement import Placement
 from cluster.model.service import Service, ServiceSpec, TaskSpec
 from cluster.model.spec_struct import Labels
 from cluster.model.task import Task
 from cluster.model.task_templates import NAMES, fill, task_data
 from cluster.model.volume import LOCAL_DRIVERS, is_own
+from stack.engine_api.host_paths import PATH_LABEL
 from stack.engine_api.well_known import SCRATCH, SHARED, VOLUME_LABEL
 
 _SIMPLE: Final = re.compile(r"\{\{ *(\.Task\.Slot|\.Service\.Name|\.Service\.ID) *\}\}")
@@ -28,14 +32,14 @@ class MountedVolume(NamedTuple):
 
 
 def mounted_volumes(
-    spec: TaskSpec, *, slot: int, service_id: str, service_name: str, labels: Labels
+    mounts: Iterable[Mount], *, slot: int, service_id: str, service_name: str, labels: Labels
 ) -> Iterator[MountedVolume]:
-    """Yield the named local volumes of a task; not those that may begin empty.
+    """Yield the named local volumes among the mounts of a task; not those that may begin empty.
 
     Names that depend on the node or on the single task are left out: each has its own volume.
     `labels` are those of the service.
     """
-    for mount in filter(has_own_data, mounts_of(spec)):
+    for mount in filter(has_own_data, mounts):
         found = lasting_name(
             mount.source, slot=slot, service_id=service_id, service_name=service_name, labels=labels
         )
@@ -79,7 +83,7 @@ def has_volumes(task: Task) -> bool:
 def volumes_of(task: Task, only: Mount | None = None) -> Iterator[MountedVolume]:
     """Yield the volumes of a task, or that of `only` one mount; see `mounted_volumes`."""
     return mounted_volumes(
-        task.spec if only is None else TaskSpec(container_spec=ContainerSpec(mounts=(only,))),
+        (*mounts_of(task.spec), *anonymous_mounts_of(task)) if only is None else (only,),
         slot=task.slot,
         service_id=task.service_id,
         service_name=task.service_name,
@@ -92,21 +96,38 @@ def volumes_of_service(service: Service) -> frozenset[str]:
 
     A service that is scaled to 0 still needs those of its first one.
     """
+    slots = slots_of(service)
+    return frozenset(volume.name for slot in slots for volume in volumes_of_slot(service, slot))
+
+
+def slots_of(service: Service) -> Sequence[int]:
+    """Return the slots that may differ in their storage, without a look at tasks; at least one.
+
+    Those of a service that is stopped count too.
+    """
     spec = service.spec
-    has_templates = any("{{" in one.source for one in mounts_of(spec.task_template))
-    slots = max(1, spec.replicas) if has_templates and not spec.is_global else 1
-    return frozenset(
-        volume.name for slot in range(1, slots + 1) for volume in volumes_of_slot(service, slot)
-    )
+    if spec.is_global or not (service.anonymous_targets or _has_templates(spec)):
+        return (1,)
+    number = max(1, spec.replicas_when_started)
+    if not service.anonymous_targets:
+        return range(1, number + 1)
+    return sorted(islice(slot_order(service), number))
+
+
+def slot_order(service: Service) -> Iterator[int]:
+    """Yield all slots in the order in which they get tasks.
+
+    Those with data in anonymous volumes come first, unless the spec names storage by the slot.
+    """
+    first = () if _has_templates(service.spec) else service.anonymous_targets
+    return chain(sorted(first), (slot for slot in count(1) if slot not in first))
 
 
 def volumes_of_slot(service: Service, slot: int) -> Iterator[MountedVolume]:
     """Yield the local volumes of a service's slot, which need not have a task."""
     spec = service.spec
-    if not mounts_of(spec.task_template):
-        return iter(())
     return mounted_volumes(
-        spec.task_template,
+        (*mounts_of(spec.task_template), *anonymous_mounts(service, slot)),
         slot=slot,
         service_id=service.id,
         service_name=spec.name,
@@ -185,9 +206,41 @@ def is_shared(mount: Mount) -> bool:
     return _role(mount) == SHARED
 
 
+def is_of_path(mount: Mount) -> bool:
+    """Whether a mount is of a volume that stands for a path of the project."""
+    return has_own_data(mount) and PATH_LABEL in _labels(mount)
+
+
+def may_share_paths(spec: ServiceSpec, former: Service | None) -> bool:
+    """Whether the replicas of a new spec use one volume for each path of the project.
+
+    They do not if they cannot run on one node, or if they have had a volume on each node so far.
+    """
+    if not any(map(is_of_path, all_mounts(spec.task_template))) or not _fits_one_node(spec):
+        return False
+    if former is None or former.shares_paths or former.spec.replicas_when_started <= 1:
+        return True
+    return not any(map(is_of_path, all_mounts(former.spec.task_template)))
+
+
+def _fits_one_node(spec: ServiceSpec) -> bool:
+    tasks = spec.max_concurrent if spec.is_job else spec.replicas_when_started
+    most = (spec.task_template.placement or Placement()).max_replicas
+    if any(port.publish_mode == "host" and port.published_port for port in spec.ports):
+        most = 1
+    return not spec.is_global and not 0 < most < tasks
+
+
+def _has_templates(spec: ServiceSpec) -> bool:
+    return any("{{" in mount.source for mount in all_mounts(spec.task_template))
+
+
 def _role(mount: Mount) -> str:
-    labels = mount.volume_options.labels if mount.volume_options is not None else None
-    return (labels or {}).get(VOLUME_LABEL, "")
+    return _labels(mount).get(VOLUME_LABEL, "")
+
+
+def _labels(mount: Mount) -> Labels:
+    return (mount.volume_options.labels if mount.volume_options is not None else None) or {}
 
 
 def _filled(source: str, values: Mapping[str, str], labels: Labels) -> str:

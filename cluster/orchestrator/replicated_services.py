@@ -5,7 +5,7 @@
 
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence, Set
-from itertools import count, islice, zip_longest
+from itertools import islice, zip_longest
 
 from msgspec.structs import replace
 
@@ -18,6 +18,7 @@ from cluster.model.placement import Placement
 from cluster.model.service import Service
 from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
+from cluster.model.volume_mounts import slot_order
 from cluster.orchestrator.affected_services import SlotKeys
 from cluster.orchestrator.dependencies import plan_running_spec, unmet_dependencies
 from cluster.orchestrator.first_task import plan_first_task
@@ -83,7 +84,7 @@ class ReplicatedServices(SlotKeys):
             slot.set_all_desired(TaskState.REMOVE, now)
         slots = [slot for slot in every.values() if slot.tasks]
         number_missing = service.spec.replicas - len(slots) - len(settled)
-        slots += _missing(every, settled, min(number_missing, MAX_NEW_SLOTS))
+        slots += _missing(service, every, settled, min(number_missing, MAX_NEW_SLOTS))
         slots.sort(key=lambda slot: slot.key)
         update = RollingUpdate(service, reconciler, now)
         plan = update.reconcile(stored, slots, kept=removed)
@@ -101,17 +102,24 @@ def _surplus(
     First those without a running task, then from the branches of the spread preferences with the
     most tasks, then from the nodes with the most, then the highest numbers. The remaining tasks are
     spread as if they had just been placed. Storage comes before that: where each slot has its own,
-    the highest go, and a single task stays on the node that has the service's data.
+    the highest go, and a single task stays on the node that has the service's data. The slots with
+    data in anonymous volumes stay before others, as they also come back first.
     """
     if len(slots) <= service.spec.replicas:
         return []
     if has_storage_of_slots(service):
         return list(slots[service.spec.replicas :])
+    if service.anonymous_targets:
+        slots = sorted(
+            slots, key=lambda slot: (slot.key not in service.anonymous_targets, slot.key)
+        )
     if service.spec.replicas == 1:
         places = TaskPlaces(state, Timestamp(0))
         at_home = [s for s in slots if s.running and not places.is_misplaced(s.running)]
         if 0 < len(at_home) < sum(1 for slot in slots if slot.running):
             return [slot for slot in slots if slot is not at_home[0]]
+    if service.anonymous_targets:
+        return list(slots[service.spec.replicas :])
     labels = (service.spec.task_template.placement or Placement()).spread_over
     placed: list[tuple[Slot, tuple[str, ...]]] = []
     unplaced: list[Slot] = []
@@ -139,10 +147,13 @@ def _in_turn(placed: Sequence[tuple[Slot, tuple[str, ...]]]) -> list[Slot]:
     ]
 
 
-def _missing(every: Mapping[SlotKey, Slot], settled: Set[int], number_missing: int) -> list[Slot]:
-    """Return empty slots, the lowest free numbers first.
+def _missing(
+    service: Service, every: Mapping[SlotKey, Slot], settled: Set[int], number_missing: int
+) -> list[Slot]:
+    """Return empty slots, the free ones that come first in `slot_order`.
 
     The number of a removed slot is free at once: the new task waits until the old one has stopped.
     """
-    free = (n for n in count(1) if n not in settled and (n not in every or not every[n].tasks))
+    unsettled = (n for n in slot_order(service) if n not in settled)
+    free = (n for n in unsettled if n not in every or not every[n].tasks)
     return [every.get(n) or Slot(n, ()) for n in islice(free, max(0, number_missing))]

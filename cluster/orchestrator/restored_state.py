@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from cluster.locality.homes import homes_of, release_all
 from cluster.locality.places import VolumePlaces
+from cluster.locality.renewal import policies_for
 from cluster.locality.storage import storage_map
 from cluster.model.ids import NodeId
 from cluster.model.node import Node, NodeStatus
@@ -34,6 +35,8 @@ def begin_restored(tx: Transaction) -> None:
     backup = tx.state
     release_all(tx)
     homes = {**_unrecorded_homes(backup, tx.now), **homes_of(tx.state)}
+    for name in [one for one in homes if any(policies_for(backup, one))]:
+        homes[name] = replace(homes[name], content="")  # a later backup may have data
     for task in backup.tasks:
         if task.is_active and task.status.state >= TaskState.ASSIGNED:
             tx.update(replace(task, desired_state=TaskState.SHUTDOWN))

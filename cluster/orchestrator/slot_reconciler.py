@@ -66,9 +66,7 @@ class SlotReconciler:
         self.wake_times: list[Timestamp] = []
         self.is_outdated = OutdatedCheck(state, service)
         self._places = TaskPlaces(state, now)
-        is_asked = policy_in_force(service).order == "start-first"
-        self._is_overridden = is_asked and self._places.volumes.has_one_writer(service)
-        self._is_start_first = is_asked and not self._is_overridden
+        self._asks_start_first = policy_in_force(service).order == "start-first"
         self._goal = TaskState.COMPLETE if service.spec.is_job else TaskState.RUNNING
 
     def settled_slots(self, tasks: Iterable[Task]) -> set[int]:
@@ -261,9 +259,8 @@ class SlotReconciler:
 
     def _create(self, slot: Slot, decision: restart_policy.RestartDecision) -> None:
         waits = decision.start_after > self.now
-        may_run = (
-            not waits and not self.only_prepares and (self._is_start_first or self.have_ended(slot))
-        )
+        is_due = not waits and not self.only_prepares
+        may_run = is_due and (self._is_start_first(slot.key) or self.have_ended(slot))
         slot.add(
             new_task(
                 self.service,
@@ -292,21 +289,28 @@ class SlotReconciler:
             return
         if replacement.start_after > self.now:
             self.wake_times.append(replacement.start_after)
-        elif self._is_start_first or self.have_ended(slot, replacement):
+        elif self._is_start_first(slot.key) or self.have_ended(slot, replacement):
             slot.set_desired(replacement, self._goal, self.now)
 
     def _may_stop(self, old: Task, replacement: Task) -> bool:
         state = replacement.status.state
         if state is TaskState.RUNNING or old.status.state is not TaskState.RUNNING:
             return True
+        is_start_first = self._is_start_first(replacement.place)
         if self.is_on_drained_node(old) and state is TaskState.PENDING and replacement.status.error:
             # all tasks that storage keeps on the node stop, whatever their order
-            return not self._is_start_first or bool(self._places.needs_of(old))
-        if self._is_start_first:
+            return not is_start_first or bool(self._places.needs_of(old))
+        if is_start_first:
             return False
-        if self._is_overridden and replacement.desired_state is self._goal:
+        if self._asks_start_first and replacement.desired_state is self._goal:
             return True  # scaled to one meanwhile; the node lets the replacement wait for this stop
         return state >= TaskState.READY and replacement.start_after <= self.now
+
+    def _is_start_first(self, key: SlotKey) -> bool:
+        """Whether the service asks for that order, and the storage of a slot allows it."""
+        slot = key if isinstance(key, int) else 0
+        volumes = self._places.volumes
+        return self._asks_start_first and not volumes.has_one_writer(self.service, slot)
 
 
 def stop_deadline(task: Task, stopped_at: Timestamp) -> Timestamp:
@@ -351,4 +355,5 @@ def new_task(
         mode=service.spec.mode_name,
         job_iteration=service.job_iteration,
         steps=steps,
+        anonymous_targets=service.anonymous_targets.get(key, ()) if isinstance(key, int) else (),
     )

@@ -78,7 +78,7 @@ class Rebalancer:
             s
             for s in state.services
             if s.spec.mode_name == "replicated" and s.timetable is None
-            if not storage_map(state).needs_of(s)
+            if not s.nodes_with_paths and not _is_held(state, s)
         ]
         settled = [s for s in services if is_settled(state, s)]
         if (moving := task_to_move(state, settled, self._cache)) is not None:
@@ -90,6 +90,12 @@ class Rebalancer:
             message = f"waiting until all tasks of {waiting.service_name} run"
             return _progress_plan(cluster, replace(progress, message=message), [])
         return _progress_plan(cluster, replace(progress, state="done", message=""), [])
+
+
+def _is_held(state: ClusterState, service: Service) -> bool:
+    """Whether storage keeps all tasks of a service; anonymous volumes keep only their slots."""
+    anonymous = state.cluster.anonymous_volumes if state.cluster is not None else {}
+    return any(one.name not in anonymous for one in storage_map(state).needs_of(service))
 
 
 def _is_requested(cluster: Cluster) -> bool:

@@ -16,6 +16,7 @@ A pass decides in this order, and each decision counts for the following ones:
    group have the same requirements. Those with storage go where their data is, as
    `cluster.locality.task_places` finds it, and the same plan records that node for new storage.
    One that takes over storage waits until the former writer has ended, which the plan shuts down.
+   If a task leaves volumes that are made anew, the same plan records that (`renewal`).
 
 For a group `requirements` holds what its tasks need, `filters` exclude nodes, `preferences` spread
 the tasks over labels, and `ranking` picks the node with the fewest tasks of the service. `node_set`
@@ -41,10 +42,14 @@ from itertools import chain
 from msgspec.structs import replace
 
 from cluster.errors import InvalidArgument
+from cluster.locality.anonymous import has_anonymous, node_of_unwritten
 from cluster.locality.claims import with_claims
 from cluster.locality.former_writers import FormerWriters
+from cluster.locality.left_directories import why_outdated
 from cluster.locality.place import Place
-from cluster.locality.storage import Storage, StorageGroup, has_storage_of_slots
+from cluster.locality.renewal import runs_left_with, with_renewed
+from cluster.locality.runs import tasks_at_work, why_not_beside
+from cluster.locality.storage import Storage, StorageGroup, has_storage_of_slots, may_have_storage
 from cluster.locality.task_places import TaskPlaces
 from cluster.model.cluster import Cluster
 from cluster.model.ids import NewId, NodeId, ServiceId, TaskId
@@ -67,7 +72,7 @@ from cluster.scheduler.node_set import LoadCache, NodeSet
 from cluster.scheduler.preferences import GroupPicker, Tree
 from cluster.scheduler.ranking import Accepts, Group, RecentFailures
 from cluster.scheduler.requirements import NodeRequirements, Requirements, requirements_of
-from cluster.store.change import NOTHING, Change, Deleted, Plan
+from cluster.store.change import NOTHING, Change, Deleted, Plan, Updated
 from cluster.store.state import ClusterState
 
 PENDING_TASKS = "pending"
@@ -88,6 +93,7 @@ class Scheduler:
     writes = frozenset(
         {"Task.assigned_generic_resources", "Task.node_id", "Task.status"}
         | {"Task.desired_state", "Cluster.volume_homes", "Cluster.path_homes"}
+        | {"Cluster.left_volumes"}
     )
 
     def __init__(self, offers: Sequence[FindOffer] = ()) -> None:
@@ -105,7 +111,7 @@ class Scheduler:
             case Node() | Cluster():  # the latter has the homes of volumes
                 may_help = True
             case Service() as service:  # its constraints count for its storage group
-                may_help = bool(all_mounts(service.spec.task_template))
+                may_help = may_have_storage(service)
             case _:
                 may_help = False
         waits = may_help and state.tasks.count("state", TaskState.PENDING.name) > 0
@@ -183,11 +189,12 @@ class _Pass:
     def __post_init__(self) -> None:
         state, now = self._state, self._now
         self._places = TaskPlaces(state, now)
+        self._renewed: Cluster | None = None  # once volumes were made anew
         self._updated: list[Task] = []
         self._stopped: dict[str, Task] = {}  # former writers, by ID
         self._former_writers = FormerWriters(state)
         self._roomy: dict[frozenset[Storage], frozenset[NodeId]] = {}  # by storage group
-        self._ages: list[Timestamp] = []  # when a reason names another age of a backup
+        self._wakes: list[Timestamp] = []  # when a wait ends, or a backup has another age
         self._nodes = NodeSet(state, self._pending, self._cache)
         self._refused: list[tuple[list[Task], Pipeline, Iterable[NodeLoad]]] = []
         self._trees: dict[tuple[NodeRequirements, tuple[str, ...]], Tree] = {}
@@ -207,26 +214,54 @@ class _Pass:
             for group, pipeline in self._groups(tasks):
                 self._confirm(group, pipeline.at_home)
         for group, pipeline in self._groups(t for t in pending if not t.node_id):
-            if all_mounts(group[0].spec):
+            if self._may_have_data(group[0]):
                 self._assign_to_data(group, pipeline)
             else:
                 self._assign(group, pipeline)
         for tasks, pipeline, loads in self._refused:  # last, with all assignments counted
             self._refuse(tasks, pipeline.explain(loads))
-        placed = [task for task in self._updated if task.status.state is TaskState.ASSIGNED]
-        claims = filter(None, [with_claims(self._state, placed, self._places)])
-        wake_at = min(self._ages, default=None)
-        return Plan(update=(*self._updated, *self._stopped.values(), *claims), wake_at=wake_at)
+        cluster = with_claims(self._state, self._placed(), self._places) or self._renewed
+        changed = (*self._updated, *self._stopped.values(), *filter(None, [cluster]))
+        return Plan(update=changed, wake_at=min(self._wakes, default=None))
+
+    def _placed(self) -> list[Task]:
+        return [task for task in self._updated if task.status.state is TaskState.ASSIGNED]
+
+    def _may_have_data(self, task: Task) -> bool:
+        service = self._state.service_of(task)
+        if all_mounts(task.spec) or (service is not None and service.anonymous_targets):
+            return True
+        return has_anonymous(self._state, task.service_name)
 
     @cached_property
     def _failures(self) -> RecentFailures:
         return RecentFailures(self._state, self._now)
 
     def _must_wait(self, task: Task) -> bool:
-        """Whether a volume of a task is being transferred; then the task says so."""
+        """Whether a volume of a task is being transferred, or its directory has old data.
+
+        Then the task says so.
+        """
         if why := self._places.volumes.hold_on(task):
             self._refuse([task], f"waiting: {why}")
+        elif why := why_outdated(self._state, task):
+            self._refuse([task], f"{NO_SUITABLE_NODE} ({why})")
         return bool(why)
+
+    def _waits_for_run(self, task: Task) -> bool:
+        """Whether a run and its service would write side by side; then the task says so."""
+        if task.one_off is not None:
+            others = [*tasks_at_work(self._state), *self._placed()]
+        else:
+            others = self._runs
+        if why := why_not_beside(task, others, self._state):
+            self._refuse([task], f"waiting: {why}")
+        return bool(why)
+
+    @cached_property
+    def _runs(self) -> list[Task]:
+        """The one-off tasks at work, with those that this pass has placed."""
+        return [task for task in tasks_at_work(self._state) if task.one_off is not None]
 
     def _groups(self, tasks: Iterable[Task]) -> Iterator[tuple[list[Task], Pipeline]]:
         """Yield the tasks of each service and spec version, with the filters for them."""
@@ -241,6 +276,8 @@ class _Pass:
     def _confirm(self, tasks: list[Task], pipeline: Pipeline) -> None:
         """Decide on tasks of one service and spec version that have a node."""
         for task in tasks:
+            if all_mounts(task.spec) and self._waits_for_run(task):
+                continue
             load = self._nodes.nodes.get(task.node_id)
             allowance = allowance_on(task.node_id, task, self._nodes.replaced_tasks(task))
             if load is not None and pipeline.accepts(load, allowance):
@@ -297,38 +334,101 @@ class _Pass:
         free: list[Task] = []
         others = self._places.volumes.nodes_with_volumes(group[0])  # each is tried once
         for task in group:
+            if self._waits_for_run(task):
+                continue
             first = len(self._updated)
-            is_bound = bool(self._places.volumes.bound_volumes(task))
-            place = self._after_former_writers(task, self._places.place_of(task))
-            if not place.refusal and len(place.nodes) != 1:
-                place = self._with_room_for_group(task, place)
+            place = self._place_of(task)
             if place.refusal:
                 self._refuse([task], self._why_refused(place))
-            elif place.nodes:
-                if not self._assign_among(task, place.nodes, pipeline):
-                    loads = [self._nodes.nodes[node_id] for node_id in place.nodes]
-                    reason = place.reason or "it shares storage with other services"
-                    self._refuse([task], f"{pipeline.at_home.explain(loads)[:-1]}; {reason})")
-            elif is_bound or not self._assign_to_volumes(task, others, pipeline):
-                if self._places.needs_of(task):  # the next task may need the same storage
+            elif not self._assign_to_preferred(task, place, others, pipeline):
+                if place.nodes:
+                    self._assign_within(task, place, pipeline)
+                elif self._places.needs_of(task):  # the next task may need the same storage
                     self._assign([task], pipeline)
                 else:
                     free.append(task)
             for placed in (one for one in self._updated[first:] if one.node_id):
-                self._places.note(placed)
+                self._note(placed)
         if free:
             self._assign(free, pipeline)
+
+    def _place_of(self, task: Task) -> Place:
+        """Return where a task may run, and stop the tasks that it waits for."""
+        place = self._after_former_writers(task, self._places.place_of(task))
+        renewal = self._places.renewal_for(task)
+        if place == renewal.place:  # nothing else keeps it waiting
+            for user in renewal.users:
+                self._stop(user)
+        if place.refusal or len(place.nodes) == 1:
+            return place
+        return self._with_room_for_group(task, place)
+
+    def _assign_to_preferred(
+        self, task: Task, place: Place, having: Iterator[NodeId], pipeline: Pipeline
+    ) -> bool:
+        """Try the nodes that may have data of a task, and then those that have its paths."""
+        if len(place.nodes) == 1:
+            return False
+        last = node_of_unwritten(self._state, task)
+        if last is not None and (not place.nodes or last in place.nodes):
+            has_failed = self._failures.of(task.service_id, task.spec_version).get(last)
+            if not has_failed and self._assign_among(task, (last,), pipeline):
+                return True
+        is_free = not place.nodes and not self._places.volumes.bound_volumes(task)
+        if is_free and self._assign_to_volumes(task, having, pipeline):
+            return True
+        return self._assign_among(task, self._nodes_with_paths(task, place), pipeline)
+
+    def _nodes_with_paths(self, task: Task, place: Place) -> frozenset[NodeId]:
+        """Return the nodes that had the absolute paths of a task, and if possible of its group."""
+        group = self._places.group_of(task)
+        own = self._state.service_by_name(task.service_name)
+        found: frozenset[NodeId] = frozenset()
+        for service in filter(None, (own, *(group.services if group else ()))):
+            having = frozenset(service.nodes_with_paths)
+            if place.nodes:
+                having &= place.nodes
+            found = found & having or found or having
+        return found
+
+    def _assign_within(self, task: Task, place: Place, pipeline: Pipeline) -> None:
+        if not self._assign_among(task, place.nodes, pipeline):
+            loads = [self._nodes.nodes[node_id] for node_id in place.nodes]
+            reason = place.reason or "it shares storage with other services"
+            self._refuse([task], f"{pipeline.at_home.explain(loads)[:-1]}; {reason})")
+
+    def _note(self, placed: Task) -> None:
+        """Let the following decisions count on the node of a task, and on what it makes anew."""
+        cluster, node = self._state.cluster, self._state.node(placed.node_id)
+        names = self._places.renewal_for(placed).volumes
+        if not names or cluster is None or node is None:
+            self._places.note(placed)
+            return
+        for run in runs_left_with(self._state, names):
+            self._stop(run)
+        self._renewed = with_renewed(cluster, names, node, self._now)
+        self._state = self._state.preview([Updated(self._renewed)], self._state.revision)
+        self._places = TaskPlaces(self._state, self._now)
+        for task in self._placed():
+            self._places.note(task)
+
+    def _stop(self, task: Task) -> None:
+        if task.is_wanted:
+            self._stopped.setdefault(task.id, replace(task, desired_state=TaskState.SHUTDOWN))
 
     def _assign_to_volumes(self, task: Task, others: Iterator[NodeId], pipeline: Pipeline) -> bool:
         nodes = chain(filter(None, [self._places.volumes.former_node(task)]), others)
         return any(self._assign_among(task, (one,), pipeline, is_alone=True) for one in nodes)
 
     def _why_refused(self, place: Place) -> str:
-        why = place.refusal
+        ways_out = []
         for find in self._offers:
             if place.lost and (offer := find(self._state, place.lost, self._now)):
-                why += f"; {offer[0]}"
-                self._ages.append(offer[1])
+                ways_out.append(offer[0])
+                self._wakes.append(offer[1])
+        if place.until is not None:
+            self._wakes.append(place.until)
+        why = "; ".join(filter(None, (place.refusal, *(ways_out or [place.last_resort]))))
         # clients count a missing node as a failed deployment, but not a short wait
         return f"waiting: {why}" if place.is_brief else f"{NO_SUITABLE_NODE} ({why})"
 
@@ -343,8 +443,7 @@ class _Pass:
             return Place(refusal=f"{service.spec.name} has taken over {storage}", is_brief=True)
         found = None
         for other, storage in self._former_writers.of(task):
-            if other.is_wanted and other.id not in self._stopped:
-                self._stopped[other.id] = replace(other, desired_state=TaskState.SHUTDOWN)
+            self._stop(other)
             found = other, storage
         if found is None:
             return place
@@ -403,9 +502,10 @@ class _Pass:
     ) -> None:
         assert may_move(Writer.SCHEDULER, task.status.state, TaskState.ASSIGNED)
         given = self._nodes.assign(task, load, requirements, allowance.generic)
-        self._updated.append(
-            replace(task, node_id=load.id, status=status, assigned_generic_resources=given)
-        )
+        placed = replace(task, node_id=load.id, status=status, assigned_generic_resources=given)
+        self._updated.append(placed)
+        if task.one_off is not None:
+            self._runs.append(placed)
 
     def _refuse(self, tasks: list[Task], reason: str) -> None:
         """Write the reason to tasks that have another one."""

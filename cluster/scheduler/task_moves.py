@@ -11,6 +11,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 
 from cluster.errors import InvalidArgument
+from cluster.model.anonymous_volumes import anonymous_mounts_of
 from cluster.model.constraint import attribute
 from cluster.model.service import Service
 from cluster.model.task import Task
@@ -31,6 +32,7 @@ def task_to_move(state: ClusterState, services: Iterable[Service], cache: LoadCa
     nodes = NodeSet(state, (), cache)
     for service in services:
         tasks = [task for task in state.tasks_of_service(service.id) if _is_movable(task)]
+        tasks = [task for task in tasks if not anonymous_mounts_of(task)]
         if not tasks:
             continue
         try:

@@ -45,6 +45,7 @@ A member needs its format once it differs from its default. What it contains nee
 
 PASSED_OVER: Final = frozenset(
     {
+        "Cluster.anonymous_volumes",
         "Node.backups",
         "Node.is_unreported",
         "NodeDescription.network_mounts",
@@ -56,12 +57,17 @@ PASSED_OVER: Final = frozenset(
         "PlainEndpoint.address6",
         "PortExtensions.allow",
         "PortExtensions.allow_at",
+        "Service.anonymous_targets",
         "Service.follows_storage",  # without it, a service is placed as that manager would
+        "Service.nodes_with_paths",  # the same
+        "Service.shares_paths",  # the same
+        "Task.anonymous_targets",
         "Task.one_off",  # without it, the task is stopped like that of a removed service
         "Task.stay",  # without it, a task of a removed service is stopped at once
         "TaskStatus.head_start_ns",
         "TaskStatus.is_unconfirmed",
         "TaskStatus.warnings",
+        "VolumeHome.content",
         "VolumeHome.doubt",
     }
 )

@@ -38,6 +38,7 @@ from typing import Any, Final, Protocol, TypeVar
 from msgspec.structs import replace
 
 from cluster.errors import AlreadyExists, NotFound, OutOfSequence
+from cluster.model.anonymous_volumes import with_anonymous
 from cluster.model.attachment import Attachment
 from cluster.model.audit import AuditEntry
 from cluster.model.cluster import Cluster
@@ -50,7 +51,7 @@ from cluster.model.stack import Stack, StackRevision
 from cluster.model.task import Task
 from cluster.model.token import DeployToken
 from cluster.model.units import Timestamp
-from cluster.model.volume_mounts import all_mounts
+from cluster.model.volume_mounts import all_mounts, may_share_paths
 from cluster.store.added_members import additions_in
 from cluster.store.admission import Leaving
 from cluster.store.change import Change, Created, Deleted, Plan, StoredObject, Updated
@@ -157,8 +158,13 @@ class Transaction:
     def _admitted(self, service: Service) -> Service:
         self.guard(service)
         self.admit(service.spec, None)
-        has_mounts = bool(all_mounts(service.spec.task_template))
-        return replace(service, follows_storage=has_mounts)
+        if (cluster := self.state.cluster) is not None:
+            service = with_anonymous(service, cluster.anonymous_volumes)
+        return replace(
+            service,
+            follows_storage=bool(all_mounts(service.spec.task_template)),
+            shares_paths=may_share_paths(service.spec, self.state.service(service.id)),
+        )
 
     def _stored(self, item: StoredObject) -> Any:
         found = self.state.table_of(item).get(item.id)

@@ -72,8 +72,7 @@ def run(
     """
     labels, request = pairs("--label", label), run_request(client, **choice)
     container = request["Services"][0]["Spec"]["TaskTemplate"]["ContainerSpec"]
-    if not command and entrypoint is None:
-        _refuse_second_server(client, request["Services"][0]["Spec"]["Name"], container)
+    has_own_command = not command and entrypoint is None
     if entrypoint is not None:
         container.update(Command=entrypoint or [""], Args=[])
     literal = (one.replace("{{", '{{"{{"}}') for one in process.variables)  # no templates
@@ -83,10 +82,13 @@ def run(
     container.update(TTY=process.has_terminal, OpenStdin=not process.detach)
     container.setdefault("Labels", {}).update(labels)
     with if_unsupported(StackError("the server cannot run this: see 'stack cluster upgrade'")):
-        made = client.request("POST", _RUNS, {"detach": int(process.detach)}, request)
+        query = {"detach": int(process.detach), "own-command": int(has_own_command)}
+        made = client.request("POST", _RUNS, query, request)
     path, is_over, stays = f"{_RUNS}/{made['ID']}", threading.Event(), False
     threading.Thread(target=_renew, args=(client.another(), path, is_over), daemon=True).start()
     try:
+        if has_own_command and not made.get("IsGuarded"):
+            _refuse_second_server(client, request["Services"][0]["Spec"]["Name"], container)
         task = _wait(client, path, "ready")
         if not process.detach:
             return _attend(client, path, task, has_terminal=process.has_terminal)
@@ -101,7 +103,7 @@ def run(
 
 
 def _refuse_second_server(client: EngineClient, name: str, container: Json) -> None:
-    """Refuse the service's own command beside its only task: two databases damage their files."""
+    """Refuse the service's own command beside its only task, as older managers do not."""
     mounts = (one for one in container.get("Mounts") or () if not one.get("ReadOnly"))
     if paths := ", ".join(one["Target"] for one in mounts if one.get("Source")):
         with suppress(NotFound):  # it is not deployed

@@ -21,7 +21,7 @@ from cluster.api.routing import NOT_AUDITED, Routes
 from cluster.commands.image_scope import pinned
 from cluster.commands.leases import break_lease, release_lease, take_lease
 from cluster.commands.lookup import find_each, find_network, find_service
-from cluster.commands.node_needs import NodeNeeds
+from cluster.commands.node_needs import NodeNeeds, paths_to_find, record_paths
 from cluster.commands.stack_removal import Removal, remove_from_stack
 from cluster.commands.stack_revisions import has_services, services_of_stack
 from cluster.commands.stack_trial import Outcome, Refusal, try_deployment
@@ -121,9 +121,15 @@ async def make_revision(api: RequestContext, request: ApiRequest) -> web.StreamR
     for network in wanted.networks:
         await check_network(api, network)
     _check_named(api, wanted)
+    specs = [one.spec for one in wanted.services]
+    state = api.node.store().view()
+    order = PathsOrder(paths=paths_to_find(state, specs))
+    reports = await api.node.manager().find_paths(state.nodes, order, api.caller.token)
 
     def deploy(tx: Transaction) -> Deployed:
-        return deploy_stack(tx, name, _with_pushed_images(api, tx.state, wanted), api.new_id)
+        deployed = deploy_stack(tx, name, _with_pushed_images(api, tx.state, wanted), api.new_id)
+        record_paths(tx, (spec.name for spec in specs), order.paths, reports)
+        return deployed
 
     return _deployed(await store.update(deploy))
 

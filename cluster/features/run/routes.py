@@ -27,8 +27,14 @@ _WAIT_S: Final = 3.0
 
 @ROUTES.add("POST", "/stackyard/runs", audit="run", tokens="stack")
 async def make_run(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Create a one-off task from a deployment with one service; it needs no lock of the stack."""
-    store, detach = api.store, strict_flag(request.query, "detach")
+    """Create a one-off task from a deployment with one service; it needs no lock of the stack.
+
+    With ``own-command`` it has the service's command. ``IsGuarded`` tells the client that the
+    managers keep such a task and the service apart.
+    """
+    store = api.store
+    detach = strict_flag(request.query, "detach")
+    is_own = strict_flag(request.query, "own-command")
     _check_token(api)
     wanted = decode_deployment(await request.body(), request.version)
     if len(wanted.services) != 1:
@@ -36,8 +42,10 @@ async def make_run(api: RequestContext, request: ApiRequest) -> web.StreamRespon
     api.check_own("service", wanted.services[0].spec.name, wanted.services[0].spec.labels)
     for network in wanted.networks:
         await check_network(api, network)
-    task = await store.update(lambda tx: create_run(tx, wanted, api.new_id, is_detached=detach))
-    return json_response({"ID": task.id}, status=201)
+    task = await store.update(
+        lambda tx: create_run(tx, wanted, api.new_id, is_detached=detach, has_own_command=is_own)
+    )
+    return json_response({"ID": task.id, "IsGuarded": True}, status=201)
 
 
 @ROUTES.add("POST", "/stackyard/runs/{id}", audit=NOT_AUDITED, tokens="stack")

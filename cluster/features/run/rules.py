@@ -12,8 +12,9 @@ from cluster.commands.service_validation import validate_service_spec
 from cluster.commands.stack_revisions import has_services
 from cluster.commands.stacks import Deployment, create_objects, with_file_ids
 from cluster.commands.token_scope import registry_of
-from cluster.errors import ClusterError
-from cluster.locality.storage import uses_of
+from cluster.errors import ClusterError, FailedPrecondition
+from cluster.locality.runs import tasks_at_work, why_not_beside
+from cluster.locality.storage import has_storage_of_slots, storage_map, uses_of
 from cluster.model.container import HealthCheck
 from cluster.model.ids import NewId, ServiceId, TaskId
 from cluster.model.meta import Meta
@@ -22,6 +23,7 @@ from cluster.model.service import RestartPolicy, Service, ServiceSpec, TaskSpec
 from cluster.model.stack import stack_of
 from cluster.model.task import ONE_OFF, OneOff, Task
 from cluster.model.task_state import TaskState
+from cluster.model.volume_mounts import is_single
 from cluster.orchestrator.slot_reconciler import new_task
 from cluster.orchestrator.slots import with_desired_state
 from cluster.rules.extensions import decode_extensions
@@ -34,10 +36,21 @@ LEASE_S: Final = 30.0
 _PROXY_LABELS: Final = ("traefik.", "caddy")
 
 
-def create_run(tx: Transaction, wanted: Deployment, new_id: NewId, *, is_detached: bool) -> Task:
+def create_run(
+    tx: Transaction,
+    wanted: Deployment,
+    new_id: NewId,
+    *,
+    is_detached: bool,
+    has_own_command: bool = False,
+) -> Task:
     """Create a task that waits for `start_run`, and the objects that come with its one service.
 
-    It is refused as that service would be.
+    It is refused as that service would be. With `has_own_command` the user has named no command, so
+    it is the service's, even if the deployed spec has another or there is none yet.
+
+    Raises:
+        FailedPrecondition: it has the command of a service that runs on the same data.
     """
     (sent,), task_id = wanted.services, new_id()
     stack, origin = stack_of(sent.spec.labels), tx.state.service_by_name(sent.spec.name)
@@ -54,12 +67,20 @@ def create_run(tx: Transaction, wanted: Deployment, new_id: NewId, *, is_detache
         made=tuple(sorted({*made.networks, *made.secrets, *made.configs, *shared})),
         is_detached=is_detached,
         ends_with_stack=has_services(tx.state, stack),
+        is_sole_writer=_is_sole_writer(spec, origin, has_own_command=has_own_command),
+        shares_paths=origin is not None and origin.shares_paths,
     )
     task = new_task(service, 1, task_id, now=tx.now, desired_state=TaskState.READY)
     own = {use.storage for use in uses_of(service)}
     if origin and own and own <= {use.storage for use in uses_of(origin)}:
         task, one_off = _beside(tx.state, task, origin), replace(one_off, mode=origin.spec.mode)
-    tx.create(task := replace(task, one_off=one_off))
+    if origin is not None:
+        task = _with_idle_volumes(tx.state, task, origin)
+    task = replace(task, one_off=one_off)
+    serving = (one for one in tasks_at_work(tx.state) if one.is_wanted and one.one_off is None)
+    if why := why_not_beside(task, serving, tx.state):
+        raise FailedPrecondition(f"{why}, or name a COMMAND")
+    tx.create(task)
     return task
 
 
@@ -122,6 +143,26 @@ def _for_one_run(spec: ServiceSpec, service_id: str) -> ServiceSpec:
     kept = Extensions(container=settings, pull_policy=extensions.pull_policy or "missing")
     labels = {**spec.labels, EXTENSION_LABEL: label_text(kept)}
     return ServiceSpec(name=spec.name, labels=labels, task_template=template)
+
+
+def _is_sole_writer(spec: ServiceSpec, origin: Service | None, *, has_own_command: bool) -> bool:
+    """Whether a run has the command of a service whose tasks do not write side by side."""
+    if origin is None:
+        return has_own_command
+    run, own = spec.task_template.container, origin.spec.task_template.container
+    if not has_own_command and (run.command, run.args) != (own.command, own.args):
+        return False
+    has_one_task = is_single(origin.spec) and origin.spec.replicas_when_started <= 1
+    return has_one_task or has_storage_of_slots(origin)
+
+
+def _with_idle_volumes(state: ClusterState, task: Task, origin: Service) -> Task:
+    """Give a task the anonymous volumes of a service without tasks, as for a repair."""
+    if any(one.is_active for one in state.tasks_of_service(origin.id)):
+        return task
+    slot = storage_map(state).slots_of(origin)[0]
+    targets = origin.anonymous_targets.get(slot)
+    return replace(task, slot=slot, anonymous_targets=targets) if targets else task
 
 
 def _beside(state: ClusterState, task: Task, origin: Service) -> Task:

@@ -102,7 +102,13 @@ def test_a_task_goes_to_the_node_with_its_data() -> None:
 @pytest.mark.parametrize(
     ("holder", "text"),
     [
-        ({"state": "down", "since": 14 * 3600 + 120}, "is down since 14:02 UTC"),
+        (
+            {"state": "down", "since": 14 * 3600 + 120},
+            (
+                "is down since 14:02 UTC; bring b back, or begin without its data:"
+                " `stack volume use data NODE`"
+            ),
+        ),
         (
             {"availability": "drain"},
             "is drained: `stack volume move data NODE` moves it to another node",

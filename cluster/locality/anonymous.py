@@ -1,0 +1,137 @@
+"""Makes the anonymous volumes to which containers have written storage of their slots.
+
+A node's report of such a volume gives it a home and an entry in `Cluster.anonymous_volumes`, which
+lasts as long as the home. Services and tasks get their part of that table, from which
+`cluster.model.anonymous_volumes` makes mounts.
+
+A report may come after the slot has gone on elsewhere, as from a node that was down. That volume is
+an old copy, and is set aside (`left_volumes`).
+"""
+
+from collections.abc import Iterator, Mapping
+from functools import lru_cache
+
+from msgspec.structs import replace
+
+from cluster.locality.left_volumes import LEFT_FORMAT, is_left_on, with_left
+from cluster.locality.paths import has_run
+from cluster.locality.restored import doubt_about, unreported_nodes
+from cluster.model.anonymous_volumes import as_anonymous, with_anonymous
+from cluster.model.cluster import Cluster
+from cluster.model.ids import NodeId
+from cluster.model.node import Node
+from cluster.model.task import Task
+from cluster.model.task_state import TaskState
+from cluster.model.volume import AnonymousVolume, HomeDoubt, VolumeHome
+from cluster.store.formats import can_use_format
+from cluster.store.state import ClusterState
+from cluster.store.table import Table
+from cluster.store.transaction import Transaction
+
+
+def record_anonymous(tx: Transaction, node: Node) -> None:
+    """Follow what a node has reported of its anonymous volumes."""
+    for volume in node.volumes or ():
+        found = as_anonymous(volume) if volume.content == "written" else None
+        if found is not None and tx.state.cluster is not None:
+            _record(tx, tx.state.cluster, volume.name, found, node)
+
+
+def hand_down(tx: Transaction, before: ClusterState) -> None:
+    """Forget the anonymous volumes without a home, and tell services and tasks what has changed."""
+    cluster = tx.state.cluster
+    if cluster is None or before.cluster is None:
+        return
+    homes = cluster.volume_homes
+    recorded = {name: one for name, one in cluster.anonymous_volumes.items() if name in homes}
+    if recorded != cluster.anonymous_volumes:
+        tx.update(replace(cluster, anonymous_volumes=recorded))
+    changed = set(recorded.values()) ^ set(before.cluster.anonymous_volumes.values())
+    for name in sorted({one.service for one in changed}):
+        if (stored := tx.state.service_by_name(name)) is None:
+            continue
+        service = with_anonymous(stored, recorded)
+        tx.update(service)
+        for task in tx.state.tasks_of_service(service.id):
+            targets = service.anonymous_targets.get(task.slot, ())
+            if task.anonymous_targets != targets and not task.status.state.is_terminal:
+                tx.update(replace(task, anonymous_targets=targets))
+
+
+def has_anonymous(state: ClusterState, service: str) -> bool:
+    """Whether a node reports an anonymous volume of the service with this name, written or not."""
+    return service in _reported(state.nodes)
+
+
+def node_of_unwritten(state: ClusterState, task: Task) -> NodeId | None:
+    """Return the node where a task's slot was last, if the slot has an anonymous volume there.
+
+    The task should go there, as a first write may not be reported yet. One that the rebalancer
+    moves has run for long enough.
+    """
+    places = _reported(state.nodes).get(task.service_name)
+    if not places:
+        return None
+    placed = (one for one in state.tasks_of_service(task.service_id, task.slot) if one.node_id)
+    last = max(placed, key=_age, default=None)
+    if last is None or last.is_moving or (task.slot, last.node_id) not in places:
+        return None
+    return last.node_id
+
+
+def _record(
+    tx: Transaction, cluster: Cluster, name: str, volume: AnonymousVolume, node: Node
+) -> None:
+    home = cluster.volume_homes.get(name)
+    if is_left_on(cluster, name, node):
+        return
+    if _is_old_copy(tx.state, name, volume, node):
+        if can_use_format(tx.state, LEFT_FORMAT):
+            tx.update(with_left(cluster, name, node.id, node.shown_name, tx.now))
+        return
+    if home is not None and name in cluster.anonymous_volumes:
+        return
+    if home is None:
+        doubt = HomeDoubt(since=tx.now) if unreported_nodes(tx.state) else None
+        home = VolumeHome(
+            node_id=node.id, node_name=node.shown_name, doubt=doubt, content="written"
+        )
+        for task in _placed_tasks(tx.state, volume):
+            if task.node_id != node.id and not has_run(task):  # its successor finds the data
+                tx.update(replace(task, desired_state=TaskState.SHUTDOWN))
+    homes = dict(sorted({**cluster.volume_homes, name: home}.items()))
+    recorded = dict(sorted({**cluster.anonymous_volumes, name: volume}.items()))
+    tx.update(replace(cluster, volume_homes=homes, anonymous_volumes=recorded))
+
+
+def _is_old_copy(state: ClusterState, name: str, volume: AnonymousVolume, node: Node) -> bool:
+    """Whether the slot's data is on another node, and nothing else accounts for this volume."""
+    assert state.cluster is not None
+    home = state.cluster.volume_homes.get(name)
+    if home is None:
+        newest = max(filter(has_run, _placed_tasks(state, volume)), key=_age, default=None)
+        return newest is not None and newest.node_id != node.id
+    if node.id in (home.node_id, *home.former_nodes) or home.hold is not None or home.is_awaited:
+        return False
+    return doubt_about(state, name) is None
+
+
+def _placed_tasks(state: ClusterState, volume: AnonymousVolume) -> Iterator[Task]:
+    """Yield the wanted tasks of a volume's slot that have a node."""
+    if (service := state.service_by_name(volume.service)) is not None:
+        tasks = state.tasks_of_service(service.id, volume.slot)
+        yield from (task for task in tasks if task.is_active and task.node_id)
+
+
+def _age(task: Task) -> tuple[int, str]:
+    return task.meta.created_at, task.id
+
+
+@lru_cache(maxsize=2)
+def _reported(nodes: Table[Node]) -> Mapping[str, set[tuple[int, NodeId]]]:
+    """Return the slots that have anonymous volumes, each with their node, by service."""
+    found: dict[str, set[tuple[int, NodeId]]] = {}
+    for node in nodes:
+        for volume in filter(None, map(as_anonymous, node.volumes or ())):
+            found.setdefault(volume.service, set()).add((volume.slot, node.id))
+    return found

@@ -1,0 +1,38 @@
+"""Keeps tasks from writing to a directory whose data has gone on in a volume.
+
+A directory that was taken over keeps its files when the volume is moved, restored or replaced. A
+spec with the former bind mount, as a rollback brings it back, would run on that old data.
+"""
+
+from cluster.model.stack import stack_of
+from cluster.model.task import Task
+from cluster.model.volume_mounts import all_mounts
+from cluster.store.state import ClusterState
+from stack.engine_api.host_paths import is_within, normal_path
+from stack.engine_api.path_records import PathRecord
+
+
+def why_outdated(state: ClusterState, task: Task) -> str:
+    """Return why a task must not start with one of its bind mounts, "" if it may."""
+    paths = state.cluster.project_paths if state.cluster is not None else {}
+    for record in paths.get(stack_of(task.service_labels), ()):
+        if _is_outdated(state, record) and _writes_to(task, record.directory):
+            return (
+                f"{record.directory} has old data, as ./{record.path} has gone on in volume"
+                f" {record.volume}: run `stack deploy` with the compose file to use the volume, or"
+                " first add `x-stack: {host_path: true}` to that mount to use the old data"
+            )
+    return ""
+
+
+def _is_outdated(state: ClusterState, record: PathRecord) -> bool:
+    """A single file is copied when it is taken over, and is as good until a container writes."""
+    if not record.left_at or not record.directory or record.is_declared:
+        return False
+    home = state.cluster.volume_homes.get(record.volume) if state.cluster is not None else None
+    return not record.is_file or (home is not None and home.content == "written")
+
+
+def _writes_to(task: Task, directory: str) -> bool:
+    written = (one for one in all_mounts(task.spec) if one.type == "bind" and not one.read_only)
+    return any(is_within(normal_path(one.source), normal_path(directory)) for one in written)

@@ -1,0 +1,37 @@
+"""Records the volumes that stay behind on a node when their data begins anew on another.
+
+`cluster.features.backups` sets such a volume aside once its node is ready, or removes it if no
+container has written to it.
+"""
+
+import time
+from typing import Final
+
+from msgspec.structs import replace
+
+from cluster.model.cluster import Cluster
+from cluster.model.ids import NodeId
+from cluster.model.node import Node
+from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.volume_recovery import LeftVolume
+
+LEFT_FORMAT: Final = 2
+KEPT_LEFT: Final = 1000
+_NAME_CHARACTERS: Final = 200  # of the new name, before its ending
+
+
+def with_left(
+    cluster: Cluster, name: str, node_id: NodeId, node_name: str, now: Timestamp
+) -> Cluster:
+    """Return the cluster with the record that a node has a volume whose data no longer counts."""
+    stamp = time.strftime("%Y%m%d-%H%M%S", time.gmtime(now // SECOND_NS))
+    aside = f"{name[:_NAME_CHARACTERS]}-aside-{stamp}"
+    left = [one for one in cluster.left_volumes if (one.name, one.node_id) != (name, node_id)]
+    left.append(LeftVolume(name=name, node_id=node_id, node_name=node_name, aside=aside))
+    return replace(cluster, left_volumes=tuple(left[-KEPT_LEFT:]))
+
+
+def is_left_on(cluster: Cluster, name: str, node: Node) -> bool:
+    """Whether a volume is yet to be set aside on a node, whose host may have joined again."""
+    left = (one for one in cluster.left_volumes if one.name == name)
+    return any(one.node_id == node.id or one.node_name == node.hostname for one in left)

@@ -1,0 +1,273 @@
+"""Lets tasks go on without the volumes that another node can make anew.
+
+* A volume is *renewable* if it has only what the project or the image gave it. Tasks leave it when
+  its node is down, removed or drained, or when the rest of its group is on another node.
+* An anonymous volume with data is *dispensable* if its group has no other data and no backups.
+  Tasks leave it when its node is removed, drained, or down for longer than a reboot takes.
+
+The node's last report decides what a volume has. While its node is well, such a volume is like any
+other. Nothing is given up until the scheduler places a task elsewhere. Its plan then changes the
+homes of the whole group, and records what stays behind (`left_volumes`).
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from shlex import quote
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from cluster.locality.left_volumes import LEFT_FORMAT, is_left_on, with_left
+from cluster.locality.place import Place, condition_of
+from cluster.locality.places import suits
+from cluster.locality.restored import doubt_about
+from cluster.locality.storage import Storage, StorageGroup, mounted_by, storage_map, uses_of
+from cluster.model.cluster import Cluster
+from cluster.model.hooks import extensions_of, runs_of
+from cluster.model.ids import NodeId
+from cluster.model.mount_policy import policy_of
+from cluster.model.node import Node
+from cluster.model.service import Service
+from cluster.model.task import Task
+from cluster.model.task_state import TaskState
+from cluster.model.units import SECOND_NS, Timestamp, after
+from cluster.model.volume import VolumeHome
+from cluster.store.formats import can_use_format
+from cluster.store.state import ClusterState
+from stack.engine_api.backup_policy import BackupPolicy
+
+REBOOT_NS: Final = 90 * SECOND_NS
+"""For so long after its node is down, a task waits for the data in its anonymous volumes."""
+
+REPORT_NS: Final = 3 * SECOND_NS
+"""For so long after the end of a task, its node may still report a last write."""
+
+_UNWRITTEN: Final = ("given", "empty")
+
+
+class Renewal(NamedTuple):
+    """The volumes that a group makes anew, and where it may do so.
+
+    `users` are the tasks that must be stopped on the present node first.
+    """
+
+    volumes: tuple[str, ...] = ()
+    place: Place = Place()
+    users: tuple[Task, ...] = ()
+
+
+def is_renewable(state: ClusterState, name: str) -> bool:
+    """Whether another node can make a volume anew, and nothing is lost by the last report.
+
+    One with `failover_after` is not: only a failover waits until its old writer has stopped.
+    """
+    home = _settled_home(state, name)
+    if home is None or state.cluster is None:
+        return False
+    content = _content(state, name, home)
+    if name in state.cluster.anonymous_volumes:
+        return content in _UNWRITTEN
+    if content != "given" or any(one.failover_after_s for one in policies_for(state, name)):
+        return False
+    services = storage_map(state).group_of(Storage("volume", name)).services
+    return any(_brings_files(service, name) for service in services)
+
+
+def is_dispensable(state: ClusterState, name: str) -> bool:
+    """Whether a volume is an anonymous one with data, which its slot leaves with a lost node."""
+    group = storage_map(state).group_of(Storage("volume", name))
+    return name in _movable(state, group) and not is_renewable(state, name)
+
+
+def policies_for(state: ClusterState, name: str) -> Iterator[BackupPolicy]:
+    """Yield the policies with which services ask for backups of a volume."""
+    storages, volume = storage_map(state), Storage("volume", name)
+    anonymous = state.cluster.anonymous_volumes.get(name) if state.cluster else None
+    for service in storages.group_of(volume).services:
+        for use in uses_of(service, anonymous.slot if anonymous else 1):
+            if use.storage == volume and (policy := policy_of(use.mount)).is_wanted:
+                yield policy
+
+
+def renewal_of(
+    state: ClusterState,
+    group: StorageGroup,
+    nodes_with: Mapping[Storage, frozenset[NodeId]],
+    now: Timestamp,
+) -> Renewal:
+    """Return what the next task of a group makes anew; `nodes_with` has the nodes of its data."""
+    movable = _movable(state, group)
+    if not movable:
+        return Renewal()
+    kept = {one: nodes for one, nodes in nodes_with.items() if nodes and one.name not in movable}
+    anchors = frozenset[NodeId]().union(*kept.values())
+    targets = [node for node in state.nodes if _may_take(node, group, anchors)]
+    is_drawn = bool(anchors and targets)
+    leaving = {
+        name: home
+        for name, home in movable.items()
+        if _is_away(state.node(home.node_id)) or (is_drawn and home.node_id not in anchors)
+    }
+    if not leaving or not (targets or anchors) or not can_use_format(state, LEFT_FORMAT):
+        return Renewal()
+    names = tuple(leaving)
+    if not targets:
+        return Renewal(names, _with_the_rest(state, kept, now))
+    place = _without_old_copies(state, leaving, targets)
+    if place.refusal:
+        return Renewal(names, place)
+    waits = [_wait_for(state, name, home, now) for name, home in leaving.items()]
+    if waits := [one for one in waits if one.place.refusal]:
+        return Renewal(names, waits[0].place, tuple(task for one in waits for task in one.users))
+    return Renewal(names, place)
+
+
+def with_renewed(cluster: Cluster, names: Sequence[str], node: Node, now: Timestamp) -> Cluster:
+    """Return the cluster in which some volumes begin anew on a node."""
+    homes = dict(cluster.volume_homes)
+    for name in names:
+        former = homes[name]
+        cluster = with_left(cluster, name, former.node_id, former.node_name, now)
+        homes[name] = VolumeHome(
+            node_id=node.id,
+            node_name=node.shown_name,
+            may_create=True,
+            former_nodes=tuple(one for one in former.former_nodes if one != node.id),
+            content="empty" if name in cluster.anonymous_volumes else "given",
+        )
+    return replace(cluster, volume_homes=homes)
+
+
+def runs_left_with(state: ClusterState, names: Sequence[str]) -> Iterator[Task]:
+    """Yield the one-off tasks at the homes of some volumes that have one of these mounted."""
+    homes = state.cluster.volume_homes if state.cluster is not None else {}
+    for task in state.tasks.find("one-off", ""):
+        mounted = (one.name for one, _ in mounted_by(task) if one.name in names)
+        if any(homes[name].node_id == task.node_id for name in mounted):
+            yield task
+
+
+def _movable(state: ClusterState, group: StorageGroup) -> dict[str, VolumeHome]:
+    """Return the volumes of a group that its tasks may leave, with their homes."""
+    if state.cluster is None or not group.services:
+        return {}
+    names = {name for name in group.volumes if is_renewable(state, name)}
+    rest = [one for one in group.storage if one.kind != "temporary" and one.name not in names]
+    is_anonymous = all(one.name in state.cluster.anonymous_volumes for one in rest)
+    if is_anonymous and not any(any(policies_for(state, one.name)) for one in rest):
+        names.update(one.name for one in rest)
+    homes = {name: _settled_home(state, name) for name in sorted(names)}
+    return {name: home for name, home in homes.items() if home is not None}
+
+
+def _settled_home(state: ClusterState, name: str) -> VolumeHome | None:
+    """Return the home of a volume, unless its data is on its way or may be elsewhere."""
+    home = state.cluster.volume_homes.get(name) if state.cluster is not None else None
+    if home is None or home.hold is not None or home.is_awaited or doubt_about(state, name):
+        return None
+    return home
+
+
+def _content(state: ClusterState, name: str, home: VolumeHome) -> str:
+    """Return the last report; a leader of an earlier release stores it only with the node."""
+    node = state.node(home.node_id)
+    reported = node.volumes or () if node is not None and not node.is_unreported else ()
+    return next((one.content for one in reported if one.name == name), home.content)
+
+
+def _brings_files(service: Service, name: str) -> bool:
+    containers = (extensions_of(run.spec.task_template).container for run in runs_of(service.spec))
+    fills = (fill for container in containers for fill in container.volume_fills)
+    return any(fill.volume == name and fill.archive for fill in fills)
+
+
+def _is_away(node: Node | None) -> bool:
+    return node is None or not node.keeps_tasks
+
+
+def _may_take(node: Node, group: StorageGroup, anchors: frozenset[NodeId]) -> bool:
+    """Whether a group can go on on a node; `anchors` have the data that it cannot leave."""
+    if not node.accepts_tasks or (anchors and node.id not in anchors):
+        return False
+    return all(suits(service.spec.task_template, node) for service in group.services)
+
+
+def _with_the_rest(
+    state: ClusterState, kept: Mapping[Storage, frozenset[NodeId]], now: Timestamp
+) -> Place:
+    """Return that a task waits for the data which other tasks of its group need."""
+    storage = min(kept)
+    node = state.node(min(kept[storage]))
+    where = "a node that was removed"
+    if node is not None and node.accepts_tasks:
+        where = f"{node.shown_name}, which does not meet the constraints of all their services"
+    elif node is not None:
+        where = f"{node.shown_name}, which {condition_of(node, now)}"
+    return Place(
+        refusal=f"it runs with the tasks that need {storage}, and that is on {where}",
+        lost=storage.name if storage.kind == "volume" and _is_away(node) else "",
+    )
+
+
+def _without_old_copies(
+    state: ClusterState, leaving: Mapping[str, VolumeHome], targets: Sequence[Node]
+) -> Place:
+    """Return the targets on which a task would not take older data for that of these volumes."""
+    obstacles = {node.id: _old_copy_on(state, leaving, node) for node in targets}
+    free = frozenset(node_id for node_id, place in obstacles.items() if not place.refusal)
+    if not free:
+        return max(obstacles.values(), key=lambda place: place.is_brief)
+    if len(free) == sum(node.accepts_tasks for node in state.nodes):
+        return Place()
+    return Place(nodes=free, reason=f"volume {min(leaving)} is made anew")
+
+
+def _old_copy_on(state: ClusterState, leaving: Mapping[str, VolumeHome], node: Node) -> Place:
+    assert state.cluster is not None
+    for name in leaving:
+        if is_left_on(state.cluster, name, node):
+            refusal = f"{node.shown_name} has a former volume {name}, which is being set aside"
+            return Place(refusal=refusal, is_brief=True)
+    for volume in node.volumes or ():
+        if volume.name in leaving and volume.content not in _UNWRITTEN:
+            remove = f"stack volume rm --node {quote(node.shown_name)} {volume.name}"
+            return Place(
+                refusal=f"volume {volume.name} cannot be made anew on {node.shown_name}, which has"
+                f" other data of that name: `{remove}` deletes that"
+            )
+    return Place()
+
+
+def _wait_for(state: ClusterState, name: str, home: VolumeHome, now: Timestamp) -> Renewal:
+    """Return why a volume is not given up yet, as a refusal; else an empty renewal."""
+    node = state.node(home.node_id)
+    if node is None or node.status.has_left:
+        return Renewal()
+    if not is_renewable(state, name):
+        return Renewal(place=_wait_for_reboot(name, node, now))
+    if node.status.state == "down":
+        return Renewal()
+    where = f"volume {name} is made anew once {node.shown_name}"
+    volume = Storage("volume", name)
+    tasks = state.tasks_of_node(node.id)
+    users = [task for task in tasks if any(one == volume for one, _ in mounted_by(task))]
+    if live := [t for t in users if TaskState.ASSIGNED <= t.status.state <= TaskState.RUNNING]:
+        place = Place(refusal=f"{where} has stopped {live[0].name}", is_brief=True)
+        lasting = (task for task in live if task.one_off is None and not task.is_of_job)
+        return Renewal(place=place, users=tuple(task for task in lasting if task.is_wanted))
+    until = max((after(task.meta.updated_at, REPORT_NS) for task in users), default=now)
+    if until > now:
+        refusal = f"{where} has reported the last writes"
+        return Renewal(place=Place(refusal=refusal, is_brief=True, until=until))
+    return Renewal()
+
+
+def _wait_for_reboot(name: str, node: Node, now: Timestamp) -> Place:
+    until = after(node.status.since, REBOOT_NS)
+    if node.status.state != "down" or until <= now:
+        return Place()
+    return Place(
+        refusal=f"volume {name} is on {node.shown_name}, which {condition_of(node, now)}: unless it"
+        f" is back within {REBOOT_NS // SECOND_NS} seconds, the task starts elsewhere without it",
+        is_brief=True,
+        until=until,
+    )

@@ -1,0 +1,50 @@
+"""Keeps a one-off task that has a service's own command and that service off each other's data.
+
+Both would be servers on the same files. Whichever comes second waits: the scheduler gives it no
+node, and the agent checks again before it starts a container. A run with another command, such as
+a client or a migration, works beside the service.
+"""
+
+from collections.abc import Iterable, Iterator
+
+from cluster.locality.storage import Storage, mounted_by
+from cluster.model.task import Task
+from cluster.model.volume_mounts import is_shared
+from cluster.store.state import ClusterState, carried_key
+
+
+def contested(task: Task, other: Task) -> Storage | None:
+    """Return storage that two tasks must not write to at once, because one of them is a run."""
+    runs = [one.one_off for one in (task, other) if one.one_off is not None]
+    if not runs or task.id == other.id or task.service_name != other.service_name:
+        return None
+    if not all(run.is_sole_writer for run in runs):
+        return None
+    is_global = any(one.mode.startswith("global") for one in (task, other))
+    if is_global and task.node_id and task.node_id != other.node_id:
+        return None
+    written = _written_alone(other)
+    return next((one for one in _written_alone(task) if any(map(one.overlaps, written))), None)
+
+
+def why_not_beside(task: Task, others: Iterable[Task], state: ClusterState) -> str:
+    """Return which of some placed tasks must end before a task starts, and how; "" for none."""
+    for other in others:
+        if storage := contested(task, other):
+            node = state.node(other.node_id)
+            way_out = f"run `stack stop {other.service_name}` first"
+            if other.one_off is not None and node is not None:
+                way_out = f"let it end, or run `docker stop {other.name}` on {node.shown_name}"
+            return f"{other.name} runs the command of {other.service_name} on {storage}: {way_out}"
+    return ""
+
+
+def tasks_at_work(state: ClusterState) -> Iterator[Task]:
+    """Yield the tasks that have a node and have not ended; nobody waits for a node that is down."""
+    for node in state.nodes:
+        if node.status.state != "down":
+            yield from state.tasks.find("load", carried_key(node.id))
+
+
+def _written_alone(task: Task) -> list[Storage]:
+    return [one for one, mount in mounted_by(task) if not (mount.read_only or is_shared(mount))]

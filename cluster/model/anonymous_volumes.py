@@ -1,0 +1,103 @@
+"""Describes the anonymous volumes with data as mounts, so that they count as storage of their slot.
+
+No spec names them: a node mounts them in place of an anonymous volume or an image's VOLUME
+(`stack.engine_api.anonymous_volumes`). `cluster.locality.anonymous` records those that containers
+have written to, in the cluster, its services and their tasks. `volume_mounts` adds these mounts.
+"""
+
+import re
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from cluster.model.container import Mount, VolumeOptions
+from cluster.model.mount_policy import policy_of
+from cluster.model.service import Service, TaskSpec
+from cluster.model.spec_struct import Labels
+from cluster.model.stack import stack_of
+from cluster.model.task import Task
+from cluster.model.volume import AnonymousVolume, NodeVolume
+from stack.engine_api.anonymous_volumes import (
+    SERVICE_LABEL,
+    SLOT_LABEL,
+    TARGET_LABEL,
+    anonymous_labels,
+    anonymous_name,
+    is_anonymous,
+)
+from stack.engine_api.backup_policy import BackupPolicy
+from stack.engine_api.host_paths import is_within, normal_path
+
+_NUMBERED: Final = re.compile("[1-9][0-9]{0,8}")
+
+
+def anonymous_mounts(
+    service: Service, slot: int = 1, spec: TaskSpec | None = None
+) -> tuple[Mount, ...]:
+    """Return the mounts of a slot's anonymous volumes, with its present spec or with a task's."""
+    targets = service.anonymous_targets.get(slot, ())
+    template = spec or service.spec.task_template
+    return _mounts(template, service.spec.name, service.spec.labels, slot, targets)
+
+
+def anonymous_mounts_of(task: Task) -> tuple[Mount, ...]:
+    """Return the mounts of a task's anonymous volumes."""
+    targets = task.anonymous_targets
+    return _mounts(task.spec, task.service_name, task.service_labels, task.slot, targets)
+
+
+def with_anonymous(service: Service, recorded: Mapping[str, AnonymousVolume]) -> Service:
+    """Return a service with those of the cluster's anonymous volumes that belong to its slots."""
+    targets: dict[int, tuple[str, ...]] = {}
+    if service.spec.mode_name == "replicated":
+        owner = stack_of(service.spec.labels), service.spec.name
+        own = (one for one in recorded.values() if (one.stack, one.service) == owner)
+        for volume in sorted(own, key=lambda one: (one.slot, one.target)):
+            targets[volume.slot] = (*targets.get(volume.slot, ()), volume.target)
+    return replace(service, anonymous_targets=targets)
+
+
+def as_anonymous(volume: NodeVolume) -> AnonymousVolume | None:
+    """Return whose anonymous volume a reported one is; None if it is no numbered slot's."""
+    slot = volume.labels.get(SLOT_LABEL, "")
+    if not _NUMBERED.fullmatch(slot) or not is_anonymous(volume.name, volume.labels):
+        return None
+    return AnonymousVolume(
+        stack=stack_of(volume.labels),
+        service=volume.labels[SERVICE_LABEL],
+        slot=int(slot),
+        target=volume.labels.get(TARGET_LABEL, ""),
+    )
+
+
+def _mounts(
+    spec: TaskSpec, service: str, service_labels: Labels, slot: int, targets: Sequence[str]
+) -> tuple[Mount, ...]:
+    """Return a mount for each target at which the spec has not mounted something else since."""
+    if not targets:
+        return ()
+    own = spec.container.mounts
+    taken = {normal_path(one.target) for one in own if one.source or one.type != "volume"}
+    mounts = []
+    for target in (one for one in targets if normal_path(one) not in taken):
+        labels = anonymous_labels(stack_of(service_labels), service, slot, target)
+        options = VolumeOptions(labels=labels | _policy_at(target, own).labels())
+        name = anonymous_name(service, slot, target)
+        mounts.append(Mount(source=name, target=target, volume_options=options))
+    return tuple(mounts)
+
+
+def _policy_at(target: str, mounts: Sequence[Mount]) -> BackupPolicy:
+    """Return the policy of the first of the other volumes, for the files of an anonymous one.
+
+    One that lies in a volume with a dump gets none: the dump has its data.
+    """
+    found = BackupPolicy()
+    for mount in mounts:
+        policy = policy_of(mount)
+        if policy.dump and is_within(normal_path(target), normal_path(mount.target)):
+            return BackupPolicy()
+        if not found.is_wanted:
+            found = replace(policy, dump=(), restore=())
+    return found

@@ -1,0 +1,15 @@
+"""Reads which backups the volume of a mount is to get."""
+
+import msgspec
+
+from cluster.model.container import Mount
+from stack.engine_api.backup_policy import BackupPolicy, policy_in
+
+
+def policy_of(mount: Mount) -> BackupPolicy:
+    """Return the policy of a mount; earlier releases have stored any label unchecked."""
+    try:
+        policy = policy_in(mount.volume_options.labels if mount.volume_options else None)
+    except msgspec.DecodeError:
+        return BackupPolicy()
+    return BackupPolicy() if any(policy.problems()) else policy
