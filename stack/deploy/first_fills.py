@@ -1,4 +1,4 @@
-"""Sends the large paths of a project into their new volumes, before the services are created.
+"""Sends databases and very large paths into their new volumes, before the services are created.
 
 The leader chooses the node, and has the last word on whether a volume exists. `volume_upload` reads
 the files. A volume has all of them or none, so a deployment that ended early is simply run again.
@@ -63,7 +63,7 @@ def check_fills(
     ready = []
     for fill in fills:
         with _explained(fill):
-            files = list(islice(local_files(fill.source, fill.without), MOST_FILES + 1))
+            files = list(islice(_files_of(fill), MOST_FILES + 1))
             size = sum(one.size_bytes for one in files)
             if len(files) > MOST_FILES or size > MOST_BYTES:
                 raise ComposeError(
@@ -97,7 +97,7 @@ def send_fill(
 
         def chunks() -> Iterator[bytes]:
             sent, shown = 0, 0
-            for data in archive_chunks(ready.files, local_files(fill.source, fill.without)):
+            for data in archive_chunks(ready.files, _files_of(fill)):
                 while shown <= min(99, 100 * sent // (size + 768 * len(ready.files))):
                     notify(FillEvent(**about, percent=shown))
                     shown += 1
@@ -111,6 +111,10 @@ def send_fill(
         if state["Error"]:
             raise EngineError(500, state["Error"])
     notify(FillEvent(**about, percent=100))
+
+
+def _files_of(fill: FirstFill) -> Iterator[LocalFile]:
+    return local_files(fill.source, fill.without, fill.deployer)
 
 
 @contextlib.contextmanager
@@ -132,8 +136,8 @@ def _explained(fill: FirstFill) -> Iterator[None]:
         if error.status != _FORBIDDEN:
             raise StackError(f"{start}: {error}") from None
         raise ComposeError(
-            f"{start}, as a deploy token cannot send large or database files: let an administrator"
-            " deploy the stack once, and the token's deployments then use that volume"
+            f"{start}: {error}; if an administrator deploys the stack once, the token's deployments"
+            " then use that volume"
         ) from None
 
 

@@ -23,7 +23,6 @@ class Limits(msgspec.Struct, frozen=True):
 
     size_bytes: int
     entries: int
-    file_bytes: int = 0  # if given, larger files are passed over
     for_volume: bool = False
     is_stored: bool = False
     only_tracked: bool = False  # then nothing is read without git
@@ -36,7 +35,6 @@ READ_ONLY: Final = Limits(MOST_BYTES, MOST_ENTRIES)
 WRITABLE: Final = Limits(MOST_BYTES // 2, 2000, for_volume=True)
 LARGE: Final = Limits(MOST_PATH_BYTES, MOST_PATH_ENTRIES, for_volume=True, is_stored=True)
 LARGE_READ_ONLY: Final = msgspec.structs.replace(LARGE, for_volume=False)
-SMALL_FILES: Final = Limits(1 << 20, 2000, 256 << 10)
 
 
 class Content(msgspec.Struct, frozen=True, kw_only=True):
@@ -48,7 +46,6 @@ class Content(msgspec.Struct, frozen=True, kw_only=True):
     entries: tuple[Entry, ...] = ()
     is_large: bool = False  # beyond the limits, or in part unreadable
     is_database: bool = False
-    is_source_tree: bool = False
     problem: str = ""
     left_out: tuple[str, ...] = ()
 

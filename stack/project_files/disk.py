@@ -154,7 +154,6 @@ class _Walk(msgspec.Struct):
             entries=() if problem else entries,
             is_large=is_large,
             is_database=self._is_database,
-            is_source_tree=os.path.lexists(os.path.join(self.real, ".git")),
             problem=problem,
             left_out=tuple(self._left_out),
         )
@@ -189,8 +188,6 @@ class _Walk(msgspec.Struct):
         return first
 
     def _add_file(self, path: str, place: str, found: os.stat_result) -> None:
-        if 0 < self.limits.file_bytes < found.st_size:
-            return
         self._size_bytes += found.st_size
         if self._size_bytes > self.limits.size_bytes:
             raise _TooMuch

@@ -28,7 +28,7 @@ from stack.engine_api.project_files import Archive, Entry, Overwrite, pack_archi
 from stack.errors import StackError
 from stack.project_files.content import Blob, Packed, Piece
 
-_FILES_IN_A_PACK: Final = 128  # on average, unless it is full before
+_FILES_IN_A_PACK: Final = 256  # on average, unless it is full before
 _LARGE_FILE_BYTES: Final = PACK_BYTES // 2
 _CONFIG: Final = b"{}"
 _OCI: Final = "application/vnd.oci."

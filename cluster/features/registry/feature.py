@@ -34,7 +34,8 @@ def _on_manager(manager: ManagerContext) -> None:
 
 
 def _on_node(node: NodeContext) -> None:
-    registry = PullRegistry(BlobSource(lambda: _sources(node), node.connect))
+    blobs = BlobSource(lambda: _sources(node), node.connect)
+    registry = PullRegistry(blobs)
     cleaning = asyncio.Lock()
 
     async def respond(order: ImagesOrder) -> ImagesReport:
@@ -44,6 +45,7 @@ def _on_node(node: NodeContext) -> None:
             return await node.executor.clean_images(order)
 
     node.executor.parts.images.pushed = registry
+    node.executor.parts.fills.blobs = blobs
     node.servers.append(registry.serving)
     node.queries.handle(ImagesOrder, respond, methods.REPORT_IMAGES)
 

@@ -2,7 +2,7 @@
 
 import re
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
 from io import BytesIO
 from typing import Final
@@ -17,6 +17,7 @@ from stack.project_files.content import Packed
 from stack.project_files.packing import content_of
 
 _PROGRESS_EVERY_S: Final = 5.0
+_FORBIDDEN: Final = 403
 
 
 def send_packs(
@@ -39,6 +40,21 @@ def send_packs(
             raise
     for one in packs[:-1]:  # their hour begins now, however long the others have taken
         _name(client, stack, one, notify)
+
+
+def has_packs(client: EngineClient, labels: Mapping[str, str]) -> bool:
+    """Whether the managers have the packs that a secret with these labels names, if any.
+
+    They lack them after the cluster was restored from a backup without images.
+    """
+    if PACKS_LABEL not in labels:
+        return True
+    try:
+        return bool(client.pushed_blob(labels[PACKS_LABEL])["Complete"])
+    except EngineError as error:
+        if error.status != _FORBIDDEN:
+            raise
+        return True  # a token that may only read could not send them either
 
 
 def _send(client: EngineClient, packed: Packed, notify: Callable[[str], None]) -> None:

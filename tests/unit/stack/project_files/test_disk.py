@@ -103,7 +103,6 @@ def test_reading_stops_at_the_limits(project: Path) -> None:
     with (project / "conf/huge").open("wb") as file:
         file.truncate(1 << 40)
     assert read(project).is_large
-    assert len(read(project, limits=Limits(16, 4, file_bytes=10)).entries) == 4
 
 
 def git(directory: Path, *arguments: str) -> None:

@@ -37,7 +37,7 @@ from stack.engine_api.project_files import (
     unpack_archive,
 )
 from stack.errors import StackError
-from stack.features.registry.packs import send_packs
+from stack.features.registry.packs import has_packs, send_packs
 from stack.project_files.content import LARGE, Packed
 from stack.project_files.disk import ProjectDisk
 from stack.project_files.packing import packed
@@ -94,10 +94,17 @@ class Site:
     def pack(self, stack: str = "shop") -> Packed:
         return packed(stack, str(self.app), self.entries())
 
-    async def send(self, path: Packed, stack: str = "shop") -> list[str]:
+    def client(self) -> EngineClient:
         socket = f"unix://{self.directory}/stackd.sock"
+        return EngineClient(find_endpoint(socket, {"STACK_TOKEN": self.token}))
+
+    async def has(self, path: Packed) -> bool:
+        with self.client() as client:
+            return await asyncio.to_thread(has_packs, client, path.labels)
+
+    async def send(self, path: Packed, stack: str = "shop") -> list[str]:
         said: list[str] = []
-        with EngineClient(find_endpoint(socket, {"STACK_TOKEN": self.token})) as client:
+        with self.client() as client:
             await asyncio.to_thread(send_packs, client, stack, [path], said.append)
         return said
 
@@ -220,10 +227,12 @@ async def test_packs_stay_while_a_secret_names_them_and_go_an_hour_later(site: S
     site.clock.advance(3600)
     await site.manager.images().remove_unused(UNUSED_FOR_NS)
     assert not site.blobs()
+    assert not await site.has(path)
     with pytest.raises(FailedPrecondition, match="deploy the project again, which sends them"):
         await site.received(path)
     site.clock.advance(1)
     await site.send(path)
+    assert await site.has(path)
     assert await site.received(path) == site.local()
 
 
