@@ -27,6 +27,9 @@ class TaskController(Protocol):
     def warnings(self) -> list[str]:
         """What a user should know about how the container was started, each in one line."""
 
+    def update(self, task: Task) -> None:
+        """Take a newer assignment, whose labels may say more about the task's service."""
+
     async def examine(self) -> None:
         """Find the container if it was created before this process started.
 
@@ -94,7 +97,7 @@ class TaskController(Protocol):
         """Whether only the temporary server of a database has passed the health check."""
 
     async def take_back(self) -> None:
-        """Undo what was written to volumes for a task that has ended before it was running."""
+        """Undo what was put into volumes for a task that never came to run, or ran only once."""
 
     async def shutdown(self) -> None:
         """Stop the container: send its stop signal, and kill it after the task's grace period.
@@ -104,7 +107,7 @@ class TaskController(Protocol):
         """
 
     async def remove(self) -> None:
-        """Remove the containers of the task and its steps, with their anonymous volumes.
+        """Remove the containers of the task and its steps, with the volumes that are only theirs.
 
         Raises:
             Unavailable: it may still exist; retry.

@@ -104,6 +104,7 @@ class TaskRunner:
         if task.desired_state < self.task.desired_state:
             task = msgspec.structs.replace(task, desired_state=self.task.desired_state)
         self.task = task
+        self._controller.update(task)
         if task.status.state > self.status.state:
             self.status = task.status
         self._wake.set()
@@ -192,7 +193,9 @@ class TaskRunner:
                 self._report_delay(error)
                 await self._pause(step.value, error)
         if result is not None:
-            if self.status.state < TaskState.RUNNING and result.state > TaskState.COMPLETE:
+            is_early = self.status.state < TaskState.RUNNING
+            has_never_run = is_early and result.state > TaskState.COMPLETE
+            if has_never_run or (self.task.one_off and result.state.is_terminal):
                 await self._controller.take_back()
             self._report(result, output)
 

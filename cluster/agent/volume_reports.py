@@ -23,6 +23,13 @@ from cluster.rpc import methods
 from cluster.rpc.messages import VolumesReport
 from cluster.rpc.methods import MAX_DESCRIPTION_BYTES
 from cluster.task_group import TaskGroup, wait_at_most
+from stack.engine_api.anonymous_volumes import (
+    SERVICE_LABEL,
+    SLOT_LABEL,
+    TARGET_LABEL,
+    UNADOPTED_LABEL,
+)
+from stack.engine_api.host_paths import PATH_LABEL
 from stack.engine_api.well_known import NAMESPACE_LABEL, VOLUME_LABEL
 
 CALL_TIMEOUT_S: Final = 10.0
@@ -40,7 +47,12 @@ SETTLE_S: Final = 0.2
 BUDGETS: Final = (8192, 1024, 0)
 """The characters of one volume's labels or options: the first with which the report fits."""
 
-_NEEDED: Final = frozenset({NAMESPACE_LABEL, VOLUME_LABEL, ASIDE_LABEL, "device", "type"})
+_NEEDED: Final = frozenset(
+    {
+        *(NAMESPACE_LABEL, VOLUME_LABEL, ASIDE_LABEL, PATH_LABEL, "device", "type"),
+        *(SERVICE_LABEL, SLOT_LABEL, TARGET_LABEL, UNADOPTED_LABEL),
+    }
+)
 """The labels and options by which the managers decide. They are shortened, but never left out."""
 
 _LONGEST_NEEDED: Final = 255
@@ -93,7 +105,7 @@ class VolumeReports:
             self._has_new_session.set()
 
     def report_soon(self) -> None:
-        """Report, as the backups have changed."""
+        """Report, as the backups or the files in a volume have changed."""
         self._is_due.set()
 
     async def run(self) -> None:

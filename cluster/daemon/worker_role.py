@@ -147,7 +147,8 @@ class WorkerRole:
             self._network_process, credentials.identity.node_id, self._description_changed.set
         )
         self._queries = QueryResponder(self.session)
-        self._volumes = VolumeReports(self.session, NodeVolumes(self._engine))
+        self._node_volumes = NodeVolumes(self._engine, self._executor.parts.slots.adoptions)
+        self._volumes = VolumeReports(self.session, self._node_volumes)
         self.features = NodeContext(
             clock=clock,
             directories=context.state_dir,
@@ -224,6 +225,7 @@ class WorkerRole:
             group.create_task(self.plain_containers.run(), name="plain containers")
             group.create_task(self._queries.run(), name="queries")
             group.create_task(self._volumes.run(), name="volumes")
+            group.create_task(self._node_volumes.watch(self._volumes.report_soon), name="contents")
             for loop in self.features.loops:
                 group.create_task(loop(), name=loop.__qualname__)
             group.create_task(self._lines.run(), name="lines")

@@ -296,6 +296,11 @@ class Engine:
         """Return all volumes."""
         return await self._sdk.call(lambda sdk: sdk.volumes().get("Volumes") or [])
 
+    async def unused_volumes(self) -> frozenset[str]:
+        """Return the names of the volumes to which no container refers."""
+        found = await self._sdk.call(lambda sdk: sdk.volumes({"dangling": True}))
+        return frozenset(one["Name"] for one in found.get("Volumes") or ())
+
     async def volume(self, name: str) -> Json:
         """Return one volume."""
         return await self._sdk.call(lambda sdk: sdk.inspect_volume(name))
@@ -325,6 +330,15 @@ class Engine:
         except NotFound:
             return None
         return image_origin(inspected, await self.origin_source())
+
+    async def image_volumes(self, image: str) -> list[str]:
+        """Return the paths of an image's ``VOLUME`` lines.
+
+        Raises:
+            NotFound: the engine does not have the image.
+        """
+        inspected = await self._sdk.call(lambda sdk: sdk.inspect_image(image))  # type: ignore[no-untyped-call]
+        return list((inspected.get("Config") or {}).get("Volumes") or ())
 
     async def origin_source(self) -> OriginSource:
         """Return how the engine tells where images come from.

@@ -21,7 +21,8 @@ The contract:
 what this node forbids (`node_policy`) and the volumes that it has (`node_volumes`), secrets and
 configs are written to memory (`task_files`), and the image is pulled if necessary (`images`).
 Then it waits for containers whose volumes the task takes over (`former_writers`).
-`start` first makes the volumes ready that stand for paths of the project (`volume_fills`).
+`start` first makes the volumes ready that stand for paths of the project (`volume_fills`), and
+those that keep the slot's anonymous data (`slot_volumes`).
 """
 
 from __future__ import annotations
@@ -64,8 +65,9 @@ from cluster.executor.network_payload import JoinedNetwork, further_endpoints, j
 from cluster.executor.node_policy import check_policy
 from cluster.executor.node_volumes import check_volumes
 from cluster.executor.observed_container import failed_check, without_secrets
-from cluster.executor.project_files import mounted_trees
-from cluster.executor.task_files import Mounted, TaskFiles
+from cluster.executor.read_only_paths import give_private_files, write_files
+from cluster.executor.slot_volumes import SlotVolumes
+from cluster.executor.task_files import TaskFiles
 from cluster.executor.template_context import TemplateContext
 from cluster.executor.volume_fills import VolumeFills
 from cluster.executor.volume_hooks import VolumeHooks
@@ -81,12 +83,14 @@ from cluster.model.stack import stack_of
 from cluster.model.task import Task
 from cluster.model.units import SECOND_NS
 from cluster.task_group import wait_at_most
+from stack.engine_api.anonymous_volumes import keeps_anonymous
 from stack.engine_api.extensions import Hook
 from stack.engine_api.rollout_rules import LOST_WITH_ENGINE
 from stack.engine_api.well_known import EARLY_CHECKS_LABEL, TASK_ID_LABEL
 
 DEFAULT_STOP_SIGNAL = "SIGTERM"
 _WITHOUT_FILES = frozenset({"ended", "removed"})  # phases in which files have no use
+_STARTED = frozenset({"running", "ended"})
 KILL_GRACE_S = 10.0  # from SIGKILL until the engine must have reported the end
 
 
@@ -100,6 +104,7 @@ class NodeParts(msgspec.Struct, kw_only=True):
     source: TaskSource
     files: TaskFiles
     fills: VolumeFills
+    slots: SlotVolumes
     forbidden: frozenset[str]
     compared_since_s: float  # see `node_volumes`
     networks: NetworkSource
@@ -125,6 +130,8 @@ class ContainerController:
         self.unapplied: dict[str, str] = {}  # see `VolumeFills.make_ready`
         self._steps: dict[int, ContainerController] = {}
         self._checks_early = False  # only the process that starts it sees its storage before
+        # Whether its container may have the slot's newest data in the engine's anonymous volumes.
+        self._may_hand_over = self.task.is_wanted or not self.task.status.state.is_terminal
         self._monitor.listen(self.task.id, self._on_container_change)
 
     @property
@@ -140,8 +147,20 @@ class ContainerController:
         advice = {text: way for one in every for text, way in one.unapplied.items()}
         return [f"{text}: {way}" for text, way in advice.items()]
 
+    def update(self, task: Task) -> None:
+        if keeps_anonymous(task.service_labels) and not keeps_anonymous(self.task.service_labels):
+            self.task = msgspec.structs.replace(self.task, service_labels=task.service_labels)
+            self._offer_volumes()
+
+    def _offer_volumes(self) -> None:
+        """Have the engine's own anonymous volumes adopted, if the container may have any."""
+        if self._may_hand_over and self.container and self.container.phase in _STARTED:
+            self._node.slots.inherit(self.task)
+
     async def examine(self) -> None:
         await self._monitor.wait_synced()
+        self._offer_volumes()
+        self._node.slots.tidy_soon(self.task)
         self._node.hooks.follow(self.task, self.container)
         if self.container is None or self.container.phase in _WITHOUT_FILES:
             self._discard_files()
@@ -175,7 +194,7 @@ class ContainerController:
             host, templates = payload["HostConfig"], TemplateContext(self.task, node)
             has_subpaths = api_version >= HAS_SUBPATHS
             self._node.fills.mount_parts(self.task, templates, host, has_subpaths=has_subpaths)
-            host.setdefault("Mounts", []).extend(self._write_files(node))
+            host.setdefault("Mounts", []).extend(await self._write_files(node))
             await self._create_with_image(payload, api_version)
             await self._node.engine_networks.join(self._id(), endpoints)
         except Unavailable:
@@ -328,15 +347,22 @@ class ContainerController:
         container_id = self._id()
         node = await self._node.describe()
         if not self._files.has(self.task.id):  # the machine has been restarted since `prepare`
-            self._write_files(node)
+            await self._write_files(node)
         if self._files.rules.has_labels and self._files.has(self.task.id):
             label = (await self._engine.inspect(container_id)).get("MountLabel")
             if label:
-                self._files.label(self.task.id, label)
+                await asyncio.to_thread(self._files.label, self.task.id, label)
+        users = self._node.fills.users
+        await give_private_files(self.task, container_id, self._engine, self._files, users)
         if guards := port_guards(self.task):
             await self._node.networks.wait_task_networks(self.task)  # and for the list of nodes
             order = ContainerGuards(container_id=container_id, guards=guards)
             await self._node.networks.guard_ports(order)
+        async with self._node.slots.starting(self.task, container_id):
+            await self._fill_and_start(container_id, node)
+        await self._monitor.refresh(self.task.id, container_id)
+
+    async def _fill_and_start(self, container_id: str, node: NodeDescription) -> None:
         self._checks_early = (self.task.service_labels or {}).get(EARLY_CHECKS_LABEL) != "false"
         if self._checks_early and self.task.spec.container.mounts:
             inspected = await self._engine.inspect(container_id)
@@ -354,12 +380,12 @@ class ContainerController:
             with contextlib.suppress(ClusterError):  # the engine may have set an exit code
                 await self._monitor.refresh(self.task.id, container_id)
             raise
-        await self._monitor.refresh(self.task.id, container_id)
 
     async def take_back(self) -> None:
         with log.warning_on(ClusterError, event="cannot take files back", task=self.task.id):
             for task in (self.task, *(step.task for step in self._steps.values())):
                 await self._node.fills.take_back(task)
+            await self._node.slots.take_back(self.task)
         self._node.fills.discard(self.task)
 
     async def shutdown(self) -> None:
@@ -378,6 +404,7 @@ class ContainerController:
         if self._runs():
             raise Unavailable(f"container {container.container_id[:12]} does not stop")
         await self._drop_guards(container.container_id)
+        await self._node.slots.release(self.task)
 
     async def _drop_guards(self, container_id: str) -> None:
         """Free the ports for the next task at once; ``stack-netd`` would notice it later."""
@@ -389,9 +416,11 @@ class ContainerController:
         await self.stop_steps()
         for number in self.task.steps:
             await self._step(number).remove()
+        await self._node.slots.release(self.task)
         if self._exists():
             await remove_container(self._engine, self._id())
         self._monitor.record_removed(self.task.id)
+        self._node.slots.tidy_soon(self.task)
         self._discard_files()
 
     def close(self) -> None:
@@ -419,16 +448,14 @@ class ContainerController:
         self._node.hooks.follow(self.task, self.container)
         if self.container is not None and self.container.phase in _WITHOUT_FILES:
             self._discard_files()
+            self._node.slots.tidy_soon(self.task)
         self._on_change()
 
-    def _write_files(self, node: NodeDescription) -> list[dict[str, Any]]:
+    async def _write_files(self, node: NodeDescription) -> list[dict[str, Any]]:
         """Write the task's secrets, configs and project files to memory; return their mounts."""
-        plain = mounted_files(self.task, node, self._node.source)
-        files: list[Mounted] = [*plain, *mounted_trees(self.task, self._node.source, plain)]
-        if files:
-            is_mapped = extensions_of(self.task.spec).container.userns_mode != "host"
-            self._files.write(self.task.id, files, is_mapped=is_mapped)
-        return self._files.mounts(self.task.id, files)
+        source = self._node.source
+        plain = mounted_files(self.task, node, source)
+        return await write_files(self.task, plain, source, self._files, self._node.fills.blobs)
 
     def _discard_files(self) -> None:
         self._files.discard(self.task.id)
@@ -447,6 +474,12 @@ class ContainerController:
         return container.container_id
 
     async def _create(self, payload: dict[str, Any], api_version: ApiVersion) -> str:
+        payload = await self._node.slots.mounted(self.task, payload)
+        container_id = await self._create_named(payload, api_version)
+        await self._node.slots.note_made(self.task, payload)
+        return container_id
+
+    async def _create_named(self, payload: dict[str, Any], api_version: ApiVersion) -> str:
         name = self.task.container_name
         try:
             return await self._engine.create(name, payload, api_version)

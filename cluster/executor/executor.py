@@ -29,6 +29,7 @@ from cluster.executor.images import Images, PulledImages
 from cluster.executor.mounted_files import TaskSource
 from cluster.executor.node_description import node_description
 from cluster.executor.node_volumes import compared_since_s
+from cluster.executor.slot_volumes import SlotVolumes
 from cluster.executor.task_files import TaskFiles, file_rules
 from cluster.executor.volume_fills import VolumeFills
 from cluster.log import log
@@ -45,13 +46,17 @@ from cluster.model.node_images import ImagesOrder, ImagesReport
 from cluster.model.observed_container import RunningContainer
 from cluster.model.port_guard import FEATURE as PORTS
 from cluster.model.task import Task
+from cluster.task_group import run_beside
 from stack.engine_api.project_files import FEATURE as FILES
+from stack.engine_api.project_files import FEATURE_2 as FILES_2
 
 STEP_PAUSE_S: Final = 0.5
 """Before a followed log looks again whether the next step, or the container, has started."""
 
 SETTINGS_EVENTS: Final = {"type": ["daemon", "plugin"], "event": ["reload", "enable", "disable"]}
 RETRY_PAUSE_S: Final = 1.0
+
+_FEATURES: Final = (HOOKS, PORTS, CONTAINERS, IPV6, ENCRYPTION, ANNOUNCES_RESTART, FILES, FILES_2)
 
 
 class DockerExecutor:
@@ -88,6 +93,7 @@ class DockerExecutor:
             source=source,
             files=self._files,
             fills=VolumeFills(engine, self._files, cluster_id),
+            slots=SlotVolumes(engine, cluster_id),
             forbidden=forbidden,
             compared_since_s=compared_since_s(state_dir),
             networks=networks,
@@ -102,7 +108,7 @@ class DockerExecutor:
 
     async def run(self) -> None:
         """Follow the engine's containers until cancelled."""
-        await self._monitor.run()
+        await run_beside(self._monitor.run(), self.parts.slots.run())
 
     async def wait_unreachable(self) -> None:
         await self._monitor.wait_unreachable()
@@ -111,10 +117,7 @@ class DockerExecutor:
         running = await self._engine.running()
         info = await self._engine.info()
         self._files.rules = file_rules(info)
-        description = replace(
-            node_description(info),
-            features=(HOOKS, PORTS, CONTAINERS, IPV6, ENCRYPTION, ANNOUNCES_RESTART, FILES),
-        )
+        description = replace(node_description(info), features=_FEATURES)
         self.engine_directory = str(info.get("DockerRootDir") or "")
         self.directories = engine_directories(info)
         self._described = running, description

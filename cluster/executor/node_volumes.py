@@ -1,6 +1,7 @@
 """Describes the named volumes of the local engine for the managers, and notices their changes.
 
-It also checks the volumes of a task before its container is made.
+`volume_contents` says whether containers have written to them, and `adoptions` adds those that are
+still anonymous. It also checks the volumes of a task before its container is made.
 """
 
 import asyncio
@@ -10,19 +11,23 @@ import math
 import os
 import re
 from collections import Counter, deque
-from collections.abc import AsyncIterator, Iterable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, NoReturn
 
 from msgspec.structs import replace
 
 from cluster.engine.engine import Engine
+from cluster.engine.volume_directory import data_directory, source_of
 from cluster.errors import FailedPrecondition, NotFound
+from cluster.executor.adoptions import Adoptions
 from cluster.executor.create_payload import CLUSTER_LABEL
+from cluster.executor.volume_contents import VolumeContents
 from cluster.log import log
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import NodeVolume
+from cluster.model.volume import NodeVolume, is_own
+from stack.engine_api.host_paths import DIRECTORY_LABEL, may_hold_data, normal_path, overlap
 from stack.engine_api.redaction import redacted_option
 from stack.engine_api.volume_options import VolumeSettings, difference, is_other_data, way_out
 from stack.engine_api.well_known import SERVICE_ID_LABEL
@@ -40,21 +45,30 @@ _ANONYMOUS: Final = re.compile("[0-9a-f]{64}")
 _STACK_LABEL: Final = "com.docker.stack.namespace"
 _EVENTS: Final = {
     "type": ["volume", "container"],
-    "event": ["create", "destroy", "start", "die", "rename"],
+    "event": ["create", "destroy", "start", "die", "rename", "mount", "unmount"],
 }
 
 
 class _Writer(NamedTuple):
     name: str
     volumes: frozenset[str]
+    paths: frozenset[str]  # of its bind mounts
+
+    def writes_to(self, volume: NodeVolume) -> bool:
+        if volume.name in self.volumes:
+            return True
+        return bool(volume.directory) and any(overlap(volume.directory, p) for p in self.paths)
 
 
 class NodeVolumes:
     """The named volumes of an engine."""
 
-    def __init__(self, engine: Engine) -> None:
+    def __init__(self, engine: Engine, adoptions: Adoptions) -> None:
         """Read them from `engine`, which the caller opens."""
         self._engine = engine
+        self._adoptions = adoptions
+        self._contents = VolumeContents()
+        self._in_place: tuple[NodeVolume, ...] = ()  # those with a directory, as last listed
         self._writing: dict[str, _Writer] | None = None  # by container; events keep it current
         self._changed_s: deque[float] = deque(maxlen=WRITER_CHANGES)
 
@@ -64,14 +78,26 @@ class NodeVolumes:
         Raises:
             ClusterError: the engine cannot list them; retry.
         """
-        listed = await self._engine.list_volumes()
-        named = [described(one) for one in listed if not _ANONYMOUS.fullmatch(one["Name"])]
+        unadopted = self._adoptions.unadopted  # first, so that none is missed while it is adopted
+        listed = (*await self._engine.list_volumes(), *unadopted)
+        named = {one["Name"]: one for one in listed if not _ANONYMOUS.fullmatch(one["Name"])}
+        contents = await self._contents.of(named.values())
+        directories = await asyncio.to_thread(_directories, named.values())
+        volumes = [
+            replace(
+                described(one), content=contents.get(name, ""), directory=directories.get(name, "")
+            )
+            for name, one in named.items()
+        ]
+        self._in_place = tuple(one for one in volumes if one.directory)
         writing = await self._list_writers() if self._writing is None else self._writing
-        writers: dict[str, tuple[str, ...]] = {}  # by volume
-        for writer in sorted(writing.values(), key=lambda one: one.name):
-            for volume in writer.volumes:
-                writers[volume] = (*writers.get(volume, ()), writer.name)[:MAX_WRITERS]
-        return fair_share(replace(one, writers=writers.get(one.name, ())) for one in named)
+        writers = sorted(writing.values(), key=lambda one: one.name)
+        return fair_share(replace(one, writers=_names(writers, one)) for one in volumes)
+
+    async def watch(self, on_change: Callable[[], None]) -> NoReturn:
+        """Call `on_change` for the changes that the engine knows nothing of, until cancelled."""
+        self._adoptions.on_change = on_change
+        await self._contents.run(on_change)
 
     @asynccontextmanager
     async def changes(self) -> AsyncIterator[AsyncIterator[str]]:
@@ -82,6 +108,7 @@ class NodeVolumes:
         """
         async with self._engine.events(_EVENTS) as events:
             self._writing = await self._list_writers()
+            self._contents.look_soon()  # for the events that were missed
             try:
                 yield self._changes(events, self._writing)
             finally:
@@ -94,7 +121,10 @@ class NodeVolumes:
             actor, action = event.get("Actor") or {}, event.get("Action")
             name = str(actor.get("ID", ""))
             if event.get("Type") != "container":
-                if not _ANONYMOUS.fullmatch(name):
+                if action in {"mount", "unmount"}:
+                    self._contents.look_soon(name)
+                elif not _ANONYMOUS.fullmatch(name):
+                    self._contents.forget(name)
                     yield name if action == "destroy" else ""
                 continue
             is_plain = CLUSTER_LABEL not in (actor.get("Attributes") or {})
@@ -105,8 +135,15 @@ class NodeVolumes:
                 writing.pop(name, None)
             else:
                 writing[name] = now
-            if writing.get(name) != before and self._counts():
+            after = writing.get(name)
+            if after != before and any(map(self._is_shown, (before, after))) and self._counts():
                 yield ""
+
+    def _is_shown(self, writer: _Writer | None) -> bool:
+        """Whether a report names a writer; most bind mounts are of no volume's directory."""
+        if writer is None:
+            return False
+        return bool(writer.volumes) or any(map(writer.writes_to, self._in_place))
 
     def _counts(self) -> bool:
         """Whether a change of the writers is reported at once: not if they change all the time."""
@@ -125,7 +162,7 @@ class NodeVolumes:
         return _writer(found["Name"], found)
 
     async def _list_writers(self) -> dict[str, _Writer]:
-        """Return the plain containers that run with named volumes and may write, by their IDs."""
+        """Return the plain containers that run and may write to named volumes or paths, by ID."""
         return {
             one["Id"]: writer
             for one in await self._engine.list_containers({"status": ["running", "paused"]})
@@ -146,9 +183,22 @@ def fair_share(volumes: Iterable[NodeVolume]) -> tuple[NodeVolume, ...]:
 
 
 def _writer(name: str, container: Mapping[str, Any]) -> _Writer | None:
-    written = (one.get("Name") for one in container.get("Mounts") or () if one.get("RW"))
-    volumes = frozenset(one for one in written if one and not _ANONYMOUS.fullmatch(one))
-    return _Writer(name.removeprefix("/"), volumes) if volumes else None
+    written = [one for one in container.get("Mounts") or () if one.get("RW")]
+    names = (one.get("Name") for one in written)
+    volumes = frozenset(one for one in names if one and not _ANONYMOUS.fullmatch(one))
+    sources = (normal_path(one["Source"]) for one in written if one.get("Type") == "bind")
+    paths = frozenset(filter(may_hold_data, sources))
+    return _Writer(name.removeprefix("/"), volumes, paths) if volumes or paths else None
+
+
+def _names(writers: Iterable[_Writer], volume: NodeVolume) -> tuple[str, ...]:
+    return tuple(one.name for one in writers if one.writes_to(volume))[:MAX_WRITERS]
+
+
+def _directories(volumes: Iterable[Mapping[str, Any]]) -> dict[str, str]:
+    """Return for each volume the directory of the host that it has taken over, or ""; it blocks."""
+    own = (one for one in volumes if is_own(one["Driver"], one.get("Options")))
+    return {one["Name"]: source_of(data_directory(one)) for one in own}
 
 
 def compared_since_s(state_dir: Path) -> float:
@@ -226,11 +276,15 @@ def _asked_by(mount: Mapping[str, Any]) -> VolumeSettings:
 
 
 def described(volume: Mapping[str, Any]) -> NodeVolume:
-    """Describe a volume as the engine lists it, without passwords in its options."""
+    """Describe a volume as the engine lists it, without passwords in its options.
+
+    The label of a directory is left out, so that it travels with no move or backup.
+    """
+    labels = volume.get("Labels") or {}
     return NodeVolume(
         name=str(volume["Name"]),
         driver=str(volume.get("Driver") or "local"),
-        labels=dict(volume.get("Labels") or {}),
+        labels={name: value for name, value in labels.items() if name != DIRECTORY_LABEL},
         options={
             name: redacted_option(str(value), name)
             for name, value in (volume.get("Options") or {}).items()

@@ -9,6 +9,7 @@ import pytest
 
 from cluster.engine.engine import Engine
 from cluster.executor.node_volumes import NodeVolumes
+from cluster.executor.slot_volumes import SlotVolumes
 from tests.integration.conftest import RealEngine
 
 pytestmark = pytest.mark.timeout(300)
@@ -32,7 +33,7 @@ async def test_writers_are_followed_with_one_listing(engine: RealEngine) -> None
 
     run("early", "followed:/data")
     async with CountingEngine(engine.socket) as client:
-        volumes = NodeVolumes(client)
+        volumes = NodeVolumes(client, SlotVolumes(client, "").adoptions)
 
         async def writers() -> tuple[str, ...]:
             return next(one.writers for one in await volumes.list() if one.name == "followed")

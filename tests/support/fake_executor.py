@@ -174,6 +174,9 @@ class FakeController:
     async def restore(self, on_begin: Callable[[], None]) -> tuple[int, str]:
         return 0, ""
 
+    def update(self, task: Task) -> None:
+        del task
+
     async def take_back(self) -> None:
         pass
 

@@ -105,6 +105,9 @@ class IdleController:
     async def restore(self, on_begin: Callable[[], None]) -> tuple[int, str]:
         return 0, ""
 
+    def update(self, task: Task) -> None:
+        del task
+
     async def take_back(self) -> None:
         pass
 

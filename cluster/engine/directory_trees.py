@@ -1,0 +1,46 @@
+"""Exchanges and removes the directories in which the local engine keeps the files of volumes.
+
+All of it blocks. The executor and the transfers of volumes use it.
+"""
+
+import ctypes
+import os
+import subprocess
+from pathlib import Path
+from typing import Final
+
+from cluster.errors import Unavailable
+
+ENVIRONMENT: Final = {"PATH": os.defpath, "LC_ALL": "C"}
+"""Of the programs that work on volumes."""
+
+_AT_FDCWD: Final = -100
+_RENAME_EXCHANGE: Final = 2
+
+_libc = ctypes.CDLL(None, use_errno=True)
+
+
+def exchange(first: Path, second: Path) -> None:
+    """Exchange two directories in one step.
+
+    Raises:
+        OSError: the file system cannot do it.
+    """
+    names = _AT_FDCWD, os.fsencode(first), _AT_FDCWD, os.fsencode(second)
+    if _libc.renameat2(*names, _RENAME_EXCHANGE):
+        number = ctypes.get_errno()
+        raise OSError(number, os.strerror(number), str(first))
+
+
+def remove_tree(path: Path) -> None:
+    """Remove a directory with everything in it, if it exists.
+
+    Raises:
+        Unavailable: something in it cannot be removed.
+    """
+    # not shutil.rmtree, which fails where containers have made a thousand directories in each other
+    done = subprocess.run(
+        ("rm", "-rf", "--", path), stderr=subprocess.PIPE, env=ENVIRONMENT, check=False
+    )
+    if done.returncode:
+        raise Unavailable(f"cannot remove {path}: {done.stderr[:300].decode(errors='replace')}")

@@ -1,0 +1,200 @@
+"""Tells the image's files in a slot's volume from written ones, and replaces them; it all blocks.
+
+A record beside the volume's data describes what the image gave. Whatever differs from it counts as
+written, and so do files without a record. Owners and modes are not compared, as entrypoints change
+them. `slot_volumes` decides when the files are replaced.
+
+A container that still runs at that time keeps its directory, which becomes a *former* one beside
+the data. So two containers never share files of which one may become the first writer.
+"""
+
+import contextlib
+import errno
+import fcntl
+import hashlib
+import os
+import stat
+from collections.abc import Iterator, Set
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from cluster.durable_files import closing_descriptor, replace_file
+from cluster.engine.directory_trees import exchange, remove_tree
+from cluster.model.volume import PENDING_DUMP
+from stack.engine_api.path_records import Content
+
+_RECORD: Final = ".stackyard-given"
+_BETWEEN: Final = ".stackyard-exchanged"
+_FORMER: Final = ".stackyard-former-"
+"""Begins the name of a directory like the volume's own; the ID of its container follows."""
+
+_CACHE: Final = "__pycache__"
+_DIGEST_BYTES: Final = 16
+
+
+class Given(msgspec.Struct, frozen=True, kw_only=True):
+    """What an image gave a volume. `mount_points` may exist or not, unless they have content."""
+
+    image: str
+    mount_points: frozenset[str]
+    entries: int
+    digest: str
+
+
+def slot_content(top: Path) -> Content:
+    """Return what a slot's volume holds, with what was written to its former directories."""
+    try:
+        with _locked(top, fcntl.LOCK_SH):
+            if any(own_content(one) == "written" for one in formers_of(top).values()):
+                return "written"
+            return own_content(top)
+    except OSError:
+        return ""
+
+
+def own_content(top: Path) -> Content:
+    """Return what one directory holds; it reads no more entries than the image gave."""
+    try:
+        if top.with_name(PENDING_DUMP).exists():
+            return "written"
+        if _is_empty(top):
+            return "empty"
+        if (given := given_to(top)) is None:
+            return "written"
+        return "given" if given.entries else "empty"
+    except OSError:
+        return "written"
+
+
+def given_to(top: Path) -> Given | None:
+    """Return the record of a directory if that is as the image gave it, else None."""
+    try:
+        given = msgspec.json.decode(top.with_name(_RECORD).read_bytes(), type=Given)
+        found = _described(top, given.image, given.mount_points, given.entries)
+    except (OSError, msgspec.DecodeError):
+        return None
+    return given if found == given else None
+
+
+def record(top: Path, image: str, mount_points: Set[str], like: Path | None = None) -> None:
+    """Note that an image gave a directory the files that it has now, or that `like` has."""
+    given = _described(like or top, image, mount_points)
+    replace_file(top.with_name(_RECORD), [msgspec.json.encode(given)])
+
+
+def has_record(top: Path) -> bool:
+    """Whether it is known what an image gave a directory."""
+    return top.with_name(_RECORD).exists()
+
+
+def note_made(top: Path) -> None:
+    """Note that a volume was made for a task, so that it is spare even if that never starts."""
+    if not has_record(top) and _is_empty(top):
+        record(top, "", frozenset())
+
+
+def is_spare(top: Path) -> bool:
+    """Whether a volume was made for a task, has no data, and takes part in no transfer."""
+    beside = {one.name for one in top.parent.glob(".stackyard-*")}
+    return beside == {_RECORD} and own_content(top) != "written"
+
+
+def trade(top: Path, other: Path) -> None:
+    """Exchange the files of a volume with those of another directory, each with its record."""
+    with _locked(top, fcntl.LOCK_EX):
+        _exchange(top, other)
+        own, others = top.with_name(_RECORD), other.with_name(_RECORD)
+        if own.exists() and others.exists():
+            _exchange(own, others)
+        elif own.exists():
+            own.rename(others)
+        elif others.exists():
+            others.rename(own)
+
+
+def leave_to(top: Path, container_id: str) -> None:
+    """Make a volume's directory the former one of a running container; the volume is then empty."""
+    former = top.with_name(f"{_FORMER}{container_id}") / top.name
+    former.mkdir(parents=True)
+    trade(top, former)
+
+
+def formers_of(top: Path) -> dict[str, Path]:
+    """Return the former directories of a volume, by the IDs of their containers."""
+    found = sorted(top.parent.glob(f"{_FORMER}*"))
+    return {one.name.removeprefix(_FORMER): one / top.name for one in found}
+
+
+def remove_former(top: Path, former: Path) -> None:
+    """Remove a former directory of a volume."""
+    with _locked(top, fcntl.LOCK_EX):
+        remove_tree(former.parent)
+
+
+@contextlib.contextmanager
+def _locked(top: Path, kind: int) -> Iterator[None]:
+    """Keep a report from seeing files together with the record of other ones."""
+    with closing_descriptor(os.open(top.parent, os.O_RDONLY | os.O_DIRECTORY)) as descriptor:
+        fcntl.flock(descriptor, kind)
+        yield
+
+
+def _exchange(first: Path, second: Path) -> None:
+    try:
+        exchange(first, second)
+    except OSError as error:
+        if error.errno != errno.EINVAL:
+            raise
+        between = first.with_name(_BETWEEN)  # ZFS before 2.2 cannot do it in one step
+        first.rename(between)
+        second.rename(first)
+        between.rename(second)
+
+
+def _is_empty(top: Path) -> bool:
+    try:
+        with os.scandir(top) as entries:
+            return next(entries, None) is None
+    except FileNotFoundError:  # a former directory whose removal was interrupted
+        return True
+
+
+def _described(top: Path, image: str, mount_points: Set[str], most: int | None = None) -> Given:
+    """Describe a directory, but give up after `most` entries; their order does not matter."""
+    entries = total = 0
+    for line in _lines(top, mount_points):
+        entries += 1
+        total ^= int.from_bytes(hashlib.blake2b(line, digest_size=_DIGEST_BYTES).digest())
+        if most is not None and entries > most:
+            break
+    points = frozenset(mount_points)
+    return Given(image=image, mount_points=points, entries=entries, digest=f"{total:x}")
+
+
+def _lines(top: Path, mount_points: Set[str]) -> Iterator[bytes]:
+    """Yield a line for each entry that counts. Links are not followed, and no file is opened."""
+    directories = [""]
+    while directories:
+        directory = directories.pop()
+        with os.scandir(top / directory) as entries:
+            for entry in entries:
+                path = directory + entry.name
+                if not entry.is_dir(follow_symlinks=False):
+                    if facts := _facts(entry, is_mount_point=path in mount_points):
+                        yield os.fsencode(f"{path}\0{facts}")
+                elif entry.name != _CACHE:
+                    directories.append(f"{path}/")
+                    if path not in mount_points:
+                        yield os.fsencode(path)
+
+
+def _facts(entry: os.DirEntry[str], *, is_mount_point: bool) -> str:
+    """Return what a write to anything but a directory changes, "" if it cannot hold data."""
+    if entry.is_symlink():
+        return f"link {Path(entry.path).readlink()}"
+    status = entry.stat(follow_symlinks=False)
+    if not stat.S_ISREG(status.st_mode) or (is_mount_point and not status.st_size):
+        return ""
+    return f"file {status.st_size} {status.st_mtime_ns}"
