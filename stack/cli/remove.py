@@ -5,17 +5,19 @@ import sys
 
 import click
 
+from stack.cli.anonymous_data import anonymous_volumes, check_reachable, has_data, remove_anonymous
 from stack.compose.loader import load
 from stack.console.command_context import pass_client
 from stack.console.confirmation import confirm, yes_option
 from stack.console.duration_type import seconds_option
 from stack.console.project_choice import chosen_source, stack_here
 from stack.console.stack_removal import remove_stacks
+from stack.console.terminal import say
 from stack.console.wait_options import wait_lock_option
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.well_known import NAMESPACE_LABEL
-from stack.errors import UsageError
+from stack.errors import StackError, UsageError
 from stack.features.volumes.commands import remove_volumes
 from stack.translate.object_names import full_name, stack_label
 
@@ -46,7 +48,12 @@ def rm(
 
 
 @click.command(params=[one for one in rm.params if one.name != "stacks"])
-@click.option("-v", "--volumes", is_flag=True, help="Also remove the file's volumes; asks first.")
+@click.option(
+    "-v",
+    "--volumes",
+    is_flag=True,
+    help="Also remove the file's volumes and the anonymous ones; asks first.",
+)
 @click.option("--remove-orphans", is_flag=True, expose_value=False, help="Always enabled.")
 @pass_client
 def down(client: EngineClient, *, volumes: bool, yes: bool, **times: float) -> None:
@@ -55,13 +62,33 @@ def down(client: EngineClient, *, volumes: bool, yes: bool, **times: float) -> N
     Backups, external volumes and the data in mounted paths are kept, even with -v.
     """
     stack = stack_here("name a stack with 'stack -p STACK'")
-    if found := _own_volumes(client, stack) if volumes else []:
-        data = ", ".join(f"{one['Name']} on {one['Node']}" for one in found)
+    if not volumes:
+        remove_stacks(client, (stack,), yes=True, **times)
+        return
+    declared, anonymous = _own_volumes(client, stack), _anonymous_volumes(client, stack)
+    _check_allowed(declared)
+    check_reachable(anonymous)
+    if with_data := [*declared, *filter(has_data, anonymous)]:
+        data = ", ".join(f"{one['Name']} on {one['Node']}" for one in with_data)
         if not (yes or (sys.stdin.isatty() and sys.stderr.isatty())):
             raise UsageError(f"-v removes all data of {data}: without a terminal, add --yes")
         confirm(f"Remove {stack}, and all data of {data}?", yes=yes)
-    remove_stacks(client, (stack,), yes=True, **times)
-    remove_volumes(client, found)
+    remove_stacks(client, (stack,), yes=True, keeps_data=not with_data, **times)
+    remove_anonymous(client, _anonymous_volumes(client, stack), say)
+    remove_volumes(client, declared)
+
+
+def _anonymous_volumes(client: EngineClient, stack: str) -> list[Json]:
+    return [one for one in anonymous_volumes(client) if one["Labels"].get(NAMESPACE_LABEL) == stack]
+
+
+def _check_allowed(volumes: list[Json]) -> None:
+    """Refuse before the stack is removed if its volumes would be refused afterwards."""
+    if names := sorted({one["Name"] for one in volumes if one.get("IsProtected")}):
+        raise StackError(
+            f"a deploy token cannot remove {', '.join(names)}, so nothing was removed: leave out"
+            " -v, or ask an administrator"
+        )
 
 
 def _own_volumes(client: EngineClient, stack: str) -> list[Json]:

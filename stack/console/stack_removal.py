@@ -14,9 +14,18 @@ from stack.translate.object_names import stack_label
 
 
 def remove_stacks(
-    client: EngineClient, stacks: tuple[str, ...], *, timeout_s: float, yes: bool, wait_s: float
+    client: EngineClient,
+    stacks: tuple[str, ...],
+    *,
+    timeout_s: float,
+    yes: bool,
+    wait_s: float,
+    keeps_data: bool = True,
 ) -> None:
-    """Remove stacks one after another, each under its deployment lock."""
+    """Remove stacks one after another, each under its deployment lock.
+
+    Without `keeps_data` the caller removes their volumes next.
+    """
     poller = Poller()
     services = {stack: len(client.services({"label": stack_label(stack)})) for stack in stacks}
     listed = ", ".join(
@@ -39,8 +48,16 @@ def remove_stacks(
             say(f"Nothing found in stack: {stack}", err=True)
         with suppress(EngineError):  # older servers keep no removed stacks
             if found and lease.is_kept and client.stack_history(stack):
-                way_back = f"stack rollback {stack}"
-                say(f"To restore it within a day, with its secrets: {way_back}", err=True)
+                say(_way_back(stack, keeps_data=keeps_data), err=True)
+
+
+def _way_back(stack: str, *, keeps_data: bool) -> str:
+    if keeps_data:
+        return f"To restore it within a day, with its secrets: stack rollback {stack}"
+    return (
+        f"Within a day, 'stack rollback {stack}' restores the services and secrets, but not the"
+        " data of the volumes. 'stack backup ls' shows whether these have backups."
+    )
 
 
 def _save_revision(client: EngineClient, stack: str, lease: str) -> None:

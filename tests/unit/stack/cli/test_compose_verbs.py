@@ -54,9 +54,9 @@ ANONYMOUS = [{"Name": "a" * 64, "Destination": "/data", "RW": True}]
 @pytest.mark.parametrize(
     ("state", "containers", "refusal"),
     [
-        ("running", [403, 403, 403], "cannot check shop_web"),
-        ("running", [404, 404, 404], "cannot check shop_web"),
-        ("failed", [404, 500, 404], "cannot check shop_web"),
+        ("running", [403, 403, 403], ""),
+        ("running", [404, 404, 404], ""),
+        ("failed", [404, 500, 404], ""),
         ("running", [500, ANONYMOUS, 500], "volume at /data"),
         ("failed", [ANONYMOUS] * 3, "volume at /data"),
         ("running", [500, [], 500], ""),
@@ -64,7 +64,7 @@ ANONYMOUS = [{"Name": "a" * 64, "Destination": "/data", "RW": True}]
         ("failed", [404, 404, 404], ""),
     ],
 )
-def test_stop_and_restart_refuse_unless_no_anonymous_volume_can_be_lost(
+def test_stop_and_restart_refuse_only_for_an_anonymous_volume_that_no_node_keeps(
     cli: Cli, state: str, containers: list[Any], refusal: str
 ) -> None:
     cli(*UP, "--no-deps", "web")

@@ -1,0 +1,61 @@
+"""Stops services, dependents first, and changes the spec of one; `stopping` has the changes."""
+
+from collections.abc import Callable, Iterable
+from copy import deepcopy
+
+from stack.deploy.poller import Poller
+from stack.deploy.progress import has_ended
+from stack.deploy.stopping import stop_spec
+from stack.engine.client import EngineClient, repeated_if_changed
+from stack.engine.payloads import Json
+from stack.engine_api.extensions import dependencies_of
+from stack.errors import TimedOut
+
+
+def stop_services(
+    client: EngineClient,
+    specs: Iterable[Json],
+    report: Callable[[str], None],
+    poller: Poller,
+    timeout_s: float,
+) -> list[str]:
+    """Stop services and wait for their tasks; `report` gets each name. Return the warnings.
+
+    Raises:
+        TimedOut: a task has not stopped.
+    """
+    left = list(specs)
+    stopping: dict[str, Json] = {}
+    warnings: list[str] = []
+    late = TimedOut(f"tasks have not stopped after {timeout_s:g} s: see 'stack ps'")
+
+    def advance() -> bool:
+        for name in [one for one in stopping if not _has_tasks(client, one)]:
+            left.remove(stopping.pop(name))
+            report(name)
+        needed = {name for one in left for name in dependencies_of(one.get("Labels") or {})}
+        for spec in [one for one in left if one["Name"] not in needed] or left:  # or a cycle
+            if spec["Name"] not in stopping:
+                warnings.extend(change_service(client, spec["Name"], stop_spec))
+                stopping[spec["Name"]] = spec
+        return not left
+
+    poller.wait_until(advance, lambda: late, timeout_s)
+    return warnings
+
+
+@repeated_if_changed
+def change_service(client: EngineClient, name: str, change: Callable[[Json], None]) -> list[str]:
+    """Change the spec of a service, unless it is so already; return the server's warnings."""
+    found = client.service(name)
+    spec = deepcopy(found["Spec"])
+    change(spec)
+    if spec == found["Spec"]:
+        return []
+    return list(client.update_service(found["ID"], found["Version"]["Index"], spec))
+
+
+def _has_tasks(client: EngineClient, name: str) -> bool:
+    """Whether a task is left; a node that is down stops its tasks when it returns."""
+    nodes = {one.get("NodeID") for one in client.tasks({"service": name}) if not has_ended(one)}
+    return any(one["ID"] in nodes and one["Status"]["State"] != "down" for one in client.nodes())
