@@ -1,18 +1,18 @@
-"""Finds the user who needs to own what a container has mounted; `volume_fills` asks.
+"""Finds the user who needs to own what a container has mounted.
 
-The image is read through a container of its own, which is never started: in the task's container,
-the mounts hide the image's directories.
+`volume_fills` and `read_only_paths` ask. The image is read through a container of its own, which is
+never started: in the task's container, the mounts hide the image's directories.
 """
 
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Iterable, Mapping
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from cluster.engine.engine import Engine
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
 from cluster.executor.create_payload import CLUSTER_LABEL
-from cluster.executor.volume_files import Owner
+from cluster.executor.file_access import Owner
 from cluster.model.container import owner_number
 
 _VARIABLES: Final = (
@@ -28,6 +28,16 @@ _READER: Final = "stackyard-image-reader"  # one name, so that crashes leave one
 _REMEMBERED: Final = 1000
 
 
+class User(NamedTuple):
+    """Who works with a mounted path, and who gets it if it is private, in the host's numbers.
+
+    They differ where a container starts as root, and only its image's volumes show whom it becomes.
+    """
+
+    of_data: Owner
+    of_keys: Owner
+
+
 class ContainerUsers:
     """Reads the images of one engine, and remembers what it has found."""
 
@@ -36,12 +46,12 @@ class ContainerUsers:
         self._engine = engine
         self._labels = {CLUSTER_LABEL: cluster_id}
         self._reading = asyncio.Lock()
-        self._known: dict[object, dict[str, Owner]] = {}
+        self._known: dict[object, dict[str, User]] = {}
 
     async def at(
         self, container: Mapping[str, Any], targets: tuple[str, ...], root: Owner
-    ) -> dict[str, Owner]:
-        """Return the host's numbers of the user for each target of an inspected container.
+    ) -> dict[str, User]:
+        """Return the user for each target of an inspected container.
 
         For a container of root, who is `root` on the host, that is the owner in the image.
         """
@@ -56,8 +66,20 @@ class ContainerUsers:
                     if user:
                         tables = [await self._content(f"/etc/{one}") for one in ("passwd", "group")]
                         told = user_of(user, variables, *tables)
-                    self._known[key] = {one: await self._owner(one, told, root) for one in targets}
+                    volumes = sorted(container["Config"].get("Volumes") or ())
+                    self._known[key] = await self._users(targets, volumes, told, root)
             return self._known[key]
+
+    async def _users(
+        self, targets: Iterable[str], volumes: Iterable[str], told: Owner | None, root: Owner
+    ) -> dict[str, User]:
+        of_volumes = [await self._owner(one, told, root) for one in volumes]
+        server = next((one for one in of_volumes if one.uid != root.uid), root)
+        users = {}
+        for target in targets:
+            owner = await self._owner(target, told, root)
+            users[target] = User(owner, server if owner.uid == root.uid else owner)
+        return users
 
     @contextlib.asynccontextmanager
     async def _reader(self, image: str) -> AsyncIterator[None]:
@@ -82,7 +104,7 @@ class ContainerUsers:
             told = Owner(file[0].uid, file[0].gid)
             if told.uid >= root.uid:  # older engines report the numbers on the host
                 return told
-        return Owner(root.uid + told.uid, root.gid + told.gid) if told else root
+        return told.on_host(root) if told else root
 
 
 def user_of(user: str, variables: Iterable[str], passwd: bytes, group: bytes) -> Owner | None:

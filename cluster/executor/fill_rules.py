@@ -1,129 +1,377 @@
-"""Decides how a volume that stands for a path of the project follows the project's files.
+"""Decides what a delivery of the project's files does to the volume of one of its paths.
 
-For each file it compares what was delivered last, what the project has now, and what the volume
-has. `volume_files` acts on it, and keeps the `Record` in the volume.
+`volume_files` carries the `Plan` out, or answers a client's question with it. The rule:
+
+1. While no container has written, the volume becomes exactly the project's state. An archive
+   without files removes nothing.
+2. Afterwards, files that git does not track never arrive and are never removed.
+3. The other changes arrive all together, or not at all if `container_writes` finds something of the
+   containers in the way of one of them.
+4. A change that the volume already has is accepted, but the file may still be a container's.
+5. An `Overwrite` lifts all that, once, for its paths.
 """
 
-from __future__ import annotations
-
-import hashlib
-import zlib
-from collections.abc import Iterable, Mapping
-from typing import Final, Literal, NamedTuple
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from functools import cached_property
+from typing import Final, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
-from stack.engine_api.project_files import Entry
+from cluster.executor.container_writes import CACHE, ContainerWrites, VolumeView, is_cache
+from cluster.executor.file_access import Access
+from cluster.executor.fill_record import (
+    RESERVED,
+    Delivered,
+    Obeyed,
+    Record,
+    Stamp,
+    delivered,
+    directories_above,
+    is_inside,
+    lies_in,
+)
+from stack.engine_api.project_files import Archive, Entry, Origin
 
-RECORD_FILE: Final = ".stackyard-delivered"
-MOST_RECORD_BYTES: Final = 8 << 20
-MISSING: Final = b""
-OTHER: Final = b"?"
-"""The digests of nothing, and of what no archive can hold."""
+_OBSTACLES_OF_A_PATH: Final = 10  # so many are named
 
-Action = Literal["accept", "write", "remove", "forget", "conflict", "stay"]
-
-
-class Delivered(NamedTuple):
-    """A file, link or directory as the project had it; `is_first` if it came in the first fill."""
-
-    digest: bytes
-    mode: int
-    is_first: bool
-
-
-class Stamp(NamedTuple):
-    """Orders tasks: the store's revisions of a task's spec and of the task, and its creation."""
-
-    cluster: str = ""
-    spec_version: int = 0
-    version: int = 0
-    created_at: int = 0
-
-    def is_before(self, last: Stamp) -> bool:
-        """Whether a task has an earlier spec than `last`; a rollback makes a later one.
-
-        The revisions of another cluster, or from before a restore of this one, do not count.
-        """
-        is_restored = self.created_at > last.created_at and self.version < last.spec_version
-        is_comparable = self.cluster == last.cluster and not is_restored
-        return is_comparable and self.spec_version < last.spec_version
+Changes = dict[str, Delivered | None]
+"""What each path is to become; None is nothing."""
 
 
-class Record(msgspec.Struct, omit_defaults=True, tag_field="format", tag=1):
-    """What a volume has got. Containers can change it, so it decides about that volume alone."""
+class Delivery(NamedTuple):
+    """The archive for the project's `path`, brought at the time `now` by the task with `stamp`.
 
-    files: dict[str, Delivered] = {}
-    archive: bytes = b""  # a digest of the last delivery with files
-    stamp: Stamp = Stamp()  # of the task that brought the present files
-    pending: dict[str, Delivered] = {}  # may have been written before a crash
-    torn: str = ""  # may have been written in part
-    mounted: set[str] = set()  # paths that containers mount by themselves
-    users: set[tuple[int, str]] = set()  # who has been given access to which path
+    Without a stamp it is later than all tasks, as a deployment that is yet to be made.
+    """
 
-
-def encoded(record: Record) -> bytes:
-    """Return a record as it is stored."""
-    return zlib.compress(msgspec.msgpack.encode(record, order="deterministic"))
+    archive: Archive
+    path: str
+    stamp: Stamp | None = None
+    now: int = 0
 
 
-def decoded(data: bytes) -> Record:
-    """Return a stored record; an empty one for anything else, which loses no file."""
-    try:
-        plain = zlib.decompressobj().decompress(data, MOST_RECORD_BYTES)
-        record = msgspec.msgpack.decode(plain, type=Record)
-    except (zlib.error, msgspec.DecodeError, RecursionError, UnicodeDecodeError):
-        return Record()
-    return record if all(map(is_inside, (*record.files, *record.pending))) else Record()
+class Plan(msgspec.Struct, kw_only=True):
+    """What a delivery does, and the `record` after that; the lists are those of a `Comparison`.
+
+    Attributes:
+        changes: what is to be written or removed.
+        forced: the paths that are changed whatever a container does meanwhile.
+        blocked: the withheld changes that have something in their own way.
+    """
+
+    record: Record
+    changes: Changes = {}
+    forced: Collection[str] = ()
+    blocked: list[str] = []
+    changed: list[str] = []
+    removed: list[str] = []
+    withheld: list[str] = []
+    in_the_way: list[str] = []
+    overwritten: list[str] = []
+
+    def withhold(self, path: str, last: Delivered | None) -> None:
+        """Note that one change could not be made after all, so the record keeps `last`."""
+        self.record.files.pop(path, None)
+        if last is not None:
+            self.record.files[path] = last
+        self.in_the_way.append(path)
+        self.blocked.append(path)
+        self.withheld.append(path)
 
 
-def is_inside(path: str) -> bool:
-    """Whether a path names something below the top of a volume."""
-    return "\0" not in path and not {"", ".", ".."} & set(path.split("/"))
+def plan_of(record: Record, volume: VolumeView, delivery: Delivery) -> Plan:
+    """Return what a delivery does to a volume; it changes none of its arguments."""
+    return _Planner(record, volume, delivery).plan()
 
 
 def files_of(entries: Iterable[Entry], top: str) -> dict[str, Entry]:
-    """Return the entries of a project's path by their paths in its volume, parents first."""
-    name = top.rpartition("/")[2]
-    mine = (one for one in entries if one.top == top and (one.path or one.kind == "file"))
-    files = {one.path or name: one for one in mine}
-    return {path: one for path, one in files.items() if is_inside(path) and path != RECORD_FILE}
+    """Return the entries of a project's path by their paths in its volume.
 
-
-def wanted_of(entries: Mapping[str, Entry], record: Record) -> tuple[dict[str, Delivered], bytes]:
-    """Return the entries as they are delivered, and their digest: "" until there have been any."""
-    wanted = {}
-    for path, entry in entries.items():
-        last = record.files.get(path)
-        wanted[path] = delivered(entry, is_first=last.is_first if last else not record.archive)
-    listed = msgspec.msgpack.encode([(path, one.digest, one.mode) for path, one in wanted.items()])
-    return wanted, digest_of("", listed) if entries or record.archive else b""
-
-
-def digest_of(kind: str, content: bytes = b"") -> bytes:
-    """Return what tells files apart. Modes do not count, as containers set them as they start."""
-    return kind[:1].encode() + hashlib.sha256(content).digest()[:8]
-
-
-def delivered(entry: Entry, *, is_first: bool) -> Delivered:
-    """Return an entry as it is delivered. Others may not write to it, or MySQL would ignore it."""
-    mode = 0o755 if entry.is_executable or entry.kind == "directory" else 0o644
-    mode &= 0o700 if entry.is_private else 0o777
-    return Delivered(digest_of(entry.kind, entry.content), mode, is_first)
-
-
-def action_for(
-    last: Delivered | None, wanted: Delivered | None, found: bytes, *, may_remove: bool
-) -> Action:
-    """Return what becomes of a path that the project has changed; the volume has `found` there.
-
-    A file of the first fill is never removed: it may be data that another checkout lacks.
+    A single file lies there under its name. The top directory is there only if its access is
+    unusual: otherwise that is left to the containers.
     """
-    is_untouched = found == (last.digest if last else MISSING)
-    if wanted is None:
-        if last is None or found == MISSING:
-            return "forget"
-        return "remove" if is_untouched and may_remove and not last.is_first else "stay"
-    if is_untouched:
-        return "write"
-    return "accept" if wanted.digest in (found, last and last.digest) else "conflict"
+    files = {}
+    for one in entries:
+        path = one.path or (top.rpartition("/")[2] if one.kind == "file" else "")
+        is_usual = one.mode is None and one.owner is None
+        is_deliverable = is_inside(path) if path else not is_usual
+        is_reserved = path.partition("/")[0] in RESERVED or is_cache(path)
+        if one.top == top and is_deliverable and not is_reserved:
+            files[path] = one
+    return files
+
+
+class _Planner:
+    """Works out one plan: `_files` is the record's list as it will be."""
+
+    def __init__(self, record: Record, volume: VolumeView, delivery: Delivery) -> None:
+        self._record = record
+        self._volume = volume
+        self._delivery = delivery
+        self._parts = delivery.archive.parts or ("",)
+        self._above_parts = {""}.union(*map(directories_above, self._parts))
+        self._later_parts = [part for part, last in record.stamps.items() if self._is_before(last)]
+        self._entries = files_of(delivery.archive.entries, delivery.path)
+        self._wanted = self._wanted_files()
+        self._files = dict(record.files)
+        self._before = ContainerWrites(record, volume)
+        self._plan = Plan(record=replace(record, files=self._files))
+        self._overwritten: set[str] = set()
+
+    def plan(self) -> Plan:
+        self._overwrite()
+        differences = self._differences()
+        self._make({path: one for path, one in differences.items() if self._is_free(path)})
+        careful = {
+            path: one
+            for path, one in differences.items()
+            if not self._is_free(path) and (one or self._files[path]).origin != "untracked"
+        }
+        self._make_all_or_none(self._without_accepted(careful))
+        self._keep_needed_directories()
+        self._plan.record = self._new_record()
+        implied = set().union(*map(directories_above, self._plan.changed))
+        self._plan.changed = sorted(set(self._plan.changed) - implied)
+        self._plan.removed.sort()
+        self._plan.overwritten = sorted(self._overwritten)
+        return self._plan
+
+    def _is_before(self, last: Stamp) -> bool:
+        return self._delivery.stamp is not None and self._delivery.stamp.is_before(last)
+
+    def _is_in_scope(self, path: str) -> bool:
+        """Whether this delivery is about a path, and no task of a later spec has brought it."""
+        is_needed = path in self._above_parts and path not in self._record.files
+        return (is_needed or lies_in(path, self._parts)) and not lies_in(path, self._later_parts)
+
+    def _wanted_files(self) -> dict[str, Delivered]:
+        wanted = {p: delivered(one) for p, one in self._entries.items() if self._is_in_scope(p)}
+        tracked = (path for path, one in wanted.items() if one.origin == "tracked")
+        for path in wanted.keys() & set().union(*map(directories_above, tracked)):
+            wanted[path] = wanted[path]._replace(origin="tracked")
+        for path in wanted.keys() & self._record.files.keys():
+            last, access = self._record.files[path].access, wanted[path].access
+            if last.is_private and last.owner is None and access.goes_to_user:
+                # It came without an owner, so a container's user has got it, and still needs it.
+                wanted[path] = wanted[path]._replace(access=Access(access.mode))
+        return wanted
+
+    @cached_property
+    def _has_files(self) -> bool:
+        return any(one.kind != "directory" for one in self._entries.values())
+
+    def _overwrite(self) -> None:
+        """Make the paths of the user's order exactly what the project has."""
+        forced = self._plan.forced = set(self._forced_paths())
+        changes: Changes = {}
+        for path in sorted(forced):
+            wanted, last = self._wanted.get(path), self._files.get(path)
+            if wanted is None and (not path or path in self._record.mounted):
+                continue
+            is_equal = wanted is not None and self._volume.has(path, wanted)
+            is_file = self._volume.kind(path) == "file"
+            is_lost = is_file and not is_equal and self._before.is_theirs(path, "")
+            if is_lost and not is_cache(path):
+                self._overwritten.add(path)
+            if wanted and is_equal and (last is None or last.access == wanted.access):
+                self._files[path] = wanted
+            else:
+                changes[path] = wanted
+        self._make(changes)
+
+    def _forced_paths(self) -> Iterator[str]:
+        order = self._delivery.archive.overwrite
+        if order is None or self._delivery.now > order.until:
+            return
+        done = [one.part for one in self._record.obeyed if one.id == order.id]
+        if all(lies_in(part, done) for part in self._parts):
+            return
+        roots = [path for path in order.paths if not path or is_inside(path)]
+        paths = {path for path in (*self._wanted, *self._files) if lies_in(path, roots)}
+        for root in roots:
+            paths.update(self._before.below(root))
+            if self._volume.kind(root) != "directory":
+                paths.add(root)
+                paths.update(one for one in self._before.named_alike(root, "") if one > root)
+            above = self._wanted.keys() & directories_above(root)
+            paths.update(one for one in above if self._volume.kind(one) != "directory")
+        yield from (path for path in paths if self._is_in_scope(path) and not lies_in(path, done))
+
+    def _differences(self) -> Changes:
+        """Return what the project has changed since the last delivery, and note new origins."""
+        differences: Changes = {}
+        for path, wanted in self._wanted.items():
+            last = self._files.get(path)
+            if last is not None and wanted.origin:
+                self._files[path] = last._replace(origin=wanted.origin)
+            if last is None or last.digest != wanted.digest:
+                differences[path] = wanted
+            elif last.access != wanted.access:
+                differences[path] = wanted._replace(source=last.source)
+        lacking = self._files.keys() - self._entries.keys() - self._record.mounted - {""}
+        for path in sorted(filter(self._is_in_scope, lacking)) if self._has_files else ():
+            if self._files[path].source == "first fill" and not self._files[path].is_directory:
+                del self._files[path]
+            else:
+                differences[path] = None
+        return {path: one for path, one in differences.items() if path not in self._plan.forced}
+
+    def _is_free(self, path: str) -> bool:
+        """Whether no container has written to the volume, or to the rest that is new to it.
+
+        The service of one part may start and write before the service of the whole volume does.
+        """
+        if not lies_in(path, self._used_parts):
+            return self._is_rest_unwritten
+        return self._is_unwritten
+
+    @cached_property
+    def _used_parts(self) -> Collection[str]:
+        others = (part for part in self._record.mounted if part not in self._parts)
+        return {*self._record.stamps, *others}
+
+    @cached_property
+    def _is_unwritten(self) -> bool:
+        return self._before.content() != "written"
+
+    @cached_property
+    def _is_rest_unwritten(self) -> bool:
+        return self._before.content(without=self._used_parts) != "written"
+
+    def _without_accepted(self, changes: Changes) -> Changes:
+        """Note the files that the volume has as the project does, and the directories of those."""
+        accepted = {
+            path: wanted
+            for path, wanted in changes.items()
+            if wanted and not wanted.is_directory and self._has_already(path, wanted)
+        }
+        self._plan.changed += accepted
+        for path in set().union(*map(directories_above, accepted)):
+            if (wanted := changes.get(path)) and self._has_already(path, wanted):
+                accepted[path] = wanted
+        for path, wanted in accepted.items():
+            # A volume of one tracked file has nothing that the project could not make anew.
+            is_all = not self._entries[path].path and wanted.origin == "tracked"
+            self._files[path] = wanted if is_all else wanted._replace(source="found")
+        return {path: one for path, one in changes.items() if path not in accepted}
+
+    def _has_already(self, path: str, wanted: Delivered) -> bool:
+        return self._is_new_content(path, wanted) and self._volume.has(path, wanted)
+
+    def _is_new_content(self, path: str, wanted: Delivered) -> bool:
+        return path not in self._files or self._files[path].digest != wanted.digest
+
+    def _make_all_or_none(self, differences: Changes) -> None:
+        """Make changes in a volume with data, unless something is in the way of one of them."""
+        record = replace(self._record, files=dict(self._files))
+        writes = ContainerWrites(record, self._volume, self._plan.forced)
+        changes: Changes = {}
+        given_up: list[str] = []
+        for path, wanted in differences.items():
+            if wanted is not None:
+                if self._is_worth_writing(path, wanted, writes):
+                    changes[path] = wanted
+            elif self._volume.kind(path) == "missing":
+                changes[path] = None
+            elif writes.is_theirs(path, self._origin(path)):
+                given_up.append(path)
+            else:
+                changes[path] = None
+        obstacles: set[str] = set()
+        for path in sorted(changes):
+            if found := self._in_the_way(path, changes, writes):
+                self._plan.blocked.append(path)
+                obstacles.update(found[:_OBSTACLES_OF_A_PATH])
+        if obstacles:
+            others = changes.keys() - self._plan.blocked
+            files = (path for path in others if not self._is_directory(path))
+            self._plan.withheld = [*self._plan.blocked, *sorted(files)]
+            self._plan.in_the_way = sorted(obstacles)
+            return
+        self._make(changes)
+        for path in given_up:
+            del self._files[path]
+
+    def _is_worth_writing(self, path: str, wanted: Delivered, writes: ContainerWrites) -> bool:
+        """Whether it is more than other access to something that containers have taken over."""
+        if wanted.is_directory and self._volume.kind(path) == "directory":
+            is_theirs = bool(path) and writes.is_theirs(path, "")
+            return not is_theirs and not writes.has_written_in(path)
+        return self._is_new_content(path, wanted) or not writes.is_theirs(path, wanted.origin)
+
+    def _in_the_way(self, path: str, changes: Changes, writes: ContainerWrites) -> list[str]:
+        wanted, kind = changes[path], self._volume.kind(path)
+        if wanted is None and kind != "file":
+            return []
+        if wanted is not None and kind == "directory":
+            if wanted.is_directory:
+                return []
+            inner = (one for one in writes.below(path) if not is_cache(one))
+            if staying := sorted(one for one in inner if one not in changes):
+                return staying
+        return writes.in_the_way(path, self._origin(path))
+
+    def _origin(self, path: str) -> Origin:
+        """Return what git says of a path; of one that the project lacks, what it said last."""
+        return (self._wanted.get(path) or self._files[path]).origin
+
+    def _is_directory(self, path: str) -> bool:
+        return (self._wanted.get(path) or self._files[path]).is_directory
+
+    def _make(self, changes: Mapping[str, Delivered | None]) -> None:
+        self._plan.changes |= changes
+        for path, wanted in changes.items():
+            last = self._files.pop(path, None)
+            if wanted is not None:
+                self._files[path] = wanted
+                self._plan.changed.append(path)
+            elif last is not None and not last.is_directory and path not in self._overwritten:
+                self._plan.removed.append(path)
+
+    def _keep_needed_directories(self) -> None:
+        """Leave the directories that still have something in them; a cache goes with its own."""
+        changes = self._plan.changes
+        for path in sorted(changes, reverse=True):
+            wanted = changes[path]
+            if (wanted and wanted.is_directory) or self._volume.kind(path) != "directory":
+                continue
+            inner = {f"{path}/{name}" for name, _ in self._volume.names(path)}
+            cache = f"{path}/{CACHE}"
+            is_emptied = all(one in changes and not changes[one] for one in inner - {cache})
+            if is_emptied and (wanted or not self._before.is_mount_point(path)):
+                if cache in inner:
+                    changes |= dict.fromkeys((cache, *self._before.below(cache)))
+                continue
+            del changes[path]
+            if wanted is not None:
+                self._plan.changed.remove(path)
+                self._plan.withhold(path, self._record.files.get(path))
+            elif path in self._record.files:
+                self._files[path] = self._record.files[path]
+
+    def _new_record(self) -> Record:
+        is_whole = self._has_files and "" in self._parts and not self._later_parts
+        return replace(
+            self._plan.record,
+            stamps=self._new_stamps(),
+            obeyed=self._new_obeyed(),
+            has_leftovers=self._record.has_leftovers and not is_whole,
+        )
+
+    def _new_stamps(self) -> dict[str, Stamp]:
+        """Stamp the parts if they change; a task that only repeats them overtakes no other."""
+        stamps, stamp = self._record.stamps, self._delivery.stamp
+        is_first = bool(self._entries) and not all(lies_in(part, stamps) for part in self._parts)
+        if stamp is None or not (is_first or self._plan.changes or self._plan.changed):
+            return stamps
+        parts = [part for part in self._parts if not lies_in(part, self._later_parts)]
+        kept = (part for part in stamps if part in self._later_parts or not lies_in(part, parts))
+        return {part: stamps[part] for part in kept} | dict.fromkeys(parts, stamp)
+
+    def _new_obeyed(self) -> set[Obeyed]:
+        order, now = self._delivery.archive.overwrite, self._delivery.now
+        if order is None or now > order.until:
+            return self._record.obeyed
+        current = {one for one in self._record.obeyed if now <= one.until}
+        return current | {Obeyed(order.id, part, order.until) for part in self._parts}

@@ -1,7 +1,7 @@
 """Computes the files and directories that a container gets from its project, read-only.
 
-They arrive as archives in secrets (`stack.engine_api.project_files`), and `task_files` writes them
-to memory beside the other secrets.
+They arrive as archives in secrets that `task_archives` opens, and `task_files` writes them to
+memory beside the other secrets.
 """
 
 import posixpath
@@ -10,14 +10,15 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from cluster.errors import InvalidArgument
-from cluster.executor.mounted_files import MountedFile, TaskSource
+from cluster.executor.mounted_files import MountedFile
+from cluster.executor.task_archives import Archives
+from cluster.executor.volume_changes import Opener, inline_content
 from cluster.model.hooks import extensions_of
-from cluster.model.ids import SecretId
 from cluster.model.task import Task
 from cluster.model.volume_mounts import mounts_of
 from stack.engine_api.extensions import ProjectFile
 from stack.engine_api.host_paths import is_within, normal_path
-from stack.engine_api.project_files import Entry, unpack
+from stack.engine_api.project_files import Entry
 from stack.engine_api.proxy import DIRECTORY, FILES_LABEL
 
 
@@ -26,6 +27,7 @@ class MountedTree(NamedTuple):
 
     entries: Sequence[Entry]
     mounts: Sequence[ProjectFile]
+    open_content: Opener = inline_content
     spare_bytes: int = 0  # for files that are written while the container runs
 
 
@@ -36,34 +38,20 @@ _PROXY_TREE = MountedTree(
 )
 
 
-def archive_of(task: Task, source: TaskSource, target: str) -> Sequence[Entry]:
-    """Return the entries of the archive in the task's secret with this target.
-
-    Raises:
-        Unavailable: it has not arrived yet; retry.
-        ClusterError: there is no such secret, or it is no archive.
-    """
-    for one in task.spec.container_spec.secrets if task.spec.container_spec else ():
-        if one.file is not None and one.file.name == target:
-            with InvalidArgument.wraps(f"secret {one.secret_name}", ValueError):
-                return unpack(source.secret(SecretId(one.secret_id), one.secret_name).data)
-    raise InvalidArgument(f"the service has no secret with the target {target}")
-
-
 def mounted_trees(
-    task: Task, source: TaskSource, files: Iterable[MountedFile]
+    task: Task, archives: Archives, files: Iterable[MountedFile]
 ) -> list[MountedTree]:
     """Return the project's files of a task, whose secrets and configs are `files`.
 
     Raises:
-        ClusterError: as `archive_of` does, or an archive lacks a mounted path.
+        InvalidArgument: an archive lacks a mounted path.
     """
     mounts: defaultdict[tuple[str, str], list[ProjectFile]] = defaultdict(list)
     for mount in extensions_of(task.spec).container.project_files:
         mounts[mount.archive, mount.path].append(mount)
     trees: defaultdict[tuple[str, str], dict[str, Entry]] = defaultdict(dict)
     for archive in {archive for archive, _ in mounts}:
-        for entry in archive_of(task, source, archive):
+        for entry in archives[archive].archive.entries:
             trees[archive, entry.top][entry.path] = entry
     is_file = {one.target: False for one in mounts_of(task.spec)}
     is_file |= {one.target: True for one in files}
@@ -78,7 +66,10 @@ def mounted_trees(
         for mount in of_path:
             for path, kind in _inner_mounts(mount, is_file):
                 _add_mount_point(trees[key], path, is_file=kind)
-    own = [MountedTree(list(trees[key].values()), of_path) for key, of_path in mounts.items()]
+    own = [
+        MountedTree(list(trees[archive, path].values()), of_path, archives[archive].open)
+        for (archive, path), of_path in mounts.items()
+    ]
     return [*own, _PROXY_TREE] if FILES_LABEL in (task.spec.container.labels or ()) else own
 
 

@@ -4,23 +4,35 @@
 on that includes swap space; older kernels may write the files there.
 
 The mounts outlive this process: containers keep their files while it is restarted, and it finds
-them again. Writing to memory does not block, so this happens in the event loop, which keeps the
-order.
+them again. A few secrets are written in the event loop, and the files of a project in a thread.
 """
 
+import contextlib
 import ctypes
 import errno
+import io
 import os
-from collections.abc import Iterable, Sequence
+import shutil
+import threading
+from collections.abc import Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path, PurePath
-from typing import Final, NamedTuple
+from typing import BinaryIO, Final, NamedTuple
 
+import msgspec
+
+from cluster.durable_files import closing_descriptor
 from cluster.errors import FailedPrecondition, Unavailable
+from cluster.executor.file_access import Owner, access_of
 from cluster.executor.mounted_files import MountedFile
 from cluster.executor.project_files import MountedTree
+from cluster.executor.volume_tree import name_of
 from cluster.log import log
+from cluster.model.hooks import extensions_of
 from cluster.model.ids import TaskId
 from cluster.model.spec_struct import Json
+from cluster.model.task import Task
+from stack.engine_api.project_files import size_of
 
 Mounted = MountedFile | MountedTree
 
@@ -31,6 +43,9 @@ _MNT_DETACH: Final = 2
 _UMOUNT_NOFOLLOW: Final = 8
 _SELINUX: Final = "security.selinux"
 _PAGE_BYTES: Final = 64 * 1024  # the largest page of any platform
+_PRIVATE_MOUNTS: Final = "private-mounts"  # a file beside those of a task, which nothing mounts
+
+_freeing = ThreadPoolExecutor(1, "task-files")
 
 _libc = ctypes.CDLL(None, use_errno=True)
 _text = ctypes.c_char_p
@@ -50,6 +65,11 @@ class FileRules(NamedTuple):
     root_gid: int = 0
     has_labels: bool = False
 
+    def root_of(self, task: Task) -> Owner:
+        """Return who the root of a task's container is on the host."""
+        is_mapped = extensions_of(task.spec).container.userns_mode != "host"
+        return Owner(self.root_uid, self.root_gid) if is_mapped else Owner()
+
 
 def file_rules(info: Json) -> FileRules:
     """Read the rules from the engine's ``/info``."""
@@ -68,6 +88,7 @@ class TaskFiles:
     def __init__(self, root: Path) -> None:
         """Use `root`, a directory for this node alone; it is created on first use."""
         self._root = root
+        self._mounting = threading.Lock()
         self.rules = FileRules()
 
     @property
@@ -98,25 +119,49 @@ class TaskFiles:
         """
         self.discard(task_id)
         directory = self._root / task_id
-        parts = (p for f in files for p in (f.entries if isinstance(f, MountedTree) else (f,)))
-        spare = sum(one.spare_bytes for one in files if isinstance(one, MountedTree))
+        root = Owner(self.rules.root_uid, self.rules.root_gid) if is_mapped else Owner()
         try:
-            self._root.mkdir(mode=0o700, parents=True, exist_ok=True)
-            directory.mkdir(mode=0o700)
-            _mount_tmpfs(directory, spare + sum(len(f.content) + 2 * _PAGE_BYTES for f in parts))
-            root = (self.rules.root_uid, self.rules.root_gid) if is_mapped else (0, 0)
-            for number, file in enumerate(files):
-                path = directory / str(number)
-                if isinstance(file, MountedTree):
-                    _write_tree(path, file, root)
-                else:
-                    _write(path, file.content, (root[0] + file.uid, root[1] + file.gid), file.mode)
+            with self._new_tmpfs(directory, sum(map(_room_bytes, files))) as top:
+                for number, file in enumerate(files):
+                    if isinstance(file, MountedTree):
+                        _write_tree(top / str(number), file, root)
+                    else:
+                        owner = Owner(file.uid, file.gid).on_host(root)
+                        _write(top / str(number), io.BytesIO(file.content), owner, file.mode)
+                if private := _private_mounts(files):
+                    (top / _PRIVATE_MOUNTS).write_bytes(msgspec.json.encode(private))
         except OSError as error:
             self.discard(task_id)
             raise FailedPrecondition(
                 f"{directory}: secrets and configs cannot be written there: {error.strerror}; "
                 "stackd must run as root and share /run with the host"
             ) from error
+
+    @contextlib.contextmanager
+    def _new_tmpfs(self, directory: Path, size_bytes: int) -> Iterator[Path]:
+        """Yield a name for it that leads to no disk, even if it is discarded meanwhile."""
+        with self._mounting:
+            self._root.mkdir(mode=0o700, parents=True, exist_ok=True)
+            directory.mkdir(mode=0o700)
+            _mount_tmpfs(directory, size_bytes)
+            descriptor = os.open(directory, os.O_PATH)
+        with closing_descriptor(descriptor):
+            yield Path(name_of(descriptor))
+
+    def private_mounts(self, task_id: TaskId) -> dict[str, str]:
+        """Return the mounted files that go to the container's user, by target, for `give`."""
+        try:
+            listed = (self._root / task_id / _PRIVATE_MOUNTS).read_bytes()
+        except FileNotFoundError:
+            return {}
+        except OSError as error:
+            raise Unavailable(f"{self._root / task_id}: {error.strerror}") from error
+        return msgspec.json.decode(listed, type=dict[str, str])
+
+    def give(self, task_id: TaskId, file: str, owner: Owner) -> None:
+        """Change the owner of one of a task's files."""
+        with Unavailable.wraps(f"cannot change an owner in {self._root / task_id}", OSError):
+            os.lchown(self._root / task_id / file, *owner)
 
     def mounts(self, task_id: TaskId, files: Iterable[Mounted]) -> list[Json]:
         """Return the mounts of the files for the task's container."""
@@ -150,9 +195,17 @@ class TaskFiles:
 
     def discard(self, task_id: TaskId) -> None:
         """Remove the task's files; a running container keeps those that it has open."""
-        directory = self._root / task_id
+        with self._mounting:
+            self._unmount(self._root / task_id)
+
+    def _unmount(self, directory: Path) -> None:
+        held = None
+        with contextlib.suppress(OSError):
+            held = os.open(directory, os.O_PATH)
         while _libc.umount2(os.fsencode(directory), _MNT_DETACH | _UMOUNT_NOFOLLOW) == 0:
             pass  # there may be several mounts on top of each other
+        if held is not None:  # the last user of a tmpfs waits until all its files are freed
+            _freeing.submit(os.close, held)
         try:
             directory.rmdir()
         except FileNotFoundError:
@@ -180,24 +233,42 @@ def _targets(file: Mounted) -> list[tuple[str, str]]:
     return [("", file.target)]
 
 
-def _write_tree(top: Path, tree: MountedTree, owner: tuple[int, int]) -> None:
-    """Write entries with the modes of a usual checkout, which copies of them keep."""
+def _room_bytes(file: Mounted) -> int:
+    if isinstance(file, MountedTree):
+        return file.spare_bytes + sum(size_of(one) + 2 * _PAGE_BYTES for one in file.entries)
+    return len(file.content) + 2 * _PAGE_BYTES
+
+
+def _private_mounts(files: Sequence[Mounted]) -> dict[str, str]:
+    private = {}
+    for number, file in enumerate(files):
+        if isinstance(file, MountedTree):
+            paths = {one.path for one in file.entries if access_of(one).goes_to_user}
+            mounts = (one for one in file.mounts if one.subpath in paths)
+            private |= {one.target: str(PurePath(str(number), one.subpath)) for one in mounts}
+    return private
+
+
+def _write_tree(top: Path, tree: MountedTree, root: Owner) -> None:
+    """Write entries with their access; those without an owner of their own are root's."""
     for entry in tree.entries:
-        path = top / entry.path
+        path, access = top / entry.path, access_of(entry)
+        owner = (access.owner or Owner()).on_host(root)
         if entry.kind == "file":
-            _write(path, entry.content, owner, 0o755 if entry.is_executable else 0o644)
+            with tree.open_content(entry) as content:
+                _write(path, content, owner, access.mode)
             continue
         if entry.kind == "link":
             path.symlink_to(os.fsdecode(entry.content))
         else:
             path.mkdir()
-            path.chmod(0o755)
+            path.chmod(access.mode)
         os.lchown(path, *owner)
 
 
-def _write(path: Path, content: bytes, owner: tuple[int, int], mode: int) -> None:
+def _write(path: Path, content: BinaryIO, owner: Owner, mode: int) -> None:
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     with os.fdopen(descriptor, "wb") as opened:
-        opened.write(content)
+        shutil.copyfileobj(content, opened)
         os.fchown(descriptor, *owner)
         os.fchmod(descriptor, mode)

@@ -1,46 +1,45 @@
 """Makes the volumes that stand for paths of the project ready, before a container starts.
 
-`container` calls it, `container_users` finds the owners, and `volume_files` touches the files.
+`container` calls it, `container_users` finds the owners, and `path_volume` touches the files.
 
 Engines before API 1.45 cannot mount a part of a volume. There the container gets a bind mount of a
 place in memory, onto which this process mounts the opened part. It also gets the whole volume at a
 masked path, so that the engine still lists it among the users of the volume.
 """
 
-import asyncio
-import ctypes
 import errno
 import hashlib
-import os
 import posixpath
-import shlex
-from collections.abc import Iterator, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
+import time
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import AbstractAsyncContextManager
+from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple
-
-from msgspec.structs import replace
+from typing import Final, NamedTuple, TypeVar
 
 from cluster.engine.engine import Engine
-from cluster.errors import FailedPrecondition, InvalidArgument
+from cluster.engine.volume_directory import data_directory
+from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
 from cluster.executor.container_users import ContainerUsers
-from cluster.executor.fill_rules import Stamp, delivered, files_of, is_inside
+from cluster.executor.fill_record import Stamp, is_inside
+from cluster.executor.fill_rules import Delivery
+from cluster.executor.fill_warnings import warnings_of
+from cluster.executor.large_paths import Blobs
 from cluster.executor.mounted_files import MountedFile, TaskSource
-from cluster.executor.project_files import archive_of
+from cluster.executor.path_volume import PathVolume, Supply, Use
+from cluster.executor.task_archives import Archives, in_thread, opened_archives
 from cluster.executor.task_files import TaskFiles
 from cluster.executor.template_context import TemplateContext
-from cluster.executor.volume_files import Owner, Unapplied, locked_volume
 from cluster.model.container import Mount, VolumeOptions
-from cluster.model.hooks import extensions_of, is_step, owner_of, part_id
+from cluster.model.hooks import extensions_of, owner_of, part_id
 from cluster.model.ids import TaskId
 from cluster.model.spec_struct import Json
 from cluster.model.task import Task
-from cluster.model.volume import DUMP_FILE, PENDING_DUMP, is_own
+from cluster.model.volume import is_own
 from cluster.model.volume_mounts import mounts_of
 from stack.engine_api.extensions import VolumeFill
-from stack.engine_api.host_paths import normal_path
-from stack.engine_api.project_files import Entry
-from stack.engine_api.wording import name_some
+from stack.engine_api.host_paths import is_within, normal_path
+from stack.engine_api.project_files import WRITABLE_OF_TASK
 
 CLONE_LABEL: Final = "com.stackyard.clone-of"
 """On an anonymous volume that takes the place of a named one, as in a restore test."""
@@ -53,21 +52,15 @@ _MASKED: Final = (
 )
 """What those engines mask unless a request has a list of its own."""
 
-_MS_BIND: Final = 4096  # <sys/mount.h>
-_NAMED_FILES: Final = 3
-
-_libc = ctypes.CDLL(None, use_errno=True)
-_threads = ThreadPoolExecutor(8, "fills")
+T = TypeVar("T")
 
 
-class _Use(NamedTuple):
-    """A mount of a filled volume; its part is mounted at `place`, if there is one."""
+class _Started(NamedTuple):
+    """A running task, and one of the volumes that it fills."""
 
-    subpath: str
-    target: str
-    writes: bool
-    user: Owner
-    place: Path | None
+    task: Task
+    source: TaskSource
+    fill: VolumeFill
 
 
 class VolumeFills:
@@ -78,7 +71,8 @@ class VolumeFills:
         self._engine = engine
         self._files = files
         self._cluster_id = cluster_id
-        self._users = ContainerUsers(engine, cluster_id)
+        self.users = ContainerUsers(engine, cluster_id)
+        self.blobs: Blobs | None = None  # the registry provides them
         self._started: dict[TaskId, tuple[Task, TaskSource]] = {}
 
     def mount_parts(
@@ -127,69 +121,90 @@ class VolumeFills:
         """
         if not (mounts := list(_filled_mounts(task, templates))):
             return {}
-        container, rules = await self._engine.inspect(container_id), self._files.rules
-        is_mapped = extensions_of(task.spec).container.userns_mode != "host"
-        root = Owner(rules.root_uid, rules.root_gid) if is_mapped else Owner()
-        users = await self._users.at(container, tuple(one[3] for one in mounts), root)
+        container = await self._engine.inspect(container_id)
+        targets = tuple(target for *_, target in mounts)
+        users = await self.users.at(container, targets, self._files.rules.root_of(task))
         made = {normal_path(one["Destination"]): one.get("Name") for one in container["Mounts"]}
-        has_places = any(whole_target(one[3]) in made for one in mounts)
+        has_places = any(whole_target(target) in made for target in targets)
         places = self._make_places(task) if has_places else []
-        uses: dict[tuple[str, VolumeFill], list[_Use]] = {}
+        uses: dict[tuple[str, VolumeFill], list[Use]] = {}
         for number, fill, mount, target in mounts:
             whole = made.get(whole_target(target))
-            place = Path(places[number]["Source"]) if whole else None
-            use = _Use(_subpath(mount), target, not mount.read_only, users[target], place)
+            use = Use(
+                subpath=_subpath(mount),
+                writes=not mount.read_only,
+                user=users[target],
+                mount_points=tuple(_mount_points(container, target)),
+                place=Path(places[number]["Source"]) if whole else None,
+            )
             uses.setdefault((whole or made[normal_path(target)], fill), []).append(use)
         self.follow(task, source)
         unapplied: dict[str, str] = {}
-        for (name, fill), of_volume in uses.items():
-            unapplied.update(await self._fill(task, source, name, fill, of_volume))
+        async with self._archives(task, source, [fill for _, fill in uses]) as archives:
+            for (name, fill), of_volume in uses.items():
+                volume = await self._volume(task, name, fill)
+                supply = self._supply(task, fill, archives)
+                plan = await _in_thread(
+                    partial(volume.make_ready, supply, of_volume), fill, archives
+                )
+                subpaths = [one.subpath for one in of_volume]
+                unapplied |= warnings_of(plan, fill, subpaths, is_file=supply.is_file)
         return unapplied
 
     async def take_back(self, task: Task) -> None:
-        """Undo what a task has delivered that never came to run, if older ones use the volume.
+        """Undo what a task has delivered that never came to run, or that has run only once.
 
-        A rollback keeps those tasks, so none would start and bring their files back.
+        The other tasks that use the volume go on, so none would start and bring their files back.
         """
         for fill in _fills_of(task):
-            others = [
-                (other, source, one)
-                for other, source in self._started.values()
-                for one in _fills_of(other)
-                if one.volume == fill.volume and owner_of(other.id) != owner_of(task.id)
-            ]
-            for other, source, one in sorted(others, key=lambda o: o[0].spec_version)[-1:]:
-                if other.spec_version < task.spec_version:
-                    await self._fill(other, source, one.volume, one, (), task.spec_version)
+            try:
+                volume = await self._volume(task, fill.volume, fill)
+            except NotFound:  # the task has ended before its container was created
+                continue
+            others = self._others_with(fill.volume, task)
+            first = self._stamp(others[0].task) if others else Stamp()
+            withdraw = partial(volume.withdraw, self._stamp(task), first)
+            if not await _in_thread(withdraw, fill, {}):
+                continue
+            for other in others:
+                async with self._archives(other.task, other.source, [other.fill]) as archives:
+                    supply = self._supply(other.task, other.fill, archives)
+                    await _in_thread(partial(volume.make_ready, supply, ()), fill, archives)
 
-    async def _fill(
-        self,
-        task: Task,
-        source: TaskSource,
-        name: str,
-        fill: VolumeFill,
-        uses: Sequence[_Use],
-        failed_version: int | None = None,
-    ) -> Iterator[tuple[str, str]]:
-        volume = await self._engine.volume(name)
+    def _others_with(self, volume: str, task: Task) -> list[_Started]:
+        """Return the newest other task of each service that fills a volume, oldest first."""
+        started = [
+            _Started(other, source, fill)
+            for other, source in self._started.values()
+            for fill in _fills_of(other)
+            if fill.volume == volume and owner_of(other.id) != owner_of(task.id)
+        ]
+        started.sort(key=lambda one: one.task.spec_version)
+        newest = {(one.task.service_id, one.fill): one for one in started}
+        return sorted(newest.values(), key=lambda one: one.task.spec_version)
+
+    def _archives(
+        self, task: Task, source: TaskSource, fills: Iterable[VolumeFill]
+    ) -> AbstractAsyncContextManager[Archives]:
+        targets = (one.archive for one in fills)
+        return opened_archives(task, source, targets, self.blobs, WRITABLE_OF_TASK)
+
+    async def _volume(self, task: Task, name: str, fill: VolumeFill) -> PathVolume:
+        volume, rules = await self._engine.volume(name), self._files.rules
         if not is_own(volume["Driver"], volume.get("Options")):
             raise FailedPrecondition(
                 f"volume {name} uses a custom driver or device on this node, so it cannot hold the "
                 f"project's {fill.path}: remove that volume"
             )
-        files = files_of(archive_of(task, source, fill.archive) if fill.archive else (), fill.path)
-        stamp = Stamp(self._cluster_id, task.spec_version, task.meta.version, task.meta.created_at)
-        top, roots = Path(volume["Mountpoint"]), {0, self._files.rules.root_uid}
-        work = asyncio.wrap_future(
-            _threads.submit(_make_ready, top, files, stamp, uses, roots, failed_version)
-        )
-        try:
-            left = await asyncio.shield(work)
-        except OSError as error:
-            raise _failure(fill, error) from error
-        finally:  # a transfer takes the volume when the task has ended
-            await asyncio.wait({work})
-        return _warnings(task, fill, uses, left, is_file=any(not f.path for f in files.values()))
+        return PathVolume(data_directory(volume), rules.root_of(task), rules.root_uid)
+
+    def _supply(self, task: Task, fill: VolumeFill, archives: Archives) -> Supply:
+        files = archives[fill.archive]
+        delivery = Delivery(files.archive, fill.path, self._stamp(task), time.time_ns())
+        return Supply(delivery, files.open)
+
+    def _stamp(self, task: Task) -> Stamp:
+        return Stamp(self._cluster_id, task.spec_version, task.meta.version, task.meta.created_at)
 
 
 def _fills_of(task: Task) -> tuple[VolumeFill, ...]:
@@ -220,42 +235,24 @@ def _subpath(mount: Mount) -> str:
     return path
 
 
-def _make_ready(
-    top: Path,
-    files: Mapping[str, Entry],
-    stamp: Stamp,
-    uses: Sequence[_Use],
-    roots: set[int],
-    failed_version: int | None,
-) -> Unapplied:
-    """Make one volume ready; one that waits for its dump gets only what is needed to mount it."""
-    with locked_volume(top) as volume:
-        if volume.record.stamp.spec_version == failed_version:
-            volume.record.stamp = stamp
-        volume.record.mounted.update(one.subpath for one in uses if one.subpath)
-        if (top.with_name(PENDING_DUMP) / DUMP_FILE).exists():
-            left = Unapplied([], [])
-            mounted = {path: files[path] for path in volume.record.mounted & files.keys()}
-            volume.record.files |= {p: delivered(one, is_first=True) for p, one in mounted.items()}
-            files = {path: replace(one, content=b"") for path, one in mounted.items()}
-        else:
-            left = volume.deliver(files, stamp)
-        for use in uses:
-            if use.subpath:
-                volume.provide(use.subpath, files.get(use.subpath))
-            with volume.opened(use.subpath) as part:
-                if use.place is not None:
-                    _bind(Path(f"/proc/self/fd/{part}"), use.place)
-            volume.admit(use.subpath, use.user, roots, writes=use.writes)
-    return left
+def _mount_points(container: Json, target: str) -> Iterator[str]:
+    """Yield the paths that the engine creates below a target, relative to that."""
+    paths = [
+        *(one["Destination"] for one in container["Mounts"]),
+        *(container["HostConfig"].get("Tmpfs") or ()),
+        container["Config"].get("WorkingDir") or "/",
+    ]
+    outer = normal_path(target)
+    for path in map(normal_path, paths):
+        if path != outer and is_within(path, outer):
+            yield posixpath.relpath(path, outer)
 
 
-def _bind(part: Path, place: Path) -> None:
-    if part.is_dir():
-        place.unlink()
-        place.mkdir()
-    if _libc.mount(bytes(part), bytes(place), None, ctypes.c_ulong(_MS_BIND), None):
-        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+async def _in_thread(work: Callable[[], T], fill: VolumeFill, archives: Archives) -> T:
+    try:
+        return await in_thread(work, archives)
+    except OSError as error:
+        raise _failure(fill, error) from error
 
 
 def _failure(fill: VolumeFill, error: OSError) -> FailedPrecondition:
@@ -265,43 +262,3 @@ def _failure(fill: VolumeFill, error: OSError) -> FailedPrecondition:
     elif error.errno in (errno.ELOOP, errno.ENOTDIR):
         why = f"{error.filename!r} is a symlink or not a directory: mount the real path instead"
     return FailedPrecondition(f"volume {fill.volume} cannot be prepared for {fill.path}: {why}")
-
-
-def _warnings(
-    task: Task, fill: VolumeFill, uses: Sequence[_Use], left: Unapplied, *, is_file: bool
-) -> Iterator[tuple[str, str]]:
-    """Say what was not applied among the files that a container sees, and what a user can do."""
-    policy = task.spec.restart_policy
-    ends = task.is_of_job or is_step(task.id) or (policy is not None and policy.condition == "none")
-    for paths in left:
-        seen = {
-            fill.path if is_file else posixpath.join(fill.path, path): (
-                posixpath.join(use.target, path[len(use.subpath) :].lstrip("/")).rstrip("/"),
-                use.writes,
-            )
-            for path in paths
-            for use in sorted(uses, key=lambda one: one.writes)
-            if f"{path}/".startswith(f"{use.subpath}/".lstrip("/"))
-        }
-        if not seen:
-            continue
-        names = name_some(map(shlex.quote, seen), _NAMED_FILES)
-        path, (inside, writes) = next(iter(seen.items()))
-        run, file = f"stack exec -T {task.service_name}", shlex.quote(inside)
-        if paths is left.conflicts:
-            text = (
-                f"{names}: the project's version was not applied, as a container has changed or "
-                f"deleted the one in volume {fill.volume}"
-            )
-            advice = f"to overwrite that, run `{run} tee {file} <{shlex.quote(path)} >/dev/null`"
-        else:
-            text = f"{names}: no longer in the project, but kept in volume {fill.volume} as data"
-            advice = f"if it is not needed, run `{run} rm {file}`"
-        if ends or not writes:  # no container to run that in
-            advice = (
-                f"to change that, edit the files of `stack volume save {fill.volume}`, and bring "
-                f"them back with `stack volume load --plain {fill.volume}`"
-            )
-        else:
-            advice += f" and `stack service update --force {task.service_name}` in the project"
-        yield text, advice

@@ -10,7 +10,7 @@ client can read it back, so its labels say which paths it holds, and in which ve
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Final, Literal
+from typing import Final, Literal, NamedTuple
 
 import msgspec
 
@@ -38,6 +38,20 @@ _OWNER_NUMBERS: Final = range(2**31)
 
 Origin = Literal["", "tracked", "untracked"]
 """Whether git tracks a file; "" outside a repository, and for paths that are only read."""
+
+
+class TaskLimit(NamedTuple):
+    """How much the archives for some `paths` of one task may have together."""
+
+    paths: str
+    entries: int
+    size_bytes: int
+
+
+READ_ONLY_OF_TASK: Final = TaskLimit("read-only paths", 60_000, 256 << 20)
+"""Each task has these in its node's memory."""
+
+WRITABLE_OF_TASK: Final = TaskLimit("writable paths", 200_000, 4 << 30)
 
 
 class Stored(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -157,6 +171,11 @@ def unpack_archive(data: bytes, most_entries: int = MOST_ENTRIES) -> Archive:
     return archive
 
 
+def size_of(entry: Entry) -> int:
+    """Return the bytes of an entry's content, wherever that is."""
+    return entry.stored.size_bytes if entry.stored else len(entry.content)
+
+
 def archived_paths(labels: Mapping[str, str] | None) -> tuple[str, ...]:
     """Return the paths that a secret holds; none unless it is an archive."""
     try:
@@ -173,7 +192,7 @@ def path_versions(name: str, labels: Mapping[str, str] | None) -> dict[str, str]
 
 def shown_path(path: str) -> str:
     """Return a path of the project as a compose file writes it."""
-    return path if path.partition("/")[0] in {".", ".."} else f"./{path}"
+    return path if path.partition("/")[0] in {".", "..", "~"} else f"./{path}"
 
 
 def _problems(entries: Iterable[Entry]) -> Iterator[str]:
@@ -191,4 +210,6 @@ def _problems(entries: Iterable[Entry]) -> Iterator[str]:
             yield f"entry {number} is a link without a valid target"
         if not all(part in _OWNER_NUMBERS for part in one.owner or ()):
             yield f"entry {number} has no valid owner"
+        if one.stored and (one.kind != "file" or one.stored.size_bytes < 0):
+            yield f"entry {number} names stored content that it cannot have"
         kinds[one.top, one.path] = one.kind

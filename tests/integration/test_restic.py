@@ -14,7 +14,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition, NotFound, Unauthenticated
-from cluster.executor.volume_files import ATTRIBUTE
+from cluster.executor.record_places import ATTRIBUTE
 from cluster.features.backups.node.restic import Restic, check_restic
 from cluster.features.volumes.node.files import digest
 from cluster.model.offsite import Destination, OffsiteSnapshot

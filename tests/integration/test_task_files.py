@@ -2,21 +2,30 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import stat
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
+from cluster.errors import InvalidArgument
 from cluster.executor.mounted_files import MountedFile
 from cluster.executor.project_files import MountedTree
+from cluster.executor.read_only_paths import write_files
 from cluster.executor.task_files import FileRules, TaskFiles, file_rules
+from cluster.model.container import ContainerSpec, FileTarget, SecretReference
 from cluster.model.ids import TaskId
-from stack.engine_api.extensions import ProjectFile
-from stack.engine_api.project_files import Entry
+from cluster.model.secrets_configs import SecretSpec
+from cluster.model.service import TaskExtensions
+from cluster.model.task import Task
+from stack.engine_api.extensions import ContainerExtensions, ProjectFile
+from stack.engine_api.project_files import TARGETS, Entry, pack
+from tests.unit.cluster.executor.tasks import a_task
 
 ONE, TWO = TaskId("one"), TaskId("two")
 FILE = MountedFile(target="/run/secrets/a", content=b"canary", uid=7, gid=8, mode=0o440)
@@ -153,6 +162,39 @@ def test_a_directory_of_the_project_is_written_with_links_and_execute_bits(
     assert Path(part["Source"]) == (top / "start").resolve()
     assert (top / "start").read_bytes() == b"#!/bin/sh\n"
     seen = [(top / entry.path).lstat() for entry in entries]
-    assert [stat.S_IMODE(one.st_mode) for one in seen] == [0o755, 0o644, 0o755, 0o755, 0o777]
+    assert [stat.S_IMODE(one.st_mode) for one in seen] == [0o755, 0o600, 0o755, 0o755, 0o777]
     assert {(one.st_uid, one.st_gid) for one in seen} == {(100000, 200000)}
     assert os.getxattr(top / "lib/run", "security.selinux").startswith(b"system_u")
+
+
+def a_task_with(count: int, files_each: int) -> tuple[Task, Any]:
+    """Return a task with so many read-only paths of empty files, and the source of its secrets."""
+    entries = [Entry("d", str(number), "file") for number in range(files_each)]
+    secret = SecretSpec(name="files", data=pack([Entry("d", "", "directory"), *entries]))
+    targets = [f"{TARGETS}{number}" for number in range(count)]
+    secrets = tuple(SecretReference(secret_id="s", file=FileTarget(name=one)) for one in targets)
+    mounts = tuple(ProjectFile(archive=one, path="d", target=one) for one in targets)
+    extensions = TaskExtensions(container=ContainerExtensions(project_files=mounts))
+    task = a_task(ContainerSpec(image="app:1", secrets=secrets), extensions=extensions)
+    return task, SimpleNamespace(secret=lambda *_: secret)
+
+
+async def test_a_task_with_too_many_files_in_all_its_paths_is_refused(files: TaskFiles) -> None:
+    task, source = a_task_with(20, 4900)
+    with pytest.raises(InvalidArgument, match="read-only paths of a task may have 60000 files"):
+        await write_files(task, (), source, files, None)
+    assert not files.task_ids
+
+
+async def test_the_event_loop_goes_on_while_files_are_written_and_can_cancel_that(
+    files: TaskFiles, tmp_path: Path
+) -> None:
+    task, source = a_task_with(4, 4900)
+    writing = asyncio.create_task(write_files(task, (), source, files, None))
+    while not files.has(task.id):
+        await asyncio.sleep(0)
+    assert not os.path.lexists(tmp_path / "tasks" / task.id / "3/999")
+    writing.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await writing
+    assert not files.task_ids

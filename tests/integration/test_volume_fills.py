@@ -5,18 +5,20 @@ from __future__ import annotations
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
+from cluster.executor.volume_files import content_of
 from cluster.model.container import FileTarget, Mount, SecretReference, VolumeOptions
 from cluster.model.ids import SecretId, TaskId
 from cluster.model.meta import Meta
 from cluster.model.secrets_configs import Secret, SecretSpec
 from cluster.model.service import TaskExtensions
-from cluster.model.task import TaskStatus
+from cluster.model.task import OneOff, Task, TaskStatus
 from cluster.model.volume import DUMP_FILE, PENDING_DUMP
-from stack.engine_api.extensions import ContainerExtensions, VolumeFill
+from stack.engine_api.extensions import ContainerExtensions, ProjectFile, VolumeFill
 from stack.engine_api.project_files import TARGETS, Entry, pack
 from tests.integration.conftest import RealEngine
 from tests.integration.nodes import MARKS, Node, S, a_node, a_task, ended, until
@@ -32,17 +34,16 @@ def top(engine: RealEngine) -> Iterator[Path]:
     engine.api("DELETE", "/volumes/filled")
 
 
-async def run(
+def a_script(
     engine: RealEngine,
-    node: Node,
     version: int,
     script: str,
     content: bytes = b"1",
     *,
     subpath: str = "",
     **container: object,
-) -> TaskStatus:
-    """Run a script to its end; the volume is at /tmp/d, and the project has the file f for it."""
+) -> tuple[Task, Secret]:
+    """Return a task with the volume at /tmp/d, and its archive, which has the file f."""
     name = f"version{version}"
     entries = [Entry("data", "", "directory"), Entry("data", "f", "file", content)]
     secret = Secret(id=SecretId(name), meta=Meta(), spec=SecretSpec(name=name, data=pack(entries)))
@@ -58,7 +59,13 @@ async def run(
     )
     fill = VolumeFill(volume="filled", path="data", archive=file.name)
     extensions = TaskExtensions(container=ContainerExtensions(volume_fills=(fill,)))
-    task = replace(task, spec_version=version, spec=replace(task.spec, extensions=extensions))
+    spec = replace(task.spec, extensions=extensions)
+    return replace(task, spec_version=version, spec=spec), secret
+
+
+async def run(engine: RealEngine, node: Node, *arguments: Any, **more: Any) -> TaskStatus:
+    """Run `a_script` to its end."""
+    task, secret = a_script(engine, *arguments, **more)
     node.assign(task, secrets=(secret,))
     return await ended(node, task.id)
 
@@ -106,6 +113,60 @@ async def test_users_in_a_user_namespace_own_their_files(
             node.assign()
         engine.clear()
         engine.api("DELETE", "/volumes/filled")
+
+
+async def test_the_files_of_a_service_come_back_when_a_run_with_local_edits_ends(
+    engine: RealEngine, top: Path, tmp_path: Path
+) -> None:
+    service, deployed = a_script(engine, 1, "sleep 100", b"deployed")
+    one_off, edited = a_script(engine, 2, "grep edited /tmp/d/f", b"edited")
+    async with a_node(engine, tmp_path) as node:
+        node.assign(service, secrets=(deployed,))
+        await node.reaches(S.RUNNING, service.id)
+        node.assign(service, replace(one_off, one_off=OneOff()), secrets=(deployed, edited))
+        assert (await ended(node, one_off.id)).state is S.COMPLETE
+        assert (top / "f").read_text() == "deployed"
+
+
+async def test_what_the_engine_creates_for_inner_mounts_is_no_write(
+    engine: RealEngine, top: Path, tmp_path: Path
+) -> None:
+    task, secret = a_script(engine, 1, "chown -R 7 /tmp/d/f; touch /tmp/d/f", dir="/tmp/d/work")
+    inner = Mount(type="tmpfs", target="/tmp/d/var/cache")
+    container = replace(task.spec.container, mounts=(*task.spec.container.mounts, inner))
+    async with a_node(engine, tmp_path) as node:
+        task = replace(task, spec=replace(task.spec, container_spec=container))
+        node.assign(task, secrets=(secret,))
+        assert not (await ended(node, task.id)).error
+        assert sorted(one.name for one in top.glob("*")) == ["f", "var", "work"]
+        assert content_of(top) == "given"
+
+
+async def test_a_private_file_is_only_for_the_user_of_a_container_that_mounts_it_itself(
+    engine: RealEngine, tmp_path: Path
+) -> None:
+    key = Entry("key", "", "file", is_private=True, mode=0o600, owner=(501, 20), is_deployers=True)
+    entries = (
+        key,
+        replace(key, top="foreign", owner=(70, 70), is_deployers=False),
+        Entry("site", "", "directory"),
+        replace(key, top="site", path=".env"),
+    )
+    secret = Secret(id=SecretId("s"), meta=Meta(), spec=SecretSpec(name="s", data=pack(entries)))
+    file = FileTarget(name=f"{TARGETS}files")
+    script = (
+        "cat /key; if cat /site/.env; then exit 1; fi; "
+        """test "$(stat -c '%u %a' /key /foreign /site/.env | xargs)" = '7 600 70 600 501 600'"""
+    )
+    secrets = (SecretReference(secret_id="s", secret_name="s", file=file),)
+    task = a_task(engine, command=("sh", "-ec", script), secrets=secrets, user="7")
+    paths = ("key", "foreign", "site")
+    mounts = tuple(ProjectFile(archive=file.name, path=one, target=f"/{one}") for one in paths)
+    extensions = TaskExtensions(container=ContainerExtensions(project_files=mounts))
+    task = replace(task, spec=replace(task.spec, extensions=extensions))
+    async with a_node(engine, tmp_path) as node:
+        node.assign(task, secrets=(secret,))
+        assert (await ended(node, task.id)).state is S.COMPLETE
 
 
 async def test_a_task_waits_for_the_compose_container_that_writes_to_its_path(

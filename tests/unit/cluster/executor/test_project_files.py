@@ -9,12 +9,21 @@ from msgspec.structs import replace
 from cluster.errors import InvalidArgument
 from cluster.executor.mounted_files import mounted_files
 from cluster.executor.project_files import mounted_trees
+from cluster.executor.task_archives import opened_archives
 from cluster.model.container import ContainerSpec, FileTarget, Mount, SecretReference
 from cluster.model.node import NodeDescription
 from cluster.model.secrets_configs import SecretSpec
 from cluster.model.service import TaskExtensions
 from stack.engine_api.extensions import ContainerExtensions, ProjectFile
-from stack.engine_api.project_files import MOST_ENTRIES, TARGETS, Entry, pack, unpack
+from stack.engine_api.project_files import (
+    MOST_ENTRIES,
+    READ_ONLY_OF_TASK,
+    TARGETS,
+    Entry,
+    Stored,
+    pack,
+    unpack,
+)
 from tests.unit.cluster.executor.tasks import a_task
 
 ARCHIVE = f"{TARGETS}site"
@@ -32,7 +41,7 @@ class Source:
         return SecretSpec(name=name, data=pack(SITE) if secret_id == "a" else b"x")
 
 
-def trees_of(*files, mounts=(), secret="/run/secrets/key"):
+async def trees_of(*files, mounts=(), secret="/run/secrets/key"):
     secrets = tuple(
         SecretReference(file=FileTarget(name=target), secret_id=one, secret_name=one)
         for one, target in (("a", ARCHIVE), ("b", secret))
@@ -42,7 +51,9 @@ def trees_of(*files, mounts=(), secret="/run/secrets/key"):
     task = replace(task, spec=replace(task.spec, extensions=settings))
     plain = mounted_files(task, NodeDescription(), Source())
     assert [one.target for one in plain] == [secret]  # the archive itself is never mounted
-    return mounted_trees(task, Source(), plain)
+    targets = [one.archive for one in files]
+    async with opened_archives(task, Source(), targets, None, READ_ONLY_OF_TASK) as archives:
+        return mounted_trees(task, archives, plain)
 
 
 def site(target="/www", subpath="", **more):
@@ -51,16 +62,18 @@ def site(target="/www", subpath="", **more):
     )
 
 
-def test_a_path_is_unpacked_once_for_all_its_mounts() -> None:
-    [tree] = trees_of(site(), site("/again"), site("/style", "css"))
+async def test_a_path_is_unpacked_once_for_all_its_mounts() -> None:
+    [tree] = await trees_of(site(), site("/again"), site("/style", "css"))
     assert set(tree.entries) == set(SITE)
     assert [one.target for one in tree.mounts] == ["/www", "/again", "/style"]
 
 
-def test_mount_points_are_added_inside_a_directory_but_never_behind_a_link() -> None:
+async def test_mount_points_are_added_inside_a_directory_but_never_behind_a_link() -> None:
     targets = ("/www/up/loads/", "/www/css", "/www/css-2/x", "/www/index.html/x", "/wwwx/y")
     mounts = tuple(Mount(type="volume", source="v", target=one) for one in targets)
-    [tree] = trees_of(site(), site("/www/b.css", "css/a.css"), mounts=mounts, secret="/www/css/key")
+    [tree] = await trees_of(
+        site(), site("/www/b.css", "css/a.css"), mounts=mounts, secret="/www/css/key"
+    )
     assert [(one.path, one.kind) for one in tree.entries if one not in SITE] == [
         ("up", "directory"),
         ("up/loads", "directory"),
@@ -80,9 +93,9 @@ def test_mount_points_are_added_inside_a_directory_but_never_behind_a_link() -> 
         (site(archive="/run/secrets/key"), "secret b: it is no archive"),
     ],
 )
-def test_only_files_and_directories_of_an_archive_are_mounted(mount, text) -> None:
+async def test_only_files_and_directories_of_an_archive_are_mounted(mount, text) -> None:
     with pytest.raises(InvalidArgument, match=text):
-        trees_of(mount)
+        await trees_of(mount)
 
 
 def test_an_archive_is_the_same_in_any_order_and_in_every_release() -> None:
@@ -101,10 +114,12 @@ def test_an_archive_is_the_same_in_any_order_and_in_every_release() -> None:
         Entry("site", "empty", "link"),
         Entry("other", "", "link", b"/etc"),
         Entry("other", "x", "file"),
+        Entry("site", "owned", "file", owner=(-1, 0)),
+        Entry("site", "stored", "file", stored=Stored(b"", -1)),
     ],
     ids=repr,
 )
-def test_an_entry_that_could_leave_its_directory_is_refused(more) -> None:
+def test_an_entry_that_is_invalid_or_could_leave_its_directory_is_refused(more) -> None:
     with pytest.raises(ValueError, match=r"entry \d"):
         unpack(pack((*SITE, more)))
 

@@ -1,0 +1,200 @@
+"""Finds what containers have written to a volume, by comparing it with its `Record`.
+
+`fill_rules` asks. The volume is seen through a `VolumeView`, and only where a question needs it.
+"""
+
+import posixpath
+from collections import defaultdict
+from collections.abc import Collection, Iterator
+from typing import Final, Literal, NamedTuple, Protocol
+
+from cluster.executor.fill_record import (
+    RESERVED,
+    Delivered,
+    Record,
+    digest_of,
+    directories_above,
+    lies_in,
+    parent_of,
+)
+from stack.engine_api.path_records import Content
+from stack.engine_api.project_files import Origin
+
+CACHE: Final = "__pycache__"
+"""Python makes it anew from the source files beside it, so it is nobody's data."""
+
+_REPOSITORY: Final = ".git"
+_TEMPLATES: Final = (".example", ".sample", ".dist", ".template")
+"""``.env.example`` is named after ``.env``, but no program takes it for a part of that."""
+
+_EMPTY_FILE: Final = Delivered(digest_of("file"), size_bytes=0)
+
+Kind = Literal["missing", "directory", "file"]
+"""Links and special files count as files."""
+
+
+class VolumeView(Protocol):
+    """What a volume has; no method follows a link."""
+
+    is_users_own: bool
+    """It is a directory of the host that was taken over in place, and always counts as written."""
+
+    def kind(self, path: str) -> Kind:
+        """Return what is at a path; it is missing if no directory leads to it."""
+
+    def has(self, path: str, delivered: Delivered) -> bool:
+        """Whether what is at a path has the digest of `delivered`."""
+
+    def names(self, directory: str) -> Iterator[tuple[str, Kind]]:
+        """Yield what a directory has, in any order; nothing if it is none."""
+
+
+class _Survey(NamedTuple):
+    """What containers have done in one directory, by path."""
+
+    made_files: list[str]
+    made_directories: list[str]
+    changed: list[str]  # or deleted
+    found: list[str]
+    by_name: dict[str, list[str]]  # these files, under each name that they are named after
+
+
+class ContainerWrites:
+    """Answers for one moment; the paths that are `disregarded` are about to be overwritten."""
+
+    def __init__(
+        self, record: Record, volume: VolumeView, disregarded: Collection[str] = ()
+    ) -> None:
+        """Look at `volume`, whose `record` must not change while this is used."""
+        self._record = record
+        self._volume = volume
+        self._disregarded = disregarded
+        points = record.mounted | record.mount_points
+        self._mount_points = points.union(*map(directories_above, points))
+        self._surveys: dict[str, _Survey] = {}
+        self._recorded_in: defaultdict[str, list[str]] = defaultdict(list)
+        for path in filter(None, record.files):
+            self._recorded_in[parent_of(path)].append(path)
+
+    def content(self, without: Collection[str] = ()) -> Content:
+        """Return what the volume has outside some parts; it stops at the first write."""
+        files = {p: one for p, one in self._record.files.items() if not lies_in(p, without)}
+        has_found = any(one.source == "found" for one in files.values())
+        if has_found or self._record.has_leftovers or self._volume.is_users_own:
+            return "written"
+        directories = [""]
+        while directories:
+            for path, kind in self._listed(directories.pop()):
+                if lies_in(path, without):
+                    continue
+                if self._is_made(path, kind):
+                    return "written"
+                if kind == "directory":
+                    directories.append(path)
+        if not all(self._volume.has(path, one) for path, one in files.items()):
+            return "written"
+        return "empty" if all(one.is_directory for one in files.values()) else "given"
+
+    def in_the_way(self, path: str, origin: Origin) -> list[str]:
+        """Return some of the containers' files that forbid to write or remove a path."""
+        if self.is_theirs(path, origin):
+            return [path]
+        if above := [one for one in directories_above(path) if self._is_their_directory(one)]:
+            return above[-1:]
+        survey = self._survey(parent_of(path))
+        related = self.named_alike(path, origin)
+        if origin == "tracked":
+            return related or [one for one in survey.changed if not self._is_untracked(one)]
+        is_new = path not in self._record.files
+        made_directories = survey.made_directories if is_new else []
+        return related or survey.changed or survey.made_files or survey.found or made_directories
+
+    def is_theirs(self, path: str, origin: Origin) -> bool:
+        """Whether a container has made, changed or deleted a path. Only git dispels a doubt."""
+        last = self._record.files.get(path)
+        if last is None:
+            return self._is_made(path, self._volume.kind(path))
+        return not self._volume.has(path, last) or (last.source == "found" and origin != "tracked")
+
+    def named_alike(self, path: str, origin: Origin) -> list[str]:
+        """Return the containers' files beside a path that are named after it, or it after them."""
+        by_name = self._survey(parent_of(path)).by_name
+        longer = by_name.get(path, [])
+        shorter = [one for one in _named_after(path) if one in by_name.get(one, ())]
+        return [one for one in (*shorter, *longer) if one != path and self.is_theirs(one, origin)]
+
+    def has_written_in(self, directory: str) -> bool:
+        """Whether a directory has anything that a container may have written, directly in it."""
+        return any(self._survey(directory))
+
+    def is_mount_point(self, path: str) -> bool:
+        """Whether containers need a path to mount it, or to mount something at or below it."""
+        return path in self._mount_points
+
+    def below(self, directory: str) -> Iterator[str]:
+        """Yield all paths below a directory that a delivery may remove, caches too."""
+        directories = [directory]
+        while directories:
+            parent = directories.pop()
+            for name, kind in self._volume.names(parent):
+                path = posixpath.join(parent, name)
+                if name == _REPOSITORY or path in RESERVED:
+                    continue
+                yield path
+                if kind == "directory":
+                    directories.append(path)
+
+    def _listed(self, directory: str) -> Iterator[tuple[str, Kind]]:
+        for name, kind in self._volume.names(directory):
+            path = posixpath.join(directory, name)
+            if path not in RESERVED and not (name == CACHE and kind == "directory"):
+                yield path, kind
+
+    def _is_made(self, path: str, kind: Kind) -> bool:
+        if kind == "missing" or path in self._record.files:
+            return False
+        if path not in self._mount_points:
+            return True
+        return kind == "file" and not self._volume.has(path, _EMPTY_FILE)
+
+    def _is_their_directory(self, path: str) -> bool:
+        return path not in self._disregarded and self.is_theirs(path, "tracked")
+
+    def _is_untracked(self, path: str) -> bool:
+        return self._record.files[path].origin == "untracked"
+
+    def _survey(self, directory: str) -> _Survey:
+        if directory in self._surveys:
+            return self._surveys[directory]
+        survey = _Survey([], [], [], [], {})
+        for path, kind in sorted(self._listed(directory)):
+            is_passed_over = path in self._disregarded or posixpath.basename(path) == _REPOSITORY
+            if not is_passed_over and self._is_made(path, kind):
+                made = survey.made_directories if kind == "directory" else survey.made_files
+                made.append(path)
+        for path in self._recorded_in.get(directory, ()):
+            last = self._record.files[path]
+            if last.is_directory or path in self._disregarded:
+                continue
+            if not self._volume.has(path, last):
+                survey.changed.append(path)
+            elif last.source == "found":
+                survey.found.append(path)
+        for path in (*survey.made_files, *survey.changed, *survey.found):
+            for name in (path, *_named_after(path)):
+                survey.by_name.setdefault(name, []).append(path)
+        self._surveys[directory] = survey
+        return survey
+
+
+def is_cache(path: str) -> bool:
+    """Whether a path is a `CACHE`, or lies in one."""
+    return CACHE in path.split("/")
+
+
+def _named_after(path: str) -> list[str]:
+    """Return the paths that a file is named after: ``app`` and ``app.db`` for ``app.db-wal``."""
+    if path.endswith(_TEMPLATES):
+        return []
+    second_letter = path.rfind("/") + 2
+    return [path[:end] for end in range(second_letter, len(path)) if not path[end].isalnum()]

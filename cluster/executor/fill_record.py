@@ -1,0 +1,199 @@
+"""Defines the record of what a volume has got from the project, and how it is stored.
+
+`fill_rules` decides with it, and `volume_files` keeps it in the volume. Paths are relative to the
+volume's top, which is "".
+"""
+
+import hashlib
+import zlib
+from collections.abc import Iterable, Iterator
+from typing import Final, Literal, NamedTuple
+
+import msgspec
+
+from cluster.executor.file_access import Access, access_of
+from stack.engine_api.project_files import Entry, Origin, size_of
+
+RECORD_FILE: Final = ".stackyard-delivered"
+NEW_RECORD_FILE: Final = ".stackyard-delivered-new"
+STAGING: Final = ".stackyard-new"
+RESERVED: Final = frozenset({RECORD_FILE, NEW_RECORD_FILE, STAGING})
+"""The names at the top of a volume that belong to neither the project nor the containers."""
+
+MOST_RECORD_BYTES: Final = 32 << 20
+"""Before compression; enough for 50,000 long paths that are all being replaced."""
+
+_DIGEST_BYTES: Final = 8
+
+Source = Literal["project", "first fill", "found"]
+"""Who has put a file into the volume.
+
+One that was "found" there was equal to the project's, but a container may have written it. One of a
+"first fill" comes from a record of format 1, which promised never to remove it.
+"""
+
+
+def digest_of(kind: str, content: bytes = b"") -> bytes:
+    """Return what tells files apart. Modes do not count, as containers set them as they start."""
+    return short_digest(kind, hashlib.sha256(content).digest())
+
+
+def short_digest(kind: str, sha256: bytes) -> bytes:
+    """Return what `digest_of` does, for a content with this hash."""
+    return kind[:1].encode() + sha256[:_DIGEST_BYTES]
+
+
+DIRECTORY: Final = digest_of("directory")
+
+
+class Delivered(NamedTuple):
+    """A file, link or directory as the project had it; format 1 has not kept its size."""
+
+    digest: bytes
+    size_bytes: int | None = None
+    access: Access = Access()
+    origin: Origin = ""
+    source: Source = "project"
+
+    @property
+    def is_directory(self) -> bool:
+        """Whether it is a directory."""
+        return self.digest == DIRECTORY
+
+    @property
+    def is_file(self) -> bool:
+        """Whether it is a regular file."""
+        return self.digest.startswith(b"f")
+
+
+class Stamp(NamedTuple):
+    """Orders tasks: the store's revisions of a task's spec and of the task, and its creation."""
+
+    cluster: str = ""
+    spec_version: int = 0
+    version: int = 0
+    created_at: int = 0
+
+    def is_before(self, last: "Stamp") -> bool:
+        """Whether a task has an earlier spec than `last`; a rollback makes a later one.
+
+        The revisions of another cluster, or from before a restore of this one, do not count.
+        """
+        is_restored = self.created_at > last.created_at and self.version < last.spec_version
+        is_comparable = self.cluster == last.cluster and not is_restored
+        return is_comparable and self.spec_version < last.spec_version
+
+    def is_of_same_task(self, other: "Stamp") -> bool:
+        """Whether two stamps are one task's, whose revision changes with its status."""
+        return self._replace(version=other.version) == other
+
+
+class Obeyed(NamedTuple):
+    """An `Overwrite` that has been carried out for a part of the volume."""
+
+    id: str
+    part: str
+    until: int
+
+
+class Record(msgspec.Struct, omit_defaults=True, tag_field="format", tag=2):
+    """What a volume has got. Containers can change it, so it decides about that volume alone."""
+
+    files: dict[str, Delivered] = {}
+    stamps: dict[str, Stamp] = {}  # for each part, of the task that brought its present files
+    obeyed: set[Obeyed] = set()
+    pending: dict[str, Delivered | None] = {}  # may have been written or removed before a crash
+    torn: str = ""  # may have been written in part
+    mounted: set[str] = set()  # paths that containers mount by themselves
+    mount_points: set[str] = set()  # paths that the engine creates for containers
+    users: set[tuple[int, str]] = set()  # who has been given access to which path
+    has_leftovers: bool = False  # format 1 has files that its last archive did not have
+
+
+class _DeliveredOfFormat1(NamedTuple):
+    digest: bytes
+    mode: int
+    is_first: bool
+
+
+class _RecordOfFormat1(msgspec.Struct, tag_field="format", tag=1):
+    files: dict[str, _DeliveredOfFormat1] = {}
+    archive: bytes = b""
+    stamp: Stamp = Stamp()
+    pending: dict[str, _DeliveredOfFormat1] = {}
+    torn: str = ""
+    mounted: set[str] = set()
+    users: set[tuple[int, str]] = set()
+
+
+def delivered(entry: Entry) -> Delivered:
+    """Return an entry as it is delivered."""
+    if entry.stored is None:
+        digest = DIRECTORY if entry.kind == "directory" else digest_of(entry.kind, entry.content)
+    else:
+        digest = short_digest(entry.kind, entry.stored.sha256)
+    return Delivered(digest, size_of(entry), access_of(entry), entry.origin)
+
+
+def encoded(record: Record) -> bytes:
+    """Return a record as it is stored.
+
+    Raises:
+        ValueError: it could not be read back.
+    """
+    plain = msgspec.msgpack.encode(record, order="deterministic")
+    if len(plain) > MOST_RECORD_BYTES:
+        raise ValueError(f"the list of its files is larger than {MOST_RECORD_BYTES >> 20} MiB")
+    return zlib.compress(plain)
+
+
+def decoded(data: bytes) -> Record:
+    """Return a stored record; an empty one for anything else, which loses no file."""
+    try:
+        plain = zlib.decompressobj().decompress(data, MOST_RECORD_BYTES)
+        stored = msgspec.msgpack.decode(plain, type=Record | _RecordOfFormat1)
+    except (zlib.error, msgspec.DecodeError, RecursionError, UnicodeDecodeError):
+        return Record()
+    record: Record = stored if isinstance(stored, Record) else _of_format_1(stored)
+    paths = filter(None, (*record.files, *record.pending, record.torn))
+    return record if all(map(is_inside, paths)) else Record()
+
+
+def is_inside(path: str) -> bool:
+    """Whether a path names something below the top of a volume."""
+    return "\0" not in path and not {"", ".", ".."} & set(path.split("/"))
+
+
+def lies_in(path: str, parts: Iterable[str]) -> bool:
+    """Whether a path is one of some others, or lies below one."""
+    return any(not part or path == part or path.startswith(f"{part}/") for part in parts)
+
+
+def parent_of(path: str) -> str:
+    """Return the directory that has a path."""
+    return path.rpartition("/")[0]
+
+
+def directories_above(path: str) -> Iterator[str]:
+    """Yield the directories between a path and the top, the nearest first."""
+    while path := parent_of(path):
+        yield path
+
+
+def _of_format_1(old: _RecordOfFormat1) -> Record:
+    listed = [(path, one.digest, one.mode) for path, one in sorted(old.files.items())]
+    is_last_archive = old.archive == digest_of("", msgspec.msgpack.encode(listed))
+    return Record(
+        files={path: _file_of_format_1(one) for path, one in old.files.items()},
+        stamps={"": old.stamp} if old.archive else {},
+        pending={path: _file_of_format_1(one) for path, one in old.pending.items()},
+        torn=old.torn,
+        mounted=old.mounted,
+        users=old.users,
+        has_leftovers=bool(old.files) and not is_last_archive,
+    )
+
+
+def _file_of_format_1(old: _DeliveredOfFormat1) -> Delivered:
+    source: Source = "first fill" if old.is_first else "project"
+    return Delivered(old.digest, access=Access(old.mode), source=source)

@@ -1,0 +1,64 @@
+"""Brings a task's secrets, configs and read-only paths of the project into memory, for `container`.
+
+`task_archives` unpacks the paths, `project_files` says what is mounted, and `task_files` writes it.
+"""
+
+from collections.abc import Sequence
+from functools import partial
+
+from cluster.engine.engine import Engine
+from cluster.executor.container_users import ContainerUsers
+from cluster.executor.large_paths import Blobs
+from cluster.executor.mounted_files import MountedFile, TaskSource
+from cluster.executor.project_files import mounted_trees
+from cluster.executor.task_archives import Archives, in_thread, opened_archives
+from cluster.executor.task_files import Mounted, TaskFiles
+from cluster.model.hooks import extensions_of
+from cluster.model.spec_struct import Json
+from cluster.model.task import Task
+from stack.engine_api.project_files import READ_ONLY_OF_TASK
+
+
+async def write_files(
+    task: Task,
+    plain: Sequence[MountedFile],
+    source: TaskSource,
+    files: TaskFiles,
+    blobs: Blobs | None,
+) -> list[Json]:
+    """Write the secrets and configs, which are `plain`, and the paths; return their mounts.
+
+    Raises:
+        Unavailable: something has not arrived yet; retry.
+        ClusterError: they cannot be written; the message says why.
+    """
+    targets = [one.archive for one in extensions_of(task.spec).container.project_files]
+    if not targets:  # a few small files need not wait for a thread
+        return _write(task, plain, {}, files)
+    try:
+        async with opened_archives(task, source, targets, blobs, READ_ONLY_OF_TASK) as archives:
+            return await in_thread(partial(_write, task, plain, archives, files), archives)
+    except BaseException:
+        files.discard(task.id)  # or the next attempt might take a part for the whole
+        raise
+
+
+async def give_private_files(
+    task: Task, container_id: str, engine: Engine, files: TaskFiles, users: ContainerUsers
+) -> None:
+    """Give a created container's user the private files that are mounted by themselves."""
+    if private := files.private_mounts(task.id):
+        container, root = await engine.inspect(container_id), files.rules.root_of(task)
+        for target, user in (await users.at(container, tuple(private), root)).items():
+            if user.of_keys != root:  # root reads them anyway, and may become their owner
+                files.give(task.id, private[target], user.of_keys)
+
+
+def _write(
+    task: Task, plain: Sequence[MountedFile], archives: Archives, files: TaskFiles
+) -> list[Json]:
+    mounted: list[Mounted] = [*plain, *mounted_trees(task, archives, plain)]
+    if mounted:
+        is_mapped = extensions_of(task.spec).container.userns_mode != "host"
+        files.write(task.id, mounted, is_mapped=is_mapped)
+    return files.mounts(task.id, mounted)

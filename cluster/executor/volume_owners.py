@@ -1,0 +1,92 @@
+"""Lets the users of containers work with a volume of a project's path; `volume_fills` asks.
+
+What has an owner in the project keeps it, as with a bind mount. The rest belongs to root at first.
+"""
+
+import os
+import posixpath
+import stat
+from collections.abc import Iterable, Iterator
+
+from cluster.executor.file_access import Owner
+from cluster.executor.fill_record import Record, lies_in
+from cluster.executor.volume_tree import VolumeTree, name_of, unless_gone
+
+
+class VolumeOwners:
+    """Sets the owners in one volume; `root` is the containers' root on the host."""
+
+    def __init__(self, tree: VolumeTree, record: Record, root: Owner, engine_uid: int) -> None:
+        """Note in `record` who has been given access; the engine creates files as `engine_uid`."""
+        self._tree = tree
+        self._record = record
+        self._root = root
+        self._roots = {0, engine_uid}
+
+    def give_private(self, path: str, user: Owner) -> None:
+        """Give a mounted path to a user if it is private, and still the deployer's or root's."""
+        last = self._record.files.get(path)
+        if last is None or not last.access.goes_to_user or user.uid in self._roots:
+            return
+        deployer = (last.access.owner or Owner()).on_host(self._root)
+        for name, status in self._each([path]):
+            if status.st_uid == deployer.uid or status.st_uid in self._roots:
+                os.chown(name, *user)
+
+    def admit_writer(self, path: str, user: Owner) -> None:
+        """Let a user write to what is at a mounted path, "" for all.
+
+        The first one gets all that root has there. A second one gets the group of the delivered
+        files. That happens once, so containers may choose other owners afterwards.
+        """
+        if not user.uid or (user.uid, path) in self._record.users:
+            return
+        with self._tree.opened(path) as mounted:
+            owner = os.fstat(mounted).st_uid
+        if owner in self._roots and owner != user.uid:
+            self._hand_over(path, user)
+        elif user.uid not in self._roots:
+            self._share(path, user)
+        self._record.users.add((user.uid, path))
+
+    def _hand_over(self, path: str, user: Owner) -> None:
+        """Give away what root has below a path; the path itself last, in case of a crash."""
+        waiting = [path]
+        while waiting:
+            one = waiting.pop()
+            waiting += (posixpath.join(one, name) for name, _ in self._tree.names(one))
+            if one != path:
+                self._take_from_root(one, user)
+        self._take_from_root(path, user)
+
+    def _take_from_root(self, path: str, user: Owner) -> None:
+        for name, status in self._each([] if self._keeps_owner(path) else [path]):
+            if status.st_uid in self._roots:
+                os.chown(name, *user)
+
+    def _share(self, path: str, user: Owner) -> None:
+        paths = {path, *(one for one in self._record.files if lies_in(one, [path]))}
+        for name, status in self._each(one for one in paths if not self._keeps_owner(one)):
+            mode = stat.S_IMODE(status.st_mode) & 0o1777
+            if status.st_uid in self._roots:
+                os.chown(name, *user)
+            elif status.st_uid == user.uid or not mode & stat.S_IROTH:
+                continue  # PostgreSQL refuses a directory that others may use
+            elif not mode & stat.S_IWGRP:
+                os.chown(name, -1, user.gid)
+                os.chmod(name, mode | (mode & 0o700) >> 3)  # noqa: PTH101
+            elif status.st_gid != user.gid and stat.S_ISDIR(status.st_mode):
+                os.chmod(name, mode | 0o007)  # noqa: PTH101, S103 - a third user
+
+    def _keeps_owner(self, path: str) -> bool:
+        """Whether the project has said whose a path is: it is private, or another user's."""
+        last = self._record.files.get(path)
+        if last is None or last.access.owner is None:
+            return False
+        return last.access.is_private or not last.access.is_deployers
+
+    def _each(self, paths: Iterable[str]) -> Iterator[tuple[str, os.stat_result]]:
+        """Yield those that are files or directories, each by a name that cannot lead elsewhere."""
+        for path in paths:
+            with unless_gone(), self._tree.opened(path) as one:
+                yield name_of(one), os.fstat(one)

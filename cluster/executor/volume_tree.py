@@ -1,0 +1,157 @@
+"""Reads the files of a volume while containers may change them; it is the disk's `VolumeView`.
+
+This process is root. So every path is opened name by name without following links, and only regular
+files are read. Everything here blocks, and raises `OSError`.
+"""
+
+import contextlib
+import errno
+import hashlib
+import os
+import stat
+import struct
+import time
+from collections.abc import Iterator
+from typing import BinaryIO, Final
+
+from cluster.durable_files import closing_descriptor
+from cluster.executor.container_writes import Kind
+from cluster.executor.fill_record import DIRECTORY, Delivered, digest_of, short_digest
+from cluster.model.units import SECOND_NS
+from stack.engine_api.project_files import MOST_BYTES
+
+ENTER: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
+NOT_THERE: Final = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENAMETOOLONG)
+
+_REMEMBERED_FILES: Final = 300_000
+_SETTLED_NS: Final = 2 * SECOND_NS
+"""File systems round times, so a file that has just changed may do so again with the same time."""
+
+_digests: dict[bytes, bytes] = {}
+"""By `_version_of` a file, for all volumes of this node."""
+
+
+class VolumeTree:
+    """The files below an open directory; `VolumeView` describes its questions."""
+
+    def __init__(self, top: int, *, is_users_own: bool = False) -> None:
+        """Use the descriptor `top`, which the caller closes."""
+        self.top = top
+        self.is_users_own = is_users_own
+
+    def kind(self, path: str) -> Kind:
+        """Return what is at a path."""
+        status = self.status(path)
+        if status is None:
+            return "missing"
+        return "directory" if stat.S_ISDIR(status.st_mode) else "file"
+
+    def has(self, path: str, delivered: Delivered) -> bool:
+        """Whether a path is as it was delivered; a file of another size is not read."""
+        status = self.status(path)
+        if status is None:
+            return False
+        if stat.S_ISDIR(status.st_mode):
+            return delivered.is_directory
+        if delivered.size_bytes is None:
+            may_be_equal = status.st_size <= MOST_BYTES
+        else:
+            may_be_equal = status.st_size == delivered.size_bytes
+        if not may_be_equal:
+            return False
+        return delivered.digest == (_digests.get(_version_of(status)) or self.digest(path))
+
+    def names(self, directory: str) -> Iterator[tuple[str, Kind]]:
+        """Yield what a directory has."""
+        with (
+            unless_gone(),
+            self.parent(directory) as (parent, name),
+            closing_descriptor(os.open(name, ENTER, dir_fd=parent)) as opened,
+            os.scandir(opened) as listing,
+        ):
+            for one in listing:
+                yield one.name, "directory" if one.is_dir(follow_symlinks=False) else "file"
+
+    def status(self, path: str) -> os.stat_result | None:
+        """Return the status of what is at a path, None for nothing."""
+        with unless_gone(), self.parent(path) as (directory, name):
+            return os.lstat(name, dir_fd=directory)
+        return None
+
+    def digest(self, path: str) -> bytes:
+        """Return the digest of what is at a path; it is empty for what no archive can hold."""
+        with unless_gone(), self._held(path) as one:
+            status = os.fstat(one)
+            if stat.S_ISDIR(status.st_mode):
+                return DIRECTORY
+            if stat.S_ISLNK(status.st_mode):
+                return digest_of("link", os.readlink(b"", dir_fd=one))
+            if stat.S_ISREG(status.st_mode):
+                return _digest_of_file(one, status)
+        return b""
+
+    @contextlib.contextmanager
+    def reading(self, path: str) -> Iterator[BinaryIO]:
+        """Yield a regular file."""
+        with self.opened(path) as one, open(name_of(one), "rb") as file:  # noqa: PTH123
+            yield file
+
+    @contextlib.contextmanager
+    def opened(self, path: str) -> Iterator[int]:
+        """Yield the descriptor of a file or directory, "" for the top, without access to it."""
+        with self._held(path) as one:
+            if stat.S_IFMT(os.fstat(one).st_mode) not in (stat.S_IFREG, stat.S_IFDIR):
+                raise OSError(errno.ELOOP, "it is a link or a special file", path)
+            yield one
+
+    @contextlib.contextmanager
+    def parent(self, path: str) -> Iterator[tuple[int, str]]:
+        """Yield the directory that has a path, and the last name of the path."""
+        *above, last = path.split("/")
+        directory = os.dup(self.top)
+        try:
+            for name in above:
+                outer, directory = directory, os.open(name, ENTER, dir_fd=directory)
+                os.close(outer)
+            yield directory, last or "."
+        finally:
+            os.close(directory)
+
+    @contextlib.contextmanager
+    def _held(self, path: str) -> Iterator[int]:
+        with (
+            self.parent(path) as (directory, name),
+            closing_descriptor(os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=directory)) as one,
+        ):
+            yield one
+
+
+def name_of(descriptor: int) -> str:
+    """Return a name of an open file that cannot lead elsewhere."""
+    return f"/proc/self/fd/{descriptor}"
+
+
+@contextlib.contextmanager
+def unless_gone() -> Iterator[None]:
+    """Pass over a path that is missing, or to which only a link leads."""
+    try:
+        yield
+    except OSError as error:
+        if error.errno not in NOT_THERE:
+            raise
+
+
+def _digest_of_file(descriptor: int, status: os.stat_result) -> bytes:
+    is_settled = time.time_ns() - status.st_ctime_ns > _SETTLED_NS
+    with open(name_of(descriptor), "rb") as file:  # noqa: PTH123
+        digest = short_digest("file", hashlib.file_digest(file, "sha256").digest())
+    if is_settled:
+        if len(_digests) >= _REMEMBERED_FILES:
+            _digests.clear()
+        _digests[_version_of(status)] = digest
+    return digest
+
+
+def _version_of(status: os.stat_result) -> bytes:
+    """Return what changes with a file. No program can set its ctime, nor can a move or restore."""
+    return struct.pack("QQqq", status.st_dev, status.st_ino, status.st_size, status.st_ctime_ns)
