@@ -135,15 +135,16 @@ class NodeNeeds:
         self, need: _Need, path: str, present: list[str], missing: list[str], unknown: list[str]
     ) -> Lack:
         text = f"{path} does not exist on {name_some(missing, _NAMED)}"
-        if present and not need.service.spec.is_global:
-            text += f", so its tasks run on {name_some(present, _NAMED)}"
-        elif len(present) == 1 or (present and len(missing) <= _NAMED):
+        effect = "where tasks fail"
+        if not need.service.spec.is_global:
+            effect = f"so tasks go to {name_some(present, _NAMED)} while they can"
+        if len(present) == 1 or (present and len(missing) <= _NAMED):
             rules = [f"== {present[0]}"] if len(present) == 1 else [f"!= {n}" for n in missing]
             constraints = ", ".join(f"node.hostname {one}" for one in rules)
-            text += f", where tasks fail: add deploy.placement.constraints: [{constraints}]"
+            text += f", {effect}: add deploy.placement.constraints: [{constraints}]"
         elif present:
             text += (
-                f", where tasks fail: label the nodes that have it ({name_some(present, _NAMED)}), "
+                f", {effect}: label the nodes that have it ({name_some(present, _NAMED)}), "
                 "and name the label in deploy.placement.constraints"
             )
         elif unknown:

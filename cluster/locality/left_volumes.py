@@ -24,11 +24,16 @@ def with_left(
     cluster: Cluster, name: str, node_id: NodeId, node_name: str, now: Timestamp
 ) -> Cluster:
     """Return the cluster with the record that a node has a volume whose data no longer counts."""
-    stamp = time.strftime("%Y%m%d-%H%M%S", time.gmtime(now // SECOND_NS))
-    aside = f"{name[:_NAME_CHARACTERS]}-aside-{stamp}"
+    aside = aside_name(name, now)
     left = [one for one in cluster.left_volumes if (one.name, one.node_id) != (name, node_id)]
     left.append(LeftVolume(name=name, node_id=node_id, node_name=node_name, aside=aside))
     return replace(cluster, left_volumes=tuple(left[-KEPT_LEFT:]))
+
+
+def aside_name(name: str, now: Timestamp) -> str:
+    """Return the name under which the data of a volume is kept when it is set aside."""
+    stamp = time.strftime("%Y%m%d-%H%M%S", time.gmtime(now // SECOND_NS))
+    return f"{name[:_NAME_CHARACTERS]}-aside-{stamp}"
 
 
 def is_left_on(cluster: Cluster, name: str, node: Node) -> bool:

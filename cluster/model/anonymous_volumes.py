@@ -89,15 +89,19 @@ def _mounts(
 
 
 def _policy_at(target: str, mounts: Sequence[Mount]) -> BackupPolicy:
-    """Return the policy of the first of the other volumes, for the files of an anonymous one.
+    """Return a policy with which an anonymous volume's files go wherever the other volumes go.
 
     One that lies in a volume with a dump gets none: the dump has its data.
     """
-    found = BackupPolicy()
-    for mount in mounts:
-        policy = policy_of(mount)
-        if policy.dump and is_within(normal_path(target), normal_path(mount.target)):
-            return BackupPolicy()
-        if not found.is_wanted:
-            found = replace(policy, dump=(), restore=())
-    return found
+    wanted = [policy for policy in map(policy_of, mounts) if policy.is_wanted]
+    dumped = (normal_path(mount.target) for mount in mounts if policy_of(mount).dump)
+    if not wanted or any(is_within(normal_path(target), one) for one in dumped):
+        return BackupPolicy()
+    return replace(
+        wanted[0],
+        backups=max(one.backups for one in wanted),
+        offsite=any(one.offsite for one in wanted),
+        failover_after_s=max(one.failover_after_s for one in wanted),
+        dump=(),
+        restore=(),
+    )

@@ -88,12 +88,25 @@ def test_input_output_options_and_exit_code_are_passed_on(shell: Shell) -> None:
 
 
 def test_a_service_of_a_profile_finds_the_data_and_leaves_no_secret(shell: Shell) -> None:
-    assert "already runs its command on the data in /data" in shell("run", "db", code=1)[1]
+    assert "runs the command of once_db on volume once_data" in shell("run", "db", code=1)[1]
     shell("run", "db", "sh", "-c", "echo row > /data/table")
     (shell.directory / "seed").write_text("seed\n")
     files = ("/data/table", "/run/secrets/key", "/seed")
     assert shell("run", "-v", "./seed:/seed:ro", "tool", "cat", *files)[0] == "row\nhush\nseed\n"
     assert shell.cluster.api("GET", "/secrets") == []
+
+
+def test_a_service_waits_for_a_run_with_its_command_until_that_is_stopped_as_advised(
+    shell: Shell,
+) -> None:
+    cluster = shell.cluster
+    shell("stop", "db")
+    name = shell("run", "-d", "db")[0].strip()
+    said = shell("deploy", "--timeout", "5", code=5)
+    assert f"`docker stop {name}` on h3" in "".join(said)
+    assert not cluster.running_tasks("once_db")
+    cluster.lab.engine(3, "POST", f"/containers/{name}/stop")
+    cluster.wait_running("once_db", 1)
 
 
 def test_a_run_gets_no_requests_outlives_a_deployment_and_gets_signals(shell: Shell) -> None:

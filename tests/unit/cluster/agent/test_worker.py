@@ -15,7 +15,7 @@ from cluster.errors import ClusterError, NotFound, Unavailable
 from cluster.model.container import ContainerSpec, Mount
 from cluster.model.ids import NodeId, TaskId
 from cluster.model.service import TaskSpec
-from cluster.model.task import Task
+from cluster.model.task import OneOff, Task
 from cluster.model.task_state import TaskState
 from cluster.rpc.messages import AssignmentsMessage, ManagerAddress
 from tests.support.captured_logs import captured_logs
@@ -430,6 +430,25 @@ async def test_a_task_starts_after_a_stop_that_the_managers_have_given_up_on(
         await until(lambda: "still writes to" in bench.worker._runners[new.id].status.error)
         assert ("start", new.id) not in bench.executor.calls
         bench.executor.obstinate.clear()
+        await bench.until_state(S.RUNNING, new.id)
+
+
+async def test_a_task_waits_for_a_run_only_if_that_has_the_command_of_its_service(
+    tmp_path: Path,
+) -> None:
+    mount = Mount(source="data", target="/data")
+    spec = TaskSpec(container_spec=ContainerSpec(image="db", mounts=(mount,)))
+    server = replace(a_task("one"), spec=spec, one_off=OneOff(is_sole_writer=True))
+    client = replace(server, id=TaskId("client"), one_off=OneOff())
+    new = replace(a_task("new"), spec=spec, service_name=server.service_name)
+    async with at_work(tmp_path) as bench:
+        bench.assign(server, client)
+        await bench.until_state(S.RUNNING)
+        await bench.until_state(S.RUNNING, client.id)
+        bench.assign(server, client, new)
+        await until(lambda: "still writes to" in bench.worker._runners[new.id].status.error)
+        assert ("start", new.id) not in bench.executor.calls
+        bench.assign(client, new)
         await bench.until_state(S.RUNNING, new.id)
 
 

@@ -15,10 +15,12 @@ from cluster.commands.nodes import update_node
 from cluster.errors import FailedPrecondition, Unavailable
 from cluster.model.encryption import ENCRYPTED_VNI
 from cluster.model.node import Node
+from cluster.model.volume import AnonymousVolume, NodeVolume
 from cluster.store import added_members
 from cluster.store.codec import decode_snapshot, encode_entry, encode_snapshot
 from cluster.store.formats import can_use_format, format_of, needs_of, use_format
 from cluster.store.transaction import Transaction
+from stack.engine_api.path_records import PathRecord
 from tests.support.builders import (
     counting_ids,
     make_cluster,
@@ -92,6 +94,26 @@ def pretended_additions(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     added_members._watched.cache_clear()
     yield
     added_members._watched.cache_clear()
+
+
+def test_the_table_of_paths_needs_format_4_and_what_nodes_report_needs_none() -> None:
+    of_format_3 = make_node("old", role="manager", features=("format 2", "format 3"))
+    mixed, upgraded = begin(NEW, of_format_3), begin(NEW)
+    reported = NodeVolume(name="data", content="written", directory="/srv/data")
+    anonymous = {"data": AnonymousVolume(stack="shop", service="shop_db", slot=1, target="/db")}
+    mixed.update(replace(NEW, volumes=(reported,)))
+    mixed.update(replace(the_cluster(mixed.state), anonymous_volumes=anonymous))
+    assert format_of(mixed.state) == 1
+    paths = {"shop": (PathRecord(path="data", kind="volume", volume="shop_dir-data"),)}
+    with pytest.raises(FailedPrecondition, match="cannot store the paths of a project"):
+        mixed.update(replace(the_cluster(mixed.state), project_paths=paths))
+    upgraded.update(replace(the_cluster(upgraded.state), project_paths=paths))
+    upgraded.create(make_service("db"))
+    (service,) = upgraded.state.services
+    upgraded.update(replace(service, anonymous_targets={1: ("/db",)}))
+    assert format_of(upgraded.state) == 4
+    stored = decode_snapshot(encode_snapshot(upgraded.state))
+    assert list(stored.everything()) == list(upgraded.state.everything())
 
 
 @pytest.mark.usefixtures("pretended_additions")

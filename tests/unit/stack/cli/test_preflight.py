@@ -118,6 +118,17 @@ async def test_the_directory_of_a_new_volume_must_exist(shop: Shop) -> None:
     assert "compose.yml:6: volumes.vol.driver_opts.device: /none does not exist" in said
 
 
+async def test_a_deployment_records_which_nodes_have_the_paths_of_a_service(shop: Shop) -> None:
+    assert shop.node.memory is not None
+    for web, nodes in (
+        ("volumes: ['/all:/a', '/two:/b']", ("h1", "h2")),
+        ("volumes: ['/all:/a']", ()),
+    ):
+        await shop.deploy(web, "-d", code=0)
+        (service,) = shop.node.memory.view().services
+        assert service.nodes_with_paths == nodes
+
+
 @pytest.mark.parametrize(("path", "constraint"), [("/one", "== h1"), ("/two", "!= h3")])
 async def test_a_path_of_some_nodes_gets_the_constraint_that_ends_the_warning(
     shop: Shop, path: str, constraint: str
