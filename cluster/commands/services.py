@@ -17,7 +17,7 @@ from cluster.commands.service_names import name_from_id
 from cluster.commands.service_validation import check_references, validate_service_spec
 from cluster.commands.service_warnings import failure_warnings, service_warnings
 from cluster.commands.stack_revisions import archive_if_empty
-from cluster.commands.storage_warnings import change_warnings
+from cluster.commands.storage_warnings import anonymous_warnings, change_warnings
 from cluster.errors import ClusterError, FailedPrecondition, Unimplemented
 from cluster.locality.claims import remember_paths
 from cluster.locality.mount_conflicts import asked_by, other_options
@@ -262,7 +262,8 @@ def _accepted(
     warnings = service_warnings(state, spec)
     if not is_deployed:
         changed = change_warnings(before, state, [spec.name])
-        warnings = (*failure_warnings(spec), *warnings, *changed)
+        anonymous = anonymous_warnings(before, state, spec.name)
+        warnings = (*failure_warnings(spec), *warnings, *anonymous, *changed)
     return Accepted(service_id=service.id, warnings=warnings)
 
 

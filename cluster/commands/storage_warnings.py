@@ -7,17 +7,26 @@ rollbacks and changes of single services return both; `second_writers` has what 
 import functools
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
+from cluster.commands.hidden_copies import hidden_copies
 from cluster.commands.second_writers import written_by
+from cluster.commands.unused_data import hidden_volumes, unused_backups
 from cluster.locality.homes import homes_of
 from cluster.locality.places import VolumePlaces, suits
+from cluster.locality.renewal import is_renewable
 from cluster.locality.storage import Storage, Use, storage_map, uses_of
 from cluster.model.hooks import extensions_of
+from cluster.model.ids import ServiceId
+from cluster.model.meta import Meta
 from cluster.model.service import Service, ServiceSpec
-from cluster.model.stack import stack_of
+from cluster.model.stack import archived_name, stack_of
 from cluster.model.units import Timestamp
 from cluster.model.volume_mounts import is_single, mounts_of
 from cluster.orchestrator.outdated_tasks import OutdatedCheck
+from cluster.store.deployed_services import is_deployed_by_stack
 from cluster.store.state import ClusterState
+from stack.engine_api.extensions import VolumeFill
+from stack.engine_api.host_paths import is_within
+from stack.engine_api.project_files import shown_path
 
 _MOST_REPLACED = 5  # how many unnamed services with the same mount target are compared
 
@@ -30,6 +39,8 @@ def spec_warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
     uses = list(uses_of(service))
     if not is_single(spec) and not _is_pinned(state, spec):
         for use in (one for one in uses if one.storage.kind == "volume" and not one.is_binding):
+            if is_renewable(state, use.storage.name):
+                continue
             yield (
                 f"the tasks of service {spec.name} do not share {use.storage}: each node has its"
                 " own, which starts empty. If they need the same data, run one task, or keep all"
@@ -55,34 +66,47 @@ def change_warnings(
     """Yield a sentence for each mount with which the named services get other data than `before`.
 
     A new service may replace one of the `unnamed` ones, which the files or the revision do not
-    have. If those are unknown, it may be a second copy of any service of its stack.
+    have. If those are unknown, it may be a second copy of any service of its stack. A stack that
+    was removed is compared with its last revision.
     """
+    services = list(filter(None, map(state.service_by_name, names)))
+    removed = _removed_services(before, {stack_of(one.spec.labels) for one in services})
+    not_back = [one for name, one in removed.items() if state.service_by_name(name) is None]
     at_target: dict[str, list[Service]] = {}
-    for old in unnamed or ():
+    for old in (*unnamed, *not_back) if unnamed is not None else ():
         for target, use in _by_target(old).items():
             if use.is_written:
                 at_target.setdefault(target, []).append(old)
 
     @functools.cache
     def neighbours(storage: Storage, stack: str) -> list[Service]:
-        services = storage_map(state).group_of(storage).services
-        return [one for one in services if unnamed is None or stack_of(one.spec.labels) != stack]
+        users = storage_map(state).group_of(storage).services
+        if storage.kind == "volume" and is_renewable(state, storage.name):
+            return []
+        return [one for one in users if unnamed is None or stack_of(one.spec.labels) != stack]
 
-    for service in filter(None, map(state.service_by_name, names)):
-        former = before.service_by_name(service.spec.name)
-        if not mounts_of(service.spec.task_template) or (former and former.spec == service.spec):
+    for service in services:
+        live = before.service_by_name(service.spec.name)
+        if not mounts_of(service.spec.task_template) or (live and live.spec == service.spec):
             continue
-        yield from _anonymous_volumes(state, service, former)
+        former = live or removed.get(service.spec.name)
+        yield from unused_backups(state, service, live)
+        yield from hidden_volumes(state, service, former)
+        yield from hidden_copies(state, service, live)
         olds = (at_target.get(target, [])[:_MOST_REPLACED] for target in _by_target(service))
         for old in [former] if former else {one.id: one for some in olds for one in some}.values():
             yield from _replaced_storage(state, service, old)
-        yield from _other_writers(service, former, neighbours)
+        yield from _other_writers(service, live, neighbours)
 
 
-def _anonymous_volumes(
-    state: ClusterState, service: Service, former: Service | None
-) -> Iterator[str]:
-    name, had = service.spec.name, _anonymous_targets(former)
+def anonymous_warnings(before: ClusterState, state: ClusterState, name: str) -> Iterator[str]:
+    """Yield a sentence for each anonymous volume that a service of Docker's own clients loses."""
+    service, former = state.service_by_name(name), before.service_by_name(name)
+    if service is None or (former and former.spec == service.spec):
+        return
+    if is_deployed_by_stack(state, name, service.spec.labels):
+        return
+    had = _anonymous_targets(former)
     is_outdated = OutdatedCheck(state, service)
     tasks = state.tasks_of_service(service.id) if had else ()
     is_replaced = any(task.is_serving and is_outdated(task) for task in tasks)
@@ -101,6 +125,22 @@ def _anonymous_volumes(
             )
 
 
+def _removed_services(state: ClusterState, stacks: Iterable[str]) -> dict[str, Service]:
+    """Return by name the services that those of the stacks which were removed had last."""
+    found = {}
+    for stack in filter(None, stacks):
+        revisions = [one for one in state.revisions_of(archived_name(stack)) if one.services]
+        for spec in revisions[-1].services if revisions else ():
+            found[spec.name] = Service(
+                id=ServiceId(spec.name),
+                meta=Meta(),
+                spec=spec,
+                spec_version=1,
+                follows_storage=True,
+            )
+    return found
+
+
 def _replaced_storage(state: ClusterState, service: Service, old: Service) -> Iterator[str]:
     """Name storage that takes the place of other storage, at its target or instead of it."""
     had, has = _by_target(old), _by_target(service)
@@ -108,25 +148,56 @@ def _replaced_storage(state: ClusterState, service: Service, old: Service) -> It
     left = {
         target: use.storage
         for target, use in had.items()
-        if use.is_written and use.storage not in kept and _may_have_data(state, use.storage)
+        if use.is_written and _is_left(state, use.storage, kept)
     }
-    elsewhere = [one for target, one in left.items() if target not in has and old.id == service.id]
-    fills = extensions_of(service.spec.task_template).container.volume_fills
+    is_same = old.spec.name == service.spec.name
+    elsewhere = [one for target, one in left.items() if target not in has and is_same]
     for target, new in ((target, use.storage) for target, use in has.items()):
         is_empty = new not in known and not _may_have_data(state, new)
         former = left.get(target) or (elsewhere[0] if elsewhere and is_empty else None)
         if former is None:
             continue
-        is_filled = any(one.volume == new.name for one in fills)
+        is_filled = any(one.volume == new.name for one in _fills(service))
         gets = f"starts with an empty {new}" if is_empty and not is_filled else f"gets {new}"
-        owner = "" if old.id == service.id else f" of service {old.spec.name}"
+        owner = "" if is_same else f" of service {old.spec.name}"
         text = f"service {service.spec.name} {gets} at {target}; the data{owner} stays in {former}"
-        if is_empty and not is_filled and former.kind == "volume":  # a path takes no `name`
+        if old_path := next((f.path for f in _fills(old) if f.volume == former.name), ""):
+            text += f". To keep using it, mount {shown_path(old_path)} there, as before"
+        elif is_empty and not is_filled and former.kind == "volume":  # a path takes no `name`
             use = next(use for use in had.values() if use.storage == former)
             source = use.mount.source if use.is_of_slot else former.name
             if ".Service." not in source:  # else the same template gives another name
                 text += f". To keep using it, set `name: {source}` at the volume"
         yield text
+
+
+def _is_left(state: ClusterState, storage: Storage, kept: Collection[Storage]) -> bool:
+    """Whether some storage may have data that a service with the `kept` storage does not see."""
+    if storage in kept or not _may_have_data(state, storage):
+        return False
+    # No service may mount the volume any more, so `is_renewable` would not know it.
+    home = homes_of(state).get(storage.name)
+    if home is not None and home.content in {"given", "empty"}:
+        return False
+    return not any(_are_one(state, storage, other) for other in kept)
+
+
+def _are_one(state: ClusterState, one: Storage, other: Storage) -> bool:
+    """Whether one is a directory of the host, and the other the volume that has taken it over."""
+    path, volume = (one, other) if one.kind == "path" else (other, one)
+    if (path.kind, volume.kind) != ("path", "volume"):
+        return False
+    records = state.cluster.project_paths.get(path.stack, ()) if state.cluster else ()
+    return any(
+        record.volume == volume.name and is_within(path.name, record.directory)
+        for record in records
+        if record.kind == "volume" and record.directory
+        if record.is_file or not record.left_at  # a file is copied, and so left at once
+    )
+
+
+def _fills(service: Service) -> tuple[VolumeFill, ...]:
+    return extensions_of(service.spec.task_template).container.volume_fills
 
 
 def _other_writers(
@@ -163,9 +234,9 @@ def _program(service: Service) -> object:
 
 
 def _by_target(service: Service) -> Mapping[str, Use]:
-    """Return the lasting storage of the service's own container, without that of its steps."""
+    """Return the lasting storage of the service's own container that its spec names."""
     uses = (use for use in uses_of(service) if use.storage.kind != "temporary")
-    return {use.mount.target: use for use in uses if not use.is_of_step}
+    return {use.mount.target: use for use in uses if not (use.is_of_step or use.is_anonymous)}
 
 
 def _anonymous_targets(service: Service | None) -> list[str]:

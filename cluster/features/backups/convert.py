@@ -4,13 +4,18 @@ from collections import defaultdict
 from typing import Any
 
 from cluster.api.convert.objects import rfc3339
-from cluster.features.backups.rules.groups import left_backups
-from cluster.features.backups.rules.health import healths, offsite_statuses
+from cluster.features.backups.rules.anonymous import anonymous_with
+from cluster.features.backups.rules.groups import desired_backups, group_of, left_backups
+from cluster.features.backups.rules.health import healths, is_untested, offsite_statuses
+from cluster.features.backups.rules.obstacles import obstacles, owner_name
 from cluster.features.backups.rules.retention import reasons_of, room_warnings, shrink_warning
+from cluster.locality.homes import homes_of
 from cluster.metrics import of_managers
 from cluster.metrics.page import MetricsPage
 from cluster.model.ids import NodeId
+from cluster.model.node import Node
 from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.volume import VolumeBackup
 from cluster.store.state import ClusterState
 
 
@@ -35,6 +40,9 @@ def backups_json(state: ClusterState, now: Timestamp) -> list[dict[str, Any]]:
             "Trouble": trouble,
             "Error": error,
         }
+        if is_untested(state, one):
+            found[one.name]["IsVerified"] = False
+    _add_obstacles(state, found)
     left = {(node.id, backup.volume, backup.id) for node, backup in left_backups(state)}
     kept = ((node, backup) for node in state.nodes for backup in node.backups)
     seen = set()
@@ -56,6 +64,9 @@ def backups_json(state: ClusterState, now: Timestamp) -> list[dict[str, Any]]:
                 "IsDump": backup.is_dump,
                 "IsDamaged": backup.is_damaged,
                 "IsRenewed": key not in left,
+                **(
+                    {"IsComplete": False} if key not in left and _lacks(state, node, backup) else {}
+                ),
             }
         )
     for there in offsite_statuses(state, now):
@@ -66,6 +77,27 @@ def backups_json(state: ClusterState, now: Timestamp) -> list[dict[str, Any]]:
             "Error": there.reason,
         }
     return [{"Name": name, **found[name]} for name in sorted(found)]
+
+
+def _add_obstacles(state: ClusterState, found: defaultdict[str, dict[str, Any]]) -> None:
+    """Mark the volumes whose stack would not come back with its backups."""
+    owners = {name: owner_name(one.service) for name, one in desired_backups(state).items()}
+    first = {one.owner: one for one in reversed(obstacles(state, set(owners.values())))}
+    for name, owner in owners.items():
+        if owner not in first or name not in homes_of(state):
+            continue
+        found[name]["IsEnough"] = False
+        if not found[name].get("Trouble"):
+            found[name]["Trouble"] = f"is not enough to bring {owner} back"
+            found[name]["Error"] = f"{first[owner].reason}; `stack cluster doctor` says what to do"
+
+
+def _lacks(state: ClusterState, node: Node, backup: VolumeBackup) -> bool:
+    """Whether a backup is older than the first one of an anonymous volume that goes with it."""
+    group = group_of(state, backup.volume)
+    anonymous = anonymous_with(state, backup.volume).keys() & set(group.names if group else ())
+    kept = (one for one in node.backups if one.same_since <= backup.taken_at)
+    return bool(anonymous - {one.volume for one in kept})
 
 
 def add_backups(page: MetricsPage, state: ClusterState) -> None:

@@ -6,17 +6,18 @@ from collections.abc import Callable, Iterator
 from cluster.features.backups.rules.groups import (
     backed_up_names,
     backup_sets,
-    group_of,
     left_backups,
 )
 from cluster.features.backups.rules.health import LATE, healths, offsite_statuses
+from cluster.features.backups.rules.losses import left_findings, loss_findings
 from cluster.features.backups.rules.lost_volumes import age_of
 from cluster.features.backups.rules.offsite import PAUSED
 from cluster.features.backups.rules.plans import lack_of_nodes, targets
 from cluster.features.backups.rules.retention import has_shrunk, room_warnings, shrink_warning
-from cluster.locality.homes import homes_of, left_volumes
+from cluster.locality.homes import homes_of
+from cluster.locality.renewal import is_renewable
 from cluster.locality.restored import doubt_about, unreported_nodes, way_to_reports
-from cluster.locality.storage import Storage, storage_map
+from cluster.locality.storage import storage_map
 from cluster.model.diagnosis import Finding, Severity, finding
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
@@ -24,11 +25,9 @@ from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.model.volume import LINK_PORT, VolumeBackup
 from cluster.model.volume_mounts import volumes_of_service
-from cluster.model.volume_recovery import ASIDE_LABEL
 from cluster.orchestrator.outdated_tasks import present_tasks
 from cluster.orchestrator.restart_policy import ended_by_itself, policy_of
 from cluster.store.state import ClusterState
-from stack.engine_api.wording import name_some
 
 
 def backup_findings(
@@ -58,13 +57,6 @@ def backup_findings(
             if warning:
                 text = f"volume {one.name} {warning[0]}"
                 yield finding("warning", "volumes", one.home, text, warning[1])
-        needed = storage_map(state).group_of(Storage("volume", one.name)).volumes
-        if one.name == one.group.names[0] and (rest := sorted({*needed} - {*one.group.names})):
-            text = f"volume {one.name} gets backups, but not {rest[0]}, which is needed with it"
-            if any(member.policy.failover_after_s for member in one.group.members.values()):
-                text += "; there is no automatic failover without it"
-            remedy = "set x-stack.backups or x-stack.scratch there"
-            yield finding("warning", "volumes", one.home, text, remedy)
         relayed |= {s.node.id: s.node for s in one.sets if s.backups[0].is_relayed}
     for node in relayed.values():
         text = "backups of volumes reach this node through the leader"
@@ -115,18 +107,16 @@ def _stale_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
 
 
 def volume_findings(state: ClusterState) -> Iterator[Finding]:
-    """Yield the volumes that are missing, have no backup, or were left by recoveries."""
-    yield from _left_findings(state)
+    """Yield the volumes that are missing, and what the loss of a node would or did leave."""
+    yield from left_findings(state)
     needed = {
         name
         for service in state.services
         if service.spec.is_global or service.spec.replicas
         for name in volumes_of_service(service)
+        if not is_renewable(state, name)
     }
-    if bare := sorted(name for name in needed & {*homes_of(state)} if not group_of(state, name)):
-        text = f"volumes without a backup are lost with their node: {name_some(bare, 5)}"
-        key = "backups: 1" if len(state.nodes) > 1 else "offsite: true"
-        yield finding("note", "volumes", None, text, f"give them x-stack: {{{key}}}")
+    yield from loss_findings(state, needed)
     for name, home in homes_of(state).items():
         node = state.node(home.node_id)
         if name not in needed or home.may_create or home.is_awaited or doubt_about(state, name):
@@ -141,21 +131,6 @@ def volume_findings(state: ClusterState) -> Iterator[Finding]:
         way = f"backup restore {name}" if backup_sets(state, [name]) else load
         remedy = f"stack {way}, or start empty: stack volume use {name} NODE"
         yield finding("error", "volumes", home, text, remedy)
-
-
-def _left_findings(state: ClusterState) -> Iterator[Finding]:
-    left = {(one.name, node.id) for one, node in left_volumes(state)}
-    for node in state.nodes:
-        for volume in node.volumes or () if node.status.state == "ready" else ():
-            name = volume.name
-            if (name, node.id) in left:
-                text = f"volume {name} was recovered on another node, and is not set aside here yet"
-                remedy = "stop the containers that use it there, or see the leader's log"
-                yield finding("warning", "volumes", node, text, remedy)
-            elif former := volume.labels.get(ASIDE_LABEL):
-                text = f"volume {name} was set aside: it has data of {former} newer than its backup"
-                remedy = f"save what you need of it, then: stack volume rm {name}"
-                yield finding("warning", "volumes", node, text, remedy)
 
 
 def restored_findings(state: ClusterState) -> Iterator[Finding]:

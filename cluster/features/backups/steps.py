@@ -140,3 +140,9 @@ class SetAside(NodeStep, frozen=True, kw_only=True, tag="aside"):
 
     volume: str
     new_name: str = msgspec.field(name="copy")
+
+
+class DiscardUnwritten(NodeStep, frozen=True, kw_only=True, tag="discard"):
+    """Removes a volume unless a container has written to it; returns whether it is gone."""
+
+    volume: str

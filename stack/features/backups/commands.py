@@ -53,8 +53,10 @@ def ls(client: EngineClient, names: tuple[str, ...], *, listing: Listing) -> Non
     """List the backups of volumes, on nodes and off-site.
 
     KEPT AS says why a node keeps a backup, and 'stack backup restore VOLUME --id ID' restores it.
-    A backup is stale if backup runs no longer update it. VERIFIED is the last restore test of the
-    volume. Of the off-site snapshots, only the newest is listed.
+    A backup is stale if backup runs no longer update it, and incomplete if it is older than data in
+    an anonymous volume of its service. It is not enough if its stack would not come back after the
+    loss of a node. VERIFIED is the last restore test of the volume. Of the off-site snapshots, only
+    the newest is listed.
     """
     answer = client.volumes()
     listed = [one for one in answer.get("Copies", ()) if not names or one["Name"] in names]

@@ -14,6 +14,7 @@ from stack.engine_api.wording import format_size
 _COLUMNS = table_columns(
     "Volume", "Location", "TakenAt=TAKEN", "Size", "State", "Verified", "ID", "KeptAs=KEPT AS"
 )
+_NOT_ENOUGH = "not enough"  # its stack needs more than its backups to come back
 _LIMITS = {"healthy": "", "started": " (no health check)", "checksums": " (files only)"}
 _WORDS = {word: word for word in ("backups", "off-site", "stale")}
 _WORDS_IN_DATA = {"backups": "copies", "off-site": "elsewhere", "stale": "old"}
@@ -25,23 +26,35 @@ def show_backups(listing: Listing, answer: Json, now_s: float) -> None:
     tests = {one["Name"]: one["Proof"] for one in answer["Volumes"] if "Proof" in one}
     rows = []
     for one in answer.get("Copies", ()):
-        verified = verified_text(tests.get(one["Name"]), now_s)
+        test = tests.get(one["Name"]) if one.get("IsVerified", True) else None
+        verified = verified_text(test, now_s)
+        is_enough = one.get("IsEnough", True)
         tested = [kept for kept in one["Kept"] if kept["IsRenewed"]] or one["Kept"]
         found = [
-            (k["Node"], k, ", ".join(_notes(k, _WORDS)) or "ok", verified * (k in tested))
+            (k["Node"], k, _state(k, is_enough=is_enough), verified if k in tested else "")
             for k in all_backups(one)
         ]
         if one["Wanted"] and not found:
             found.append(("", {}, "none yet", ""))
         if there := one.get("Elsewhere"):
-            state = "failing" if there["Error"] else "ok" if there["TakenAt"] else "none yet"
+            good = "ok" if is_enough else _NOT_ENOUGH
+            state = "failing" if there["Error"] else good if there["TakenAt"] else "none yet"
             found.append(("off-site", there, state, ""))
-        for location, backup, state, test in found[:1] if listing.quiet else found:
+        for location, backup, state, result in found[:1] if listing.quiet else found:
             taken_at, size = backup.get("TakenAt", ""), backup.get("Size")
             if listing.form != "json":
                 taken_at, size = taken_at and age(taken_at, now_s), size_text(size)
             backup_id, why = backup.get("ID", "")[:ID_CHARACTERS], backup.get("KeptAs", ())
-            cells = (one["Name"], location, taken_at, size, state, test, backup_id, ", ".join(why))
+            cells = (
+                one["Name"],
+                location,
+                taken_at,
+                size,
+                state,
+                result,
+                backup_id,
+                ", ".join(why),
+            )
             rows.append(dict(zip(_COLUMNS, cells, strict=True)))
     listing.show(rows, _COLUMNS, "Volume")
 
@@ -104,11 +117,19 @@ def size_text(number: int | None) -> str:
     return "" if number is None else format_size(number)
 
 
+def _state(backup: Json, *, is_enough: bool) -> str:
+    notes = _notes(backup, _WORDS)
+    if backup["IsRenewed"] and not is_enough:
+        notes.append(_NOT_ENOUGH)
+    return ", ".join(notes) or "ok"
+
+
 def _notes(backup: Json, words: Json) -> list[str]:
-    notes = (
-        "dump" * backup["IsDump"],
-        "damaged" * backup["IsDamaged"],
-        words["stale"] * (not backup["IsRenewed"]),
-        f"node is {backup['NodeState']}" * (backup["NodeState"] != "ready"),
-    )
-    return [note for note in notes if note]
+    applies = {
+        "dump": backup["IsDump"],
+        "damaged": backup["IsDamaged"],
+        "incomplete": not backup.get("IsComplete", True),
+        words["stale"]: not backup["IsRenewed"],
+        f"node is {backup['NodeState']}": backup["NodeState"] != "ready",
+    }
+    return [note for note, is_true in applies.items() if is_true]

@@ -22,13 +22,19 @@ from cluster.clock import Clock
 from cluster.dispatcher.node_requests import NodeRequests, time_limit
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unauthenticated, Unavailable
 from cluster.features.backups import steps
-from cluster.features.backups.leader.recovery import expect_data, leave_behind
+from cluster.features.backups.leader.recovery import expect_data, follow_dumps, leave_behind
 from cluster.features.backups.leader.relay import relay
 from cluster.features.backups.leader.runs import BackupRuns
 from cluster.features.backups.leader.turns import silent
 from cluster.features.backups.node.restic import Restic
 from cluster.features.backups.rules import offsite as rules
-from cluster.features.backups.rules.groups import Group, backed_up_names, restoring_service
+from cluster.features.backups.rules.anonymous import anonymous_with
+from cluster.features.backups.rules.groups import (
+    Group,
+    backed_up_names,
+    below_dumps,
+    restoring_service,
+)
 from cluster.features.backups.rules.plans import error_text
 from cluster.features.registry.storage.image_store import ImageStore
 from cluster.features.volumes.leader.control import VolumeControl
@@ -47,6 +53,7 @@ from cluster.store.formats import use_format
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Transaction
 from cluster.task_group import TaskGroup, results_of
+from stack.engine_api.anonymous_volumes import is_anonymous
 
 LOOK_S: Final = 2.0
 CHECK_TIMEOUT_S: Final = 30.0
@@ -234,6 +241,20 @@ class OffsiteBackups:
         """Return the snapshot to restore for each volume, as `rules.choose` does."""
         return rules.choose({name: await self.snapshots(name) for name in names}, wanted)
 
+    async def with_anonymous(
+        self, chosen: Mapping[str, OffsiteSnapshot]
+    ) -> dict[str, OffsiteSnapshot]:
+        """Add the snapshots that the anonymous volumes of their services have of that moment."""
+        state, found = self._store.view(), dict(chosen)
+        for name, snapshot in chosen.items():
+            for anonymous in anonymous_with(state, name).keys() - found.keys():
+                with suppress(NotFound):  # it was never saved
+                    snapshots = await self.snapshots(anonymous)
+                    by_time = {one.at: one for one in snapshots}
+                    if snapshot.at in by_time:
+                        found[anonymous] = by_time[snapshot.at]
+        return found
+
     def restore(self, chosen: Mapping[str, OffsiteSnapshot], node: Node) -> str:
         """Begin to restore snapshots on a node, and return the ID of the job."""
         return self._volumes.start(tuple(chosen), partial(self._fetch, chosen, node))
@@ -276,7 +297,8 @@ class OffsiteBackups:
                 for name, record in frozen.records.items():
                     there = setting.for_node(name)
                     size = 0 if record.is_empty else max(1, record.size_bytes)
-                    if not (size or is_ordered) and setting.saved.get(name, Saved()).size_bytes:
+                    may_be_empty = is_ordered or is_anonymous(name, record.labels)
+                    if not (size or may_be_empty) and setting.saved.get(name, Saved()).size_bytes:
                         raise FailedPrecondition(
                             f"volume {name} is empty, so its snapshots stay as they are: if that"
                             f" is right, run `stack backup offsite run {name}`"
@@ -350,6 +372,7 @@ class OffsiteBackups:
     ) -> None:
         state = self._store.view()
         setting = rules.the_offsite(state)
+        dumps = [name for name, snapshot in chosen.items() if snapshot.is_dump]
 
         async def fill(into: TransferStep) -> None:
             name = into.volume
@@ -368,6 +391,7 @@ class OffsiteBackups:
 
         def end(tx: Transaction) -> None:
             leave_behind(tx, tuple(chosen), node)
+            follow_dumps(tx, dumps, node)
             for name in chosen if is_awaited else ():
                 rules.note(tx, setting.destination.url, name, at=chosen[name].at, error="")
 
@@ -376,6 +400,9 @@ class OffsiteBackups:
         if is_awaited:
             await self._store.update(lambda tx: await_reports(tx, tuple(chosen)))
         report(f"restored on {node.shown_name}")
+        anonymous = {one for name in chosen for one in anonymous_with(state, name)}
+        for name in sorted(anonymous - {*chosen, *below_dumps(state, dumps)}):
+            report(f"warning: volume {name} has no snapshot of that time, and is unchanged")
 
     def _restic(self, destination: Destination, name: str) -> Restic:
         return Restic(destination.repository(name), self._state_dir.tasks)

@@ -1,8 +1,8 @@
 """Restores lost volumes from their backups, by hand or as a failover; runs on the leader.
 
 One log entry changes the homes, ends the tasks on the old node, and records what was left there.
-When that node is back, its volumes are set aside under other names. `rules.lost_volumes` chooses
-the backup, and `rules.failover` the time.
+When that node is back, its volumes are set aside under other names, or removed if no container has
+written to them. `rules.lost_volumes` chooses the backup, and `rules.failover` the time.
 """
 
 import asyncio
@@ -22,20 +22,20 @@ from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import ClusterError, FailedPrecondition, Unavailable
 from cluster.features.backups import steps
 from cluster.features.backups.rules import failover, lost_volumes
-from cluster.features.backups.rules.groups import BackupSet, desired_backups, restoring_service
+from cluster.features.backups.rules.groups import BackupSet, below_dumps, restoring_service
+from cluster.features.backups.rules.obstacles import lacking_with, shown_name
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S
 from cluster.features.volumes.leader.transfers import Report, VolumeTransfers
 from cluster.features.volumes.rules import why_not_on
 from cluster.features.volumes.steps import TransferStep
-from cluster.locality.homes import homes_of, left_volumes, set_home
-from cluster.locality.paths import is_on_network
-from cluster.locality.places import VolumePlaces
-from cluster.locality.storage import Storage, storage_map
+from cluster.locality.homes import home_node, homes_of, left_volumes, set_home
+from cluster.locality.left_volumes import with_left
 from cluster.log import log
 from cluster.model.audit import CLUSTER_ITSELF
 from cluster.model.node import Node
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.volume import VolumeHome
 from cluster.model.volume_recovery import Lease, LeftVolume
 from cluster.orchestrator.slots import with_desired_state
 from cluster.store.audit_log import record_volume
@@ -47,7 +47,6 @@ from cluster.task_group import run_beside
 LOOK_S: Final = 1.0
 RETRY_S: Final = 15.0
 ASIDE_TIMEOUT_S: Final = 60.0
-KEPT_LEFT: Final = 1000
 _SHOWN: Final = 300  # characters of an error
 
 Start = Callable[[str], object]
@@ -119,7 +118,7 @@ class VolumeRecovery:
             check(tx, chosen)
             use_format(tx, 2, "recoveries")
             if is_automatic:
-                failover.check_target(tx.state, name, chosen.node)
+                failover.check_target(tx.state, chosen)
             expect_data(tx, chosen.names, chosen.node)
             return chosen
 
@@ -140,6 +139,7 @@ class VolumeRecovery:
         def leave(tx: Transaction) -> None:
             check(tx, chosen)
             leave_behind(tx, chosen.names, chosen.node)
+            follow_dumps(tx, chosen.dumps, chosen.node)
 
         def end(tx: Transaction) -> None:
             for backup in chosen.backups:
@@ -185,8 +185,12 @@ class VolumeRecovery:
 
     async def _settle_left(self, left: LeftVolume, node: Node) -> None:
         fate = failover.fate_of(self._store.view(), left, node)
-        if fate == "wait" or (fate == "set aside" and not self._may_try(left)):
+        if fate == "wait" or (fate != "keep" and not self._may_try(left)):
             return
+        if fate == "discard":
+            discard = steps.DiscardUnwritten(volume=left.name)
+            if not await self._requests.ask(node, discard, bool, timeout_s=ASIDE_TIMEOUT_S):
+                fate = "set aside"
         if fate == "set aside":
             step = steps.SetAside(volume=left.name, new_name=left.aside)
             await self._requests.carry_out(node, step, timeout_s=ASIDE_TIMEOUT_S)
@@ -218,19 +222,24 @@ def _consequences(state: ClusterState, chosen: BackupSet, now: Timestamp) -> lis
         said.append(
             f"The service cannot start on {there}, as {reason}: move the volume to another node."
         )
-    backed_up, places = desired_backups(state), VolumePlaces(state, now)
-    group = storage_map(state).group_of(Storage("volume", name))
-    said += [
-        f"The path {one.name} has no backups, and the service waits for it: copy it to {there},"
-        f" then run `stack volume use {quote(one.name)} {there}`."
-        for one in sorted(group.storage)
-        if one.kind == "path" and not is_on_network(state, chosen.node.id, one)
-    ]
-    return said + [
-        f"Volume {other} has no backups, and the service waits for it: load it, or start empty"
-        f" with `stack volume use {other} {there}`."
-        for other in group.volumes
-        if other not in (name, *backed_up) and places.nodes_with_data(other) - {chosen.node.id}
+    for storage in lacking_with(state, chosen):
+        shown, use = shown_name(state, storage), f"`stack volume use {quote(storage.name)} {there}`"
+        way_out = f"load it, or start empty with {use}"
+        if storage.kind == "path":
+            way_out = f"put its files at {storage.name} on {there}, then run {use}"
+        said.append(f"There is no backup of {shown}, and the service waits for it: {way_out}.")
+    return said + kept_directories(state, chosen.names)
+
+
+def kept_directories(state: ClusterState, names: Sequence[str]) -> list[str]:
+    """Return a sentence for each directory that ceases to be the data of one of these volumes."""
+    return [
+        f"The directory {volume.directory} on {node.shown_name} stays as it is, but is no longer"
+        f" the data of {name}."
+        for name in names
+        for node in filter(None, [home_node(state, name)])
+        for volume in node.volumes or ()
+        if volume.name == name and volume.directory
     ]
 
 
@@ -243,23 +252,27 @@ def expect_data(tx: Transaction, names: Sequence[str], node: Node) -> None:
 
 def leave_behind(tx: Transaction, names: Sequence[str], target: Node) -> None:
     """Record the volumes of the former home, and keep its tasks from going on when it is back."""
-    assert tx.state.cluster is not None
-    left = list(tx.state.cluster.left_volumes)
-    stamp = time.strftime("%Y%m%d-%H%M%S", time.gmtime(tx.now // SECOND_NS))
     for name in names:
         home = homes_of(tx.state)[name]
         if home.node_id in ("", target.id):
             continue
-        left = [one for one in left if (one.name, one.node_id) != (name, home.node_id)]
-        aside = f"{name[:200]}-aside-{stamp}"
-        left.append(
-            LeftVolume(name=name, node_id=home.node_id, node_name=home.node_name, aside=aside)
-        )
+        assert tx.state.cluster is not None
+        tx.update(with_left(tx.state.cluster, name, home.node_id, home.node_name, tx.now))
         node = tx.state.node(home.node_id)
         for task in list(lost_volumes.users_of(tx.state, node, [name])) if node is not None else ():
             if task.is_wanted:
                 tx.update(with_desired_state(task, TaskState.SHUTDOWN, tx.now))
-    tx.update(replace(tx.state.cluster, left_volumes=tuple(left[-KEPT_LEFT:])))
+
+
+def follow_dumps(tx: Transaction, dumps: Sequence[str], target: Node) -> None:
+    """Let the anonymous volumes below these dumps begin empty on the node that restores them."""
+    homes = homes_of(tx.state)
+    below = below_dumps(tx.state, dumps)
+    elsewhere = [name for name in below if name in homes and homes[name].node_id != target.id]
+    leave_behind(tx, elsewhere, target)
+    home = VolumeHome(node_id=target.id, node_name=target.shown_name, may_create=True)
+    for name in below:
+        set_home(tx, name, home)
 
 
 def _note_failure(tx: Transaction, name: str, text: str) -> None:

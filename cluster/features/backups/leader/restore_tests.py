@@ -27,6 +27,7 @@ from cluster.features.backups.rules.restore_tests import (
     due_restore_tests,
     note_restore_test,
     time_limit_s,
+    unreached_data,
 )
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S
 from cluster.features.volumes.leader.transfers import Report
@@ -34,16 +35,18 @@ from cluster.features.volumes.paths import next_task
 from cluster.locality.places import suits
 from cluster.locality.storage import storage_map
 from cluster.log import log
+from cluster.model.anonymous_volumes import anonymous_mounts
 from cluster.model.hooks import has_project_files
 from cluster.model.ids import ConfigId, NewId, SecretId
 from cluster.model.node import Node
 from cluster.model.restore_test import RestoreTestOrder, RestoreTestResult
-from cluster.model.service import Service
+from cluster.model.service import Service, TaskSpec
 from cluster.model.volume import RestoreTest
 from cluster.model.volume_mounts import volumes_of_slot
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
 from cluster.task_group import TaskGroup, run_beside
+from stack.engine_api.host_paths import normal_path
 from stack.engine_api.project_files import FEATURE as FILES
 
 LOOK_EVERY_S: Final = 5.0
@@ -140,6 +143,8 @@ class RestoreTests:
 
     async def _start(self, group: Group, sets: list[BackupSet], report: Report) -> RestoreTest:
         """Start each service of a group; the result is that of the one that got least far."""
+        if error := unreached_data(self._store.view(), group):
+            return RestoreTest(error=error)
         if not all(desired.policy.verify for desired in group.members.values()):
             return RestoreTest(
                 reached="checksums", note="no service was started: it has verify: false"
@@ -200,6 +205,14 @@ def _slots(state: ClusterState, group: Group) -> Iterator[tuple[Service, int]]:
             yield service, slot
 
 
+def _with_anonymous(service: Service, slot: int, spec: TaskSpec) -> TaskSpec:
+    """Return a spec that mounts a slot's anonymous volumes by name, so that they get clones."""
+    named = {normal_path(one.target): one for one in anonymous_mounts(service, slot)}
+    others = (one for one in spec.container.mounts if normal_path(one.target) not in named)
+    container = replace(spec.container, mounts=(*others, *named.values()))
+    return replace(spec, container_spec=container)
+
+
 def _order(
     state: ClusterState, group: Group, chosen: BackupSet, service: Service, slot: int, task_id: str
 ) -> RestoreTestOrder:
@@ -209,8 +222,10 @@ def _order(
     if not all((*secrets, *configs)):
         raise Unavailable(f"service {service.spec.name} has changed meanwhile")
     mounted = {volume.name for volume in volumes_of_slot(service, slot)}
+    task = next_task(service, slot, task_id)
+    spec = _with_anonymous(service, slot, task.spec)
     return RestoreTestOrder(
-        task=replace(next_task(service, slot, task_id), node_id=chosen.node.id),
+        task=replace(task, spec=spec, anonymous_targets=(), node_id=chosen.node.id),
         generations={one.volume: one.generation for one in chosen.backups if one.volume in mounted},
         taken_at=chosen.taken_at,
         restore={

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import RUN_AGAIN, FailedPrecondition, Unavailable
 from cluster.features.backups import steps
+from cluster.features.backups.leader.recovery import kept_directories
 from cluster.features.backups.leader.runs import BackupRuns
 from cluster.features.backups.rules import groups
 from cluster.features.backups.rules.lost_volumes import lost_with, users_of
@@ -21,6 +22,7 @@ from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S, pipe
 from cluster.features.volumes.leader.transfers import Report, VolumeTransfers
 from cluster.features.volumes.steps import Stage, TransferStep
 from cluster.locality.homes import check_free, home_node, homes_of, set_home
+from cluster.locality.renewal import is_renewable
 from cluster.locality.restored import check_certain
 from cluster.locality.storage import Storage, storage_map
 from cluster.model.cron import time_text
@@ -137,12 +139,10 @@ def plan_restore(
         "What was written after the newest backup is lost. Later backups stay, as stale ones.",
     ]
     others = storage_map(state).group_of(Storage("volume", name)).volumes
-    rest = (one for one in others if one not in chosen.names)
-    return (
-        chosen,
-        home,
-        said + [f"Volume {one} has no backup from that time, and is unchanged." for one in rest],
-    )
+    replaced = {*chosen.names, *groups.below_dumps(state, chosen.dumps)}
+    rest = (one for one in others if one not in replaced and not is_renewable(state, one))
+    said += (f"Volume {one} has no backup from that time, and is unchanged." for one in rest)
+    return chosen, home, said + kept_directories(state, chosen.names)
 
 
 def _obstacle(backups: groups.BackupSet, home: Node) -> str:

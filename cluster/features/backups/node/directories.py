@@ -18,9 +18,10 @@ from typing import Final
 import msgspec
 
 from cluster.durable_files import replace_file
+from cluster.engine.directory_trees import remove_tree
 from cluster.engine.engine import Engine
 from cluster.errors import InvalidArgument
-from cluster.features.volumes.node.files import in_thread, remove_tree, write_out
+from cluster.features.volumes.node.files import in_thread, write_out
 from cluster.log import log
 from cluster.model.ids import VOLUME_NAME
 from cluster.model.volume import VolumeBackup

@@ -2,7 +2,8 @@
 
 The dump waits in a directory beside the volume's data. Its service restores it when the server
 in the container is ready, and the task runs only after that; other services wait. A restore that
-has not ended well is never continued: the next task finds the volume empty again.
+has not ended well is never continued: the next task finds the volume empty again, and so the
+anonymous volumes below its mount.
 """
 
 import stat
@@ -10,18 +11,23 @@ from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 from typing import BinaryIO, Final
 
+from cluster.engine.directory_trees import remove_tree
 from cluster.engine.engine import Engine
+from cluster.engine.volume_directory import data_directory
 from cluster.errors import FailedPrecondition, NotFound, Unavailable
 from cluster.executor.hooks import exec_payload, shown_lines
 from cluster.features.backups.node.server_start import wait_for_server
+from cluster.features.backups.rules.anonymous import mount_above
 from cluster.features.volumes.node import files
 from cluster.features.volumes.node.pending_dumps import staged_dump
 from cluster.locality.policies import policies_of
 from cluster.model.hooks import HookResult
 from cluster.model.task import Task
 from cluster.model.volume import DUMP_FILE, PENDING_DUMP
-from cluster.model.volume_mounts import volumes_of
+from cluster.model.volume_mounts import mounts_of, volumes_of
+from stack.engine_api.anonymous_volumes import TARGET_LABEL, anonymous_name
 from stack.engine_api.extensions import Hook
+from stack.engine_api.host_paths import normal_path
 
 _SERVICE: Final = "service"
 _BEGUN: Final = "begun"
@@ -69,11 +75,9 @@ async def prepare_restore(engine: Engine, task: Task) -> None:
                 f"volume {name} is a dump: give it dump and restore in x-stack"
             )
         if (directory / _BEGUN).exists():
-            if await engine.list_containers({"volume": [name], "status": ["running", "paused"]}):
-                raise Unavailable(
-                    f"waiting: a container uses volume {name}, which is to be emptied"
-                )
+            await _check_unused(engine, name)
             await files.in_thread(_undo, root, directory)
+        await _empty_below(engine, task, name)
 
 
 async def has_dump(engine: Engine, task: Task) -> bool:
@@ -126,11 +130,34 @@ async def _waiting(engine: Engine, task: Task) -> AsyncIterator[tuple[str, Path,
     """Yield the volumes of a task that are dumps: name, data, and the directory with the dump."""
     for volume in volumes_of(task):
         try:
-            root = Path((await engine.volume(volume.name)).get("Mountpoint") or "/none")
+            found = await engine.volume(volume.name)
         except NotFound:
             continue
+        if not found.get("Mountpoint"):  # another driver has it
+            continue
+        root = data_directory(found)
         if (root.with_name(PENDING_DUMP) / DUMP_FILE).exists():
             yield volume.name, root, root.with_name(PENDING_DUMP)
+
+
+async def _empty_below(engine: Engine, task: Task, name: str) -> None:
+    """Empty the anonymous volumes of a task that lie in a volume: its dump has their data."""
+    for volume in await engine.list_volumes():
+        labels = volume.get("Labels") or {}
+        target = labels.get(TARGET_LABEL, "")
+        if not target or volume["Name"] != anonymous_name(task.service_name, task.slot, target):
+            continue
+        mounts = mounts_of(task.spec)
+        is_hidden = any(m.source and normal_path(m.target) == normal_path(target) for m in mounts)
+        above = None if is_hidden else mount_above((m for m in mounts if m.source), target)
+        if above is not None and any(one.name == name for one in volumes_of(task, above)):
+            await _check_unused(engine, volume["Name"])
+            await files.in_thread(files.empty_directory, data_directory(volume))
+
+
+async def _check_unused(engine: Engine, name: str) -> None:
+    if await engine.list_containers({"volume": [name], "status": ["running", "paused"]}):
+        raise Unavailable(f"waiting: a container uses volume {name}, which is to be emptied")
 
 
 def _undo(root: Path, directory: Path) -> None:
@@ -142,5 +169,5 @@ def _undo(root: Path, directory: Path) -> None:
 def _finish(root: Path, directory: Path) -> None:
     files.write_out(root)
     (directory / DUMP_FILE).unlink()
-    files.remove_tree(directory)
+    remove_tree(directory)
     files.write_out(root)

@@ -10,14 +10,16 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from cluster.engine.directory_trees import exchange
 from cluster.engine.engine import Engine
+from cluster.engine.volume_directory import data_directory
 from cluster.errors import RUN_AGAIN, FailedPrecondition, NotFound
 from cluster.features.backups.node.checksums import damaged_files
 from cluster.features.backups.node.clones import clone_tree
 from cluster.features.backups.node.directories import CHECKSUMS, FILES, BackupDirectories
 from cluster.features.backups.node.dumps import stage_dump
 from cluster.features.backups.steps import RestoreBackup
-from cluster.features.volumes.node.files import exchange, in_thread, write_out
+from cluster.features.volumes.node.files import in_thread, write_out
 from cluster.model.stack import stack_of
 from cluster.model.volume_recovery import ASIDE_LABEL
 from stack.engine_api.well_known import NAMESPACE_LABEL, TASK_ID_LABEL
@@ -70,10 +72,10 @@ async def set_aside(
         volume = await engine.volume(name)
     except NotFound:
         return
-    root, stack = Path(volume["Mountpoint"]), stack_of(volume.get("Labels"))
+    root, stack = data_directory(volume), stack_of(volume.get("Labels"))
     owner = {NAMESPACE_LABEL: stack} if stack else {}
     await engine.create_volume(aside, {ASIDE_LABEL: name, **owner})
-    await in_thread(_hand_over, root, Path((await engine.volume(aside))["Mountpoint"]))
+    await in_thread(_hand_over, root, data_directory(await engine.volume(aside)))
     users = await engine.list_containers({"volume": [name]})
     of_tasks = [one for one in users if TASK_ID_LABEL in (one.get("Labels") or ())]
     try:

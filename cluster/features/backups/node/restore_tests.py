@@ -41,6 +41,7 @@ from cluster.model.task import Task
 from cluster.model.units import Timestamp
 from cluster.model.volume import DUMP_FILE, PENDING_DUMP, VolumeBackup
 from cluster.model.volume_mounts import mounts_of
+from stack.engine_api.anonymous_volumes import KEEPS_LABEL
 from stack.engine_api.extensions import ContainerExtensions
 from stack.engine_api.wording import name_some
 
@@ -227,7 +228,10 @@ def _isolated(task: Task) -> Task:
             container=ContainerExtensions(**kept), pull_policy=extensions.pull_policy
         ),
     )
-    return replace(task, spec=spec, endpoint_spec=None, networks=(), steps=())
+    labels = {key: value for key, value in task.service_labels.items() if key != KEEPS_LABEL}
+    return replace(
+        task, spec=spec, service_labels=labels, endpoint_spec=None, networks=(), steps=()
+    )
 
 
 _KEPT_SETTINGS: Final = (

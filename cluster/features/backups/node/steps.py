@@ -10,8 +10,11 @@ from collections import defaultdict
 from pathlib import Path
 from typing import Final
 
+from cluster.engine.directory_trees import remove_tree
 from cluster.engine.engine import Engine
+from cluster.engine.volume_directory import mark_of
 from cluster.errors import FailedPrecondition, NotFound, PermissionDenied, Unavailable
+from cluster.executor.volume_contents import content_now
 from cluster.features.backups import steps
 from cluster.features.backups.node.checksums import Known, list_files, read_listing, write_listing
 from cluster.features.backups.node.directories import CHECKSUMS, FILES, BackupDirectories
@@ -19,7 +22,7 @@ from cluster.features.backups.node.dumps import check_dump, stage_dump, why_fail
 from cluster.features.backups.node.recovery import set_aside, take_backup
 from cluster.features.backups.node.relay import relayed
 from cluster.features.backups.node.restic import Restic, check_restic
-from cluster.features.volumes.node.files import disk_usage, in_thread, mark_of, remove_tree, room_at
+from cluster.features.volumes.node.files import disk_usage, in_thread, room_at
 from cluster.features.volumes.node.handlers import (
     Received,
     clean_up,
@@ -76,6 +79,7 @@ class BackupSteps:
             plain(steps.CheckRestored, self._check_restored),
             streaming(steps.FetchOffsite, self._fetch),
             plain(steps.SetAside, self._set_aside),
+            plain(steps.DiscardUnwritten, self._discard),
         )
 
     async def run(self) -> None:
@@ -271,6 +275,17 @@ class BackupSteps:
     async def _set_aside(self, step: steps.SetAside) -> None:
         await self._volumes.pauses.check_unused([step.volume])
         await set_aside(self._engine, step.volume, step.new_name, self._volumes.remove)
+
+    async def _discard(self, step: steps.DiscardUnwritten) -> bool:
+        await self._volumes.pauses.check_unused([step.volume])
+        try:
+            volume = await self._engine.volume(step.volume)
+        except NotFound:
+            return True
+        if await in_thread(content_now, volume) not in {"given", "empty"}:
+            return False
+        await self._volumes.remove(step.volume)
+        return True
 
 
 def _check_room(what: str, needed_bytes: int, directory: Path) -> None:

@@ -121,8 +121,9 @@ async def restore(api: RequestContext, request: ApiRequest) -> web.StreamRespons
         raise InvalidArgument("volumes: name at least one")
     control = api.node.leading_part(OffsiteBackups)
     chosen = await control.choose(names, request.query.get("generation", ""))
+    chosen = await control.with_anonymous(chosen)
     node = named_node(state, request)
-    for name in names:
+    for name in chosen:
         node = load_target(state, name, node)
     assert node is not None
     if node.status.state != "ready":

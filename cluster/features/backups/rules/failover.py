@@ -12,10 +12,12 @@ from collections.abc import Mapping
 from typing import Final, Literal
 
 from cluster.errors import FailedPrecondition
-from cluster.features.backups.rules.lost_volumes import lost_with, stops_after_s
+from cluster.features.backups.rules.anonymous import holds_no_data
+from cluster.features.backups.rules.groups import BackupSet
+from cluster.features.backups.rules.lost_volumes import stops_after_s
+from cluster.features.backups.rules.obstacles import lacking_with
 from cluster.features.volumes.rules import users_on, why_not_on
 from cluster.locality.homes import home_node, homes_of
-from cluster.locality.places import VolumePlaces
 from cluster.locality.restored import doubt_about
 from cluster.locality.storage import Storage, storage_map
 from cluster.model.hooks import runs_of
@@ -33,6 +35,9 @@ MARGIN_S: Final = 5.0
 
 SeenDown = Mapping[tuple[NodeId, Timestamp], float]
 """For each outage of a node, the monotonic time at which this leader first saw it."""
+
+Fate = Literal["wait", "keep", "set aside", "discard"]
+"""Of a volume that was left; one to "discard" is set aside if its node finds data in it."""
 
 
 def seen_down(state: ClusterState, before: SeenDown, now_s: float) -> SeenDown:
@@ -60,18 +65,15 @@ def is_due(state: ClusterState, name: str, seen: SeenDown, now_s: float) -> bool
         return False
 
 
-def check_target(state: ClusterState, name: str, target: Node) -> None:
-    """Check that the services of a volume can start on the node with its backup.
+def check_target(state: ClusterState, chosen: BackupSet) -> None:
+    """Check that the services of some volumes can start on the node with their backups.
 
     Raises:
         FailedPrecondition: they cannot, so a failover would give up the data for nothing.
     """
-    names, places = lost_with(state, name), VolumePlaces(state, Timestamp(0))
-    reasons = [why_not_on(state, target, names)] + [
-        f"not the data of volume {other}"
-        for other in storage_map(state).group_of(Storage("volume", name)).volumes
-        if other not in names and target.id not in (places.nodes_with_data(other) or {target.id})
-    ]
+    target = chosen.node
+    reasons = [why_not_on(state, target, chosen.names)]
+    reasons += (f"not the data of {storage}" for storage in lacking_with(state, chosen))
     if reason := next(filter(None, reasons), ""):
         raise FailedPrecondition(f"{target.shown_name} has the backup, but {reason}")
 
@@ -89,14 +91,15 @@ def mounted_paths(state: ClusterState, name: str) -> tuple[str, ...]:
     return tuple(sorted(found))
 
 
-def fate_of(
-    state: ClusterState, left: LeftVolume, node: Node
-) -> Literal["wait", "keep", "set aside"]:
-    """Return what happens now to a volume that a recovery has left on a node."""
+def fate_of(state: ClusterState, left: LeftVolume, node: Node) -> Fate:
+    """Return what happens now to a volume that a recovery or a renewal has left on a node."""
     home = homes_of(state).get(left.name)
     if node.status.state != "ready" or (home is not None and home.hold is not None):
         return "wait"
     if home is not None and node.id in (home.node_id, *home.former_nodes):
         return "keep"  # a user has chosen this node since
-    is_there = any(one.name in (left.name, left.aside) for one in node.volumes or ())
-    return "set aside" if is_there and not users_on(state, left.name, node.id) else "wait"
+    there = {one.name: one for one in node.volumes or () if one.name in (left.name, left.aside)}
+    if not there or users_on(state, left.name, node.id):
+        return "wait"
+    is_begun = left.aside in there
+    return "discard" if not is_begun and holds_no_data(there[left.name]) else "set aside"

@@ -8,16 +8,22 @@ replaced, and `retention` chooses among the others.
 
 import functools
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from cluster.errors import NotFound
+from cluster.features.backups.rules.anonymous import (
+    AnonymousVolume,
+    anonymous_with,
+    unadopted_volumes,
+)
 from cluster.locality.homes import homes_of
-from cluster.locality.policies import policy_of
+from cluster.locality.renewal import is_renewable
 from cluster.locality.storage import Storage, StorageMap, storage_map, uses_of
 from cluster.model.ids import VOLUME_NAME, NodeId
+from cluster.model.mount_policy import policy_of
 from cluster.model.node import Node
 from cluster.model.service import Service, ServiceSpec
 from cluster.model.stack import stack_of
@@ -29,6 +35,7 @@ from cluster.store.formats import use_format
 from cluster.store.state import ClusterState
 from cluster.store.table import Table
 from cluster.store.transaction import Transaction
+from stack.engine_api.anonymous_volumes import SERVICE_LABEL, SLOT_LABEL, is_anonymous
 from stack.engine_api.backup_policy import BACKUPS_LABEL, KEEP_LABEL, BackupPolicy
 
 MOST_BACKUPS: Final = 5000
@@ -52,6 +59,11 @@ class Group(NamedTuple):
     def names(self) -> tuple[str, ...]:
         """Of the volumes."""
         return tuple(self.members)
+
+    @property
+    def dumps(self) -> tuple[str, ...]:
+        """The volumes that are backed up as dumps."""
+        return tuple(name for name, desired in self.members.items() if desired.policy.dump)
 
     @property
     def backups(self) -> int:
@@ -86,6 +98,11 @@ class BackupSet(NamedTuple):
         """Of the volumes."""
         return tuple(backup.volume for backup in self.backups)
 
+    @property
+    def dumps(self) -> tuple[str, ...]:
+        """The volumes whose backups are dumps."""
+        return tuple(backup.volume for backup in self.backups if backup.is_dump)
+
 
 def check_backups(tx: Transaction, spec: ServiceSpec) -> None:
     """Accept a service that asks for backups only if every manager would make them.
@@ -110,29 +127,39 @@ def desired_backups(state: ClusterState) -> dict[str, DesiredBackup]:
 
 def groups_of(state: ClusterState) -> Sequence[Group]:
     """Return all volumes with a policy, each in one group."""
-    return _groups(state.services, storage_map(state))[0]
+    return _groups(state.services, storage_map(state), unadopted_volumes(state.nodes))[0]
 
 
 def group_of(state: ClusterState, name: str) -> Group | None:
     """Return the group of a volume; None if it has no policy."""
-    return _groups(state.services, storage_map(state))[1].get(name)
+    return _groups(state.services, storage_map(state), unadopted_volumes(state.nodes))[1].get(name)
 
 
 @functools.lru_cache(maxsize=1)  # the leader's loops ask each second
 def _groups(
-    services: Table[Service], storage: StorageMap
+    services: Table[Service], storage: StorageMap, unadopted: frozenset[str]
 ) -> tuple[Sequence[Group], Mapping[str, Group]]:
     members: dict[str, DesiredBackup] = {}
     asking = (service for service in services if _has_label(service.spec, BACKUPS_LABEL))
     for service in sorted(asking, key=lambda one: (_is_job(one), one.spec.name)):
         uses = (use for slot in storage.slots_of(service) for use in uses_of(service, slot))
-        for use in (use for use in uses if not use.is_of_step):
+        for use in (use for use in uses if not (use.is_of_step or use.storage.name in unadopted)):
             if use.storage.kind == "volume" and (policy := policy_of(use.mount)).is_wanted:
                 members.setdefault(use.storage.name, DesiredBackup(policy, service))
     joined = {storage.group_of(Storage("volume", name)).volumes for name in members}
     groups = [Group({n: members[n] for n in names if n in members}) for names in joined]
     groups.sort(key=lambda one: one.names)
     return groups, {name: group for group in groups for name in group.names}
+
+
+def below_dumps(state: ClusterState, dumps: Collection[str]) -> dict[str, AnonymousVolume]:
+    """Return the anonymous volumes that begin empty when these volumes are restored from dumps."""
+    return {
+        name: volume
+        for dump in dumps
+        for name, volume in anonymous_with(state, dump).items()
+        if volume.above == dump and volume.service.spec.name == restoring_service(state, dump)
+    }
 
 
 def owner_of(state: ClusterState, name: str) -> str:
@@ -187,6 +214,43 @@ def backup_sets(
     return sorted(found, key=lambda one: (-one.taken_at, one.node.id))
 
 
+def restorable_sets(
+    state: ClusterState, names: Sequence[str], *, former: bool = False
+) -> list[BackupSet]:
+    """Return the `backup_sets` of volumes, or else those of the ones that no restore can lack.
+
+    Anonymous volumes may have got their first data since, and renewable ones need no backup.
+    """
+    anonymous = anonymous_with(state, names[0])
+    needed = [name for name in names if name not in anonymous and not is_renewable(state, name)]
+    found = backup_sets(state, names, former=former) or backup_sets(state, needed, former=former)
+    return [with_anonymous(state, one) for one in found]
+
+
+def with_anonymous(state: ClusterState, chosen: BackupSet) -> BackupSet:
+    """Return a set with all backups of its moment that are of its services' anonymous volumes.
+
+    These need not get backups now: they are gone after ``stack down -v``, until a task writes.
+    """
+    storages, homes = storage_map(state), homes_of(state)
+    group = storages.group_of(Storage("volume", chosen.names[0]))
+    services = {service.spec.name: service for service in group.services}
+    nodes = {homes[name].node_id for name in chosen.names if name in homes}
+
+    def belongs(backup: VolumeBackup) -> bool:
+        service = services.get(backup.labels.get(SERVICE_LABEL, ""))
+        if service is None or not is_anonymous(backup.volume, backup.labels):
+            return False
+        if backup.volume in homes and homes[backup.volume].node_id not in nodes:
+            return False
+        slots = (n for n in storages.slots_of(service) if str(n) == backup.labels.get(SLOT_LABEL))
+        return any(storages.needs_of_slot(service, slot) & group.storage for slot in slots)
+
+    of_moment = (one for one in chosen.node.backups if one.shows(chosen.taken_at))
+    more = {one.volume: one for one in of_moment if one.volume not in chosen.names and belongs(one)}
+    return chosen._replace(backups=(*chosen.backups, *more.values()))
+
+
 def backups_with_id(
     state: ClusterState, name: str, backup_id: str
 ) -> list[tuple[Node, VolumeBackup]]:
@@ -225,7 +289,7 @@ def sets_with_id(
     if not found:
         raise NotFound(f"backup {backup_id} is on another node: leave out --from")
     best = max((len(one.backups), one.taken_at) for one in found)
-    return [one for one in found if (len(one.backups), one.taken_at) == best]
+    return [with_anonymous(state, one) for one in found if (len(one.backups), one.taken_at) == best]
 
 
 def is_starting(state: ClusterState, group: Group, node_id: NodeId) -> bool:

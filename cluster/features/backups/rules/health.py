@@ -7,7 +7,15 @@ from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition
 from cluster.features.backups.rules import offsite
-from cluster.features.backups.rules.groups import BackupSet, Group, backup_sets, group_of, groups_of
+from cluster.features.backups.rules.anonymous import anonymous_with
+from cluster.features.backups.rules.groups import (
+    BackupSet,
+    Group,
+    backup_sets,
+    below_dumps,
+    group_of,
+    groups_of,
+)
 from cluster.locality.homes import homes_of
 from cluster.model.offsite import CLUSTER, Saved
 from cluster.model.units import SECOND_NS, Timestamp
@@ -59,6 +67,16 @@ def healths(state: ClusterState) -> Iterator[Health]:
         if group.names and group.backups:
             sets = good_sets(state, group)
             yield from (Health(name, group, homes_of(state)[name], sets) for name in group.names)
+
+
+def is_untested(state: ClusterState, health: Health) -> bool:
+    """Whether a volume's restore test has passed without an anonymous volume that has data now."""
+    if health.home.restore_test is None or health.home.restore_test.error:
+        return False
+    dumped = below_dumps(state, health.group.dumps)
+    anonymous = anonymous_with(state, health.name).keys() - dumped.keys()
+    homes = homes_of(state)
+    return any(name not in homes or homes[name].restore_test is None for name in anonymous)
 
 
 def backed_up_group(state: ClusterState, name: str) -> Group:

@@ -11,9 +11,9 @@ from typing import Final, NamedTuple
 from cluster.errors import FailedPrecondition, NotFound
 from cluster.features.backups.rules import groups
 from cluster.features.backups.rules.health import max_age_ns
+from cluster.features.backups.rules.obstacles import shown_name, stranded
+from cluster.features.volumes.rules import why_not_on
 from cluster.locality.homes import check_free, home_node, homes_of
-from cluster.locality.paths import is_on_network
-from cluster.locality.places import VolumePlaces
 from cluster.locality.policies import policies_of
 from cluster.locality.storage import Storage, storage_map
 from cluster.model.node import Node
@@ -87,7 +87,8 @@ def choose_backups(
         FailedPrecondition: they cannot be restored; the text names others.
     """
     names = lost_with(state, name)
-    current, every = groups.backup_sets(state, names), groups.backup_sets(state, names, former=True)
+    current = groups.restorable_sets(state, names)
+    every = groups.restorable_sets(state, names, former=True)
     if backup_id:
         found = groups.sets_with_id(state, names, name, backup_id, node)
     elif node is not None:
@@ -97,7 +98,7 @@ def choose_backups(
     for one in names:
         check_free(state, one)
     if usable := [one for one in found if not _obstacle(state, one)]:
-        return min(usable, key=lambda one: not one.node.accepts_tasks)
+        return min(usable, key=lambda one: bool(why_not_on(state, one.node, one.names)))
     others = "".join(
         f"; one that is {age_of(one.taken_at, now).text} old is on {one.node.shown_name}:"
         f" `stack backup restore {name} --from {quote(one.node.shown_name)}`"
@@ -161,7 +162,8 @@ def users_of(state: ClusterState, node: Node, names: Sequence[str]) -> Iterator[
 def offer_for(state: ClusterState, name: str, now: Timestamp) -> Offer | None:
     """Return how old the newest backup of a lost volume is, and how it is restored."""
     has_backups = any(node.backups for node in state.nodes)
-    if not (sets := groups.backup_sets(state, lost_with(state, name)) if has_backups else []):
+    sets = groups.restorable_sets(state, lost_with(state, name)) if has_backups else []
+    if not sets:
         setting = state.cluster and state.cluster.offsite
         if not (saved := setting and setting.saved.get(name)) or not saved.at:
             return None
@@ -198,14 +200,13 @@ def age_of(moment: Timestamp, now: Timestamp) -> Offer:
 
 def _left_behind(state: ClusterState, name: str, group: groups.Group, node: Node) -> Iterator[str]:
     """Yield why the services of a volume would not have all their storage after its failover."""
-    places = VolumePlaces(state, Timestamp(0))
-    for one in sorted(storage_map(state).group_of(Storage("volume", name)).storage):
-        if one.kind == "path" and not is_on_network(state, node.id, one):
-            yield f"{one} would stay on {node.shown_name}"
-        elif one.kind == "volume" and (nodes := places.nodes_with_data(one.name)):
-            member = group.members.get(one.name)
-            if node.id in nodes and not (member and member.policy.failover_after_s):
-                yield f"{one} has no failover_after"
+    leased = [one for one, desired in group.members.items() if desired.policy.failover_after_s]
+    needed = storage_map(state).group_of(Storage("volume", name))
+    for storage, nodes in stranded(state, needed, leased, group.dumps):
+        if node.id in nodes and storage.kind == "path":
+            yield f"{shown_name(state, storage)} would stay on {node.shown_name}"
+        elif node.id in nodes:
+            yield f"{shown_name(state, storage)} has no failover_after"
 
 
 def _stopped(tasks: Sequence[Task]) -> list[Task]:

@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple
 from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
+from cluster.features.backups.rules.anonymous import anonymous_with
 from cluster.features.backups.rules.groups import Group, desired_backups, groups_of, is_starting
 from cluster.locality.homes import homes_of, set_home
 from cluster.locality.paths import path_homes
@@ -29,8 +30,10 @@ from cluster.model.offsite import (
     Saved,
 )
 from cluster.model.spec_struct import Labels
+from cluster.model.stack import is_archived
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import VolumeHome
+from cluster.model.volume_mounts import mounts_of
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.backup_policy import without_policy
@@ -208,10 +211,16 @@ def note(tx: Transaction, url: str, name: str, **outcome: Any) -> None:
     """Record members of `Saved`, unless the destination is another one by now."""
     setting = offsite_of(tx.state)
     if setting is not None and setting.destination.url == url:
-        known = {CLUSTER, name, *homes_of(tx.state)}
+        known = {CLUSTER, name, *homes_of(tx.state), *_of_removed_stacks(tx.state)}
         saved = {one: what for one, what in setting.saved.items() if one in known}
         saved[name] = replace(saved.get(name, Saved()), **outcome)
         write_offsite(tx, replace(setting, saved=saved))
+
+
+def _of_removed_stacks(state: ClusterState) -> set[str]:
+    """Return the volumes that a rollback may start empty; it then names their snapshots."""
+    specs = (spec for one in state.revisions if is_archived(one.stack) for spec in one.services)
+    return {mount.source for spec in specs for mount in mounts_of(spec.task_template)}
 
 
 def due_jobs(
@@ -304,6 +313,8 @@ def awaited(state: ClusterState) -> list[tuple[str, ...]]:
 
 def labels_of(state: ClusterState, name: str) -> Labels:
     """Return the labels with which a task would create a volume."""
+    if anonymous := anonymous_with(state, name).get(name):
+        return anonymous.labels
     desired = desired_backups(state).get(name)
     container = desired.service.spec.task_template.container_spec if desired else None
     for mount in container.mounts if container else ():

@@ -42,6 +42,7 @@ from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from cluster.store.formats import can_use_format
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.anonymous_volumes import is_anonymous
 from stack.engine_api.project_files import FEATURE as FILES
 
 SETTLE_S: Final = 5.0
@@ -259,7 +260,9 @@ def accept(
     if home.mark not in ("", frozen.mark):
         home = replace(home, generation=0, origin=None)
     full = (one for node in tx.state.nodes for one in node.backups if not one.is_empty)
-    if frozen.is_empty and any(one.volume == name and is_current(one, home) for one in full):
+    is_emptied = frozen.is_empty and any(b.volume == name and is_current(b, home) for b in full)
+    # An anonymous volume is often a cache, which must not stop the backups of its group.
+    if is_emptied and not is_anonymous(name, backup.labels):
         raise FailedPrecondition(
             f"volume {name} is empty, so its backups stay as they are: restore one of `stack backup"
             f" ls {name}`, or write a file to the volume if it is meant to be empty"

@@ -9,6 +9,8 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.features.backups.rules import groups
+from cluster.features.backups.rules.anonymous import anonymous_with, unadopted_volumes
+from cluster.features.backups.rules.obstacles import adoption_advice
 from cluster.locality.homes import homes_of, set_home
 from cluster.model.cron import next_time, schedule_problem, time_text
 from cluster.model.diagnosis import Finding, Severity, finding
@@ -63,6 +65,18 @@ def next_restore_test(
     return next_time(
         BackupPolicy().verify_at if schedule_problem(times) else times, Timestamp(since)
     )
+
+
+def unreached_data(state: ClusterState, group: groups.Group) -> str:
+    """Return why the backups of a group lack data below its mounts, "" if they do not."""
+    covered = {*group.names, *groups.below_dumps(state, group.dumps)}
+    for name, volume in anonymous_with(state, group.names[0]).items():
+        if name not in covered and volume.above in group.members:
+            lacks = f"the backup lacks what {volume.service.spec.name} keeps in {volume.target}"
+            if name in unadopted_volumes(state.nodes):
+                return f"{lacks}: {adoption_advice(volume.service)}"
+            return f"{lacks}: wait for the next backup run"
+    return ""
 
 
 def note_restore_test(tx: Transaction, backups: Iterable[VolumeBackup], test: RestoreTest) -> None:

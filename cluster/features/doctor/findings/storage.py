@@ -17,9 +17,12 @@ from cluster.locality.storage import Storage, Use, storage_map, uses_of
 from cluster.model.diagnosis import Finding, Severity, finding
 from cluster.model.node import Node
 from cluster.model.service import Service
+from cluster.model.stack import stack_of
 from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.store.state import ClusterState
+from stack.engine_api.host_paths import PATH_LABEL
+from stack.engine_api.project_files import shown_path
 from stack.engine_api.volume_options import way_out
 
 
@@ -36,6 +39,8 @@ def storage_findings(state: ClusterState) -> Iterator[Finding]:
     yield from mount_findings(state)
     for storage, users in sorted(_users(state).items()):
         yield from _split(state, storage, users)
+        if storage.kind == "path":
+            yield from _beside_volume(state, storage, users[0])
 
 
 def mount_findings(state: ClusterState) -> Iterator[Finding]:
@@ -94,6 +99,41 @@ def _split(state: ClusterState, storage: Storage, users: Sequence[_User]) -> Ite
     if storage.kind != "temporary":
         remedy += f"; what was written on {nodes} stays there, and is not merged"
     yield finding("warning", "volumes", node, text, remedy)
+
+
+def _beside_volume(state: ClusterState, path: Storage, user: _User) -> Iterator[Finding]:
+    """Yield a finding if a service runs on a directory whose path has a volume with data too."""
+    for node in state.nodes:
+        for volume in node.volumes or ():
+            relative = volume.labels.get(PATH_LABEL)
+            if not relative or stack_of(volume.labels) != path.stack:
+                continue
+            is_same_place = (node.id, volume.directory) == (user.node.id, path.name)
+            has_data = volume.content not in {"given", "empty"}
+            if is_same_place or not has_data or not _stands_for(state, path, relative):
+                continue
+            if storage_map(state).group_of(Storage("volume", volume.name)).services:
+                continue  # the compose file mounts both
+            shown = shown_path(relative)
+            text = (
+                f"{shown} of stack {path.stack} has data in two places: service"
+                f" {user.service.spec.name} runs on the directory {path.name}, but volume"
+                f" {volume.name} on {node.shown_name} may be newer"
+            )
+            remedy = (
+                f"in the project's directory, run `stack deploy --use-volume {quote(shown)}`"
+                f" or `stack deploy --use-directory {quote(shown)}`"
+            )
+            yield finding("warning", "volumes", user.node, text, remedy)
+            return
+
+
+def _stands_for(state: ClusterState, path: Storage, relative: str) -> bool:
+    """Whether a bind mount is of a relative path; stacks of earlier releases have no record."""
+    records = state.cluster.project_paths.get(path.stack, ()) if state.cluster else ()
+    for record in (one for one in records if one.kind == "bind" and one.directory == path.name):
+        return record.path == relative and not record.is_declared
+    return path.name.endswith(f"/{relative}")
 
 
 def _node_with_data(state: ClusterState, storage: Storage, users: Sequence[_User]) -> Node | None:

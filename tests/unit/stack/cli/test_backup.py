@@ -140,3 +140,14 @@ def test_removing_what_may_be_the_only_data_says_so(cli: Cli, requests: list[str
     assert "only data" not in cli.err
     assert cli("backup", "rm", "gone", "--stale", "-y").startswith("stale backups of gone on")
     assert "no ready node has volume gone: these backups may be its only data" in cli.err
+
+
+def test_backups_that_would_not_bring_their_stack_back_are_not_ok(
+    cli: Cli, requests: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    kept = [{**KEPT, "IsComplete": False}]
+    data = {**LISTED["Copies"][0], "Kept": kept, "IsEnough": False, "IsVerified": False}
+    monkeypatch.setitem(LISTED, "Copies", [data])
+    on_node, offsite = json.loads(cli("backup", "ls", "--json"))
+    assert (on_node["State"], on_node["Verified"]) == ("incomplete, not enough", "")
+    assert offsite["State"] == "not enough"

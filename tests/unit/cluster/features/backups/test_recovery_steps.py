@@ -16,11 +16,16 @@ from cluster.features.backups.node.checksums import list_files, write_listing
 from cluster.features.backups.node.directories import CHECKSUMS, FILES, BackupDirectories
 from cluster.features.backups.node.dumps import prepare_restore, stage_dump
 from cluster.features.backups.node.recovery import set_aside, take_backup
-from cluster.features.backups.steps import RestoreBackup
+from cluster.features.backups.node.steps import BackupSteps
+from cluster.features.backups.steps import DiscardUnwritten, RestoreBackup
 from cluster.features.volumes.node.steps import VolumeSteps
+from cluster.model.container import VolumeOptions
 from cluster.model.task import OneOff
 from cluster.model.volume import PENDING_DUMP, VolumeBackup
 from cluster.model.volume_recovery import ASIDE_LABEL
+from stack.engine_api.anonymous_volumes import anonymous_labels, anonymous_name
+from stack.engine_api.backup_policy import BackupPolicy
+from stack.engine_api.host_paths import PATH_LABEL
 from stack.engine_api.well_known import NAMESPACE_LABEL, TASK_ID_LABEL
 from tests.support.builders import make_task
 from tests.support.storage_cases import mounting, volume
@@ -46,7 +51,11 @@ class FakeEngine:
     async def volume(self, name: str) -> dict[str, Any]:
         if not (self.root / name).exists():
             raise NotFound(name)
-        return {"Mountpoint": str(self.root / name), "Labels": self.labels.get(name)}
+        place = {"Name": name, "Driver": "local", "Mountpoint": str(self.root / name)}
+        return {**place, "Labels": self.labels.get(name)}
+
+    async def list_volumes(self) -> list[dict[str, Any]]:
+        return [await self.volume(name) for name in self.labels if (self.root / name).exists()]
 
     async def create_volume(self, name: str, labels: object) -> None:
         (self.root / name).mkdir(exist_ok=True)
@@ -185,3 +194,46 @@ async def test_only_a_container_of_the_user_keeps_the_old_name(
     await set_aside(engine, "data", "aside", VolumeSteps(engine, tmp_path).remove)
     assert (tmp_path / "data").exists() == (not labels)
     assert (tmp_path / "aside/file").read_text() == "newer"
+
+
+async def test_setting_aside_leaves_a_directory_that_was_taken_over(tmp_path: Path) -> None:
+    engine: Any = FakeEngine(tmp_path)
+    (tmp_path / "project").mkdir()
+    (tmp_path / "project/file").write_text("the user's")
+    (tmp_path / "data").symlink_to(tmp_path / "project")
+    await set_aside(engine, "data", "aside", VolumeSteps(engine, tmp_path).remove)
+    assert (tmp_path / "project/file").read_text() == "the user's"
+    assert (tmp_path / "aside").readlink() == tmp_path / "project"
+    assert not (tmp_path / "data").exists()
+
+
+async def test_a_waiting_dump_empties_only_the_anonymous_volumes_below_its_mount(
+    tmp_path: Path,
+) -> None:
+    engine: Any = FakeEngine(tmp_path)
+    await engine.create_volume("data", {})
+    (tmp_path / PENDING_DUMP).mkdir()
+    (tmp_path / PENDING_DUMP / "dump").write_text("rows")
+    (tmp_path / PENDING_DUMP / "service").write_text("db")
+    owners = [("db", "/data/rows"), ("db", "/data"), ("db", "/database"), ("other", "/data/rows")]
+    names = [anonymous_name(service, 1, target) for service, target in owners]
+    for name, (service, target) in zip(names, owners, strict=True):
+        await engine.create_volume(name, anonymous_labels("shop", service, 1, target))
+        (tmp_path / name / "file").write_text("old")
+    policy = BackupPolicy(backups=1, dump=("dump",), restore=("restore",))
+    mount = replace(volume("data"), volume_options=VolumeOptions(labels=policy.labels()))
+    await prepare_restore(engine, make_task("task", mounting("db", mount)))
+    assert [(tmp_path / name / "file").exists() for name in names] == [False, True, True, True]
+
+
+@pytest.mark.parametrize("is_written", [False, True])
+async def test_a_node_looks_again_before_it_discards_a_volume(
+    tmp_path: Path, is_written: bool
+) -> None:
+    engine: Any = FakeEngine(tmp_path)
+    await engine.create_volume("data", {PATH_LABEL: "data"})
+    if is_written:
+        (tmp_path / "data/file").write_text("after the last report")
+    backups = BackupSteps(VolumeSteps(engine, tmp_path), engine, tmp_path, frozenset())
+    assert await backups._discard(DiscardUnwritten(volume="data")) != is_written
+    assert (tmp_path / "data").exists() == is_written

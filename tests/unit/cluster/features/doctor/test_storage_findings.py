@@ -13,8 +13,8 @@ from cluster.model.container import ContainerSpec, Driver, Mount, VolumeOptions
 from cluster.model.ids import NodeId
 from cluster.model.service import Service
 from cluster.model.volume import NodeVolume, VolumeHome
-from stack.engine_api.host_paths import same_paths_labels
-from stack.engine_api.well_known import SCRATCH, VOLUME_LABEL
+from stack.engine_api.host_paths import PATH_LABEL, same_paths_labels
+from stack.engine_api.well_known import NAMESPACE_LABEL, SCRATCH, VOLUME_LABEL
 from tests.support.builders import (
     make_cluster,
     make_node,
@@ -143,3 +143,26 @@ def test_advice_to_remove_a_node_that_is_unreported_since_a_restore_names_the_da
     state = make_state(make_cluster(), replace(node, status=status, is_unreported=True))
     [remedy] = [one.remedy for one in findings(state, {}, seconds(1)) if "node rm" in one.remedy]
     assert words in remedy
+
+
+@pytest.mark.parametrize(
+    ("reported", "warns"),
+    [
+        ({"content": "written"}, True),
+        ({"content": "given"}, False),
+        ({"content": "written", "directory": "/srv/up"}, False),
+        ({"content": "written", "labels": {NAMESPACE_LABEL: "other", PATH_LABEL: "up"}}, False),
+    ],
+)
+def test_a_service_on_a_directory_whose_path_has_a_volume_with_data_is_named(
+    reported: dict[str, Any], warns: bool
+) -> None:
+    web = service("web", path())
+    web = replace(web, spec=replace(web.spec, labels={NAMESPACE_LABEL: "shop"}))
+    labels = {NAMESPACE_LABEL: "shop", PATH_LABEL: "up"}
+    converted = NodeVolume(**{"name": "shop_dir-up", "labels": labels, **reported})
+    node = replace(make_node("a"), volumes=(converted,))
+    state = make_state(make_cluster(), node, web, make_task("task", web, node="a"))
+    remedies = [one.remedy for one in storage_findings(state)]
+    assert len(remedies) == warns
+    assert all("`stack deploy --use-volume ./up`" in one for one in remedies)

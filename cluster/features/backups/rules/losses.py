@@ -1,0 +1,156 @@
+"""Tells the doctor what the loss of a node would leave there, and what one has left.
+
+`obstacles` finds what would keep services waiting. It is a warning for a stack that has backups, as
+its user relies on them, and a note for any other.
+"""
+
+from collections.abc import Iterator, Sequence, Set
+from typing import Final
+
+from cluster.features.backups.rules.anonymous import holds_no_data, reported_anonymous
+from cluster.features.backups.rules.groups import group_of
+from cluster.features.backups.rules.obstacles import (
+    Obstacle,
+    backup_key,
+    obstacles,
+    owner_name,
+    owners_with_backups,
+    shown_name,
+)
+from cluster.locality.homes import homes_of, left_volumes
+from cluster.locality.renewal import is_dispensable
+from cluster.locality.storage import Storage, storage_map
+from cluster.model.diagnosis import Finding, finding
+from cluster.model.node import Node
+from cluster.model.volume import NodeVolume
+from cluster.model.volume_mounts import mounts_of, volumes_of_service
+from cluster.model.volume_recovery import ASIDE_LABEL
+from cluster.store.state import ClusterState
+from stack.engine_api.anonymous_volumes import SERVICE_LABEL, TARGET_LABEL, is_anonymous
+from stack.engine_api.host_paths import normal_path
+from stack.engine_api.wording import name_some
+
+_MOST_NAMED: Final = 5
+
+
+def loss_findings(state: ClusterState, needed: Set[str]) -> Iterator[Finding]:
+    """Yield what the loss of a node would cost; `needed` are the volumes of services that run."""
+    relying = owners_with_backups(state)
+    found = obstacles(state)
+    for one in (one for one in found if one.owner in relying):
+        topic = f"return of {one.owner} without {one.name}"[:200]
+        yield finding("warning", "volumes", one.node, one.text, one.remedy, topic)
+    warned = (one for one in state.services if owner_name(one) in relying)
+    bare = (needed & homes_of(state).keys()).difference(*map(volumes_of_service, warned))
+    bare -= _anonymous_places(state).keys()  # they follow the named ones, or have their own note
+    if names := sorted(_plain_name(state, name) for name in bare if not group_of(state, name)):
+        text = f"volumes without a backup are lost with their node: {name_some(names, _MOST_NAMED)}"
+        yield finding("note", "volumes", None, text, f"give them {backup_key(state)}")
+    yield from _notes([one for one in found if one.owner not in relying])
+    yield from _unbound_anonymous(state)
+
+
+def left_findings(state: ClusterState) -> Iterator[Finding]:
+    """Yield the data that services have left on a node, while it is away and afterwards."""
+    left = {(one.name, node.id) for one, node in left_volumes(state)}
+    anonymous = _anonymous_places(state)
+    for node in state.nodes:
+        waiting = [
+            one
+            for one in node.volumes or ()
+            if (one.name, node.id) in left and not holds_no_data(one)
+        ]
+        if node.status.state == "ready":
+            yield from (_not_aside(node, volume) for volume in waiting)
+            yield from _aside(state, node, anonymous)
+        elif waiting:
+            names = (anonymous.get(one.name) or _plain_name(state, one.name) for one in waiting)
+            text = (
+                "services went on without data that is on this node:"
+                f" {name_some(sorted(names), _MOST_NAMED)}"
+            )
+            yield finding("note", "volumes", node, text, "it is set aside when the node is back")
+
+
+def _notes(found: Sequence[Obstacle]) -> Iterator[Finding]:
+    """Yield one note for each kind of obstacle; `stack deploy --take-over` is for one stack."""
+    for one in (one for one in found if one.kind == "project path"):
+        yield finding("note", "volumes", one.node, one.text, one.remedy)
+    headlines = {
+        "host path": "bind mounts have no backups, and their services wait if their node is lost",
+        "constraints": "services have constraints that only one node meets, and wait if it is lost",
+    }
+    for kind, headline in headlines.items():
+        if same := [one for one in found if one.kind == kind]:
+            places = (f"{one.name} on {one.node.shown_name}" for one in same)
+            text = f"{headline}: {name_some(dict.fromkeys(places), _MOST_NAMED)}"
+            yield finding("note", "volumes", None, text, same[0].remedy)
+
+
+def _unbound_anonymous(state: ClusterState) -> Iterator[Finding]:
+    """Yield one note for all services that would move away from their anonymous volumes."""
+    storages, places = storage_map(state), set[tuple[str, str]]()
+    left = {(one.name, node.id) for one, node in left_volumes(state)}
+    for service in (one for one in state.services if not one.spec.is_global):
+        mounts = mounts_of(service.spec.task_template)
+        hidden = {normal_path(mount.target) for mount in mounts if mount.source}
+        for node, volume in reported_anonymous(state, service):
+            target = volume.labels[TARGET_LABEL]
+            is_bound = Storage("volume", volume.name) in storages.needs_of(service)
+            is_kept = is_bound and not is_dispensable(state, volume.name)
+            if not is_kept and target not in hidden and (volume.name, node.id) not in left:
+                places.add((service.spec.name, target))
+    if places:
+        names = name_some((f"{target} of {name}" for name, target in sorted(places)), _MOST_NAMED)
+        text = (
+            f"services would start without their anonymous volumes if their node is lost: {names}"
+        )
+        remedy = f"if the data matters, mount a named volume there, with {backup_key(state)}"
+        yield finding("note", "volumes", None, text, remedy)
+
+
+def _not_aside(node: Node, volume: NodeVolume) -> Finding:
+    text = f"volume {volume.name} is used on another node by now, and is not set aside here yet"
+    remedy = "stop the containers that use it there, or see the leader's log"
+    return finding("warning", "volumes", node, text, remedy)
+
+
+def _aside(state: ClusterState, node: Node, anonymous: dict[str, str]) -> Iterator[Finding]:
+    """Yield the volumes of a node that were set aside; anonymous ones in one finding."""
+    of_anonymous = []
+    for volume in (one for one in node.volumes or () if ASIDE_LABEL in one.labels):
+        former = volume.labels[ASIDE_LABEL]
+        if former in anonymous:
+            of_anonymous.append(f"{anonymous[former]} in {volume.name}")
+            continue
+        text = (
+            f"volume {volume.name} was set aside: it has what {_plain_name(state, former)} held on"
+            " this node before other data took its place"
+        )
+        remedy = f"save what you need of it, then: stack volume rm {volume.name}"
+        if volume.directory:
+            text += f"; its files are still in {volume.directory}"
+            remedy = f"`stack volume rm {volume.name}` forgets it, and leaves the files there"
+        yield finding("warning", "volumes", node, text, remedy)
+    if of_anonymous:
+        names = name_some(sorted(of_anonymous), _MOST_NAMED)
+        text = f"anonymous volumes were set aside when their services left this node: {names}"
+        remedy = "save what you need with `stack volume save`, then remove them: stack volume rm"
+        yield finding("warning", "volumes", node, text, remedy)
+
+
+def _anonymous_places(state: ClusterState) -> dict[str, str]:
+    """Return "/data of shop_db" for each anonymous volume that a node reports, by its name."""
+    return {
+        one.name: f"{one.labels.get(TARGET_LABEL)} of {one.labels[SERVICE_LABEL]}"
+        for node in state.nodes
+        for one in node.volumes or ()
+        if is_anonymous(one.name, one.labels)
+    }
+
+
+def _plain_name(state: ClusterState, volume: str) -> str:
+    """Return a volume's name, after the path of a project that it stands for."""
+    storage = Storage("volume", volume)
+    shown = shown_name(state, storage)
+    return volume if shown == str(storage) else f"{shown} ({volume})"

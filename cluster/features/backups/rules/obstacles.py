@@ -1,0 +1,324 @@
+"""Finds what would keep the services of a stack waiting after the loss of a node.
+
+`stranded` is the storage that backups do not bring along. The doctor and the listing of backups ask
+for it while the node is alive, through `obstacles`. A restore and a failover ask for it afterwards,
+so what they find missing was named before.
+"""
+
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from typing import Final, Literal, NamedTuple
+
+from cluster.features.backups.rules.anonymous import (
+    AnonymousVolume,
+    anonymous_in,
+    unadopted_volumes,
+)
+from cluster.features.backups.rules.groups import (
+    BackupSet,
+    below_dumps,
+    desired_backups,
+    group_of,
+    groups_of,
+)
+from cluster.features.backups.rules.health import good_sets, with_data
+from cluster.features.volumes.paths import kept_paths
+from cluster.features.volumes.rules import why_not_on
+from cluster.locality.homes import homes_of
+from cluster.locality.paths import is_on_network
+from cluster.locality.places import VolumePlaces, suits
+from cluster.locality.renewal import is_dispensable, is_renewable
+from cluster.locality.storage import Storage, StorageGroup, Use, storage_map, uses_of
+from cluster.model.hooks import extensions_of
+from cluster.model.ids import NodeId
+from cluster.model.node import Node
+from cluster.model.service import Service
+from cluster.model.stack import stack_of
+from cluster.model.units import Timestamp
+from cluster.store.state import ClusterState
+from stack.engine_api.host_paths import held_paths_in, normal_path
+from stack.engine_api.path_records import PathRecord
+from stack.engine_api.project_files import shown_path
+from stack.engine_api.wording import name_some
+
+_MOST_NAMED: Final = 5
+
+Kind = Literal["volume", "project path", "host path", "constraints", "keeper"]
+
+
+class Stranded(NamedTuple):
+    """Storage that stays on `nodes` when the rest of its group is restored."""
+
+    storage: Storage
+    nodes: frozenset[NodeId]
+
+
+class Obstacle(NamedTuple):
+    """Something that keeps services of `owner` waiting for a node, if that is lost."""
+
+    owner: str  # see `owner_name`
+    node: Node
+    kind: Kind
+    name: str  # of the storage or the services, as users write it
+    reason: str
+    remedy: str
+
+    @property
+    def text(self) -> str:
+        """The sentence for users, without the remedy."""
+        loss = f"the loss of {self.node.shown_name}"
+        return f"{self.owner} would not come back after {loss}: {self.reason}"
+
+
+def stranded(
+    state: ClusterState, group: StorageGroup, restored: Collection[str], dumps: Collection[str]
+) -> Iterator[Stranded]:
+    """Yield the storage of a group that has data, and is neither restored nor made anew.
+
+    `restored` are the volumes that come from backups, and `dumps` those of them that are dumps.
+    """
+    places = VolumePlaces(state, Timestamp(0))
+    covered = {*restored, *below_dumps(state, dumps)}
+
+    def is_awaited(name: str) -> bool:
+        return not (name in covered or is_renewable(state, name) or is_dispensable(state, name))
+
+    for storage in sorted(group.storage):
+        nodes: frozenset[NodeId] = frozenset()
+        if storage.kind == "path":
+            nodes = _nodes_of_path(state, group, storage)
+        elif storage.kind == "volume" and is_awaited(storage.name):
+            nodes = places.nodes_with_data(storage.name)
+        if nodes:
+            yield Stranded(storage, nodes)
+
+
+def lacking_with(state: ClusterState, chosen: BackupSet) -> list[Storage]:
+    """Return the storage for which services would wait after these backups were restored."""
+    group = storage_map(state).group_of(Storage("volume", chosen.names[0]))
+    left = stranded(state, group, chosen.names, chosen.dumps)
+    return [one.storage for one in left if chosen.node.id not in one.nodes]
+
+
+def obstacles(state: ClusterState, owners: Collection[str] | None = None) -> list[Obstacle]:
+    """Return the obstacles of all stacks, or of some `owners`."""
+
+    def is_asked(service: Service) -> bool:
+        return owners is None or owner_name(service) in owners
+
+    found = list(_of_constraints(state, list(filter(is_asked, state.services))))
+    for group in storage_map(state).groups:
+        if any(map(is_asked, group.services)):
+            found += _of_storage(state, group)
+            found += _of_placement(state, group)
+    asked = (one for one in found if owners is None or one.owner in owners)
+    return sorted(_with_paths_joined(list(asked)), key=lambda one: (one.owner, one.node.id))
+
+
+def owner_name(service: Service) -> str:
+    """Return what comes back as a whole: "stack shop", or "service db" outside of stacks."""
+    stack = stack_of(service.spec.labels)
+    return f"stack {stack}" if stack else f"service {service.spec.name}"
+
+
+def owners_with_backups(state: ClusterState) -> set[str]:
+    """Return the `owner_name` of each service that needs a volume with a policy."""
+    storages = storage_map(state)
+    needed = (storages.group_of(Storage("volume", group.names[0])) for group in groups_of(state))
+    return {owner_name(service) for group in needed for service in group.services}
+
+
+def shown_name(state: ClusterState, storage: Storage) -> str:
+    """Name storage as its compose file does, if that is known: ``./data``, else ``volume x``."""
+    if storage.kind == "path":
+        record = _record_of(state, storage)
+        return shown_path(record.path) if record is not None else str(storage)
+    group = storage_map(state).group_of(storage)
+    if anonymous := anonymous_in(storage_map(state), group).get(storage.name):
+        return f"the anonymous volume at {anonymous.target} of {anonymous.service.spec.name}"
+    path = _project_path(group.services, storage.name)
+    return shown_path(path) if path else str(storage)
+
+
+def backup_key(state: ClusterState) -> str:
+    """Return the key of a compose file that gives a volume backups in this cluster."""
+    return "x-stack: {backups: 1}" if len(state.nodes) > 1 else "x-stack: {offsite: true}"
+
+
+# -- storage ---------------------------------------------------------------------------------
+
+
+def _nodes_of_path(state: ClusterState, group: StorageGroup, path: Storage) -> frozenset[NodeId]:
+    nodes = {one.node_id for one in kept_paths(state, group.services) if one.path == path}
+    if not nodes:  # services of earlier releases have no record
+        tasks = (task for one in group.services for task in state.tasks_of_service(one.id))
+        nodes = {task.node_id for task in tasks if task.is_wanted and task.node_id}
+    return frozenset(node_id for node_id in nodes if not is_on_network(state, node_id, path))
+
+
+def _of_storage(state: ClusterState, group: StorageGroup) -> Iterator[Obstacle]:
+    desired = {name: one for name, one in desired_backups(state).items() if name in group.volumes}
+    dumps = [name for name, one in desired.items() if one.policy.dump]
+    left = list(stranded(state, group, desired, dumps))
+    storages = storage_map(state)
+    anonymous = anonymous_in(storages, group)
+    named = {one.storage for one in left if one.storage.name not in anonymous}
+    has_failover = any(one.policy.failover_after_s for one in desired.values())
+    for storage, nodes in left:
+        own = anonymous.get(storage.name)
+        if own is not None and named & storages.needs_of_slot(own.service, own.slot):
+            continue  # it gets backups as soon as the other storage of its slot does
+        shown = shown_name(state, storage)
+        reason = f"{shown} has no backups"
+        if has_failover:
+            reason += "; there is no automatic failover without it"
+        kind, remedy = _advice(state, group, storage, anonymous)
+        for owner in sorted(set(map(owner_name, group.services))):
+            for node in filter(None, map(state.node, sorted(nodes))):
+                yield Obstacle(owner, node, kind, shown, reason, remedy)
+
+
+def _advice(
+    state: ClusterState,
+    group: StorageGroup,
+    storage: Storage,
+    anonymous: Mapping[str, AnonymousVolume],
+) -> tuple[Kind, str]:
+    """Return what kind of obstacle some storage is, and how it gets backups."""
+    key = backup_key(state)
+    if storage.kind == "path" and _is_of_project(state, group, storage):
+        return "project path", "run `stack deploy --take-over` in the project's directory"
+    if storage.kind == "path":
+        return "host path", (
+            f"keep the data in a named volume with `{key}`; if every node has the same files there,"
+            " add `x-stack: {same_on_all_nodes: true}` to the mount"
+        )
+    if storage.name not in anonymous:
+        return "volume", _where_to_add(state, group, storage)
+    volume = anonymous[storage.name]
+    if volume.name in unadopted_volumes(state.nodes):
+        return "volume", adoption_advice(volume.service)
+    return "volume", f"mount a named volume with `{key}` at {volume.target}"
+
+
+def adoption_advice(service: Service) -> str:
+    """Return how the anonymous volumes of a container of an earlier release get backups."""
+    return (
+        "backups reach it once its task was replaced, which keeps the data: run"
+        f" `stack service update --force {service.spec.name}`"
+    )
+
+
+def _where_to_add(state: ClusterState, group: StorageGroup, volume: Storage) -> str:
+    key, slots_of = backup_key(state), storage_map(state).slots_of
+    users = [
+        (service, use)
+        for service in group.services
+        for slot in slots_of(service)
+        for use in uses_of(service, slot)
+        if use.storage == volume
+    ]
+    service, use = min(users, key=lambda one: _distance(one[1]))
+    prefix = f"{stack_of(service.spec.labels)}_"
+    or_scratch = "or `scratch: true` in its place if the data may be lost"
+    if path := _project_path([service], volume.name):
+        name, shown = service.spec.name.removeprefix(prefix), shown_path(path)
+        mount = f"{{type: bind, source: {shown}, target: {use.mount.target}, {key}}}"
+        return f"add `{key}` to its mount in services.{name}.volumes, as `{mount}`, {or_scratch}"
+    is_named_by_key = use.mount.source.startswith(prefix) and not use.is_of_slot
+    where = f"volumes.{volume.name.removeprefix(prefix)}" if is_named_by_key else "the volume"
+    return f"add `{key}` to {where} in the compose file, {or_scratch}"
+
+
+def _distance(use: Use) -> int:
+    """Rank the mounts of a volume: a service's own, writable mount of the whole comes first."""
+    options = use.mount.volume_options
+    return sum((use.is_of_step, not use.is_written, bool(options and options.subpath)))
+
+
+def _project_path(services: Sequence[Service], volume: str) -> str:
+    containers = (extensions_of(one.spec.task_template).container for one in services)
+    fills = (fill for container in containers for fill in container.volume_fills)
+    return next((fill.path for fill in fills if fill.volume == volume), "")
+
+
+def _record_of(state: ClusterState, path: Storage) -> PathRecord | None:
+    records = state.cluster.project_paths.get(path.stack, ()) if state.cluster else ()
+    binds = (one for one in records if one.kind == "bind")
+    return next((one for one in binds if normal_path(one.directory) == path.name), None)
+
+
+def _is_of_project(state: ClusterState, group: StorageGroup, path: Storage) -> bool:
+    """Whether a bind mount was made of a relative path, and the compose file has not asked so."""
+    if (record := _record_of(state, path)) is not None:
+        return not record.is_declared
+    return any(path.name in held_paths_in(one.spec.labels) for one in group.services)
+
+
+def _with_paths_joined(found: Sequence[Obstacle]) -> Iterator[Obstacle]:
+    """Yield one obstacle for all bind mounts of a project on a node, as they have one remedy."""
+    joined: defaultdict[tuple[str, NodeId], list[Obstacle]] = defaultdict(list)
+    for one in found:
+        if one.kind == "project path":
+            joined[one.owner, one.node.id].append(one)
+        else:
+            yield one
+    for paths in joined.values():
+        names = name_some(sorted(one.name for one in paths), _MOST_NAMED)
+        reason = f"bind mounts without backups keep its services there ({names})"
+        yield paths[0]._replace(name=names, reason=reason)
+
+
+# -- placement -------------------------------------------------------------------------------
+
+
+def _of_constraints(state: ClusterState, services: Sequence[Service]) -> Iterator[Obstacle]:
+    pinned: defaultdict[tuple[str, NodeId], list[str]] = defaultdict(list)
+    nodes: dict[NodeId, Node] = {}
+    for service in (one for one in services if not one.spec.is_global):
+        if node := _only_node(state, [service]):
+            nodes[node.id] = node
+            pinned[owner_name(service), node.id].append(service.spec.name)
+    for (owner, node_id), names in pinned.items():
+        yield _pinned(owner, nodes[node_id], names)
+
+
+def _of_placement(state: ClusterState, group: StorageGroup) -> Iterator[Obstacle]:
+    """Yield why the services of a group could not run together where their backups are."""
+    if node := _only_node(state, group.services):
+        if not any(_only_node(state, [service]) for service in group.services):
+            for owner in sorted(set(map(owner_name, group.services))):
+                own = [one.spec.name for one in group.services if owner_name(one) == owner]
+                yield _pinned(owner, node, own)
+        return
+    asking = next(filter(None, (group_of(state, name) for name in group.volumes)), None)
+    if asking is None or not (names := with_data(state, asking).names):
+        return
+    home = state.node(homes_of(state)[names[0]].node_id)
+    keepers = [one.node for one in good_sets(state, with_data(state, asking))]
+    reasons = [why_not_on(state, keeper, names) for keeper in keepers]
+    if home is None or not keepers or not all(reasons):
+        return
+    shown, there = shown_name(state, Storage("volume", names[0])), keepers[0].shown_name
+    reason = f"the backup of {shown} is on {there}, where its services cannot start: {reasons[0]}"
+    remedy = f"change that on {there}, or keep backups on more nodes with x-stack.backups"
+    for owner in sorted(set(map(owner_name, group.services))):
+        yield Obstacle(owner, home, "keeper", shown, reason, remedy)
+
+
+def _only_node(state: ClusterState, services: Sequence[Service]) -> Node | None:
+    """Return the one node of several that meets the constraints of all these services."""
+    specs = [one.spec.task_template for one in services]
+    if len(state.nodes) == 1 or not any(
+        one.placement and one.placement.constraints for one in specs
+    ):
+        return None
+    fitting = [node for node in state.nodes if all(suits(spec, node) for spec in specs)]
+    return fitting[0] if len(fitting) == 1 else None
+
+
+def _pinned(owner: str, node: Node, services: Sequence[str]) -> Obstacle:
+    names = name_some(sorted(services), _MOST_NAMED)
+    reason = f"no other node meets the constraints of {names}"
+    remedy = "let a second node meet deploy.placement.constraints, or remove them"
+    return Obstacle(owner, node, "constraints", names, reason, remedy)
