@@ -11,6 +11,7 @@ import click
 from msgspec.structs import replace
 
 from stack.check.refusals import misnamed_images
+from stack.cli.anonymous_data import Renewal, renew_option
 from stack.cli.deployable import apply_rules, deployable, stack_of
 from stack.cli.preflight import Preflight
 from stack.compose.path_choices import PathChoices
@@ -97,6 +98,7 @@ _path_options = option_group(
 )
 @lock_options
 @_path_options
+@renew_option
 @image_options
 @click.option(
     "--build",
@@ -130,6 +132,7 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
     plan_path: str,
     stack_options: StackOptions,
     path_choices: PathChoices,
+    renew: bool,
     images: ImageOptions,
     builds: bool,
     no_build: bool,
@@ -154,10 +157,9 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
     with output.showing_errors():
         if stack_options.atomic:
             _check_times(waiting)
+        _check_exclusions(builds=builds, no_build=no_build, renew=renew, has_plan=bool(plan_path))
         plan = _read_plan(plan_path) if plan_path else None
         stack = stack or (plan.stack if plan else "")
-        if builds and no_build:
-            raise UsageError("--build and --no-build exclude each other")
         images = replace(images, may_build=not (builds or no_build or plan), stores=stores)
         prune = plan.prune if plan else stack_options.prune
         preflight = Preflight(
@@ -182,14 +184,10 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
             if any(misnamed_images(loaded.root)):  # the comparison asks about images
                 judge()
         client = api_client(ctx)
+        renewal = Renewal(client, wanted, names, output.show, waiting.timeout_s) if renew else None
         if dry_run:
-            from stack.cli.diff import show_differences  # other deployments do not need it
-
             preflight.before_build(client, wanted)
-            changes_form = "json" if isinstance(output, JsonLines) else "text"
-            return show_differences(
-                client, wanted, images, prune=prune, out="", form=changes_form, is_tried=True
-            )
+            return _show_dry_run(client, wanted, images, output, renewal, prune=prune)
 
         def foresee(steps: Sequence[Step]) -> None:
             preflight.before_changes(client, wanted, steps)
@@ -214,6 +212,7 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
             stack=stack_options,
             judge=judge,
             foresee=foresee,
+            renew=renewal.discard if renewal else None,
         )
         if stores:
             from stack.features.registry.store import store_images  # slow to import
@@ -223,6 +222,23 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
         _show_addresses(client, wanted, output)
     output.end(is_detached=waiting.is_detached)
     return wanted
+
+
+def _show_dry_run(
+    client: EngineClient,
+    wanted: StackSpec,
+    images: ImageOptions,
+    output: Output,
+    renewal: Renewal | None,
+    *,
+    prune: bool,
+) -> int:
+    from stack.cli.diff import show_differences  # other deployments do not need it
+
+    if renewal is not None:
+        renewal.announce()
+    form = "json" if isinstance(output, JsonLines) else "text"
+    return show_differences(client, wanted, images, prune=prune, out="", form=form, is_tried=True)
 
 
 def _show_addresses(client: EngineClient, wanted: StackSpec, output: Output) -> None:
@@ -238,6 +254,15 @@ def _show_addresses(client: EngineClient, wanted: StackSpec, output: Output) -> 
     for service, route in routes:
         target = f"redirect to {route.redirect}" if route.redirect else f"port {route.port}"
         output.show(AddressEvent(service=service, url=f"https://{route.address}", target=target))
+
+
+def _check_exclusions(*, builds: bool, no_build: bool, renew: bool, has_plan: bool) -> None:
+    if builds and no_build:
+        raise UsageError("--build and --no-build exclude each other")
+    if renew and has_plan:
+        raise UsageError(
+            "-V and --plan exclude each other: -V stops services, which outdates a plan"
+        )
 
 
 def _check_times(waiting: WaitOptions) -> None:

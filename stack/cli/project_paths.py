@@ -9,7 +9,7 @@ import functools
 import os
 import time
 import zlib
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 import msgspec
 from msgspec.structs import replace
@@ -24,6 +24,7 @@ from stack.engine.client import EngineClient
 from stack.engine.own_node import own_node
 from stack.engine_api.file_comparison import Comparison
 from stack.engine_api.host_paths import may_hold_data
+from stack.engine_api.packs import PACKS_LABEL
 from stack.engine_api.project_files import Archive, pack_archive
 from stack.errors import ComposeError, EngineError, NotFound, UsageError
 from stack.project_files.cluster import CannotCompare
@@ -176,7 +177,18 @@ def _facts(client: EngineClient, stack: str) -> Facts:
     secrets = client.request(
         "GET", "/secrets", {"filters": {"label": {label: True}}, "checksums": 1}
     )
-    return replace(facts, secrets={one["Spec"]["Name"]: one for one in secrets})
+    by_name = {one["Spec"]["Name"]: one for one in secrets}
+    running = {one.secret for one in facts.fills} & by_name.keys()
+    lost = (name for name in running if _lacks_packs(client, by_name[name]["Spec"]["Labels"]))
+    return replace(facts, secrets=by_name, without_packs=frozenset(lost))
+
+
+def _lacks_packs(client: EngineClient, labels: Mapping[str, str]) -> bool:
+    if PACKS_LABEL not in labels:
+        return False
+    from stack.features.registry.packs import has_packs  # few deployments need it
+
+    return not has_packs(client, labels)
 
 
 class _Cluster:

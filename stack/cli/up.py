@@ -7,7 +7,7 @@ import click
 
 from stack.cli.deploy import deploy
 from stack.cli.deployable import stack_of
-from stack.cli.lifecycle import renew_option, restart, services_argument, stop
+from stack.cli.lifecycle import restart, services_argument, stop
 from stack.cli.logs import stack_logs
 from stack.console.command_context import api_client, pass_client
 from stack.console.image_options import ImageOptions, StackPinning
@@ -27,7 +27,6 @@ _LEFT_OUT = ("stack", "is_detached", "dry_run", "plan_path")
 @click.option("-d", "--detach", "--wait", is_flag=True, help="Return once the services run.")
 @click.option("--no-deps", is_flag=True, help="Do not deploy the services' dependencies.")
 @click.option("--force-recreate", is_flag=True, help="Also restart unchanged services.")
-@renew_option
 @click.pass_context
 def up(ctx: click.Context, /, *, detach: bool, force_recreate: bool, **options: Any) -> None:
     """Deploy the project, or some services with their dependencies, and wait until they run.
@@ -36,7 +35,7 @@ def up(ctx: click.Context, /, *, detach: bool, force_recreate: bool, **options: 
     """
     if options["names"] and options["prune"]:
         raise UsageError("--prune and --remove-orphans need the whole project: name no services")
-    client, renew = api_client(ctx), options.pop("renew")
+    client = api_client(ctx)
     before = {one["Spec"]["Name"]: one["Spec"]["TaskTemplate"] for one in client.services()}
     since = str(client.now_s() - 1)
     wanted = ctx.invoke(deploy, **options)
@@ -44,7 +43,7 @@ def up(ctx: click.Context, /, *, detach: bool, force_recreate: bool, **options: 
     names = names or [one["Name"] for one in wanted.services]
     same = (one for one in names if client.service(one)["Spec"]["TaskTemplate"] == before.get(one))
     if force_recreate and (kept := list(same)):
-        ctx.invoke(restart, names=kept, timeout_s=options["timeout_s"], stable_s=0, renew=renew)
+        ctx.invoke(restart, names=kept, timeout_s=options["timeout_s"], stable_s=0)
     if detach:
         return
     try:
@@ -56,7 +55,7 @@ def up(ctx: click.Context, /, *, detach: bool, force_recreate: bool, **options: 
         if wait([logs], 2).done:  # the last lines may still be on their way
             logs.result()
     except KeyboardInterrupt:
-        ctx.invoke(stop, names=names, renew=renew)
+        ctx.invoke(stop, names=names)
         raise
 
 

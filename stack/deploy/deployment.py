@@ -100,7 +100,7 @@ class DeployOptions(msgspec.Struct, frozen=True, kw_only=True):
 
     `judge` raises an error for what the files must not say. It is called before any change.
     `foresee` gets the steps next, and may warn of them or refuse them. `store` gets them last, even
-    if nothing changes.
+    if nothing changes. `renew` discards the data of anonymous volumes, under the lease.
     """
 
     images: Images
@@ -110,6 +110,7 @@ class DeployOptions(msgspec.Struct, frozen=True, kw_only=True):
     judge: Callable[[], None] | None = None
     foresee: Callable[[Sequence[Step]], None] = lambda _: None
     store: Callable[[Sequence[Step]], None] = lambda _: None
+    renew: Callable[[Poller], None] | None = None
 
 
 class Comparison(msgspec.Struct, frozen=True):
@@ -145,12 +146,10 @@ class Deployment:
             StackError: the server refused something.
         """
         found = self._compare_and_judge()
-        self.options.store(found.steps)
-        if self.described.send_packs is not None:
-            self.described.send_packs()
+        self._store(found)
         for message in found.observed.unchangeable:
             self.notify(WarningEvent(message=message))
-        if self._is_unchanged(found) and not self._logins():
+        if self._is_unchanged(found) and not self._logins() and self.options.renew is None:
             self._wait_for_unchanged(found, "")
             if found.removals or self._superseded(found.observed):
                 with self._lock() as lease:
@@ -161,10 +160,13 @@ class Deployment:
         with self._lock() as lease:
             if lease.was_waited_for:
                 self.options.images.refresh()  # the other client may have pushed newer images
+            if self.options.renew is not None:
+                self._check_accepted(found)  # no data goes for a deployment that is refused
+                self.options.renew(self.poller)
             if lease.is_kept:
                 found = self._compare()  # another client may have deployed before it was granted
             if lease.was_waited_for:
-                self.options.store(found.steps)
+                self._store(found)
             if self._is_unchanged(found):
                 self._wait_for_unchanged(found, lease.token)
             else:
@@ -173,6 +175,12 @@ class Deployment:
                 self._remove_surplus(lease, found)
         if self._logins():
             pull_job_images(self.client, self._wanted.name, self.options.waiting, self.notify)
+
+    def _store(self, found: Comparison) -> None:
+        """Give the managers the images and the large paths that the services need."""
+        self.options.store(found.steps)
+        if self.described.send_packs is not None:
+            self.described.send_packs()
 
     def _compare_and_judge(self) -> Comparison:
         judge = self.options.judge or (lambda: None)
@@ -273,13 +281,19 @@ class Deployment:
 
         client, wanted, prune = self.client, self.described, self._prunes
         steps = [*found.steps, *found.removals]
-        if refusals := try_steps(client, wanted, steps, prune=prune).refusals:
-            raise StackError("\n".join(refusals))
+        self._check_accepted(found)
         check_take_overs(client, wanted)
         fills = check_fills(client, wanted, found.observed.unfilled, steps, prune=prune)
-        take_over(client, wanted, lease.token)
+        for text in take_over(client, wanted, lease.token):
+            self.notify(WarningEvent(message=text))
         for one in fills:
             send_fill(client, one, lease.token, self.notify, self.poller)
+
+    def _check_accepted(self, found: Comparison) -> None:
+        """Raise what the managers would refuse of the steps."""
+        steps = [*found.steps, *found.removals]
+        if refusals := try_steps(self.client, self.described, steps, prune=self._prunes).refusals:
+            raise StackError("\n".join(refusals))
 
     def _apply(self, lease: StackLease, found: Comparison) -> tuple[Applied, Comparison]:
         """Send the changes, in one step if the server can."""

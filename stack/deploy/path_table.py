@@ -44,15 +44,18 @@ def check_take_overs(client: EngineClient, wanted: StackSpec) -> None:
             client.request("POST", _route(one), {"try": 1}, _request(wanted, one))
 
 
-def take_over(client: EngineClient, wanted: StackSpec, lease_token: str) -> None:
-    """Make volumes of the directories; one that is a volume already stays so.
+def take_over(client: EngineClient, wanted: StackSpec, lease_token: str) -> Iterator[str]:
+    """Make volumes of the directories, and yield a sentence for each volume that is set aside.
 
     Raises:
         StackError: one was not taken over, and has its files as before.
     """
     for one in wanted.take_overs:
         with _explained(one):
-            client.request("POST", _route(one), body=_request(wanted, one) | {"Lease": lease_token})
+            body = _request(wanted, one) | {"Lease": lease_token}
+            answer = client.request("POST", _route(one), body=body)
+        for aside in answer.get("SetAside") or ():
+            yield f"the former data of {one.volume} is kept as {aside['Name']} on {aside['Node']}"
 
 
 def _store(client: EngineClient, stack: str, records: Sequence[PathRecord]) -> None:

@@ -21,7 +21,8 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True, rename="pascal", omi
         changed: the files that would be new or different for the containers, also by their mode.
         removed: the files that would be removed, because the project no longer has them.
         withheld: the project's changes that would not arrive, because containers have written.
-        in_the_way: some of the files of containers that are the reason for that.
+        untracked: the new or changed files that would not arrive, as git does not track them.
+        in_the_way: some of the files of containers that are the reason for `withheld`.
         overwritten: what containers have written, and the user's option would replace or remove.
     """
 
@@ -29,5 +30,6 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True, rename="pascal", omi
     changed: tuple[str, ...] = ()
     removed: tuple[str, ...] = ()
     withheld: tuple[str, ...] = ()
+    untracked: tuple[str, ...] = ()
     in_the_way: tuple[str, ...] = ()
     overwritten: tuple[str, ...] = ()

@@ -194,12 +194,16 @@ class _Plan:
         self, key: str, archive: Archive, running: list[Fill]
     ) -> tuple[list[Fill], Delivery | None]:
         """Return the running archives that are as good as the new one, or else the new one."""
-        if running and all(self._has_same_bytes(one, archive) for one in running):
+        is_same = bool(running) and all(self._has_same_bytes(one, archive) for one in running)
+        if is_same and not (self._known and self._known.has_data):
             return running, None
         try:
             comparison = self._compare(archive)
         except CannotCompare:
-            self._say_too_old()
+            if not is_same:
+                self._say_too_old()
+            return running, None
+        if is_same:
             return running, None
         is_written = comparison.content == "written"
         labels = self._digests(archive.entries)
@@ -207,12 +211,13 @@ class _Plan:
         is_idle = bool(comparison.content) and not (
             comparison.changed or comparison.removed or comparison.overwritten
         )
-        is_withheld = is_idle and bool(self._withheld_source(comparison))
+        is_withheld = is_idle and bool(comparison.withheld)
         kept = []
         for fill in running if archive.overwrite is None else ():
             digest = self._labels_of(fill).get(label)
             is_unlabelled = digest is None and is_idle  # as the archives of 0.4.0 are
-            if digest == labels[label] or is_withheld or is_unlabelled:
+            is_whole = fill.secret not in self._layout.facts.without_packs
+            if is_whole and (digest == labels[label] or is_withheld or is_unlabelled):
                 kept.append(fill)
         if kept and {one.secret for one in kept} == {one.secret for one in running}:
             return kept, None
@@ -274,13 +279,11 @@ class _Plan:
             layout.say("note", use, f"{some(removed)}: removed, as the project no longer has that")
         for path in self._shown(path for one in found for path in one.overwritten):
             layout.say("note", use, f"{path}: --overwrite discards what containers have written")
-        source = self._shown(path for one in found for path in self._withheld_source(one))
-        if source:
+        if source := self._shown(path for one in found for path in one.withheld):
             in_the_way = self._shown(path for one in found for path in one.in_the_way)
             why = f"containers have written {some(in_the_way) or 'there'}"
             self._say_withheld(source, why, harmless=False)
-        withheld = self._shown(path for one in found for path in one.withheld)
-        if untracked := [one for one in withheld if one not in source]:
+        if untracked := self._shown(path for one in found for path in one.untracked):
             why = "git does not track that, and containers have written to the volume"
             self._say_withheld(untracked, why, harmless=True)
 
@@ -294,18 +297,6 @@ class _Plan:
         if Content(entries=self._entries).is_empty or (self._known and self._known.has_data):
             return f"{text}, which belongs to the cluster"
         return f"{text}, and belongs to the project until a container writes to it"
-
-    def _withheld_source(self, comparison: Comparison) -> list[str]:
-        untracked = {one.path for one in self._entries if one.origin == "untracked"}
-        if self._held.is_file and untracked:
-            return []
-        present = {one.path for one in self._entries}
-        has_git = any(one.origin for one in self._entries)
-        return [
-            path
-            for path in comparison.withheld
-            if path not in untracked and (path in present or comparison.in_the_way or not has_git)
-        ]
 
     def _say_withheld(self, paths: list[str], why: str, *, harmless: bool) -> None:
         common = posixpath.commonpath([self._layout.local(one) for one in paths])

@@ -85,6 +85,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     homes: Mapping[str, Node] = {}  # of volumes by name, and of the stack's paths on hosts
     node_names: Mapping[str, str] = {}  # by ID, of the nodes that have data
     secrets: Mapping[str, Named] = {}  # by name; only if a service fills a volume
+    without_packs: frozenset[str] = frozenset()  # those whose large files the managers have lost
 
 
 def facts_of(
