@@ -63,6 +63,9 @@ def cluster(hosts: Cluster) -> Cluster:
     hosts.restore()
     for host in HOSTS:  # services go where their volumes are
         for found in hosts.lab.engine(host, "GET", "/volumes")["Volumes"] or ():
+            data = hosts.lab.path_in(host, found["Mountpoint"] or "/none")
+            if data.is_symlink():  # the engine removes no volume that has taken over a directory
+                data.unlink()
             hosts.lab.engine(host, "DELETE", f"/volumes/{found['Name']}")
     return hosts
 

@@ -6,20 +6,23 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final, Literal
 
 from cluster.api.convert.objects import rfc3339
+from cluster.features.volumes.path_table import table_of
 from cluster.features.volumes.paths import kept_paths
 from cluster.locality.homes import homes_of, left_volumes
 from cluster.locality.places import VolumePlaces
+from cluster.locality.renewal import is_dispensable, is_renewable
 from cluster.locality.restored import doubt_about, unreported_nodes
 from cluster.locality.storage import Storage, storage_map
 from cluster.model.ids import NodeId, ServiceId
 from cluster.model.node import Node
 from cluster.model.service import Service
-from cluster.model.stack import plain_name
+from cluster.model.stack import plain_name, stack_of
 from cluster.model.units import Timestamp
 from cluster.model.volume import NodeVolume, RestoreTest, VolumeHome
 from cluster.model.volume_mounts import all_volume_names, volumes_of_service
 from cluster.model.volume_recovery import ASIDE_LABEL
 from cluster.store.state import ClusterState
+from stack.engine_api.anonymous_volumes import SERVICE_LABEL, is_anonymous
 
 Use = Literal["data", "copy", "own"]
 """What a volume on a node is: the data of a volume to which tasks are bound, the copy that stayed
@@ -68,14 +71,14 @@ def volumes_json(state: ClusterState, now: Timestamp, sizes: Sizes) -> list[dict
     single = (one["Name"] for one in found if one["Name"] in homes or one["Name"] not in apart)
     doubted = _in_doubt(state, Counter(single))
     for one in found:
-        held = homes.get(one["Name"])
-        if held is not None and held.hold is not None and held.node_id == one["NodeID"]:
-            one["Hold"] = held.hold.reason
-        if held is not None and held.restore_test is not None and held.node_id == one["NodeID"]:
-            one["Proof"] = _restore_test(held.restore_test)
+        home = homes.get(one["Name"])
+        if home is not None and home.node_id == one["NodeID"]:
+            one.update(_of_home(home))
         one.update(_aside(one, left))
         if one["Use"] == "data" and one["Services"] and one["Name"] not in needed:
             one["IsIdle"] = True  # its service was scaled, and has no task that needs it
+        if one["Use"] == "data" and one["Name"] in needed:
+            one.update(_renewal(state, one["Name"]))
         if one["Name"] in doubted:
             one["IsInDoubt"] = True
         if not one["Services"] and one["Name"] in restorable:
@@ -84,8 +87,19 @@ def volumes_json(state: ClusterState, now: Timestamp, sizes: Sizes) -> list[dict
 
 
 def paths_json(state: ClusterState) -> Iterator[dict[str, Any]]:
-    """Yield one entry for each path and stack whose data is on a node."""
+    """Yield one entry for each path and stack whose data is on a node.
+
+    A bind mount that has become a volume is left out, unless a service has it again.
+    """
+    converted = {
+        Storage("path", record.directory, stack)
+        for stack, records in table_of(state).items()
+        for record in records
+        if record.kind != "bind" and record.directory
+    }
     for one in kept_paths(state):
+        if not one.services and any(map(one.path.overlaps, converted)):
+            continue
         node = state.node(one.node_id)
         yield {
             "Name": one.path.name,
@@ -119,6 +133,22 @@ def _in_doubt(state: ClusterState, nodes_with: Mapping[str, int]) -> set[str]:
     is_complete = not unreported_nodes(state)  # then a volume on one node needs no search
     asked = (name for name, nodes in nodes_with.items() if nodes > 1 or not is_complete)
     return {name for name in asked if doubt_about(state, name)}
+
+
+def _of_home(home: VolumeHome) -> dict[str, Any]:
+    shown: dict[str, Any] = {}
+    if home.hold is not None:
+        shown["Hold"] = home.hold.reason
+    if home.restore_test is not None:
+        shown["Proof"] = _restore_test(home.restore_test)
+    return shown
+
+
+def _renewal(state: ClusterState, name: str) -> dict[str, bool]:
+    """Say whether the services of a volume would leave its node without it."""
+    if is_renewable(state, name):
+        return {"IsRenewable": True}
+    return {"IsDispensable": True} if is_dispensable(state, name) else {}
 
 
 def _restore_test(test: RestoreTest) -> dict[str, str]:
@@ -159,6 +189,7 @@ def _services(state: ClusterState) -> Mapping[str, set[str]]:
     """
     existing = {volume.name for node in state.nodes for volume in node.volumes or ()}
     existing |= set(homes_of(state))
+    anonymous = _anonymous(state)
     found: dict[str, set[str]] = {}
     for service in state.services:
         places = {(node.id, 0 if service.spec.is_global else 1) for node in state.nodes}
@@ -171,15 +202,30 @@ def _services(state: ClusterState) -> Mapping[str, set[str]]:
                 names.update(filter(of_slots.fullmatch, existing))
         for name in names:
             found.setdefault(name, set()).add(service.spec.name)
+        for name in anonymous.get((stack_of(service.spec.labels), service.spec.name), ()):
+            found.setdefault(name, set()).add(service.spec.name)
     return found
 
 
 def _restorable(state: ClusterState) -> Mapping[str, set[str]]:
     """Return the stacks that a rollback would let use each volume again."""
     found: dict[str, set[str]] = {}
+    anonymous = _anonymous(state)
     for revision in state.revisions:
+        stack = plain_name(revision.stack)
         for spec in revision.services:
             service = Service(id=ServiceId(""), meta=revision.meta, spec=spec, spec_version=0)
-            for name in volumes_of_service(service):
-                found.setdefault(name, set()).add(plain_name(revision.stack))
+            for name in (*volumes_of_service(service), *anonymous.get((stack, spec.name), ())):
+                found.setdefault(name, set()).add(stack)
+    return found
+
+
+def _anonymous(state: ClusterState) -> Mapping[tuple[str, str], set[str]]:
+    """Return the anonymous volumes by the names of their stack and service; no spec has them."""
+    found: dict[tuple[str, str], set[str]] = {}
+    for node in state.nodes:
+        for volume in node.volumes or ():
+            if is_anonymous(volume.name, volume.labels):
+                owner = stack_of(volume.labels), volume.labels[SERVICE_LABEL]
+                found.setdefault(owner, set()).add(volume.name)
     return found

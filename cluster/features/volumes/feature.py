@@ -9,8 +9,9 @@ from cluster.features.volumes.leader.holds import VolumeHolds
 from cluster.features.volumes.leader.left_directories import LeftDirectories
 from cluster.features.volumes.node.comparisons import Comparisons
 from cluster.features.volumes.node.direct_links import DirectLinks
+from cluster.features.volumes.node.directories import Directories
 from cluster.features.volumes.node.steps import VolumeSteps
-from cluster.features.volumes.steps import COMPARES
+from cluster.features.volumes.steps import COMPARES, TAKES_OVER
 from cluster.model.volume import FEATURE
 
 
@@ -21,8 +22,13 @@ def _on_manager(manager: ManagerContext) -> None:
 
 def _on_node(node: NodeContext) -> None:
     steps = node.add(VolumeSteps(node.engine, node.directories.tasks))
-    steps.handle(Comparisons(steps).action)
+    steps.report_change = node.volume_reports.report_soon
+    directories = Directories(steps, node.engine, node.directories.tasks.parent)
+    steps.handle(Comparisons(steps).action, directories.looking)
     node.capabilities += (FEATURE, COMPARES)
+    if "host-binds" not in node.forbidden:
+        steps.handle(*directories.taking)
+        node.capabilities.append(TAKES_OVER)
     node.loops.append(steps.recover)
     links = DirectLinks(steps.carry_out, node.credentials, node.listening_host)
     node.steps.append((steps.kinds, links.carry_out))

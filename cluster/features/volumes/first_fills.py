@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from cluster.commands.leases import held_lease
 from cluster.commands.stacks import Deployment, deploy_stack
+from cluster.commands.token_scope import denied
 from cluster.errors import RUN_AGAIN, FailedPrecondition, InvalidArgument, Unavailable
 from cluster.features.volumes.rules import why_not_on
 from cluster.locality.homes import check_homes, forget_home, hold_volume, homes_of, release_volume
@@ -21,7 +22,9 @@ from cluster.model.ids import NetworkId, NewId
 from cluster.model.node import Node
 from cluster.model.service import Service
 from cluster.model.spec_struct import Labels
+from cluster.model.stack import stack_of
 from cluster.model.task import Task
+from cluster.model.token import DeployToken
 from cluster.model.units import Timestamp
 from cluster.model.volume import VolumeHold
 from cluster.orchestrator.slot_reconciler import new_task
@@ -38,6 +41,7 @@ class FirstFill(NamedTuple):
     stack: str
     deployment: Deployment
     now: Timestamp
+    token: DeployToken | None = None  # that asks for it
 
 
 def unfinished_on(state: ClusterState, name: str) -> list[Node] | None:
@@ -95,12 +99,15 @@ def plan_first_fill(
     ]
     if not uses:
         raise InvalidArgument(f"no service of the deployment keeps its data in volume {name}")
+    group = storage_map(tx.state).group_of(storage)
+    stacks = {stack_of(one.spec.labels) for one in (*group.services, *(one for one, _ in uses))}
+    if fill.token is not None and not all(map(fill.token.covers, stacks)):
+        raise denied(fill.token, f"fill volume {name}", "ask an administrator to deploy it once")
     for service in (one for one, use in uses if not use.is_binding):
         raise FailedPrecondition(
             f"service {service.spec.name} needs a volume {name} on each of its nodes, and a large"
             " path is sent to one node only: mount it with `:ro`, or run one replica"
         )
-    group = storage_map(tx.state).group_of(storage)
     tasks = {one.id: _renew_tasks(tx, one, new_id) for one in group.services}
     place = TaskPlaces(tx.state, fill.now).place_of(tasks[uses[0][0].id])
     if place.refusal:

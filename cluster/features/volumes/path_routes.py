@@ -1,14 +1,19 @@
 """Handles requests about the paths of projects: their table, and the volumes that hold them."""
 
 from aiohttp import web
+from msgspec.structs import replace
 
 from cluster.api.context import RequestContext
 from cluster.api.error_response import json_response
 from cluster.api.payloads.decoding import decode_body
+from cluster.api.query import lenient_flag
 from cluster.api.request import ApiRequest
 from cluster.api.routing import NOT_AUDITED, Routes
+from cluster.commands.leases import check_lease
 from cluster.features.volumes import path_table
 from cluster.features.volumes.leader.control import VolumeControl
+from cluster.features.volumes.routes import record
+from cluster.features.volumes.take_overs import SetAside, TakeOver, check_token
 from cluster.model.spec_struct import SpecStruct
 from cluster.store.audit_log import record_paths
 from cluster.store.formats import can_use_format
@@ -51,3 +56,33 @@ async def compare_files(api: RequestContext, request: ApiRequest) -> web.StreamR
     name, path = request.parameter("name"), request.query.get("path", "")
     comparison = await control.compare(name, path, await request.body(is_json=False))
     return json_response(comparison)
+
+
+@ROUTES.add(
+    "POST",
+    "/stackyard/volumes/{name}/take-over",
+    audit=lambda query: NOT_AUDITED if lenient_flag(query, "try") else "volume take over",
+    tokens="stack",
+)
+async def take_over(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Make a directory of a node the data of a volume; with ``try``, only check that.
+
+    The response names the data that makes way for it.
+    """
+    control = api.node.leading_part(VolumeControl)
+    wanted = replace(decode_body(await request.body(), TakeOver), volume=request.parameter("name"))
+    state = api.node.store().view()
+    if api.caller.token is not None:
+        check_token(state, wanted, api.caller.token)
+
+    async def carry_out() -> list[SetAside]:
+        set_aside = await control.take_overs.carry_out(wanted)
+        await record(api, wanted.volume, "updated", state.node(wanted.node_id))
+        return set_aside
+
+    if lenient_flag(request.query, "try"):
+        found = await control.take_overs.try_out(wanted)
+    else:
+        check_lease(Transaction(state, api.clock.now()), wanted.stack, wanted.lease)
+        found = await api.run_to_completion(carry_out())
+    return json_response({"SetAside": [{"Node": one.node_name, "Name": one.name} for one in found]})

@@ -17,7 +17,16 @@ from cluster.api.routing import NOT_AUDITED, Routes
 from cluster.commands.leases import check_lease
 from cluster.commands.lookup import find_node
 from cluster.commands.name_owners import OtherStacks
-from cluster.errors import ClusterError, FailedPrecondition, InvalidArgument, NotFound, Unavailable
+from cluster.commands.stack_trial import Outcome, try_deployment
+from cluster.commands.token_scope import denied
+from cluster.errors import (
+    ClusterError,
+    FailedPrecondition,
+    InvalidArgument,
+    NotFound,
+    PermissionDenied,
+    Unavailable,
+)
 from cluster.features.volumes.convert import Sizes, paths_json, volumes_json
 from cluster.features.volumes.first_fills import FirstFill
 from cluster.features.volumes.leader.control import VolumeControl
@@ -26,12 +35,14 @@ from cluster.features.volumes.paths import forget_path, use_path
 from cluster.locality.homes import forget_home, home_node, homes_of, load_target, use_volume
 from cluster.model.audit import Deed
 from cluster.model.node import Node
+from cluster.model.spec_struct import Labels
 from cluster.model.stack import stack_of
 from cluster.model.token import DeployToken
 from cluster.model.volume import SaveOptions
 from cluster.store.audit_log import record_volume
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.anonymous_volumes import is_anonymous
 from stack.engine_api.project_files import FEATURE_2
 from stack.engine_api.spare_volumes import unused_volumes
 
@@ -60,11 +71,12 @@ async def list_volumes(api: RequestContext, request: ApiRequest) -> web.StreamRe
     return json_response(_answer(api, api.state, sizes))
 
 
-@ROUTES.add("DELETE", "/stackyard/volumes/{name}", audit="volume rm")
+@ROUTES.add("DELETE", "/stackyard/volumes/{name}", audit="volume rm", tokens="stack")
 async def delete_volume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Remove a volume from one node; on a removed node only what is known of it.
 
-    With ``spare`` no user has named the volume, so it is refused unless a prune may take it.
+    With ``spare`` no user has named the volume, so it is refused unless a prune may take it. A
+    deploy token may remove only anonymous volumes.
     """
     store, name = api.store, request.parameter("name")
     home, node = homes_of(store.view()).get(name), home_node(store.view(), name)
@@ -79,8 +91,12 @@ async def delete_volume(api: RequestContext, request: ApiRequest) -> web.StreamR
         await record(api, name, "removed", None)
         return empty_response(204)
     node = find_node(store.view(), node_text)
-    if not node.has_volume(name):
+    volume = next((one for one in node.volumes or () if one.name == name), None)
+    if volume is None:
         raise NotFound(f"node {node.shown_name} has no volume {name}")
+    token = api.caller.token
+    if token is not None and not _may_remove(token, name, volume.labels):
+        raise denied(token, f"remove volume {name}", "ask an administrator")
     await api.node.leading_part(VolumeControl).remove(name, node)
     await record(api, name, "removed", node)
     return empty_response(204)
@@ -196,6 +212,7 @@ async def load_volume(api: RequestContext, request: ApiRequest) -> web.StreamRes
     "POST",
     "/stackyard/volumes/{name}/fill",
     audit=lambda query: NOT_AUDITED if lenient_flag(query, "try") else "volume load",
+    tokens="stack",
 )
 async def fill_volume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Begin to load a new volume of ``size`` bytes, on a node that suits a ``stack``.
@@ -203,14 +220,16 @@ async def fill_volume(api: RequestContext, request: ApiRequest) -> web.StreamRes
     The body is the deployment that is to follow. The response is empty if the volume exists, and
     with ``try`` it only names the node.
     """
-    store, query, now = api.store, request.query, api.clock.now()
+    control, query, now = api.node.leading_part(VolumeControl), request.query, api.clock.now()
     wanted = decode_deployment(await request.body(), request.version)
     stack, is_trial = query.get("stack", ""), lenient_flag(query, "try")
-    if not is_trial:
-        check_lease(Transaction(store.view(), now), stack, wanted.lease)
     size = read_number("size", query.get("size", "0"), "a number of bytes")
-    fill = FirstFill(request.parameter("name"), size, stack, wanted, now)
-    begun = await api.node.leading_part(VolumeControl).first_fill(fill, is_trial=is_trial)
+    fill = FirstFill(request.parameter("name"), size, stack, wanted, now, _deploy_token(api))
+    if fill.token is not None:
+        await _check_deployment(api, fill, fill.token)
+    if not is_trial:
+        check_lease(Transaction(api.store.view(), now), stack, wanted.lease)
+    begun = await control.first_fill(fill, is_trial=is_trial)
     if begun is None:
         return json_response({})
     if not is_trial:
@@ -218,25 +237,52 @@ async def fill_volume(api: RequestContext, request: ApiRequest) -> web.StreamRes
     return json_response({"ID": begun[0], "Node": begun[1].shown_name})
 
 
-@ROUTES.add("POST", "/stackyard/volume-jobs/{id}/data", audit=NOT_AUDITED)
+@ROUTES.add("POST", "/stackyard/volume-jobs/{id}/data", audit=NOT_AUDITED, tokens="stack")
 async def take_data(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Take a chunk of the data for a volume that is loaded."""
     offset = read_number("offset", request.query.get("offset", ""), "a number of bytes")
     control, is_end = api.node.leading_part(VolumeControl), lenient_flag(request.query, "end")
-    await control.write(request.parameter("id"), offset, await request.body(), is_end=is_end)
+    job_id, data = request.parameter("id"), await request.body(is_json=False)
+    await control.write(job_id, offset, data, is_end=is_end, token=_deploy_token(api))
     return empty_response(204)
 
 
-@ROUTES.add("GET", "/stackyard/volume-jobs/{id}", dashboard="look", is_plain=True)
+@ROUTES.add("GET", "/stackyard/volume-jobs/{id}", tokens="stack", dashboard="look", is_plain=True)
 async def show_job(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Show how far a job on a volume is."""
-    job = api.node.leading_part(VolumeControl).job(request.parameter("id"))
+    job = api.node.leading_part(VolumeControl).job(request.parameter("id"), _deploy_token(api))
     return json_response({"Steps": list(job.steps), "Error": job.error, "IsDone": job.is_done})
 
 
 _STATES = ("paused", "stopped", "running")
 _MOST_ID_LETTERS = 64
 _DAY_MS = 24 * 3600 * 1000
+
+
+def _deploy_token(api: RequestContext) -> DeployToken | None:
+    """Return the caller's token, if that is limited to some stacks."""
+    return api.caller.token if api.is_limited else None
+
+
+async def _check_deployment(api: RequestContext, fill: FirstFill, token: DeployToken) -> None:
+    """Refuse a fill whose deployment the token may not make, without naming what others have."""
+    if not token.covers(fill.stack):
+        raise denied(token, f"use stack {fill.stack}")
+
+    def attempt(state: ClusterState) -> Outcome:
+        outcome = try_deployment(
+            state, fill.now, fill.stack, fill.deployment, api.new_id, token, api.sizes
+        )
+        return outcome._replace(tx=None)  # the deployment itself counts toward the write rate
+
+    for (kind, name), refusal in (await api.store.trial(attempt)).refusals.items():
+        error = PermissionDenied if refusal.is_denied else FailedPrecondition
+        raise error(f"{kind} {name}: {refusal.text}")
+
+
+def _may_remove(token: DeployToken, name: str, labels: Labels | None) -> bool:
+    """Whether a token may remove a volume of its own: an anonymous one, as ``stack up -V`` does."""
+    return is_anonymous(name, labels) and token.covers(stack_of(labels))
 
 
 def _path(request: ApiRequest) -> str:
@@ -284,6 +330,8 @@ def _part(api: RequestContext, state: ClusterState, token: DeployToken) -> dict[
             stacks = [stack for stack in one.get("RestorableBy", ()) if token.covers(stack)]
             rest = {key: value for key, value in one.items() if key != "RestorableBy"}
             rest["Services"] = [name for name in one["Services"] if name in own]
+            if not _may_remove(token, one["Name"], one.get("Labels")):
+                rest["IsProtected"] = True
             shown.append({**rest, "RestorableBy": stacks} if stacks else rest)
     paths = [one for one in answer.pop("Paths", ()) if token.covers(one["Stack"])]
     table = {stack: one for stack, one in answer["ProjectPaths"].items() if token.covers(stack)}

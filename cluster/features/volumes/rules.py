@@ -9,18 +9,20 @@ from shlex import quote
 from typing import Final, NamedTuple
 
 from cluster.errors import FailedPrecondition, NotFound, Unavailable, Unimplemented
-from cluster.features.volumes.paths import kept_paths
+from cluster.features.volumes.paths import kept_paths, next_task
 from cluster.features.volumes.steps import COMPARES
 from cluster.locality.homes import check_free, check_homes, homes_of
 from cluster.locality.paths import is_on_network
 from cluster.locality.places import VolumePlaces, suits
+from cluster.locality.renewal import is_renewable
 from cluster.locality.restored import check_certain
-from cluster.locality.storage import Storage, storage_map, uses_of
+from cluster.locality.storage import Storage, mounted_by, storage_map, uses_of
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.node_step import check_release
 from cluster.model.service import Service
 from cluster.model.spec_struct import Labels
+from cluster.model.stack import stack_of
 from cluster.model.task import Task
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import FEATURE, Measures, is_own
@@ -29,6 +31,8 @@ from cluster.scheduler.filters import Pipeline
 from cluster.scheduler.node_load import NodeLoad
 from cluster.scheduler.requirements import requirements_of
 from cluster.store.state import ClusterState, carried_key
+from stack.engine_api.anonymous_volumes import SERVICE_LABEL, UNADOPTED_LABEL
+from stack.engine_api.host_paths import is_within
 from stack.engine_api.wording import format_size
 
 _SHOWN: Final = 600  # characters of reasons
@@ -52,6 +56,11 @@ class Move(NamedTuple):
     def names(self) -> tuple[str, ...]:
         """Of the volumes."""
         return tuple(part.name for part in self.parts)
+
+    @property
+    def freed_names(self) -> tuple[str, ...]:
+        """Of the volumes whose old copy on the target would make room; a directory there stays."""
+        return tuple(name for name in self.names if not directory_of(self.target, name))
 
     @property
     def sources(self) -> list[tuple[Node, tuple[str, ...]]]:
@@ -104,6 +113,7 @@ def source_of(state: ClusterState, name: str, now: Timestamp) -> Node:
     if not node.has_volume(name):
         raise NotFound(f"volume {name} is missing on {node.shown_name}")
     check_release(node)
+    _check_adopted(node, name)
     return node
 
 
@@ -143,11 +153,15 @@ def common_source(state: ClusterState, names: Sequence[str], now: Timestamp) -> 
 
 
 def companions(state: ClusterState, name: str) -> tuple[str, ...]:
-    """Return a volume, and then the others of its group that have data on a node."""
+    """Return a volume, and then the others of its group that have data on a node.
+
+    Those that are made anew wherever the rest is are left out.
+    """
     group = storage_map(state).group_of(Storage("volume", name))
     existing = {v.name for node in state.nodes for v in node.volumes or ()} | set(homes_of(state))
     others = (one for one in group.volumes if one != name and one in existing)
-    return (name, *(other for other in others if not _has_other_driver(state, other)))
+    local = (one for one in others if not _has_other_driver(state, one))
+    return (name, *(one for one in local if not is_renewable(state, one)))
 
 
 def plan_moves(
@@ -174,6 +188,7 @@ def plan_moves(
         source = source_of(state, one, now)
         _check_one_node(state, one)
         _check_runs(state, one)
+        check_no_bind_mount(state, one, source)
         labels = next(volume.labels for volume in source.volumes or () if volume.name == one)
         parts.append(Part(one, source, labels))
     for service in _services_of(state, names):
@@ -301,6 +316,44 @@ def check_pause(state: ClusterState, name: str, node_id: NodeId) -> None:
         _check_restart(service)
 
 
+def directory_of(node: Node, name: str) -> str:
+    """Return the directory or file that a volume has taken over on a node, "" for none."""
+    return next((one.directory for one in node.volumes or () if one.name == name), "")
+
+
+def check_no_bind_mount(state: ClusterState, name: str, node: Node) -> None:
+    """Check that no service of its stack would stay with the directory that a volume's data leaves.
+
+    Raises:
+        FailedPrecondition: one has a bind mount of it, as before the conversion to a volume.
+    """
+    volume = next((one for one in node.volumes or () if one.name == name), None)
+    if volume is None or not volume.directory:
+        return
+    directory = Storage("path", volume.directory, stack_of(volume.labels))
+    tasks = state.tasks.find("load", carried_key(node.id))
+    for task in (*tasks, *(next_task(service, 1) for service in state.services)):
+        for storage, mount in mounted_by(task):
+            is_written = storage.overlaps(directory) and not mount.read_only
+            is_read = storage.overlaps(directory) and is_within(storage.name, directory.name)
+            if is_written or is_read:
+                raise FailedPrecondition(
+                    f"service {task.service_name} still has a bind mount of {storage.name}, where"
+                    f" the data of volume {name} is",
+                    "convert it with `stack deploy --take-over`, and let that update finish",
+                )
+
+
+def _check_adopted(node: Node, name: str) -> None:
+    for volume in node.volumes or ():
+        if volume.name == name and UNADOPTED_LABEL in volume.labels:
+            service = volume.labels.get(SERVICE_LABEL, "")
+            raise FailedPrecondition(
+                f"volume {name} is still part of a container that an earlier release has started",
+                f"restart that once, with `stack service update --force {quote(service)}`",
+            )
+
+
 def _check_runs(state: ClusterState, name: str) -> None:
     for task in state.tasks.find("one-off", ""):
         if task.is_active and task.node_id and any(one.name == name for one in volumes_of(task)):
@@ -408,7 +461,7 @@ def _other_data(state: ClusterState, node: Node, name: str) -> str:
     home = homes_of(state).get(name)
     if home is not None and node.id in home.former_nodes:
         return ""
-    if not node.has_volume(name):
+    if all(one.name != name or one.content in {"empty", "given"} for one in node.volumes or ()):
         return ""
     return (
         f"it has a volume {name} with data of its own, which may be the only copy: choose another"

@@ -4,15 +4,22 @@ A transfer of a volume's data reads a mirror beside the volume on the source nod
 staging directory beside the volume on the target node. `node.steps` carries the steps out.
 """
 
-from typing import ClassVar, Final
+from typing import ClassVar, Final, Literal
 
 import msgspec
 
 from cluster.model.node_step import NodeStep
-from cluster.model.spec_struct import Labels
+from cluster.model.spec_struct import Labels, ObjectStruct
 
 COMPARES: Final = "volume comparisons"
-"""What a node reports if it accepts `Compare`."""
+"""What a node reports if it accepts `Compare` and `LookAtVolume`."""
+
+TAKES_OVER: Final = "directories as volumes"
+"""What a node reports if it also accepts `TakeDirectory`; one that forbids host-binds does not."""
+
+Holding = Literal["nothing", "same", "spare", "data"]
+"""What a node has under a volume's name: no volume, the directory in question, files that a
+deployment brings back, or data."""
 
 
 class TransferStep(NodeStep, frozen=True, kw_only=True):
@@ -68,6 +75,40 @@ class Compare(NodeStep, frozen=True, kw_only=True, tag="compare"):
     is_bulk: ClassVar[bool] = True
     volume: str
     path: str = ""  # of the project
+
+
+# -- directories of a node that become volumes -----------------------------------------------
+
+
+class Seen(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """The result of a look at a volume."""
+
+    holding: Holding
+
+
+class LookAtVolume(NodeStep, frozen=True, kw_only=True, tag="look at volume"):
+    """Returns what is `Seen` in a volume."""
+
+    volume: str
+
+
+class DirectoryStep(NodeStep, frozen=True, kw_only=True):
+    """A step with a directory of the node; with a `file_name` that is a single file."""
+
+    volume: str
+    directory: str
+    file_name: str = ""  # in the volume
+
+
+class LookAtDirectory(DirectoryStep, frozen=True, kw_only=True, tag="look at directory"):
+    """Checks that the volume may take over the directory, and returns what is `Seen` in it."""
+
+
+class TakeDirectory(DirectoryStep, frozen=True, kw_only=True, tag="take directory"):
+    """Makes the directory the volume's data. Former data goes to `aside`, or is a refusal."""
+
+    labels: Labels = {}
+    aside: str = ""
 
 
 # -- on the source node ----------------------------------------------------------------------

@@ -1,7 +1,7 @@
 """``stack volume``: manages the named volumes of all nodes."""
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from urllib.parse import quote
 
 import click
@@ -13,7 +13,9 @@ from stack.console.output.rows import table_columns
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
-from stack.engine_api.host_paths import normal_path
+from stack.engine_api.anonymous_volumes import TARGET_LABEL, is_anonymous
+from stack.engine_api.host_paths import PATH_LABEL, normal_path
+from stack.engine_api.project_files import shown_path
 from stack.engine_api.spare_volumes import Listed, unused_volumes
 from stack.errors import NotFound, StackError, UsageError
 from stack.features.backups.commands import remove_backups
@@ -21,6 +23,10 @@ from stack.features.backups.output import add_backups, backup_warnings, size_tex
 from stack.features.volumes.transfers import is_path, load, move, save
 
 _COLUMNS = table_columns("Name=VOLUME NAME", "Driver", "Node", "State", "Services")
+_OPTIONAL = (
+    *("Proof", "Driver", "Size", "Hold", "CreatedAt", "Labels", "Options"),
+    *("Content", "Directory"),
+)
 
 node_option = click.option("--node", default="", metavar="NODE", help="Only on this node.")
 
@@ -46,6 +52,8 @@ def ls(client: EngineClient, *, size: bool, node: str, listing: tables.Listing) 
     volume, 'old copy' where a volume was before it was moved, and empty for other volumes.
     BACKUPS shows where its backups are and their age, and VERIFIED its last restore test. The table
     also has the paths of bind mounts that keep a service on a node, with the driver 'bind'.
+    HOLDS shows the project's path or the container's directory that a volume stands for, and the
+    directory of the node that it has taken over.
     """
     answer = client.volumes(sizes=size)
     found = [one for one in answer["Volumes"] if node in ("", one["Node"], one["NodeID"])]
@@ -54,6 +62,8 @@ def ls(client: EngineClient, *, size: bool, node: str, listing: tables.Listing) 
         found += ({**one, "Driver": "bind", "Use": "data"} for one in paths)
     columns = {**_COLUMNS, "Size": "SIZE"} if size else _COLUMNS
     rows = [{"ID": one["Name"], **_row(one)} for one in found]
+    if any(row["Holds"] for row in rows):
+        columns = {**columns, "Holds": "HOLDS"}
     if any("Proof" in one for one in found):
         columns = {**columns, "Proven": "VERIFIED"}
         for row, one in zip(rows, found, strict=True):
@@ -61,7 +71,7 @@ def ls(client: EngineClient, *, size: bool, node: str, listing: tables.Listing) 
     backups = [] if listing.quiet else answer.get("Copies", [])
     if backups:
         columns = {**columns, "Copies": "BACKUPS"}
-        blank = dict.fromkeys((*columns, "Size", "Labels"), "")
+        blank = dict.fromkeys((*columns, "Size", "Labels", "Holds"), "")
         add_backups(rows, backups, blank, node, listing, client.now_s())
     listing.show(rows, columns)
     if not listing.quiet:
@@ -78,7 +88,19 @@ def _row(one: Json) -> Json:
         "Services": ", ".join(one["Services"]),
         "Size": size_text(one.get("Size")),
         "Labels": tables.label_list(one.get("Labels")),
+        "Holds": _holds(one),
     }
+
+
+def _holds(one: Json) -> str:
+    """Return what a volume stands for that no compose file names."""
+    labels = one.get("Labels", {})
+    if is_anonymous(one["Name"], labels):
+        return f"{labels.get(TARGET_LABEL, '')} (anonymous)"
+    words = [shown_path(labels[PATH_LABEL])] if PATH_LABEL in labels else []
+    if "Directory" in one:
+        words.append(f"in {one['Directory']}")
+    return " ".join(words)
 
 
 def _state(one: Json) -> str:
@@ -91,7 +113,9 @@ def _state(one: Json) -> str:
         words = "data when scaled to 1"
     elif one["Use"] == "data" and (one.get("IsIdle") or not one["Services"]):
         words = "data, unused"
-    notes = [one.get("Aside", ""), one.get("Hold", ""), "in doubt" * one.get("IsInDoubt", False)]
+    notes = [one.get("Aside", ""), one.get("Hold", "")]
+    if one.get("IsInDoubt"):
+        notes.append("in doubt")
     if one.get("NodeState", "ready") != "ready":
         notes.append(f"node is {one['NodeState']}")
     return ", ".join(filter(None, (words, *notes)))
@@ -104,9 +128,7 @@ def _state(one: Json) -> str:
 def inspect(client: EngineClient, names: tuple[str, ...], *, form: str) -> None:
     """Show volumes as JSON, one object for each node that has one, with their sizes."""
     found = [one for name in names for one in _find(client, name, sizes=True)]
-    tables.show_objects(
-        found, form, may_lack=("Proof", "Driver", "Size", "Hold", "CreatedAt", "Labels", "Options")
-    )
+    tables.show_objects(found, form, may_lack=_OPTIONAL)
 
 
 @volume.command("rm")
@@ -127,7 +149,8 @@ def rm(
 ) -> None:
     """Remove volumes with their data, from all nodes or from one.
 
-    Fails if a container uses the volume, unless its task has ended. Backups are kept.
+    Fails if a container uses the volume, unless its task has ended. Backups are kept, and so is a
+    directory that a volume has taken over.
 
     If you pass the path of a bind mount that no service uses any more, the cluster forgets which
     node has it. The files are not deleted.
@@ -139,7 +162,7 @@ def rm(
         return
     found = [one for name in names for one in _find(client, name, node=node)]
     if volumes := [one for one in found if not is_path(one["Name"])]:
-        confirm(f"Remove {_listed(volumes)} with all data?", yes=yes)
+        confirm(_question(volumes), yes=yes)
     remove_volumes(client, found)
 
 
@@ -163,7 +186,7 @@ def prune(client: EngineClient, *, everything: bool, yes: bool) -> None:
     if not found:
         say("nothing to remove")
         return
-    confirm(f"Remove {_listed(found)} with all data?", yes=yes)
+    confirm(_question(found), yes=yes)
     remove_volumes(client, found, is_spare=True)
 
 
@@ -209,6 +232,13 @@ def _find(client: EngineClient, name: str, *, node: str = "", sizes: bool = Fals
     return found
 
 
+def _question(found: Sequence[Listed]) -> str:
+    directories = ", ".join(one["Directory"] for one in found if "Directory" in one)
+    if directories:
+        return f"Remove {_listed(found)} with all data, except that in {directories}?"
+    return f"Remove {_listed(found)} with all data?"
+
+
 def _listed(found: Iterable[Listed]) -> str:
     return ", ".join(f"{one['Name']} on {one['Node']}" for one in found)
 
@@ -229,6 +259,15 @@ def remove_volumes(
         except StackError as error:
             left.append(str(error))
         else:
-            say(f"{name} on {one['Node']}{': forgotten; the files stay' * is_path(name)}")
+            say(_removed(one))
     if left:
         raise StackError("; ".join(left))
+
+
+def _removed(one: Listed) -> str:
+    place = f"{one['Name']} on {one['Node']}"
+    if is_path(one["Name"]):
+        return f"{place}: forgotten; the files stay"
+    if "Directory" in one:
+        return f"{place}: removed; {one['Directory']} stays as it is"
+    return place

@@ -20,14 +20,18 @@ from cluster.clock import Clock
 from cluster.dispatcher.node_requests import NodeRequests, time_limit
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, NotLeader, Unavailable
 from cluster.features.volumes.first_fills import FirstFill, plan_first_fill, unfinished_on
+from cluster.features.volumes.leader import fill_quotas
 from cluster.features.volumes.leader.pipes import Write
+from cluster.features.volumes.leader.take_overs import TakeOvers
 from cluster.features.volumes.leader.transfers import Report, VolumeTransfers
 from cluster.features.volumes.rules import companions, lack_of_room, node_to_compare
 from cluster.features.volumes.steps import Compare, GetSizes, Remove
 from cluster.locality.homes import check_free, forget_home, release_all
 from cluster.log import log
-from cluster.model.ids import NewId, NodeId
+from cluster.model.ids import NewId, NodeId, TokenId
 from cluster.model.node import Node
+from cluster.model.spec_struct import Labels
+from cluster.model.token import DeployToken
 from cluster.model.units import Timestamp
 from cluster.model.volume import SaveOptions, VolumeJob
 from cluster.rpc.bounded_stream import BoundedStream
@@ -66,6 +70,8 @@ class VolumeControl:
         self._clock = clock
         self._new_id = new_id
         self.transfers = VolumeTransfers(store, requests, clock, new_id)
+        self.take_overs = TakeOvers(store, requests, clock, self.transfers)
+        self._quotas = fill_quotas.FillQuotas(clock)
         self.loops: list[Callable[[], Coroutine[Any, Any, None]]] = []
         self.listings: list[Listing] = []
         self._group: TaskGroup | None = None
@@ -169,6 +175,7 @@ class VolumeControl:
                 await asyncio.wait({job.task})
         if unfinished_on(self._store.view(), name) is None:
             return None
+        self._check_quota(fill)
         nodes, labels, refusals = plan_first_fill(self._store.view(), fill, self._new_id)
         for node in nodes:
             if refusal := lack_of_room(fill.size_bytes, await measure(node, ())):
@@ -179,16 +186,47 @@ class VolumeControl:
             for one in left:
                 with contextlib.suppress(FailedPrecondition):  # its node has removed it
                     await self.remove(name, one)
-            data: BoundedStream[bytes] = BoundedStream(MAX_CHUNKS)
-            work = partial(self.transfers.load_new, name, labels, node, data)
-            return self.start((name,), work, f"fill {name}", data), node
+            return self._start_fill(fill, labels, node), node
         raise FailedPrecondition(f"no node suits volume {name} ({'; '.join(refusals[:5])})")
 
-    async def write(self, job_id: str, offset: int, data: bytes, *, is_end: bool) -> None:
-        """Pass data to a job that loads a volume; what has arrived before is ignored."""
-        job = self._find(job_id)
+    def _start_fill(self, fill: FirstFill, labels: Labels, node: Node) -> str:
+        self._check_quota(fill)  # others may have begun while the nodes were asked
+        most_chunks = MAX_CHUNKS if fill.token is None else fill_quotas.KEPT_CHUNKS
+        data: BoundedStream[bytes] = BoundedStream(most_chunks)
+        work = partial(self.transfers.load_new, fill.volume, labels, node, data)
+        job_id = self.start((fill.volume,), work, f"fill {fill.volume}", data)
+        self._jobs[job_id].token_id = fill.token.id if fill.token is not None else None
+        return job_id
+
+    def _check_quota(self, fill: FirstFill) -> None:
+        if fill.token is not None:
+            own = (one for one in self._jobs.values() if one.token_id == fill.token.id)
+            running = [one for one in own if not one.state.is_done]
+            others = [one for one in running if fill.volume not in one.volumes]
+            self._quotas.check_job(fill.token, fill.size_bytes, len(others))
+
+    async def write(
+        self,
+        job_id: str,
+        offset: int,
+        data: bytes,
+        *,
+        is_end: bool,
+        token: DeployToken | None = None,
+    ) -> None:
+        """Pass data to a job that loads a volume; what has arrived before is ignored.
+
+        A deploy `token` reaches only its own jobs, and a job ends when that exceeds its quota.
+        """
+        job = self._find(job_id, token)
         if job.data is None:
             return
+        if token is not None:
+            try:
+                self._quotas.charge(token, len(data))
+            except ClusterError as error:
+                job.data.end(error)
+                raise
         if offset > job.received:
             job.data.end(Unavailable("a part of the data is missing"))
         if offset >= job.received and data:
@@ -197,9 +235,9 @@ class VolumeControl:
         if is_end:
             job.data.end()
 
-    def job(self, job_id: str) -> VolumeJob:
-        """Return how far a job is; one that ended with an earlier leader is `NotFound`."""
-        return self._find(job_id).state
+    def job(self, job_id: str, token: DeployToken | None = None) -> VolumeJob:
+        """Return how far a job is; `NotFound` for an earlier leader's, and another `token`'s."""
+        return self._find(job_id, token).state
 
     def start(
         self,
@@ -221,10 +259,11 @@ class VolumeControl:
         job.task = group.create_task(_carry_out(job, work), name="volume job")
         return job.id
 
-    def _find(self, job_id: str) -> _Job:
-        if job_id not in self._jobs:
+    def _find(self, job_id: str, token: DeployToken | None) -> _Job:
+        job = self._jobs.get(job_id)
+        if job is None or (token is not None and job.token_id != token.id):
             raise NotFound("the leader has changed since, and the transfer has ended: run it again")
-        return self._jobs[job_id]
+        return job
 
     def _add(self, job: _Job) -> _Job:
         if job.id in self._jobs:
@@ -251,6 +290,7 @@ class _Job:
     purpose: str  # jobs with the same one are the same; "" for none
     data: BoundedStream[bytes] | None = None  # the archive of a client, if it sends one
     received: int = 0  # bytes of that
+    token_id: TokenId | None = None  # of the deploy token that has begun it
     task: asyncio.Task[None] | None = None
     state: VolumeJob = field(default_factory=VolumeJob)
 

@@ -118,6 +118,8 @@ class VolumeTransfers:
                 report("stopping the service")
                 await self._finish(move, transfer_id, report, is_mirrored=is_mirrored)
             report(f"moved to {there}")
+            for part in move.parts:
+                _report_directory(part.name, part.source, report)
         finally:
             await self._release(move.names, transfer_id)
 
@@ -137,7 +139,7 @@ class VolumeTransfers:
         transfer_id = self._new_id()
         freeze = partial(steps.Freeze, volumes=names, transfer_id=transfer_id)
         archives = partial(steps.SendArchives, volumes=names, transfer_id=transfer_id)
-        held = self._held(names, node, "is being saved")
+        held = self.held(names, node, "is being saved")
         async with AsyncExitStack() as stack:
             if is_stopped:
                 self._check_hold(names, node)
@@ -197,12 +199,8 @@ class VolumeTransfers:
             async with self._requests.begun(node, create):
                 await self._receive(node, data, report, create)
                 await self._carry_out(node, place)
-                deadline_s = self._clock.monotonic_s() + REGISTERING_S
-                while self._clock.monotonic_s() < deadline_s and node.id not in VolumePlaces(  # noqa: ASYNC110
-                    self._store.view(), self._clock.now()
-                ).reported_on(name):
-                    await asyncio.sleep(_POLL_S)  # or its first task would be told it is missing
-                await self._store.update(lambda tx: _settle(tx, [name], transfer_id, node))
+                await self.until_reported(node, name)
+                await self._store.update(lambda tx: make_home(tx, [name], transfer_id, node))
         finally:
             await self._release([name], transfer_id)
 
@@ -244,6 +242,8 @@ class VolumeTransfers:
         check_release(node)
         self._check_hold(names, node)
         for name in names:
+            rules.check_no_bind_mount(self._store.view(), name, node)
+        for name in names:
             await self._store.update(partial(claim_home, name=name))
         transfer_id = self._new_id()
         async with AsyncExitStack() as begun:
@@ -253,17 +253,19 @@ class VolumeTransfers:
                 await fill(create)
             if any(rules.users_on(self._store.view(), name, node.id) for name in names):
                 report("stopping the service")
-            async with self._held(names, node, "is being loaded") as hold_id:
+            async with self.held(names, node, "is being loaded") as hold_id:
                 report("replacing the data")
                 for name in names:
                     await self._carry_out(node, steps.Place(volume=name, transfer_id=transfer_id))
 
                 def end(tx: Transaction) -> None:
                     settle(tx)
-                    _settle(tx, names, hold_id, node)
+                    make_home(tx, names, hold_id, node)
                     settled(tx)
 
                 await self._store.update(end)
+        for name in names:
+            _report_directory(name, node, report)
 
     # -- parts of a move ---------------------------------------------------------------------
 
@@ -288,7 +290,8 @@ class VolumeTransfers:
                     rules.check_mirror(node, known[names], "services stop until all data is read")
                 needed_bytes += sum(known[names].sizes.values())
             try:
-                refusal = rules.lack_of_room(needed_bytes, await measure(move.target, move.names))
+                room = await measure(move.target, move.freed_names)
+                refusal = rules.lack_of_room(needed_bytes, room)
             except ClusterError as error:
                 if target is not None:
                     raise
@@ -306,6 +309,7 @@ class VolumeTransfers:
         def close(tx: Transaction) -> None:
             _check_whole(tx, move)
             for part in move.parts:
+                rules.check_no_bind_mount(tx.state, part.name, part.source)
                 close_hold(tx, part.name, part.source, transfer_id)
 
         await self._store.update(close)
@@ -377,6 +381,15 @@ class VolumeTransfers:
         step = steps.Measure(volumes=names, is_move=is_move)
         return await self._requests.ask(node, step, Measures, timeout_s=TRANSFER_TIMEOUT_S)
 
+    async def until_reported(self, node: Node, name: str, directory: str = "") -> None:
+        """Wait a moment for a node to report a new volume, which its tasks would miss otherwise."""
+        deadline_s = self._clock.monotonic_s() + REGISTERING_S
+        while self._clock.monotonic_s() < deadline_s:
+            volumes = (self._store.view().node(node.id) or node).volumes or ()
+            if any(one.name == name and one.directory == directory for one in volumes):
+                return
+            await asyncio.sleep(_POLL_S)
+
     async def _freeze(self, node: Node, step: steps.Freeze) -> float:
         return await self._requests.ask(node, step, float, timeout_s=TRANSFER_TIMEOUT_S)
 
@@ -389,7 +402,7 @@ class VolumeTransfers:
             rules.check_pause(self._store.view(), name, node.id)
 
     @asynccontextmanager
-    async def _held(self, names: Sequence[str], node: Node, reason: str) -> AsyncIterator[str]:
+    async def held(self, names: Sequence[str], node: Node, reason: str) -> AsyncIterator[str]:
         """Stop the tasks that use volumes on `node` until the end; yield the ID of the hold."""
         self._check_hold(names, node)
         hold = VolumeHold(id=self._new_id(), reason=reason)
@@ -430,6 +443,12 @@ class VolumeTransfers:
                 return
 
 
+def _report_directory(name: str, before: Node, report: Report) -> None:
+    """Say that a volume's data has left the directory that a node had reported for it."""
+    if directory := rules.directory_of(before, name):
+        report(f"{directory} on {before.shown_name} stays as it is, and is no longer used")
+
+
 def _begin_move(tx: Transaction, name: str, move: rules.Move, transfer_id: str) -> None:
     """Check a move again, and hold its volumes.
 
@@ -456,12 +475,12 @@ def _check_whole(tx: Transaction, move: rules.Move) -> None:
 
 def _end_move(tx: Transaction, move: rules.Move, transfer_id: str) -> None:
     """Make the target the home of the volumes, and replace the group's tasks on other nodes."""
-    _settle(tx, move.names, transfer_id, move.target)
+    make_home(tx, move.names, transfer_id, move.target)
     for task in list(rules.left_behind(tx.state, move)):
         tx.update(with_desired_state(task, TaskState.SHUTDOWN, tx.now))
 
 
-def _settle(tx: Transaction, names: Sequence[str], hold_id: str, node: Node) -> None:
+def make_home(tx: Transaction, names: Sequence[str], hold_id: str, node: Node) -> None:
     """End a hold, and make a node the home of all its volumes."""
     for name in names:
         if not release_volume(tx, name, hold_id, node):

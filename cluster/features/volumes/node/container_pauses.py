@@ -13,10 +13,13 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.engine.engine import Engine
+from cluster.engine.volume_directory import data_directory, source_of
 from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, NotFound, Unavailable
 from cluster.features.volumes.node.child_process import ChildProcess
+from cluster.features.volumes.node.files import in_thread
 from cluster.log import log
 from cluster.model.volume import MAX_PAUSE_HINT
+from stack.engine_api.host_paths import is_within, normal_path
 
 UNUSED_TRIES: Final = 50
 UNUSED_PAUSE_S: Final = 0.1
@@ -54,14 +57,11 @@ class ContainerPauses:
             FailedPrecondition: one runs.
         """
         for volume in volumes:
-            for tries_left in range(UNUSED_TRIES, -1, -1):  # the list lags behind the events
-                if not (users := await self._users([volume])):
-                    break
-                if not tries_left:
-                    raise FailedPrecondition(
-                        f"container {_name(users[0])} uses volume {volume}: stop it first"
-                    )
-                await asyncio.sleep(UNUSED_PAUSE_S)
+            await _check_none(volume, self._users)
+
+    async def check_unmounted(self, volume: str) -> None:
+        """Check as `check_unused` does, but allow bind mounts of the volume's directory."""
+        await _check_none(volume, self._mounting)
 
     async def run_paused(
         self, volumes: Collection[str], limit_s: float, work: Callable[[], Awaitable[None]]
@@ -126,14 +126,42 @@ class ContainerPauses:
                 )
 
     async def _users(self, volumes: Collection[str]) -> list[dict[str, Any]]:
-        """Return the containers that can write to the volumes, as the engine lists them.
+        """Return the containers that can write to the volumes, as the engine lists them."""
+        found = [*await self._mounting(volumes), *await self._binding(volumes)]
+        return list({one["Id"]: one for one in found}.values())
+
+    async def _mounting(self, volumes: Collection[str]) -> list[dict[str, Any]]:
+        listed = await self._engine.list_containers({"volume": list(volumes), "status": _LIVE})
+        # the filter also finds paths in containers
+        return await self._live(listed, lambda mount: mount.get("Name") in volumes)
+
+    async def _binding(self, volumes: Collection[str]) -> list[dict[str, Any]]:
+        """Return the containers with a writable bind mount in a directory that a volume has."""
+        directories = []
+        for name in volumes:
+            with contextlib.suppress(NotFound):
+                top = data_directory(await self._engine.volume(name))
+                directories.append(await in_thread(source_of, top))
+        if not any(directories):
+            return []
+
+        def writes(mount: dict[str, Any]) -> bool:
+            is_written = mount.get("Type") == "bind" and bool(mount.get("RW"))
+            source = normal_path(mount.get("Source") or "")
+            return is_written and any(one and is_within(source, one) for one in directories)
+
+        return await self._live(await self._engine.list_containers({"status": _LIVE}), writes)
+
+    async def _live(
+        self, listed: Iterable[dict[str, Any]], counts: Callable[[dict[str, Any]], bool]
+    ) -> list[dict[str, Any]]:
+        """Return the listed containers that have a mount which `counts`, and have not ended.
 
         Their state is inspected: the list keeps the one that it had when the disk was full.
         """
         users = []
-        for one in await self._engine.list_containers({"volume": list(volumes), "status": _LIVE}):
-            # the filter also finds paths in containers
-            if any(mount.get("Name") in volumes for mount in one.get("Mounts") or ()):
+        for one in listed:
+            if any(map(counts, one.get("Mounts") or ())):
                 with contextlib.suppress(NotFound):
                     state = (await self._engine.inspect(one["Id"]))["State"]["Status"]
                     if state in _LIVE:
@@ -157,6 +185,20 @@ class ContainerPauses:
                 raise
             except ClusterError as error:  # it has ended, or was not paused yet
                 log.info("container not continued", container=container_id, error=str(error))
+
+
+async def _check_none(
+    volume: str, find: Callable[[Collection[str]], Awaitable[list[dict[str, Any]]]]
+) -> None:
+    for tries_left in range(UNUSED_TRIES, -1, -1):  # the list lags behind the events
+        users = await find([volume])
+        if not users:
+            return
+        if not tries_left:
+            raise FailedPrecondition(
+                f"container {_name(users[0])} uses volume {volume}: stop it first"
+            )
+        await asyncio.sleep(UNUSED_PAUSE_S)
 
 
 def _name(container: dict[str, Any]) -> str:

@@ -1,4 +1,4 @@
-"""Measures, compares, exchanges and removes the directories of volumes and of their mirrors.
+"""Measures, compares and writes out the directories of volumes and of their mirrors.
 
 Everything here reads through `closed_directory`, as links in a volume may lead anywhere.
 """
@@ -10,20 +10,16 @@ import hashlib
 import os
 import shutil
 import stat
-import subprocess
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import BinaryIO, Final, ParamSpec, TypeVar
 
 from cluster.durable_files import closing_descriptor
-from cluster.engine.volume_directory import mark_of as mark_of  # noqa: PLC0414
-from cluster.errors import Unavailable
+from cluster.engine.directory_trees import ENVIRONMENT as ENVIRONMENT  # noqa: PLC0414
+from cluster.engine.directory_trees import remove_tree
 from cluster.features.volumes.node.confinement import check_result, closed_directory, path_of
 from cluster.model.room import room_bytes
-
-ENVIRONMENT: Final = {"PATH": os.defpath, "LC_ALL": "C"}
-"""Of the programs that work on volumes."""
 
 _BLOCK_BYTES: Final = 512
 _CHUNK_BYTES: Final = 1024 * 1024
@@ -33,8 +29,6 @@ _COMMON_DEVICES: Final = frozenset(
 )
 """null, zero, full, random, urandom, tty, ptmx; overlay file systems mark removed files by 0, 0."""
 
-_AT_FDCWD: Final = -100
-_RENAME_EXCHANGE: Final = 2
 
 _libc = ctypes.CDLL(None, use_errno=True)
 _threads = ThreadPoolExecutor(32, "volumes")
@@ -46,30 +40,6 @@ P = ParamSpec("P")
 async def in_thread(work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
     """Do slow work on volumes, for which nothing else has to wait; it cannot be cancelled."""
     return await asyncio.shield(asyncio.wrap_future(_threads.submit(work, *args, **kwargs)))
-
-
-def exchange(first: Path, second: Path) -> None:
-    """Exchange two directories in one step.
-
-    Raises:
-        OSError: the file system cannot do it.
-    """
-    names = _AT_FDCWD, os.fsencode(first), _AT_FDCWD, os.fsencode(second)
-    check_result(_libc.renameat2(*names, _RENAME_EXCHANGE), first)
-
-
-def remove_tree(path: Path) -> None:
-    """Remove a directory with everything in it, if it exists.
-
-    Raises:
-        Unavailable: something in it cannot be removed.
-    """
-    # not shutil.rmtree, which fails where containers have made a thousand directories in each other
-    done = subprocess.run(
-        ("rm", "-rf", "--", path), stderr=subprocess.PIPE, env=ENVIRONMENT, check=False
-    )
-    if done.returncode:
-        raise Unavailable(f"cannot remove {path}: {done.stderr[:300].decode(errors='replace')}")
 
 
 def empty_directory(directory: Path) -> None:

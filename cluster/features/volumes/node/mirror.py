@@ -24,6 +24,7 @@ from typing import Final
 import msgspec
 
 from cluster.durable_files import closing_descriptor
+from cluster.engine.directory_trees import remove_tree
 from cluster.engine.volume_directory import mark_of
 from cluster.errors import RUN_AGAIN, FailedPrecondition, Unavailable
 from cluster.features.volumes.node import files
@@ -117,7 +118,7 @@ class Mirror:
     def tidy(self) -> None:
         """Free the room of the directories that updates have taken out."""
         with self._busy:
-            files.remove_tree(self._directory / "removed")
+            remove_tree(self._directory / "removed")
 
     def patches(self) -> Iterator[bytes]:
         """Yield what the last update did to files that the mirror had, for `apply_patches`."""
@@ -155,7 +156,7 @@ class Mirror:
         """End an update that runs, and remove the mirror."""
         self._is_removed.set()
         with self._busy:
-            files.remove_tree(self._directory)
+            remove_tree(self._directory)
 
 
 def apply_patches(directory: int, batch: bytes) -> None:
@@ -192,7 +193,8 @@ def can_clone(root: Path) -> bool:
         tempfile.TemporaryFile(dir=root.parent) as one,
         tempfile.TemporaryFile(dir=root.parent) as other,
     ):
-        return not root.is_mount() and _clone(one.fileno(), other.fileno())
+        is_beside = root.stat().st_dev == root.parent.stat().st_dev
+        return is_beside and _clone(one.fileno(), other.fileno())
     return False
 
 
@@ -408,7 +410,7 @@ def _both(root: Path, directory: Path) -> Iterator[tuple[bytes, bytes]]:
     """
     with closed_directory(root.parent) as parent, contextlib.ExitStack() as stack:
         volume = f"{path_of(parent)}/{root.name}"
-        if not os.path.samestat(os.lstat(volume), root.stat()):  # a disk is mounted there
+        if not os.path.samestat(os.lstat(volume), root.stat()):  # a disk or a link is there
             volume = path_of(stack.enter_context(closed_directory(root)))
         yield os.fsencode(volume), os.fsencode(f"{path_of(parent)}/{directory.name}")
 

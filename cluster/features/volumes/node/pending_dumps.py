@@ -5,8 +5,8 @@ Transfers must know of such a dump: the volume is empty until then, and new data
 
 from pathlib import Path
 
+from cluster.engine.directory_trees import remove_tree
 from cluster.errors import FailedPrecondition
-from cluster.features.volumes.node.files import remove_tree
 from cluster.model.volume import DUMP_FILE, PENDING_DUMP
 
 

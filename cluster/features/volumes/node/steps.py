@@ -17,7 +17,10 @@ from typing import Any, Final
 import msgspec
 
 from cluster.durable_files import closing_descriptor
+from cluster.engine import volume_directory
+from cluster.engine.directory_trees import exchange, remove_tree
 from cluster.engine.engine import Engine
+from cluster.engine.volume_directory import data_directory
 from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, NotFound, Unavailable
 from cluster.features.volumes import steps
 from cluster.features.volumes.node.confinement import closed_directory
@@ -25,9 +28,7 @@ from cluster.features.volumes.node.container_pauses import ContainerPauses
 from cluster.features.volumes.node.files import (
     digest,
     disk_usage,
-    exchange,
     in_thread,
-    remove_tree,
     room_at,
     write_out,
 )
@@ -47,6 +48,7 @@ from cluster.log import log
 from cluster.model.node_step import NodeStep
 from cluster.model.volume import Measures, is_own
 from cluster.task_group import run_beside
+from stack.engine_api.host_paths import DIRECTORY_LABEL
 from stack.engine_api.well_known import TASK_ID_LABEL
 
 RETRY_S: Final = 1.0
@@ -56,7 +58,7 @@ LIVE_UPDATES: Final = 4
 QUICK_S: Final = 0.1
 """Before a pause, mirrors are updated until that is so quick, or becomes no quicker."""
 
-_STAGED: Final = ".stackyard-received-"
+STAGED_PREFIX: Final = ".stackyard-received-"
 """Begins the name of a directory beside a volume's data; the ID of the transfer follows."""
 
 
@@ -67,6 +69,7 @@ class VolumeSteps:
         kinds: the steps that have a handler, by action.
         mirrors: those of running transfers, by the ID of the transfer and the volume.
         cleanups: remove what an earlier process has left; they run before the first step.
+        report_change: tells the leader of a change that is no event of the engine.
     """
 
     def __init__(self, engine: Engine, state_dir: Path) -> None:
@@ -75,6 +78,7 @@ class VolumeSteps:
         self.kinds: dict[str, type[NodeStep]] = {}
         self._actions: dict[type[NodeStep], Action] = {}
         self.cleanups: list[Callable[[], Awaitable[None]]] = []
+        self.report_change: Callable[[], None] = lambda: None
         self._former_records = state_dir / "copied-volumes"  # of tar, in earlier releases
         self.pauses = ContainerPauses(engine, state_dir / "paused-containers")
         self.mirrors: dict[tuple[str, str], Mirror] = {}
@@ -117,8 +121,7 @@ class VolumeSteps:
                 for cleanup in self.cleanups:
                     await cleanup()
                 for volume in filter(_has_files, await self._engine.list_volumes()):
-                    for prefix in (_STAGED, MIRROR_PREFIX):
-                        await in_thread(_remove_left, Path(volume["Mountpoint"]), prefix)
+                    await in_thread(_recover, data_directory(volume))
             except (ClusterError, OSError) as error:
                 log.warning("cannot clean up after transfers", error=str(error))
                 await asyncio.sleep(RETRY_S)
@@ -152,15 +155,14 @@ class VolumeSteps:
         for one in await self._engine.list_volumes():
             is_wanted = one["Name"] == volume or (not volume and _has_files(one))
             if is_wanted and one.get("Mountpoint"):
-                path = Path(one["Mountpoint"])
-                sizes[str(one["Name"])] = await in_thread(disk_usage, path)
+                sizes[str(one["Name"])] = await in_thread(_size, data_directory(one))
         return sizes
 
     async def _measure(self, step: steps.Measure) -> Measures:
         if step.is_move:
             check_rsync()
         roots = {
-            str(one["Name"]): Path(one["Mountpoint"])
+            str(one["Name"]): data_directory(one)
             for one in await self._engine.list_volumes()
             if one["Name"] in step.volumes and _has_files(one)
         }
@@ -168,20 +170,32 @@ class VolumeSteps:
         places = places or [Path((await self._engine.info())["DockerRootDir"], "volumes")]
         return await in_thread(
             lambda: Measures(
-                sizes={name: disk_usage(root) for name, root in roots.items()},
+                sizes={name: _size(root) for name, root in roots.items()},
                 room_bytes=min(map(room_at, places)),
                 can_clone=all(map(can_clone, roots.values())),
             )
         )
 
     async def remove(self, volume: str) -> None:
-        """Remove a volume, and the containers of tasks that had it: ended, or never started."""
+        """Remove a volume, and the containers of tasks that had it: ended, or never started.
+
+        A directory that it has taken over stays as it is.
+        """
         filters = {"volume": [volume], "label": [TASK_ID_LABEL]}
         for container in await self._engine.list_containers(filters):
             if any(mount.get("Name") == volume for mount in container.get("Mounts") or ()):
                 with contextlib.suppress(NotFound):
                     await self._remove_unless_running(str(container["Id"]))
-        await self._engine.remove_volume(volume)
+        inspected = await self._engine.volume(volume)
+        if not _has_files(inspected):
+            await self._engine.remove_volume(volume)
+            return
+        top = data_directory(inspected)
+        try:
+            await in_thread(volume_directory.detach, top)
+            await self._engine.remove_volume(volume)
+        finally:
+            await in_thread(volume_directory.attach_again, top)
 
     async def _remove_unless_running(self, container: str) -> None:
         for _ in range(REMOVAL_TRIES):  # the agent may be removing it, too
@@ -197,13 +211,14 @@ class VolumeSteps:
 
     async def _digest(self, step: steps.Digest) -> str:
         root = await self.root(step.volume)
-        return await in_thread(digest, _beside(root, _STAGED, step) if step.transfer_id else root)
+        return await in_thread(
+            digest, _beside(root, STAGED_PREFIX, step) if step.transfer_id else root
+        )
 
     # -- at the source -----------------------------------------------------------------------
 
     async def _keep_mirror(self, step: steps.KeepMirror, _: Received, send: Send) -> None:
-        root = await self.root(step.volume)
-        check_restored(root, step.volume)
+        root = await self._current_data(step.volume)
         mirror = Mirror(root, _beside(root, MIRROR_PREFIX, step), notes_changes=step.is_move)
         self.mirrors[step.transfer_id, step.volume] = mirror
         try:
@@ -279,8 +294,13 @@ class VolumeSteps:
     async def _source(self, step: steps.SendArchives | steps.Push, name: str) -> Path:
         if step.is_mirrored:
             return self.mirror(step.transfer_id, name).files
+        return await self._current_data(name)
+
+    async def _current_data(self, name: str) -> Path:
+        """Return the directory of a volume that a transfer reads, with all of its data."""
         root = await self.root(name)
         check_restored(root, name)
+        await in_thread(volume_directory.renew_copy, root)
         return root
 
     def mirror(self, transfer_id: str, name: str) -> Mirror:
@@ -298,10 +318,11 @@ class VolumeSteps:
     async def _create(self, step: steps.Create, _: Received, send: Send) -> None:
         async with self._creating:
             is_new = all(one["Name"] != step.volume for one in await self._engine.list_volumes())
-            await self._engine.create_volume(step.volume, step.labels)
-            root = await self.root(step.volume)
+            labels = {key: text for key, text in step.labels.items() if key != DIRECTORY_LABEL}
+            await self._engine.create_volume(step.volume, labels)
+            root = await self.top(step.volume)
             self._newest[step.volume] = step.transfer_id
-        made = await in_thread(root.stat)
+        made = await in_thread(root.lstat)
         try:
             await self._keep_staged(root, step, send)
         finally:
@@ -314,11 +335,11 @@ class VolumeSteps:
     async def _remove_unloaded(self, volume: str, root: Path, made: os.stat_result) -> None:
         """Remove a volume that was made for a load, if it is still that empty directory."""
         with log.warning_on(ClusterError, OSError, event="cannot clean up after a transfer"):
-            if await in_thread(lambda: os.path.samestat(root.stat(), made) and _is_empty(root)):
+            if await in_thread(lambda: os.path.samestat(root.lstat(), made) and _is_empty(root)):
                 await self._engine.remove_volume(volume)  # fails if a container has it by now
 
     async def _keep_staged(self, root: Path, step: steps.Create, send: Send) -> None:
-        if await in_thread(root.is_mount):
+        if await in_thread(os.path.ismount, root):  # false for a link
             raise FailedPrecondition(
                 f"a disk is mounted at {root}, which a transfer cannot replace: mount it at"
                 f" {root.parent}, with the files in its directory {root.name}"
@@ -334,7 +355,7 @@ class VolumeSteps:
 
     async def staged(self, step: steps.TransferStep) -> Path:
         """Return the staging directory of a step's transfer."""
-        return _beside(await self.root(step.volume), _STAGED, step)
+        return _beside(await self.top(step.volume), STAGED_PREFIX, step)
 
     async def fill(
         self, step: steps.TransferStep, write: Callable[[Path], Awaitable[None]]
@@ -360,30 +381,33 @@ class VolumeSteps:
     async def _clean(self, step: steps.Create | steps.Clean) -> None:
         if step.is_move:  # it also empties the volume
             await self.pauses.check_unused([step.volume])
-        await in_thread(self._make_staged, await self.root(step.volume), step)
+        await in_thread(self._make_staged, await self.top(step.volume), step)
 
     async def _place(self, step: steps.Place) -> None:
         await self.pauses.check_unused([step.volume])
-        await in_thread(self._replace_data, await self.root(step.volume), step)
+        await in_thread(self._replace_data, await self.top(step.volume), step)
+        self.report_change()
 
     def _make_staged(self, root: Path, step: steps.Create | steps.Clean) -> None:
         """Make an empty directory beside a volume, in place of what was left there."""
-        staged = _beside(root, _STAGED, step)
+        staged = _beside(root, STAGED_PREFIX, step)
         with self._changing.setdefault(step.volume, Lock()):
-            _remove_left(root, _STAGED)
+            _remove_left(root, STAGED_PREFIX)
             if step.is_move:
+                volume_directory.forget_source(root)
                 _empty(root, staged)
             staged.mkdir(mode=0o700)
 
     def _replace_data(self, root: Path, step: steps.Place) -> None:
         """Let what was received take the place of the volume's data."""
-        staged = _beside(root, _STAGED, step)
+        staged = _beside(root, STAGED_PREFIX, step)
         with self._changing.setdefault(step.volume, Lock()):
             if not staged.exists():
                 raise NotFound(f"nothing was received for volume {step.volume}")
             if not step.is_move:
+                volume_directory.forget_source(root)
                 exchange(root, staged)
-            elif not _is_empty(root):
+            elif root.is_symlink() or not _is_empty(root):
                 raise FailedPrecondition(
                     f"volume {step.volume} was replaced here meanwhile",
                     f"{RUN_AGAIN} to replace it",
@@ -395,14 +419,24 @@ class VolumeSteps:
 
     def _remove_staged(self, root: Path, step: steps.Create) -> None:
         with self._changing.setdefault(step.volume, Lock()):
-            remove_tree(staged := _beside(root, _STAGED, step))
+            remove_tree(staged := _beside(root, STAGED_PREFIX, step))
             remove_tree(staged_dump(staged))
 
     async def root(self, name: str) -> Path:
-        """Return the directory with a volume's files.
+        """Return the directory with a volume's files, to read them.
 
         Raises:
-            FailedPrecondition: they are not in the engine's own directory.
+            FailedPrecondition: as for `top`, or they were in a directory of the host that is gone.
+        """
+        top = await self.top(name)
+        await in_thread(volume_directory.check_directory, top)
+        return top
+
+    async def top(self, name: str) -> Path:
+        """Return the place of a volume's data, which may be a link to a directory of the host.
+
+        Raises:
+            FailedPrecondition: the volume has a driver or device.
         """
         volume = await self._engine.volume(name)
         if not _has_files(volume):
@@ -410,7 +444,7 @@ class VolumeSteps:
                 f"volume {name} has a driver or device of its own: its data is not in the engine's"
                 " directory"
             )
-        return Path(volume["Mountpoint"])
+        return data_directory(volume)
 
 
 async def _patch(staged: Path, batches: Received) -> None:
@@ -432,6 +466,17 @@ def _beside(root: Path, prefix: str, step: steps.TransferStep | steps.Digest) ->
     return root.parent / f"{prefix}{Path(step.transfer_id).name}"
 
 
+def _size(root: Path) -> int:
+    """Return the bytes of a volume; none if it has taken over a directory that is gone."""
+    return disk_usage(root) if root.exists() else 0
+
+
+def _recover(root: Path) -> None:
+    volume_directory.attach_again(root)
+    for prefix in (STAGED_PREFIX, MIRROR_PREFIX):
+        _remove_left(root, prefix)
+
+
 def _remove_left(root: Path, prefix: str) -> None:
     """Remove what lost leaders and earlier processes have left beside a volume."""
     for left in root.parent.glob(f"{prefix}*"):
@@ -439,8 +484,13 @@ def _remove_left(root: Path, prefix: str) -> None:
 
 
 def _empty(root: Path, staged: Path) -> None:
-    """Take an old copy out of the volume and remove it: there may be no room for two."""
+    """Take an old copy out of the volume and remove it: there may be no room for two.
+
+    If that is a directory of the host, only the link to it goes.
+    """
     staged.mkdir()
+    if root.is_symlink():
+        exchange(root, staged)
     for one in root.iterdir():
         one.rename(staged / one.name)
     remove_tree(staged)

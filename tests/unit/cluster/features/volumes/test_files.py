@@ -19,9 +19,10 @@ from tarfile import SYMTYPE, TarInfo
 
 import pytest
 
+from cluster.engine.directory_trees import exchange, remove_tree
 from cluster.errors import FailedPrecondition, Unavailable
 from cluster.features.volumes.node.confinement import closed_directory, closed_host, path_of
-from cluster.features.volumes.node.files import disk_usage, exchange, remove_tree
+from cluster.features.volumes.node.files import disk_usage
 from cluster.features.volumes.node.programs import pack, push, take, unpack
 from cluster.rpc.bounded_stream import BoundedStream
 from stack.engine_api.volume_archive import ArchiveWriter

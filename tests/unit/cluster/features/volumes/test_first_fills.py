@@ -18,16 +18,27 @@ from msgspec.structs import replace
 
 from cluster.api.payloads.stacks import decode_deployment
 from cluster.engine.api_version import ApiVersion
-from cluster.errors import ClusterError, FailedPrecondition
+from cluster.errors import (
+    ClusterError,
+    FailedPrecondition,
+    InvalidArgument,
+    NotFound,
+    PermissionDenied,
+    Unavailable,
+)
 from cluster.features.volumes.first_fills import FirstFill
-from cluster.features.volumes.leader import transfers
+from cluster.features.volumes.leader import fill_quotas, transfers
 from cluster.locality.homes import homes_of, report_volumes, use_volume
+from cluster.model.ids import TokenId
+from cluster.model.meta import Meta
+from cluster.model.token import DeployToken
 from cluster.model.units import Timestamp
 from cluster.model.volume import NodeVolume
 from stack.deploy.volume_upload import archive_chunks, local_files
 from stack.engine_api.volume_archive import FIRST_FILL_LABEL
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.unit.cluster.api.api_client import Client
+from tests.unit.cluster.features.volumes.test_path_table import with_token
 from tests.unit.cluster.features.volumes.test_transfers import Lab, running
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
@@ -62,10 +73,18 @@ def service(name: str, *volumes: str, on: str = "", replicas: int = 1) -> dict[s
     return {"Spec": {**spec, "Mode": {"Replicated": {"Replicas": replicas}}}}
 
 
-async def begin(lab: Lab, *services: Any, size: int = 1, is_trial: bool = False) -> tuple[str, str]:
+async def begin(
+    lab: Lab,
+    *services: Any,
+    size: int = 1,
+    is_trial: bool = False,
+    token: DeployToken | None = None,
+    name: str = NAME,
+) -> tuple[str, str]:
     """Return the job and its node; both are empty if the volume exists."""
-    body = msgspec.json.encode({"Services": services or [service("db", NAME)]})
-    fill = FirstFill(NAME, size, "shop", decode_deployment(body, ApiVersion(1, 45)), Timestamp(1))
+    body = msgspec.json.encode({"Services": services or [service("db", name)]})
+    deployment = decode_deployment(body, ApiVersion(1, 45))
+    fill = FirstFill(name, size, "shop", deployment, Timestamp(1), token)
     begun = await lab.control.first_fill(fill, is_trial=is_trial)
     return (begun[0], begun[1].id) if begun else ("", "")
 
@@ -170,13 +189,73 @@ async def test_a_disk_that_runs_full_leaves_no_volume(lab: Lab, archive: bytes) 
     assert not await send(lab, (await begin(lab, db))[0], archive)
 
 
-async def test_the_route_needs_the_lease_and_no_deploy_token_may_use_it(manager: Client) -> None:
+async def test_the_route_needs_the_lease(manager: Client) -> None:
     path, body = f"/stackyard/volumes/{NAME}/fill?stack=shop", {"Services": [service("db", NAME)]}
     await manager("POST", "/stacks/shop/lease", {"Holder": "ann", "Seconds": 30})
     status, answer = await manager("POST", path, body)
     assert (status, "is being deployed by ann" in answer["message"]) == (409, True)
-    wanted = {"Name": "ci", "Stacks": ["shop"]}
-    token = (await manager("POST", "/stackyard/tokens/create", wanted))[1]["Token"]
-    headers = {"Authorization": f"Bearer {token}"}
-    async with manager.session.post(f"http://d{path}&try=1", json=body, headers=headers) as refused:
-        assert refused.status == 403
+
+
+def token_named(name: str) -> DeployToken:
+    return DeployToken(id=TokenId(name), meta=Meta(), name=name, digest="", stacks=("shop",))
+
+
+async def test_a_token_fills_a_volume_and_reaches_no_job_of_others(
+    lab: Lab, archive: bytes
+) -> None:
+    token, other = token_named("ci"), token_named("other")
+    job_id, node = await begin(lab, token=token)
+    load_id = lab.control.load("data", lab.node("a"))
+    for hidden, asking in ((job_id, other), (load_id, token)):
+        with pytest.raises(NotFound):
+            lab.control.job(hidden, asking)
+        with pytest.raises(NotFound):
+            await lab.control.write(hidden, 0, b"", is_end=True, token=asking)
+    await lab.control.write(job_id, 0, archive, is_end=True, token=token)
+    assert not (await lab.finished(job_id)).error
+    assert lab.control.job(job_id, token).is_done
+    assert (getattr(lab, node).data(NAME) / "rows").stat().st_size == 200_000
+
+
+async def test_the_quota_of_a_token_counts_the_bytes_that_arrive_and_not_those_announced(
+    lab: Lab, archive: bytes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(fill_quotas, "MOST_BYTES", 150_000)
+    token = token_named("ci")
+    with pytest.raises(PermissionDenied, match="a day"):
+        await begin(lab, size=150_001, token=token, is_trial=True)
+    job_id, _ = await begin(lab, size=1, token=token)
+    await lab.control.write(job_id, 0, archive[:100_000], is_end=False, token=token)
+    with pytest.raises(PermissionDenied, match="ask an administrator"):
+        await lab.control.write(job_id, 100_000, archive[100_000:], is_end=True, token=token)
+    assert "a day" in (await lab.finished(job_id)).error
+    assert NAME not in homes_of(lab.store.view())
+    with pytest.raises(PermissionDenied, match="a day"):
+        await begin(lab, size=60_000, token=token)
+    assert await begin(lab, size=60_000, token=token_named("other"), is_trial=True)
+
+
+async def test_the_jobs_and_chunks_of_a_token_in_the_leaders_memory_are_limited(lab: Lab) -> None:
+    token = token_named("ci")
+    for number in range(fill_quotas.MOST_JOBS):
+        job_id, _ = await begin(lab, token=token, name=f"shop_{number}")
+    with pytest.raises(Unavailable, match="volumes already"):
+        await begin(lab, token=token)
+    chunk = bytes(fill_quotas.MOST_CHUNK_BYTES + 1)
+    with pytest.raises(InvalidArgument, match="in one request"):
+        await lab.control.write(job_id, 0, chunk, is_end=False, token=token)
+
+
+async def test_a_token_fills_only_for_a_deployment_that_it_may_make(manager: Client) -> None:
+    token = await with_token(manager)
+    db = service("shop_db", NAME)
+    for path, said in (
+        ("other_dir-data/fill?stack=shop", "use volume other_dir-data"),
+        (f"{NAME}/fill?stack=other", "use stack other"),
+        (f"{NAME}/fill?stack=shop", "--allow host-namespaces"),
+    ):
+        status, answer = await token("POST", f"/stackyard/volumes/{path}", {"Services": [db]})
+        assert status == 403
+        assert said in answer["message"]
+    assert (await token("POST", f"/stackyard/volumes/{NAME}/load"))[0] == 403
+    assert (await token("GET", "/stackyard/volume-jobs/unknown"))[0] == 404

@@ -12,10 +12,11 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from cluster.engine.directory_trees import exchange
 from cluster.errors import FailedPrecondition, Unavailable
 from cluster.features.volumes.node import mirror as volume_mirror
 from cluster.features.volumes.node.confinement import closed_directory
-from cluster.features.volumes.node.files import disk_usage, exchange
+from cluster.features.volumes.node.files import disk_usage
 from cluster.features.volumes.node.mirror import Mirror, Patch, apply_patches, can_clone
 from tests.support.volume_trees import MIB, access_list, digest, fill
 from tests.unit.cluster.features.volumes.test_files import by_rsync

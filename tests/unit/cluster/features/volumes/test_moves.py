@@ -12,10 +12,10 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from cluster.engine.directory_trees import exchange
 from cluster.errors import FailedPrecondition, NotFound, Unavailable
-from cluster.features.volumes.node.files import exchange
 from cluster.features.volumes.node.handlers import streaming
-from cluster.features.volumes.node.steps import _STAGED
+from cluster.features.volumes.node.steps import STAGED_PREFIX
 from cluster.features.volumes.steps import Freeze, Measure, Place, Push
 from cluster.locality.homes import homes_of
 from cluster.model.container import ContainerSpec, Mount
@@ -51,7 +51,7 @@ async def test_a_volume_can_move_back_over_its_old_copy_and_leftovers(lab: Lab) 
     assert not (await lab.finished(lab.control.move("data", lab.node("b")))).error
     lab.store.put(replace(lab.node("b"), volumes=(NodeVolume(name="data"),)))
     (lab.b.data() / "file").rename(lab.b.data() / "renamed")
-    (lab.a.data().parent / f"{_STAGED}of-a-lost-leader").mkdir()
+    (lab.a.data().parent / f"{STAGED_PREFIX}of-a-lost-leader").mkdir()
     assert not (await lab.finished(lab.control.move("data", lab.node("a")))).error
     assert lab.a.files() == {"_data", "_data/renamed"}
     assert digest(lab.a.data()) == digest(lab.b.data())
@@ -59,7 +59,7 @@ async def test_a_volume_can_move_back_over_its_old_copy_and_leftovers(lab: Lab) 
 
 async def test_data_written_at_the_target_during_a_move_is_not_overwritten(lab: Lab) -> None:
     await lab.b.engine.create_volume("data", {})
-    (lab.b.data().parent / f"{_STAGED}c").mkdir()
+    (lab.b.data().parent / f"{STAGED_PREFIX}c").mkdir()
     (lab.b.data() / "new").touch()
     step = Place(volume="data", transfer_id="c", is_move=True)
     with pytest.raises(FailedPrecondition, match="was replaced here meanwhile"):
@@ -182,7 +182,7 @@ async def test_what_changes_until_the_service_stops_arrives(lab: Lab, is_mirrore
 async def test_a_transfer_that_differs_is_made_again(lab: Lab) -> None:
     def spoil(step: NodeStep) -> None:
         if step.action == "digest" and "clean" not in lab.b.actions:
-            next(lab.b.data().parent.glob(f"{_STAGED}*/file")).write_text("spoiled")
+            next(lab.b.data().parent.glob(f"{STAGED_PREFIX}*/file")).write_text("spoiled")
 
     lab.b.before = spoil
     assert not (await lab.move()).error

@@ -45,7 +45,7 @@ async def _upgraded(local_node: MemoryNode, manager: Client) -> None:
 
 
 async def with_token(manager: Client, *allowed: str) -> Any:
-    wanted = {"Name": "ci", "Stacks": ["shop*"], "Allowed": allowed}
+    wanted = {"Name": "ci", "Stacks": ["shop*"], "Allow": allowed}
     token = (await manager("POST", "/stackyard/tokens/create", wanted))[1]["Token"]
 
     async def call(method: str, path: str, body: object = None) -> tuple[int, Any]:

@@ -8,10 +8,12 @@ from msgspec.structs import replace
 from cluster.model.volume import NodeVolume
 from cluster.store.formats import FORMAT_FEATURES
 from cluster.store.transaction import Transaction
+from stack.engine_api.anonymous_volumes import anonymous_labels, anonymous_name
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.compat.memory_node import MANAGER_ID, WORKER_ID, MemoryNode
 from tests.support.builders import make_node
 from tests.unit.cluster.api.api_client import Client
+from tests.unit.cluster.features.volumes.test_path_table import with_token
 
 
 async def test_volumes_are_listed_filtered_and_forgotten(
@@ -173,3 +175,24 @@ async def test_the_node_of_a_path_is_named_listed_for_its_stack_and_forgotten(
 async def test_requests_for_volumes_of_the_engine_are_passed_on(with_engine: Client) -> None:
     status, content = await with_engine("GET", "/volumes")
     assert (status, content) == (299, b"GET /volumes ")
+
+
+async def test_an_anonymous_volume_has_its_service_and_is_the_only_kind_that_a_token_removes(
+    manager: Client, local_node: MemoryNode
+) -> None:
+    assert local_node.memory is not None
+    name = anonymous_name("shop_db", 1, "/data")
+    labels = anonymous_labels("shop", "shop_db", 1, "/data")
+    volumes = (NodeVolume(name="shop_data", labels=labels), NodeVolume(name=name, labels=labels))
+    worker = replace(make_node(WORKER_ID), volumes=volumes)
+    await local_node.memory.update(lambda tx: tx.create(worker))
+    template = {"ContainerSpec": {"Image": "busybox"}}
+    service = {"Name": "shop_db", "Labels": {NAMESPACE_LABEL: "shop"}, "TaskTemplate": template}
+    assert (await manager("POST", "/services/create", service))[0] == 201
+    token = await with_token(manager)
+    listed = (await token("GET", "/stackyard/volumes"))[1]["Volumes"]
+    shown = {one["Name"]: (one["Services"], "IsProtected" in one) for one in listed}
+    assert shown == {"shop_data": ([], True), name: (["shop_db"], False)}
+    assert (await token("DELETE", f"/stackyard/volumes/shop_data?node={WORKER_ID}"))[0] == 403
+    status, _ = await token("DELETE", f"/stackyard/volumes/{name}?node={WORKER_ID}")
+    assert status == 503, "it is allowed, but this manager reaches no node"

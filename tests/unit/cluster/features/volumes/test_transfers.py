@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition, Unavailable
 from cluster.features.volumes.leader import transfers
-from cluster.features.volumes.node.steps import _STAGED
+from cluster.features.volumes.node.steps import STAGED_PREFIX
 from cluster.features.volumes.steps import Digest, Freeze
 from cluster.model.container_request import FEATURE as CONTAINERS
 from cluster.model.ids import NodeId
@@ -114,7 +114,7 @@ async def test_a_transfer_is_cleaned_up_when_its_leader_stops(tmp_path: Path, ac
         async with asyncio.timeout(10):
             while action not in lab.b.actions:
                 await asyncio.sleep(0.001)
-            while not any(lab.b.data().parent.glob(f"{_STAGED}*")):
+            while not any(lab.b.data().parent.glob(f"{STAGED_PREFIX}*")):
                 await asyncio.sleep(0.001)
     await is_left(lab.b)
     await is_left(lab.a, "_data/file")

@@ -37,6 +37,7 @@ class FakeEngine:
         self.socket = root.with_suffix(".sock")
         self.users: list[dict[str, Any]] = []
         self.calls: list[str] = []
+        self.labels: dict[str, object] = {}  # of the volumes that were created
         self.failures = 0
         self.pause_takes_s = 0.0
 
@@ -48,13 +49,16 @@ class FakeEngine:
         self.users += [{"Id": one, "State": "running", "Mounts": [{"Name": volume}]} for one in ids]
 
     async def volume(self, name: str) -> dict[str, Any]:
-        return {"Name": name, "Driver": "local", "Mountpoint": str(self.root / name / "_data")}
+        found = {"Name": name, "Driver": "local", "Mountpoint": str(self.root / name / "_data")}
+        return {**found, "Labels": self.labels.get(name)}
 
     async def info(self) -> dict[str, Any]:
         return {"DockerRootDir": str(self.root.parent)}
 
     async def create_volume(self, name: str, labels: object) -> None:
-        (self.root / name / "_data").mkdir(parents=True, exist_ok=True)
+        if not os.path.lexists(self.root / name / "_data"):
+            (self.root / name / "_data").mkdir(parents=True)
+            self.labels[name] = labels
 
     async def remove_volume(self, name: str) -> None:
         if not (self.root / name).exists():
