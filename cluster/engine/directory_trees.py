@@ -1,4 +1,4 @@
-"""Exchanges and removes the directories in which the local engine keeps the files of volumes.
+"""Exchanges, syncs and removes the directories in which the local engine keeps the files of volumes.
 
 All of it blocks. The executor and the transfers of volumes use it.
 """
@@ -9,6 +9,7 @@ import subprocess
 from pathlib import Path
 from typing import Final
 
+from cluster.durable_files import closing_descriptor
 from cluster.errors import Unavailable
 
 ENVIRONMENT: Final = {"PATH": os.defpath, "LC_ALL": "C"}
@@ -27,9 +28,17 @@ def exchange(first: Path, second: Path) -> None:
         OSError: the file system cannot do it.
     """
     names = _AT_FDCWD, os.fsencode(first), _AT_FDCWD, os.fsencode(second)
-    if _libc.renameat2(*names, _RENAME_EXCHANGE):
-        number = ctypes.get_errno()
-        raise OSError(number, os.strerror(number), str(first))
+    _check(_libc.renameat2(*names, _RENAME_EXCHANGE), first)
+
+
+def write_out(directory: Path) -> None:
+    """Write the file system of a directory to its disk.
+
+    Raises:
+        OSError: something could not be written.
+    """
+    with closing_descriptor(os.open(directory, os.O_RDONLY | os.O_DIRECTORY)) as descriptor:
+        _check(_libc.syncfs(descriptor), directory)
 
 
 def remove_tree(path: Path) -> None:
@@ -44,3 +53,9 @@ def remove_tree(path: Path) -> None:
     )
     if done.returncode:
         raise Unavailable(f"cannot remove {path}: {done.stderr[:300].decode(errors='replace')}")
+
+
+def _check(result: int, place: Path) -> None:
+    if result:
+        number = ctypes.get_errno()
+        raise OSError(number, os.strerror(number), str(place))

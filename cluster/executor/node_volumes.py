@@ -19,7 +19,7 @@ from typing import Any, Final, NamedTuple, NoReturn
 from msgspec.structs import replace
 
 from cluster.engine.engine import Engine
-from cluster.engine.volume_directory import data_directory, source_of
+from cluster.engine.volume_directory import check_directory, data_directory, source_of
 from cluster.errors import FailedPrecondition, NotFound
 from cluster.executor.adoptions import Adoptions
 from cluster.executor.create_payload import CLUSTER_LABEL
@@ -123,6 +123,8 @@ class NodeVolumes:
             if event.get("Type") != "container":
                 if action in {"mount", "unmount"}:
                     self._contents.look_soon(name)
+                    if action == "mount" and any(one.name == name for one in self._in_place):
+                        yield ""  # the copy of a file has become final
                 elif not _ANONYMOUS.fullmatch(name):
                     self._contents.forget(name)
                     yield name if action == "destroy" else ""
@@ -227,7 +229,7 @@ async def check_volumes(
     diagnosis names both. `stack` is that of the service, "" for none.
 
     Raises:
-        FailedPrecondition: a volume has other options.
+        FailedPrecondition: a volume has other options, or its directory is gone.
     """
     for mount in payload["HostConfig"].get("Mounts") or ():
         name, asks = mount.get("Source"), _asked_by(mount)
@@ -237,6 +239,9 @@ async def check_volumes(
             volume = await engine.volume(name)
         except NotFound:
             continue
+        if is_own(volume["Driver"], volume["Options"]):
+            # The engine would copy the image's files into the mount point of a missing disk.
+            await asyncio.to_thread(check_directory, data_directory(volume))
         has = VolumeSettings(volume["Driver"], volume["Options"] or {}, volume["Labels"] or {})
         if not (text := difference(has, asks)):
             continue

@@ -21,7 +21,7 @@ from typing import Final
 import msgspec
 
 from cluster.durable_files import closing_descriptor, replace_file
-from cluster.engine.directory_trees import exchange, remove_tree
+from cluster.engine.directory_trees import exchange, remove_tree, write_out
 from cluster.model.volume import PENDING_DUMP
 from stack.engine_api.path_records import Content
 
@@ -82,6 +82,13 @@ def record(top: Path, image: str, mount_points: Set[str], like: Path | None = No
     """Note that an image gave a directory the files that it has now, or that `like` has."""
     given = _described(like or top, image, mount_points)
     replace_file(top.with_name(_RECORD), [msgspec.json.encode(given)])
+
+
+def seal(top: Path, image: str, mount_points: Set[str]) -> None:
+    """Record files that an image has just given; cut short by a power cut, they would stay."""
+    if not _is_empty(top):
+        write_out(top)
+    record(top, image, mount_points)
 
 
 def has_record(top: Path) -> bool:

@@ -144,7 +144,7 @@ class SlotVolumes:
         async with self._images.copied(owner, stale, uncopied_targets(task)) as fresh:
             for target, one in stale.items():
                 points = mount_points(container, target)
-                await to_end(slot_files.record, fresh[target], owner["Image"], points)
+                await to_end(slot_files.seal, fresh[target], owner["Image"], points)
                 users = await one.users()
                 if await one.is_written():
                     raise Unavailable(f"volume {one.name} has just been written to")

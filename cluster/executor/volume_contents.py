@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Final, NoReturn
 
-from cluster.engine.volume_directory import data_directory
+from cluster.engine.volume_directory import data_directory, source_of
 from cluster.executor.slot_files import slot_content
 from cluster.executor.slot_volumes import is_slot_volume
 from cluster.executor.volume_files import content_of
@@ -45,6 +45,7 @@ def content_now(volume: Json) -> Content:
 class _Watched:
     volume: Json
     content: Content = ""
+    place: str = ""  # see `_place_of`
     due_s: float = 0.0  # on the monotonic clock
     is_stirred: bool = False  # it was mounted or unmounted since the last look began
 
@@ -56,21 +57,18 @@ class VolumeContents:
         """Watch nothing until `of` has named volumes."""
         self._watched: dict[str, _Watched] = {}
         self._wake = asyncio.Event()
+        self._looking = asyncio.Lock()  # so that no earlier look ends after a later one
 
     async def of(self, volumes: Iterable[Json]) -> dict[str, Content]:
         """Return the contents of all volumes of the engine by their names, and watch only these."""
         watched: dict[str, _Watched] = {}
-        new = []
         for volume in filter(_is_watched, volumes):
-            one = self._watched.get(volume["Name"])
-            if one is None or data_directory(one.volume) != data_directory(volume):
-                one = _Watched(volume, due_s=math.inf)
-                new.append(one)
-            watched[volume["Name"]] = one
+            one = watched[volume["Name"]] = self._watched.get(volume["Name"]) or _Watched(volume)
+            one.volume = volume
         self._watched = watched
-        if new:
-            await asyncio.to_thread(_look, new)
-            self._wake.set()
+        async with self._looking:
+            await asyncio.to_thread(_look_at_new, list(watched.values()))
+        self._wake.set()
         return {name: one.content for name, one in watched.items()}
 
     def look_soon(self, name: str | None = None) -> None:
@@ -95,8 +93,13 @@ class VolumeContents:
             due = [one for one in self._watched.values() if one.is_stirred or one.due_s <= now_s]
             for one in due:
                 one.is_stirred = False
-            if due and await asyncio.to_thread(_look, due):
-                on_change()
+            async with self._looking:
+                if due and await asyncio.to_thread(_look, due):
+                    on_change()
+
+
+def _look_at_new(watched: list[_Watched]) -> None:
+    _look([one for one in watched if not one.content or one.place != _place_of(one.volume)])
 
 
 def _look(due: list[_Watched]) -> bool:
@@ -104,6 +107,7 @@ def _look(due: list[_Watched]) -> bool:
     has_changed = False
     for one in due:
         began_s = time.thread_time()
+        one.place = _place_of(one.volume)
         content = content_now(one.volume) or one.content  # a long delivery hides it
         pause_s = (time.thread_time() - began_s) * PAUSE_PER_WORK
         pause_s = min(max(pause_s, SHORTEST_PAUSE_S), LONGEST_PAUSE_S)
@@ -111,6 +115,15 @@ def _look(due: list[_Watched]) -> bool:
         has_changed |= content != one.content
         one.content = content
     return has_changed
+
+
+def _place_of(volume: Json) -> str:
+    """Return what changes when a transfer or a take-over replaces the data; no event says that."""
+    top = data_directory(volume)
+    try:
+        return f"{top.lstat().st_ino} {source_of(top)}"
+    except OSError:
+        return ""
 
 
 def _is_watched(volume: Json) -> bool:

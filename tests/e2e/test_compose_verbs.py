@@ -113,7 +113,7 @@ def test_services_of_all_modes_stop_after_their_dependents_and_start_again(
     assert len(cluster.container_ids("shop_web") - before) == 3
 
 
-def test_a_crashed_service_is_stopped_unless_it_has_an_anonymous_volume(cluster: Cluster) -> None:
+def test_a_crashed_service_is_stopped_also_with_an_anonymous_volume(cluster: Cluster) -> None:
     loop = {**lean(restart_policy={"delay": "1s"}), "command": ["false"]}
     db = {**lean(restart_policy={"condition": "none"}), "command": ["false"], "volumes": ["/d"]}
     file = cluster.compose_file({"services": {"loop": loop, "db": db}})
@@ -123,8 +123,7 @@ def test_a_crashed_service_is_stopped_unless_it_has_an_anonymous_volume(cluster:
         return any(task.state == "failed" for task in cluster.tasks(name))
 
     wait_for("both to fail", lambda: has_failed("shop_loop") and has_failed("shop_db"))
-    assert "volume at /d, so" in cluster.stack("stop", "shop_db", code=1).stderr
-    cluster.stack("stop", "shop_loop")
+    cluster.stack("stop", "shop_db", "shop_loop")
 
 
 def test_down_asks_before_it_removes_volumes_and_keeps_other_data(
@@ -140,11 +139,6 @@ def test_down_asks_before_it_removes_volumes_and_keeps_other_data(
     file = tmp_path / "compose.yml"
     file.write_text(json.dumps(content))
     cluster.stack("-f", str(file), "up", "-d", "--stable", "0", "db")
-    before = cluster.container_ids("shop_db")
-    for verb in ("stop", "restart"):
-        assert "volume at /unnamed, so" in cluster.stack("-p", "shop", verb, code=1).stderr
-    assert cluster.container_ids("shop_db") == before
-    cluster.stack("-p", "shop", "restart", "-V", "--stable", "0")
 
     def names() -> set[str]:
         return {one["Name"] for one in cluster.api("GET", "/stackyard/volumes")["Volumes"]}

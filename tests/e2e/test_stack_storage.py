@@ -84,20 +84,17 @@ def test_a_database_on_a_bind_mount_is_renamed_and_comes_back_if_that_fails(
     assert "beside" not in Path(path, "starts").read_text()
 
 
-def test_a_deployment_warns_before_it_empties_an_anonymous_volume(cluster: Cluster) -> None:
+def test_a_deployment_keeps_an_anonymous_volume_without_a_warning(cluster: Cluster) -> None:
     def edition(name: str) -> dict[str, Any]:
         service = lean(update_config={"monitor": "100ms"})
         return {"services": {"db": {**service, "volumes": ["/data"], "environment": {"V": name}}}}
 
-    assert "so each update and restart starts it" in deploy(cluster, edition("1"))
+    assert "with an empty one" not in deploy(cluster, edition("1"))
     [before] = cluster.wait_running("shop_db", 1)
     cluster.enter(before, "touch", "/data/file")
-    warning = "an anonymous volume at /data, so this update starts it with an empty one"
-    assert warning not in deploy(cluster, edition("1"))
-    assert warning in deploy(cluster, edition("2"), "--dry-run", code=10)
-    assert warning in deploy(cluster, edition("2"))
+    assert "with an empty one" not in deploy(cluster, edition("2"))
     [after] = cluster.wait_running("shop_db", 1, without={before.id})
-    assert cluster.enter(after, "ls", "/data").stdout == ""
+    assert cluster.enter(after, "ls", "/data").stdout == "file\n"
 
 
 def test_replicas_share_a_volume_with_backups_and_are_updated_without_a_gap(

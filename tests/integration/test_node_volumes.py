@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from cluster.engine.engine import Engine
+from cluster.engine.volume_directory import drop_source, link_directory
 from cluster.executor.node_volumes import NodeVolumes
 from cluster.executor.slot_volumes import SlotVolumes
+from stack.engine_api.host_paths import DIRECTORY_LABEL
 from tests.integration.conftest import RealEngine
 
 pytestmark = pytest.mark.timeout(300)
@@ -56,3 +59,24 @@ async def test_writers_are_followed_with_one_listing(engine: RealEngine) -> None
     assert client.listings == 1
     engine.clear()
     engine.api("DELETE", "/volumes/followed")
+
+
+async def test_a_container_that_binds_the_directory_of_a_volume_is_its_writer(
+    engine: RealEngine,
+) -> None:
+    directory = engine.shared / "project/data"
+    directory.mkdir(parents=True)
+    made = {"Name": "in-place", "Labels": {DIRECTORY_LABEL: "/forged"}}
+    top = Path(engine.api("POST", "/volumes/create", made)["Mountpoint"])
+    link_directory(top, directory)
+    for name, bound in (("above", directory.parent), ("beside", engine.shared / "other")):
+        body = {"Image": engine.image, "Entrypoint": ["sleep", "300"]}
+        binds = {"HostConfig": {"Binds": [f"{bound}:/data"]}}
+        engine.api("POST", f"/containers/create?name={name}", body | binds)
+        engine.api("POST", f"/containers/{name}/start")
+    async with Engine(engine.socket) as client:
+        listed = await NodeVolumes(client, SlotVolumes(client, "").adoptions).list()
+    (volume,) = (one for one in listed if one.name == "in-place")
+    assert (volume.directory, volume.writers, volume.labels) == (str(directory), ("above",), {})
+    drop_source(top)
+    engine.api("DELETE", "/volumes/in-place")

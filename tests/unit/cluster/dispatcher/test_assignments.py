@@ -11,15 +11,18 @@ from cluster.agent.task_dependencies import TaskDependencies
 from cluster.dispatcher.assignments import Assignments
 from cluster.errors import NotFound, Unavailable
 from cluster.model.container import ConfigReference, ContainerSpec, SecretReference
-from cluster.model.ids import ConfigId, NodeId, SecretId, ServiceId, TaskId
+from cluster.model.ids import ConfigId, NodeId, RevisionId, SecretId, ServiceId, TaskId
 from cluster.model.meta import Meta
 from cluster.model.registry_login import RegistryAuth
 from cluster.model.secrets_configs import Config, ConfigSpec, Secret, SecretSpec
 from cluster.model.service import Service, ServiceSpec, TaskSpec
+from cluster.model.stack import StackRevision
 from cluster.model.task import Task, TaskStatus
 from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
+from stack.engine_api.anonymous_volumes import keeps_anonymous
 from stack.engine_api.project_files import ARCHIVE_LABEL, MOST_BYTES
+from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.support.memory_store import MemoryStore
 
 NODE = NodeId("n1")
@@ -64,6 +67,22 @@ def test_the_first_message_is_complete_even_when_empty() -> None:
     assert message.is_complete
     assert message.sequence == 0
     assert message.tasks == ()
+
+
+def test_a_node_learns_which_services_stack_has_deployed() -> None:
+    def of(name: str, stack: str, service: str) -> Task:
+        labels = {NAMESPACE_LABEL: stack}
+        return msgspec.structs.replace(task(name), service_name=service, service_labels=labels)
+
+    deployed = (ServiceSpec(name="shop_web", task_template=TaskSpec()),)
+    store = MemoryStore(
+        StackRevision(id=RevisionId("r"), meta=Meta(), stack="shop", number=1, services=deployed),
+        of("deployed", "shop", "shop_web"),
+        of("added by docker", "shop", "shop_tool"),
+        of("deployed by docker", "blog", "blog_web"),
+    )
+    sent = Stream(store).next().tasks
+    assert [one.id for one in sent if keeps_anonymous(one.service_labels)] == ["deployed"]
 
 
 def test_a_node_gets_its_tasks_from_state_assigned_on() -> None:
