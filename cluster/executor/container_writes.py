@@ -3,6 +3,7 @@
 `fill_rules` asks. The volume is seen through a `VolumeView`, and only where a question needs it.
 """
 
+import bisect
 import posixpath
 from collections import defaultdict
 from collections.abc import Collection, Iterator
@@ -69,8 +70,8 @@ class ContainerWrites:
         self._record = record
         self._volume = volume
         self._disregarded = disregarded
-        points = record.mounted | record.mount_points
-        self._mount_points = points.union(*map(directories_above, points))
+        self._mount_points = sorted(f"{one}/" for one in record.mounted | record.mount_points)
+        self._their_directories: dict[str, bool] = {}
         self._surveys: dict[str, _Survey] = {}
         self._recorded_in: defaultdict[str, list[str]] = defaultdict(list)
         for path in filter(None, record.files):
@@ -129,7 +130,8 @@ class ContainerWrites:
 
     def is_mount_point(self, path: str) -> bool:
         """Whether containers need a path to mount it, or to mount something at or below it."""
-        return path in self._mount_points
+        first = bisect.bisect_left(self._mount_points, f"{path}/")
+        return any(one.startswith(f"{path}/") for one in self._mount_points[first : first + 1])
 
     def below(self, directory: str) -> Iterator[str]:
         """Yield all paths below a directory that a delivery may remove, caches too."""
@@ -153,12 +155,14 @@ class ContainerWrites:
     def _is_made(self, path: str, kind: Kind) -> bool:
         if kind == "missing" or path in self._record.files:
             return False
-        if path not in self._mount_points:
+        if not self.is_mount_point(path):
             return True
         return kind == "file" and not self._volume.has(path, _EMPTY_FILE)
 
     def _is_their_directory(self, path: str) -> bool:
-        return path not in self._disregarded and self.is_theirs(path, "tracked")
+        if path not in self._their_directories:
+            self._their_directories[path] = self.is_theirs(path, "tracked")
+        return self._their_directories[path] and path not in self._disregarded
 
     def _is_untracked(self, path: str) -> bool:
         return self._record.files[path].origin == "untracked"

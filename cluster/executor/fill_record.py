@@ -6,13 +6,13 @@ volume's top, which is "".
 
 import hashlib
 import zlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterator
 from typing import Final, Literal, NamedTuple
 
 import msgspec
 
 from cluster.executor.file_access import Access, access_of
-from stack.engine_api.project_files import Entry, Origin, size_of
+from stack.engine_api.project_files import DEEPEST, Entry, Origin, size_of
 
 RECORD_FILE: Final = ".stackyard-delivered"
 NEW_RECORD_FILE: Final = ".stackyard-delivered-new"
@@ -161,12 +161,15 @@ def decoded(data: bytes) -> Record:
 
 def is_inside(path: str) -> bool:
     """Whether a path names something below the top of a volume."""
-    return "\0" not in path and not {"", ".", ".."} & set(path.split("/"))
+    names = path.split("/")
+    return "\0" not in path and len(names) <= DEEPEST and {"", ".", ".."}.isdisjoint(names)
 
 
-def lies_in(path: str, parts: Iterable[str]) -> bool:
+def lies_in(path: str, parts: Collection[str]) -> bool:
     """Whether a path is one of some others, or lies below one."""
-    return any(not part or path == part or path.startswith(f"{part}/") for part in parts)
+    if not parts:
+        return False
+    return "" in parts or path in parts or any(one in parts for one in directories_above(path))
 
 
 def parent_of(path: str) -> str:

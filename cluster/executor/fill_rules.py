@@ -58,12 +58,14 @@ class Plan(msgspec.Struct, kw_only=True):
         changes: what is to be written or removed.
         forced: the paths that are changed whatever a container does meanwhile.
         blocked: the withheld changes that have something in their own way.
+        untracked: the new or changed files that are passed over, as git does not track them.
     """
 
     record: Record
     changes: Changes = {}
     forced: Collection[str] = ()
     blocked: list[str] = []
+    untracked: dict[str, Delivered] = {}
     changed: list[str] = []
     removed: list[str] = []
     withheld: list[str] = []
@@ -109,9 +111,9 @@ class _Planner:
         self._record = record
         self._volume = volume
         self._delivery = delivery
-        self._parts = delivery.archive.parts or ("",)
+        self._parts = set(delivery.archive.parts) or {""}
         self._above_parts = {""}.union(*map(directories_above, self._parts))
-        self._later_parts = [part for part, last in record.stamps.items() if self._is_before(last)]
+        self._later_parts = {part for part, last in record.stamps.items() if self._is_before(last)}
         self._entries = files_of(delivery.archive.entries, delivery.path)
         self._wanted = self._wanted_files()
         self._files = dict(record.files)
@@ -121,13 +123,16 @@ class _Planner:
 
     def plan(self) -> Plan:
         self._overwrite()
-        differences = self._differences()
-        self._make({path: one for path, one in differences.items() if self._is_free(path)})
-        careful = {
-            path: one
-            for path, one in differences.items()
-            if not self._is_free(path) and (one or self._files[path]).origin != "untracked"
-        }
+        free: Changes = {}
+        careful: Changes = {}
+        for path, wanted in self._differences().items():
+            if self._is_free(path):
+                free[path] = wanted
+            elif self._origin(path) != "untracked":
+                careful[path] = wanted
+            elif wanted and not wanted.is_directory:
+                self._plan.untracked[path] = wanted
+        self._make(free)
         self._make_all_or_none(self._without_accepted(careful))
         self._keep_needed_directories()
         self._plan.record = self._new_record()
@@ -184,10 +189,10 @@ class _Planner:
         order = self._delivery.archive.overwrite
         if order is None or self._delivery.now > order.until:
             return
-        done = [one.part for one in self._record.obeyed if one.id == order.id]
+        done = {one.part for one in self._record.obeyed if one.id == order.id}
         if all(lies_in(part, done) for part in self._parts):
             return
-        roots = [path for path in order.paths if not path or is_inside(path)]
+        roots = {path for path in order.paths if not path or is_inside(path)}
         paths = {path for path in (*self._wanted, *self._files) if lies_in(path, roots)}
         for root in roots:
             paths.update(self._before.below(root))
@@ -222,9 +227,9 @@ class _Planner:
 
         The service of one part may start and write before the service of the whole volume does.
         """
-        if not lies_in(path, self._used_parts):
-            return self._is_rest_unwritten
-        return self._is_unwritten
+        if not self._used_parts or lies_in(path, self._used_parts):
+            return self._is_unwritten
+        return self._is_rest_unwritten and not self._before.named_alike(path, "")
 
     @cached_property
     def _used_parts(self) -> Collection[str]:
@@ -365,7 +370,7 @@ class _Planner:
         is_first = bool(self._entries) and not all(lies_in(part, stamps) for part in self._parts)
         if stamp is None or not (is_first or self._plan.changes or self._plan.changed):
             return stamps
-        parts = [part for part in self._parts if not lies_in(part, self._later_parts)]
+        parts = {part for part in self._parts if not lies_in(part, self._later_parts)}
         kept = (part for part in stamps if part in self._later_parts or not lies_in(part, parts))
         return {part: stamps[part] for part in kept} | dict.fromkeys(parts, stamp)
 

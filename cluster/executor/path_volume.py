@@ -67,8 +67,8 @@ class PathVolume(NamedTuple):
             ClusterError: its directory is gone, or the contents cannot be fetched.
         """
         files = files_of(supply.delivery.archive.entries, supply.delivery.path)
+        prepare_for_task(self.top)
         with locked_volume(self.top, self.root) as volume:
-            prepare_for_task(self.top)
             for use in uses:
                 volume.record.mounted.update(filter(None, [use.subpath]))
                 points = (posixpath.join(use.subpath, one) for one in use.mount_points)

@@ -16,7 +16,7 @@ from typing import BinaryIO, Final
 
 from cluster.durable_files import closing_descriptor
 from cluster.executor.file_access import Owner
-from cluster.executor.fill_record import STAGING, Delivered, directories_above
+from cluster.executor.fill_record import STAGING, Delivered, directories_above, parent_of
 from cluster.executor.volume_tree import ENTER, VolumeTree, name_of, unless_gone
 from stack.engine_api.project_files import Entry
 
@@ -82,8 +82,7 @@ class Staging:
 
     def put(self, path: str, wanted: Delivered, last: Delivered | None) -> None:
         """Make a path what is `wanted`; without staged content, only its access changes."""
-        for above in reversed(list(directories_above(path))):
-            make_directory(self._tree, above)
+        make_parents(self._tree, path)
         present = self._tree.status(path)
         if present is not None and stat.S_ISDIR(present.st_mode) != wanted.is_directory:
             remove(self._tree, path)
@@ -141,6 +140,13 @@ class Staging:
                 mode = present.st_mode & (0o7777 if wanted.is_directory else 0o777)
         os.chown(name_of(descriptor), *owner)
         os.chmod(name_of(descriptor), mode)  # noqa: PTH101
+
+
+def make_parents(tree: VolumeTree, path: str) -> None:
+    """Create the directories above a path that are missing."""
+    if tree.kind(parent_of(path)) != "directory":
+        for above in reversed(list(directories_above(path))):
+            make_directory(tree, above)
 
 
 def make_directory(tree: VolumeTree, path: str) -> None:

@@ -20,7 +20,6 @@ from cluster.executor.fill_record import (
     Delivered,
     Record,
     delivered,
-    directories_above,
     parent_of,
 )
 from cluster.executor.fill_rules import Delivery, Plan, files_of, plan_of
@@ -30,6 +29,7 @@ from cluster.executor.volume_changes import (
     Staging,
     inline_content,
     make_directory,
+    make_parents,
     remove,
     staging_in,
     write_out,
@@ -56,7 +56,9 @@ def compare(top: Path, archive: Archive, path: str) -> Comparison:
     """Return what a delivery of the archive for the project's `path` would do; change nothing."""
     with _locked(top, fcntl.LOCK_SH), _opened(top, Owner()) as files:
         plan = plan_of(files.record, files.tree, Delivery(archive, path, now=time.time_ns()))
+        untracked = [path for path, one in plan.untracked.items() if not files.tree.has(path, one)]
         return Comparison(
+            untracked=_shown(untracked),
             content=files.content(),
             changed=_shown(plan.changed),
             removed=_shown(plan.removed),
@@ -117,8 +119,7 @@ class VolumeFiles:
 
     def provide(self, path: str, entry: Entry | None, open_content: Opener) -> None:
         """Create a path that is to be mounted, if it is missing: the entry, or a directory."""
-        for above in reversed(list(directories_above(path))):
-            make_directory(self.tree, above)
+        make_parents(self.tree, path)
         if entry is None or entry.kind == "directory":
             make_directory(self.tree, path)
         elif self.tree.kind(path) == "missing":

@@ -74,8 +74,15 @@ class VolumeTree:
 
     def status(self, path: str) -> os.stat_result | None:
         """Return the status of what is at a path, None for nothing."""
-        with unless_gone(), self.parent(path) as (directory, name):
-            return os.lstat(name, dir_fd=directory)
+        try:  # This runs for every file, so it does without context managers.
+            directory, name = self._open_parent(path)
+            try:
+                return os.lstat(name, dir_fd=directory)
+            finally:
+                os.close(directory)
+        except OSError as error:
+            if error.errno not in NOT_THERE:
+                raise
         return None
 
     def digest(self, path: str) -> bytes:
@@ -107,15 +114,21 @@ class VolumeTree:
     @contextlib.contextmanager
     def parent(self, path: str) -> Iterator[tuple[int, str]]:
         """Yield the directory that has a path, and the last name of the path."""
+        directory, name = self._open_parent(path)
+        with closing_descriptor(directory):
+            yield directory, name
+
+    def _open_parent(self, path: str) -> tuple[int, str]:
         *above, last = path.split("/")
         directory = os.dup(self.top)
         try:
             for name in above:
                 outer, directory = directory, os.open(name, ENTER, dir_fd=directory)
                 os.close(outer)
-            yield directory, last or "."
-        finally:
+        except OSError:
             os.close(directory)
+            raise
+        return directory, last or "."
 
     @contextlib.contextmanager
     def _held(self, path: str) -> Iterator[int]:

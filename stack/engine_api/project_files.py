@@ -10,6 +10,7 @@ client can read it back, so its labels say which paths it holds, and in which ve
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import chain
 from typing import Final, Literal, NamedTuple
 
 import msgspec
@@ -30,6 +31,10 @@ TARGETS: Final = "/.project-files/"
 MOST_BYTES: Final = 8 << 20
 """The limit of an archive, and of all archives of a stack, which must fit into one request."""
 MOST_ENTRIES: Final = 5000
+DEEPEST: Final = 128
+"""The most names in a path; a node opens them one by one."""
+MOST_PARTS: Final = 1000
+"""The limit of an archive's `parts`, and of the paths of its `Overwrite`."""
 
 _HEADER: Final = b"stackyard files 1\n"
 _HEADER_2: Final = b"stackyard files 2\n"
@@ -166,7 +171,7 @@ def unpack_archive(data: bytes, most_entries: int = MOST_ENTRIES) -> Archive:
             archive = decode(body, type=Archive)
     except (msgspec.DecodeError, RecursionError, UnicodeDecodeError):
         raise ValueError("the archive is damaged") from None
-    for problem in _problems(archive.entries):
+    for problem in chain(_problems(archive.entries), _problems_of_parts(archive)):
         raise ValueError(problem)
     return archive
 
@@ -206,6 +211,8 @@ def _problems(entries: Iterable[Entry]) -> Iterator[str]:
             is_placed = is_name and kinds.get((one.top, parent)) == "directory"
         if not is_placed or (one.top, one.path) in kinds:
             yield f"entry {number} is repeated, or lies in no directory of the archive"
+        if one.path.count("/") >= DEEPEST:
+            yield f"entry {number} lies more than {DEEPEST} directories deep"
         if one.kind == "link" and (not one.content or b"\0" in one.content):
             yield f"entry {number} is a link without a valid target"
         if not all(part in _OWNER_NUMBERS for part in one.owner or ()):
@@ -213,3 +220,9 @@ def _problems(entries: Iterable[Entry]) -> Iterator[str]:
         if one.stored and (one.kind != "file" or one.stored.size_bytes < 0):
             yield f"entry {number} names stored content that it cannot have"
         kinds[one.top, one.path] = one.kind
+
+
+def _problems_of_parts(archive: Archive) -> Iterator[str]:
+    for paths in (archive.parts, archive.overwrite.paths if archive.overwrite else ()):
+        if len(paths) > MOST_PARTS or any(one.count("/") >= DEEPEST for one in paths):
+            yield f"it names more than {MOST_PARTS} parts, or one more than {DEEPEST} names deep"

@@ -23,6 +23,7 @@ from cluster.model.ids import TaskId
 from cluster.model.secrets_configs import SecretSpec
 from cluster.model.service import TaskExtensions
 from cluster.model.task import Task
+from cluster.task_group import TaskGroup
 from stack.engine_api.extensions import ContainerExtensions, ProjectFile
 from stack.engine_api.project_files import TARGETS, Entry, pack
 from tests.unit.cluster.executor.tasks import a_task
@@ -190,11 +191,10 @@ async def test_the_event_loop_goes_on_while_files_are_written_and_can_cancel_tha
     files: TaskFiles, tmp_path: Path
 ) -> None:
     task, source = a_task_with(4, 4900)
-    writing = asyncio.create_task(write_files(task, (), source, files, None))
-    while not files.has(task.id):
-        await asyncio.sleep(0)
-    assert not os.path.lexists(tmp_path / "tasks" / task.id / "3/999")
-    writing.cancel()
-    with pytest.raises(asyncio.CancelledError):
-        await writing
+    async with TaskGroup() as group:
+        writing = group.create_task(write_files(task, (), source, files, None))
+        while not files.has(task.id):
+            await asyncio.sleep(0)
+        assert not os.path.lexists(tmp_path / "tasks" / task.id / "3/999")
+        writing.cancel()
     assert not files.task_ids

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from cluster.errors import FailedPrecondition
 from cluster.executor.fill_record import (
     Stamp,
 )
@@ -83,7 +84,9 @@ def test_a_checkout_that_lacks_an_untracked_file_does_not_remove_it_from_data(to
     deliver(top, git({"a": "1", "local": "?1"}))
     write(top, {"log": "own"})
     assert not deliver(top, git({"a": "2", "other": "?1"}), 2).withheld
-    assert not deliver(top, git({"a": "2", "local": "?2"}), 3).withheld
+    edited = git({"a": "2", "local": "?2", "new/file": "?1"})
+    assert compare(top, edited, "data").untracked == ("local", "new/file")
+    assert not deliver(top, edited, 3).withheld
     assert content(top) == {"a": "2", "local": "?1", "log": "own"}
 
 
@@ -229,6 +232,13 @@ def test_a_directory_that_was_taken_over_gets_edits_and_nothing_else(tmp_path: P
     assert (os.listxattr(own), content_of(top)) == ([], "written")
 
 
+def test_a_directory_that_was_taken_over_and_has_vanished_is_named(tmp_path: Path) -> None:
+    (top := a_volume(tmp_path)).rmdir()
+    top.symlink_to(tmp_path / "project")
+    with pytest.raises(FailedPrecondition, match="project, which is missing"):
+        deliver(top, {"a": "1"})
+
+
 def test_overwriting_a_directory_removes_the_containers_files_there_once(top: Path) -> None:
     deliver(top, git({"db/app.db": "?1"}))
     write(top, {"db/app.db": "own", "db/app.db-wal": "own", "db/d/x": "own", "log": "own"})
@@ -291,6 +301,13 @@ def test_the_first_files_arrive_although_the_service_of_a_part_has_written(top: 
     write(top, {"data/db/rows": "own"})
     deliver(top, git({"main.py": "1", ".env": "?1", "data/db/log": "?1"}), 1, Use())
     assert content(top) == {"main.py": "1", ".env": "?1", "data/db/rows": "own"}
+
+
+def test_not_even_the_first_files_arrive_beside_a_mounted_file_that_was_written(top: Path) -> None:
+    deliver(top, git({"app.db": "?1"}, parts=("app.db",)), 2, Use(subpath="app.db"))
+    write(top, {"app.db": "own"})
+    deliver(top, git({"app.db": "?1", "app.db-wal": "?1", ".env": "?1"}), 1, Use())
+    assert content(top) == {"app.db": "own", ".env": "?1"}
 
 
 def test_each_part_obeys_an_order_to_overwrite_once(top: Path) -> None:

@@ -16,12 +16,15 @@ from cluster.model.secrets_configs import SecretSpec
 from cluster.model.service import TaskExtensions
 from stack.engine_api.extensions import ContainerExtensions, ProjectFile
 from stack.engine_api.project_files import (
+    DEEPEST,
     MOST_ENTRIES,
     READ_ONLY_OF_TASK,
     TARGETS,
+    Archive,
     Entry,
     Stored,
     pack,
+    pack_archive,
     unpack,
 )
 from tests.unit.cluster.executor.tasks import a_task
@@ -133,3 +136,12 @@ def test_damaged_and_huge_archives_are_refused_without_their_content() -> None:
     assert len(unpack(pack(many[1:]))) == MOST_ENTRIES
     with pytest.raises(ValueError, match="5001 files, and the limit is 5000"):
         unpack(pack(many))
+
+
+def test_archives_that_would_keep_a_node_busy_are_refused() -> None:
+    nested = [Entry("a", "/".join("d" * depth), "directory") for depth in range(DEEPEST + 2)]
+    assert unpack(pack(nested[:-1]))
+    with pytest.raises(ValueError, match="more than 128 directories deep"):
+        unpack(pack(nested))
+    with pytest.raises(ValueError, match="more than 1000 parts"):
+        unpack(pack_archive(Archive(parts=tuple(map(str, range(1001))))))
