@@ -25,7 +25,7 @@ from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from cluster.store.deployed_services import is_deployed_by_stack
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import VolumeFill
-from stack.engine_api.host_paths import is_within
+from stack.engine_api.host_paths import is_within, normal_path
 from stack.engine_api.project_files import shown_path
 
 _MOST_REPLACED = 5  # how many unnamed services with the same mount target are compared
@@ -152,9 +152,12 @@ def _replaced_storage(state: ClusterState, service: Service, old: Service) -> It
     }
     is_same = old.spec.name == service.spec.name
     elsewhere = [one for target, one in left.items() if target not in has and is_same]
+    recorded = state.cluster.anonymous_volumes.values() if state.cluster is not None else ()
+    anonymous = {one.target for one in recorded if one.service == service.spec.name}
     for target, new in ((target, use.storage) for target, use in has.items()):
         is_empty = new not in known and not _may_have_data(state, new)
-        former = left.get(target) or (elsewhere[0] if elsewhere and is_empty else None)
+        may_replace = is_empty and normal_path(target) not in anonymous
+        former = left.get(target) or (elsewhere[0] if elsewhere and may_replace else None)
         if former is None:
             continue
         is_filled = any(one.volume == new.name for one in _fills(service))

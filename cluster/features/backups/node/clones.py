@@ -7,9 +7,10 @@ would write into all. A clone shares no file with its backup; on XFS and btrfs i
 import os
 from pathlib import Path
 
+from cluster.engine.directory_trees import ENVIRONMENT
 from cluster.errors import FailedPrecondition
 from cluster.features.volumes.node.child_process import ChildProcess
-from cluster.features.volumes.node.files import ENVIRONMENT, disk_usage, in_thread, room_at
+from cluster.features.volumes.node.files import disk_usage, in_thread, room_at
 from cluster.features.volumes.node.mirror import can_clone
 from stack.engine_api.wording import format_size
 
