@@ -20,7 +20,7 @@ from stack.engine_api.host_paths import overlap
 from stack.engine_api.project_files import Archive, Entry, Overwrite, Stored, pack_archive
 from stack.project_files.cluster import CannotCompare
 from stack.project_files.content import LARGE, LARGE_READ_ONLY, WRITABLE, Content, Limits
-from stack.project_files.facts import Fill
+from stack.project_files.facts import Fill, Node
 from stack.project_files.layout import Delivery, InVolume, Layout, in_format_1, some
 from stack.project_files.names import archive_key
 from stack.project_files.uses import Use
@@ -87,13 +87,17 @@ class _Plan:
         return entries
 
     def _is_in_place(self) -> bool:
-        """Whether a directory is taken over, or the one here is the volume: it is never copied."""
+        """Whether the directory here is or was the volume, or one is taken over: none is copied."""
         layout, held = self._layout, self._held
         if held.taken is not None:
             return not held.is_file
-        if self._known is None or self._known.directory != self._local:
+        record = layout.records.get(self._local)
+        if self._known is None or held.is_file or record is None:
             return False
-        return layout.cluster.own_node(self._local) == layout.facts.homes.get(held.name)
+        if record.directory != self._local or (record.left_at and self._overwrite):
+            return False
+        node = layout.cluster.own_node(self._local)
+        return isinstance(node, Node) and node.id == record.node_id
 
     def _deliverable(self) -> Content:
         layout, content = self._layout, self._whole()

@@ -1,7 +1,8 @@
 """Decides about the files that a path has on the node on which ``stack`` runs.
 
 Nobody saw who wrote them. What git tracks is the project's, and anything else may be the data of
-containers that Compose ran. A directory with such files is taken over in place.
+containers that Compose ran. A directory with such files is taken over in place, and so is a single
+file unless it is text.
 """
 
 from collections.abc import Collection
@@ -10,7 +11,7 @@ from msgspec.structs import replace
 
 from stack.engine_api.host_paths import may_hold_data, overlap
 from stack.project_files import two_places
-from stack.project_files.content import WRITABLE
+from stack.project_files.content import WRITABLE, Content
 from stack.project_files.facts import Node
 from stack.project_files.layout import InVolume, Layout, OnHost, Taken, some
 from stack.project_files.uses import fits_one_node, joined_with
@@ -41,15 +42,20 @@ def without_data(layout: Layout, local: str, held: InVolume) -> InVolume:
     if node is None:
         _say_if_refused(layout, local, held)
         return held
+    choices = layout.choices
+    is_chosen = two_places.is_named(layout, local, (*choices.use_directory, *choices.use_volume))
+    if is_chosen and layout.known(held) is not None:  # its node may have seen a write meanwhile
+        return two_places.chosen(layout, local, held, node, local)
     use, shown = layout.uses_of(local)[0], layout.shown(local)
-    if held.is_file and not layout.read(local, WRITABLE).problem:
+    if held.is_file and _is_text(layout.read(local, WRITABLE)):
         return copied(layout, local, held, node)
     if why_not := _why_not_here(layout, local, held, node):
         _say_copied(layout, local, held, why_not)
         return copied(layout, local, held, node)
+    how = "copied" if held.is_file else "taken over in place"
     text = (
-        f"{shown} may have data that containers have written, so it is taken over in place on"
-        f" {node.name}, as the volume {held.name}, and belongs to the cluster"
+        f"{shown} may have data that containers have written, so it is {how} on {node.name}, as"
+        f" the volume {held.name}, and belongs to the cluster"
     )
     instead = "if it has only files of the project, add :ro, or x-stack: {host_path: false}"
     layout.say("note", use, text, instead)
@@ -72,6 +78,11 @@ def keep_as_bind(layout: Layout, local: str) -> bool:
     text = f"{layout.shown(local)} cannot be sent, so it is a bind mount on this node, {node.name},"
     layout.say("note", uses[0], f"{text} and keeps {some(one.service.name for one in uses)} here")
     return True
+
+
+def _is_text(content: Content) -> bool:
+    """Whether a single file is small and readable text, as settings are and databases are not."""
+    return bool(content.entries) and b"\0" not in content.entries[0].content
 
 
 def _say_if_refused(layout: Layout, local: str, held: InVolume) -> None:

@@ -150,7 +150,10 @@ def _beside_directories(layout: Layout, local: str, held: InVolume) -> InVolume:
         return own_node.without_data(layout, local, held)
     if known.has_data:
         return two_places.chosen(layout, local, held, node, local)
-    if known.content == "given":  # the cluster has seen that the path is the project's
+    is_chosen = two_places.is_named(layout, local, layout.choices.use_directory)
+    if (
+        known.content == "given" and not is_chosen
+    ):  # the cluster has seen that the path is the project's
         return own_node.copied(layout, local, held, node)
     return own_node.without_data(layout, local, held)
 
