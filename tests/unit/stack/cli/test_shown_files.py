@@ -15,6 +15,8 @@ from unittest.mock import Mock
 import pytest
 import yaml
 
+from cluster.errors import PermissionDenied
+from cluster.features.volumes import routes
 from cluster.model.stack import KEPT_REVISIONS
 from stack.cli.main import run
 from stack.deploy import file_versions
@@ -199,9 +201,10 @@ def test_a_large_path_is_announced_and_one_beyond_the_limit_refused_at_its_line(
     assert stack("secret", "ls", "-q") == stack("service", "ls", "-q") == []
 
 
-def test_a_deploy_token_is_told_how_a_large_path_gets_into_the_cluster(
+def test_a_deploy_token_that_is_refused_a_first_fill_is_told_the_way_out(
     stack: Stack, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr(routes, "_check_deployment", Mock(side_effect=PermissionDenied("no")))
     write({"web": MOUNTS["web"]})
     stack(*DEPLOY)
     (token,) = stack("token", "create", "ci", "--stack", "shop", "--expires", "1d")
@@ -209,9 +212,9 @@ def test_a_deploy_token_is_told_how_a_large_path_gets_into_the_cluster(
     write(MOUNTS)
     Path("data/PG_VERSION").touch()
     stack(*DEPLOY, code=2)
-    assert "volumes[1]: ./data cannot be copied into volume shop_dir-data, as a deploy" in stack.err
+    assert "volumes[1]: ./data cannot be copied into volume shop_dir-data: no; if an" in stack.err
     assert len(stack("service", "ls", "-q")) == 1
     with Path("compose.yml").open("w") as file:  # it is said before anything is built
         yaml.safe_dump({"services": {"app": {"build": ".", "volumes": ["./data:/data"]}}}, file)
     stack(*DEPLOY, "--build", code=2)
-    assert "as a deploy token cannot send large" in stack.err
+    assert "if an administrator deploys the stack once" in stack.err
