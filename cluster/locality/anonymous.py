@@ -22,11 +22,12 @@ from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
-from cluster.model.volume import AnonymousVolume, HomeDoubt, VolumeHome
+from cluster.model.volume import UNWRITTEN, AnonymousVolume, HomeDoubt, VolumeHome
 from cluster.store.formats import can_use_format
 from cluster.store.state import ClusterState
 from cluster.store.table import Table
 from cluster.store.transaction import Transaction
+from stack.engine_api.anonymous_volumes import SERVICE_LABEL, SLOT_LABEL, is_anonymous
 
 
 def record_anonymous(tx: Transaction, node: Node) -> None:
@@ -47,8 +48,11 @@ def hand_down(tx: Transaction, before: ClusterState) -> None:
     if recorded != cluster.anonymous_volumes:
         tx.update(replace(cluster, anonymous_volumes=recorded))
     changed = set(recorded.values()) ^ set(before.cluster.anonymous_volumes.values())
-    for name in sorted({one.service for one in changed}):
-        if (stored := tx.state.service_by_name(name)) is None:
+    names = {one.service for one in changed}
+    for name in sorted(names | {one.service for one in recorded.values()}):
+        stored = tx.state.service_by_name(name)
+        # A leader of an earlier release drops the targets of a service that it changes.
+        if stored is None or (stored.anonymous_targets and name not in names):
             continue
         service = with_anonymous(stored, recorded)
         tx.update(service)
@@ -61,6 +65,19 @@ def hand_down(tx: Transaction, before: ClusterState) -> None:
 def has_anonymous(state: ClusterState, service: str) -> bool:
     """Whether a node reports an anonymous volume of the service with this name, written or not."""
     return service in _reported(state.nodes)
+
+
+def has_written(state: ClusterState, task: Task) -> bool:
+    """Whether the node of a task reports data in an anonymous volume of its slot.
+
+    That is also known for those that are no storage, such as the ones of a global service.
+    """
+    node, own = state.node(task.node_id), (task.service_name, str(task.slot))
+    return any(
+        (one.labels.get(SERVICE_LABEL), one.labels.get(SLOT_LABEL)) == own
+        for one in (node.volumes or () if node is not None else ())
+        if is_anonymous(one.name, one.labels) and one.content not in UNWRITTEN
+    )
 
 
 def node_of_unwritten(state: ClusterState, task: Task) -> NodeId | None:

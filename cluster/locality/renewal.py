@@ -30,7 +30,7 @@ from cluster.model.service import Service
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp, after
-from cluster.model.volume import VolumeHome
+from cluster.model.volume import UNWRITTEN, VolumeHome
 from cluster.store.formats import can_use_format
 from cluster.store.state import ClusterState
 from stack.engine_api.backup_policy import BackupPolicy
@@ -40,8 +40,6 @@ REBOOT_NS: Final = 90 * SECOND_NS
 
 REPORT_NS: Final = 3 * SECOND_NS
 """For so long after the end of a task, its node may still report a last write."""
-
-_UNWRITTEN: Final = ("given", "empty")
 
 
 class Renewal(NamedTuple):
@@ -65,7 +63,7 @@ def is_renewable(state: ClusterState, name: str) -> bool:
         return False
     content = _content(state, name, home)
     if name in state.cluster.anonymous_volumes:
-        return content in _UNWRITTEN
+        return content in UNWRITTEN
     if content != "given" or any(one.failover_after_s for one in policies_for(state, name)):
         return False
     services = storage_map(state).group_of(Storage("volume", name)).services
@@ -228,7 +226,7 @@ def _old_copy_on(state: ClusterState, leaving: Mapping[str, VolumeHome], node: N
             refusal = f"{node.shown_name} has a former volume {name}, which is being set aside"
             return Place(refusal=refusal, is_brief=True)
     for volume in node.volumes or ():
-        if volume.name in leaving and volume.content not in _UNWRITTEN:
+        if volume.name in leaving and volume.content not in UNWRITTEN:
             remove = f"stack volume rm --node {quote(node.shown_name)} {volume.name}"
             return Place(
                 refusal=f"volume {volume.name} cannot be made anew on {node.shown_name}, which has"

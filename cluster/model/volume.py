@@ -22,6 +22,9 @@ FEATURE: Final = "volumes"
 BACKUPS_FEATURE: Final = "copies"
 """What a node reports if it makes and keeps backups."""
 
+UNWRITTEN: Final = ("given", "empty")
+"""The contents of a volume in which nothing is lost."""
+
 DUMP_FILE: Final = "dump"
 PENDING_DUMP: Final = ".stackyard-dump"  # beside a volume's data, until that is restored from it
 

@@ -27,6 +27,7 @@ import functools
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
+from cluster.locality.anonymous import has_written
 from cluster.locality.task_places import TaskPlaces
 from cluster.model.hooks import PRE_STOP_TIMEOUT_NS, extensions_of
 from cluster.model.ids import NewId, NodeId, TaskId
@@ -260,7 +261,7 @@ class SlotReconciler:
     def _create(self, slot: Slot, decision: restart_policy.RestartDecision) -> None:
         waits = decision.start_after > self.now
         is_due = not waits and not self.only_prepares
-        may_run = is_due and (self._is_start_first(slot.key) or self.have_ended(slot))
+        may_run = is_due and (self._is_start_first(slot) or self.have_ended(slot))
         slot.add(
             new_task(
                 self.service,
@@ -283,20 +284,20 @@ class SlotReconciler:
     def _hand_over(self, slot: Slot, replacement: Task) -> None:
         """Shut down old tasks once the replacement is ready, and let it run once they ended."""
         for old in slot.active:
-            if old.id != replacement.id and self._may_stop(old, replacement):
+            if old.id != replacement.id and self._may_stop(slot, old, replacement):
                 slot.set_desired(old, TaskState.SHUTDOWN, self.now)
         if replacement.desired_state is not TaskState.READY or self.only_prepares:
             return
         if replacement.start_after > self.now:
             self.wake_times.append(replacement.start_after)
-        elif self._is_start_first(slot.key) or self.have_ended(slot, replacement):
+        elif self._is_start_first(slot) or self.have_ended(slot, replacement):
             slot.set_desired(replacement, self._goal, self.now)
 
-    def _may_stop(self, old: Task, replacement: Task) -> bool:
+    def _may_stop(self, slot: Slot, old: Task, replacement: Task) -> bool:
         state = replacement.status.state
         if state is TaskState.RUNNING or old.status.state is not TaskState.RUNNING:
             return True
-        is_start_first = self._is_start_first(replacement.place)
+        is_start_first = self._is_start_first(slot)
         if self.is_on_drained_node(old) and state is TaskState.PENDING and replacement.status.error:
             # all tasks that storage keeps on the node stop, whatever their order
             return not is_start_first or bool(self._places.needs_of(old))
@@ -306,11 +307,12 @@ class SlotReconciler:
             return True  # scaled to one meanwhile; the node lets the replacement wait for this stop
         return state >= TaskState.READY and replacement.start_after <= self.now
 
-    def _is_start_first(self, key: SlotKey) -> bool:
+    def _is_start_first(self, slot: Slot) -> bool:
         """Whether the service asks for that order, and the storage of a slot allows it."""
-        slot = key if isinstance(key, int) else 0
-        volumes = self._places.volumes
-        return self._asks_start_first and not volumes.has_one_writer(self.service, slot)
+        if not self._asks_start_first or any(has_written(self.state, one) for one in slot.active):
+            return False
+        number = slot.key if isinstance(slot.key, int) else 0
+        return not self._places.volumes.has_one_writer(self.service, number)
 
 
 def stop_deadline(task: Task, stopped_at: Timestamp) -> Timestamp:

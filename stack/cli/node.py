@@ -224,6 +224,7 @@ def drain(
     A task stops as soon as its replacement is prepared, or with update order start-first as soon as
     it runs. Tasks that cannot run on another node are stopped without a replacement. That includes
     tasks with a writable bind mount, and tasks with a local volume unless you pass --move-volumes.
+    Without that option, a task whose only data is in anonymous volumes starts empty elsewhere.
     """
     found = [_find(client, name) for name in names]
     if move_volumes:
@@ -262,11 +263,20 @@ def _data_on(client: EngineClient, nodes: Iterable[Node]) -> tuple[list[Json], l
 
 def _held_services(volumes: Iterable[Json], paths: Iterable[Json]) -> Iterator[str]:
     for one in (*paths, *(volume for volume in volumes if not volume.get("IsIdle"))):
-        name = one["Name"]
+        name, services = one["Name"], ", ".join(one["Services"])
+        if one.get("IsRenewable"):
+            continue
+        if one.get("IsDispensable"):
+            yield (
+                f"{services} starts on another node without the data in its anonymous volume"
+                f" {name}, which is set aside on {one['Node']}: see 'stack volume ls'."
+                " A drain with --move-volumes takes such data along"
+            )
+            continue
         reason = f"volume {name}: stack volume move {name} NODE"
         if name.startswith("/"):
             reason = f"path {name}: copy its files, then: stack volume use {quote(name)} NODE"
-        yield f"{', '.join(one['Services'])} cannot leave {one['Node']}, which has {reason}"
+        yield f"{services} cannot leave {one['Node']}, which has {reason}"
 
 
 @node.command("rebalance")

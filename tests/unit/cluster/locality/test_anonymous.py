@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from typing import Any
+
+import pytest
 from msgspec.structs import replace
 
 from cluster.features.backups.rules.groups import desired_backups
@@ -55,6 +58,31 @@ def test_its_tasks_are_replaced_stop_first() -> None:
     model.checks.append(one_writer)
     model.deploy(mounting("db", image="db:2", update=START_FIRST))
     assert [task.spec.container.image for task in model.running("db")] == ["db:2"]
+
+
+def test_a_global_service_is_replaced_stop_first_where_it_has_written() -> None:
+    model = ReportingHosts("a")
+    model.deploy(mounting("agent", is_global=True))
+    model.report("a", anonymous("agent", 0))
+
+    def one_task(cluster: ClusterModel) -> None:
+        states = [task.status.state for task in cluster.state.tasks]
+        assert sum(TaskState.STARTING <= one <= TaskState.RUNNING for one in states) <= 1
+
+    model.checks.append(one_task)
+    model.deploy(mounting("agent", is_global=True, image="agent:2", update=START_FIRST))
+    assert [task.spec.container.image for task in model.running("agent")] == ["agent:2"]
+    assert not homes_of(model.state)
+
+
+@pytest.mark.parametrize("limit", [{"max_replicas": 1}, {"host_ports": [80]}])
+def test_a_slot_that_fills_its_node_is_still_updated_there(limit: dict[str, Any]) -> None:
+    model = ReportingHosts()
+    model.deploy(mounting("db", **limit))
+    model.report("a", DATA)
+    model.deploy(mounting("db", image="db:2", update=START_FIRST, **limit))
+    (task,) = model.running("db")
+    assert (task.node_id, task.spec.container.image) == ("a", "db:2")
 
 
 def test_a_reboot_keeps_the_data() -> None:
