@@ -11,9 +11,13 @@ import asyncio
 import functools
 import gc
 import io
+import math
+import os
+import tempfile
 from collections import Counter
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, redirect_stderr, redirect_stdout
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 from urllib.parse import parse_qsl
@@ -36,37 +40,50 @@ from cluster.dispatcher import restarts
 from cluster.dispatcher.dispatcher import _Term
 from cluster.dispatcher.node_status import DOWN_MESSAGE
 from cluster.dispatcher.volume_reports import ReportedVolumes
-from cluster.errors import ClusterError, NotLeader
+from cluster.errors import ClusterError, NotFound, NotLeader
+from cluster.executor import volume_files
 from cluster.features.backups.leader import recovery, runs
 from cluster.features.backups.leader.control import BackupControl
 from cluster.features.backups.rules.groups import with_backups
+from cluster.features.run.leader import RunLeases
+from cluster.features.volumes import steps
 from cluster.features.volumes.leader import transfers
 from cluster.features.volumes.leader.control import VolumeControl
+from cluster.features.volumes.node import directories
 from cluster.log import LEVELS, log
-from cluster.model import container_request, hooks, offsite, volume, volume_recovery
+from cluster.model import container_request, hooks, node_paths, offsite, volume, volume_recovery
 from cluster.model.ids import NodeId, TaskId
 from cluster.model.node import ANNOUNCES_RESTART, ManagerStatus, Node
-from cluster.model.task import Task
+from cluster.model.task import ONE_OFF, Task
+from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.rpc.messages import SessionRequest, TaskStatusUpdate
 from cluster.store.formats import FORMAT_FEATURES
 from cluster.store.state import ClusterState
+from stack.cli import project_paths
+from stack.cli import run as run_command
 from stack.cli.main import run
 from stack.console import command_context
 from stack.console.output import deploy_output
+from stack.deploy.converge import converge
 from stack.deploy.poller import Poller
+from stack.engine import own_node
 from stack.engine.client import EngineClient
 from stack.engine.endpoint import Endpoint
 from stack.engine_api import project_files
 from tests.compat.memory_node import MemoryNode, counting_ids
-from tests.simulation.data_hosts import Host, HostRequests
+from tests.simulation.data_containers import Container
+from tests.simulation.data_hosts import Host
 from tests.simulation.data_ledger import Ledger
+from tests.simulation.data_programs import Writer
+from tests.simulation.data_requests import HostRequests
 from tests.support.builders import make_node
 from tests.support.identities import cluster_object
 from tests.support.memory_store import MemoryStore
 from tests.support.virtual_time import VirtualClock
 
 DOWN_AFTER_S = 4.0
+PATIENCE_S = 900.0
 POLL_S = 2.0
 """Commands and the leader's loops look so seldom, which makes a seed cheap."""
 
@@ -76,7 +93,12 @@ _CAPABILITIES = (
     *(one.FEATURE for one in (container_request, hooks, offsite, volume, volume_recovery)),
     volume.BACKUPS_FEATURE,
     ANNOUNCES_RESTART,
+    ONE_OFF,
+    node_paths.FEATURE,
     project_files.FEATURE,
+    project_files.FEATURE_2,
+    steps.COMPARES,
+    steps.TAKES_OVER,
 )
 
 
@@ -92,12 +114,19 @@ class DataCluster:
         self.seen: Counter[str] = Counter()
         self.errors: list[BaseException] = []  # that nobody has expected
         self.on_restored: Callable[[str, str], None] = lambda *_: None  # a volume, and its host
+        self.on_assigned: Callable[[Host, Task], None] = lambda *_: None
+        self.on_start: Callable[[Container], None] = lambda *_: None
+        self.image_volumes: Mapping[str, Sequence[str]] = {}  # by the name of an image
+        self.look_s = 0.1  # how long a host takes to notice that a volume holds something else
+        self.hostname = "laptop"  # of the machine on which commands are typed
+        self.root = Path()  # of all real files, while it runs
         self.hosts = {name: Host(self, name, stop_s) for name, stop_s in stops_s.items()}
         self.manager = list(self.hosts.values())[-1]
         self.leader: Leader | None = None
+        self._interrupt_at_s = math.inf
         self._node = _Manager(self)
         self._use_store(MemoryStore(cluster_object(), *map(self._node_of, self.hosts.values())))
-        parts: Any = {"engine": _Engine(), "events": None, "group": None}
+        parts: Any = {"engine": _Engine(), "events": None, "group": self.loop}
         self._context = RequestContext(
             node=self._node, clock=self.clock, new_id=self.new_id, **parts
         )
@@ -109,20 +138,18 @@ class DataCluster:
     def host_of(self, node_id: NodeId) -> Host | None:
         return next((one for one in self.hosts.values() if one.node_id == node_id), None)
 
+    def is_calm(self) -> bool:
+        """Whether all hosts are members that are ready for tasks, and report in time."""
+        is_late = any(one.delays_statuses or one.delays_volumes for one in self.hosts.values())
+        are_ready = all(node.accepts_tasks for node in self.state.nodes)
+        return are_ready and not is_late and all(one.leader for one in self.hosts.values())
+
     @contextmanager
     def running(self) -> Iterator[None]:
         """Connect ``stack`` and the clock to this cluster, and run it."""
         with ExitStack() as stack:
-            for owner, name, value in (
-                (command_context, "new_client", lambda _: _Client(self)),
-                (deploy_output, "time", SimpleNamespace(sleep=self._poll)),
-                (Poller.__new__, "__defaults__", (self.loop.time, self._poll)),
-                (recovery, "LOOK_S", 2 * POLL_S),
-                (runs, "LOOK_EVERY_S", 2 * POLL_S),
-                (transfers, "_POLL_S", POLL_S / 4),
-                (log, "level", LEVELS["error"]),
-                (log, "sink", self._note_logged),
-            ):
+            self.root = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="simulation")))
+            for owner, name, value in self._stand_ins():
                 stack.callback(setattr, owner, name, getattr(owner, name))
                 setattr(owner, name, value)
             stack.callback(gc.set_threshold, *gc.get_threshold())
@@ -134,10 +161,37 @@ class DataCluster:
             self.run_for(0.5)
             yield
 
+    def _stand_ins(self) -> Iterable[tuple[object, str, object]]:
+        """Return what is replaced while the cluster runs: sockets, clocks and threads."""
+        time = SimpleNamespace(sleep=self._poll, time_ns=self.clock.now)
+        return (
+            (command_context, "new_client", lambda _: _Client(self)),
+            (own_node, "socket", SimpleNamespace(gethostname=lambda: self.hostname)),
+            (deploy_output, "time", time),
+            (project_paths, "time", time),
+            (run_command, "time", time),
+            (volume_files, "time", time),
+            (Poller.__new__, "__defaults__", (self.loop.time, self._poll)),
+            (converge, "__defaults__", (Poller(self.loop.time, self._poll),)),
+            (run_command, "_renew", lambda *_: None),
+            (directories, "in_thread", asyncio.to_thread),
+            (directories, "write_out", lambda _: None),
+            (os, "fsync", lambda _: None),
+            (recovery, "LOOK_S", 2 * POLL_S),
+            (runs, "LOOK_EVERY_S", 2 * POLL_S),
+            (transfers, "_POLL_S", POLL_S / 4),
+            (log, "level", LEVELS["error"]),
+            (log, "sink", self._note_logged),
+        )
+
+    def writer(self, line: bytes) -> Writer:
+        return Writer(line, self.clock.now())
+
     # -- what a user does --------------------------------------------------------------------
 
-    def type(self, arguments: Sequence[str]) -> tuple[int, str]:
-        """Run ``stack``; return its exit code and what it has printed."""
+    def type(self, arguments: Sequence[str], patience_s: float = PATIENCE_S) -> tuple[int, str]:
+        """Run ``stack``, and press Ctrl-C if it takes too long; return its exit code and output."""
+        self._interrupt_at_s = self.loop.time() + patience_s
         printed = io.StringIO()
         with redirect_stdout(printed), redirect_stderr(printed):
             return run(list(arguments)), printed.getvalue()
@@ -208,6 +262,9 @@ class DataCluster:
 
     def answer(self, method: str, target: str, body: bytes, headers: Mapping[str, str]) -> Any:
         """Return the response of the route for a request."""
+        if self.loop.time() > self._interrupt_at_s:
+            self._interrupt_at_s = math.inf
+            raise KeyboardInterrupt
         path, _, query = target.partition("?")
         http: Any = SimpleNamespace(
             method=method,
@@ -218,6 +275,8 @@ class DataCluster:
         )
         request = ApiRequest(http, NEWEST)
         request.replace_body(body)
+        if request.path.startswith("/containers/"):
+            return error_response(NotFound("the hosts show no containers"))
         match = _ROUTES.find(method, request.path)
         assert match is not None, f"no route for {method} {target}"
         route, request.parameters = match
@@ -277,11 +336,12 @@ class Leader:
         self.reports.additions.append(lambda state, node, r: with_backups(state, node, r.backups))
         volumes = VolumeControl(store, requests, clock, new_id)
         backups = BackupControl(store, requests, volumes, clock, new_id)
-        self.parts = {VolumeControl: volumes, BackupControl: backups}
+        leases = RunLeases(store, clock)
+        self.parts = {VolumeControl: volumes, BackupControl: backups, RunLeases: leases}
         self.recovery = backups.recovery
         controller = Controller(store, all_reconcilers(FEATURES), clock, new_id)
         duties = (self._dispatch(), self._term.statuses.run(), controller.run(), volumes.run())
-        self.tasks = [cluster.spawn(duty) for duty in duties]
+        self.tasks = [cluster.spawn(duty) for duty in (*duties, leases.run())]
 
     async def register(self, host: Host, running: Iterable[TaskId]) -> None:
         request = SessionRequest(description=_description(host.name), running=frozenset(running))
@@ -315,7 +375,12 @@ class Leader:
                     if isinstance(task := change.item, Task) and task.node_id:
                         host = self._cluster.host_of(task.node_id)
                         if host is not None and host.needs(change):
-                            host.wake.set()
+                            self._assign(host, task)
+
+    def _assign(self, host: Host, task: Task) -> None:
+        if task.status.state is TaskState.ASSIGNED and task.is_wanted:
+            self._cluster.on_assigned(host, task)
+        host.wake.set()
 
 
 @functools.cache
@@ -337,6 +402,15 @@ class _Manager(MemoryNode):
         return self.leading().parts[kind]
 
     leading_part = part
+
+    async def find_paths(self, *query: Any) -> dict[NodeId, node_paths.PathsReport]:
+        """Answer for the host on which a command is typed, which sees the very same files."""
+        nodes, order, _ = query
+        states: Any = tuple("present" for _ in order.paths)
+        report = node_paths.PathsReport(states=states, same=tuple(order.identities))
+        host = self._cluster.hosts.get(self._cluster.hostname)
+        is_there = host is not None and host.leader is not None
+        return {one.id: report for one in nodes if host and is_there and one.id == host.node_id}
 
     def pushed_images(self, name: str) -> tuple[()]:
         return ()
@@ -364,6 +438,9 @@ class _Client(EngineClient):
         super().__init__(Endpoint("unix", "simulated"))
         self._cluster = cluster
         self._prefix = f"/v{NEWEST}"
+
+    def another(self) -> _Client:
+        return _Client(self._cluster)
 
     def now_s(self) -> float:
         return self._cluster.clock.now() / 1e9

@@ -1,4 +1,4 @@
-"""Knows where the newest data is, and judges the three invariants of `data_simulation`.
+"""Knows where the newest data is, and judges what containers and steps do to it.
 
 It imports nothing of the product and reads no home. It only sees what happens on the disks of the
 hosts, and what the user has asked for. The content of a volume, a path or a backup is the set of
@@ -18,10 +18,18 @@ EMPTY: Content = frozenset()
 OLDER_DATA = "a task has empty or older storage"
 SECOND_WRITER = "storage has a second writer"
 LAST_COPY = "the only data or the last good backup is removed"
+OVERWRITTEN = "a deployment changes what a container has written"
+FOREIGN_FILE = "a deployment puts a foreign file beside data"
+TWO_PLACES = "two places with data are not settled by the user"
+HIDDEN_DATA = "data is left behind without a word"
+LOST_EDIT = "an edit does not arrive, and nothing says so"
+NO_RETURN = "a service without data does not return"
+
+SET_ASIDE = "set aside"
 
 
 class Violation(AssertionError):
-    """An invariant does not hold; `invariant` is one of the three texts above."""
+    """An invariant does not hold; `invariant` is one of the texts above."""
 
     def __init__(self, invariant: str, details: str) -> None:
         super().__init__(f"{invariant}: {details}")
@@ -41,7 +49,8 @@ class Use:
     """A container's mount of a volume or a path.
 
     Attributes:
-        role: what the service is in its compose file; a rename keeps that.
+        role: what the service is in its compose file; a rename keeps that. A run has its
+            service's role if it has its command.
         is_single: the file means one storage of this name, and not one on each node.
     """
 
@@ -54,6 +63,7 @@ class Use:
     is_written: bool
     is_shared: bool
     is_single: bool
+    is_of_run: bool = False
 
 
 class Ledger:
@@ -65,6 +75,8 @@ class Ledger:
         self.violations: list[Violation] = []
         self.may_remove: set[str] = set()  # storage whose loss the present command names
         self.may_drop: set[str] = set()  # the same for backups
+        self.may_overwrite: set[str] = set()  # volumes that one delivery may change as it likes
+        self.left_behind: set[tuple[str, str]] = set()  # storage that a host has to set aside
         self._running: list[Use] = []
         self._accepted: defaultdict[str, dict[str, bool]] = defaultdict(dict)  # host: by a user
         self._given_up: defaultdict[str, set[str]] = defaultdict(set)  # hosts
@@ -86,7 +98,7 @@ class Ledger:
         for other in self._running:
             if other.name == use.name and other.host == use.host and _excludes(use, other):
                 text = f"{use.task} starts on {use.name} of {use.host} beside {other.task}"
-                self._fail(SECOND_WRITER, text)
+                self.fail(SECOND_WRITER, text)
         self._running.append(use)
         if is_wanted:
             self.check(use)
@@ -100,7 +112,7 @@ class Ledger:
             for other in () if self._accepted[name][host] else self._running:
                 if other.name == name and other.host != host and other.is_written:
                     text = f"{other.task} still writes to {name} on {other.host} after a failover"
-                    self._fail(SECOND_WRITER, text)
+                    self.fail(SECOND_WRITER, text)
             self.newest[name] = self.disks[host].data.get(name, EMPTY)
             self._given_up[name] = set(self.disks) - {host}
             self._accepted[name].clear()
@@ -114,18 +126,24 @@ class Ledger:
             has = "an older" if self.disks[host].data.get(name) else "an empty"
             where = ", ".join(self.holders(name)) or "no host"
             text = f"{use.task} runs on {has} {name} on {host}; the newest is on {where}"
-            self._fail(OLDER_DATA, text)
+            self.fail(OLDER_DATA, text)
 
-    def write(self, use: Use) -> None:
-        """Let a container write; that is the newest data if it continues the newest data."""
+    def write(self, use: Use) -> int:
+        """Let a container write, and return the number of that write.
+
+        It is the newest data if it continues the newest data.
+        """
         name, data = use.name, self.disks[use.host].data
-        if not use.is_written:
-            return
         counts = use.is_single and use.host not in self._given_up[name]
         is_newest, number = self._is_newest(name, use.host), next(self._writes)
         data[name] = data.get(name, EMPTY) | {number}
         if counts and is_newest:
             self.newest[name] |= {number}
+        return number
+
+    def next_write(self) -> int:
+        """Return the number of a write that no container of the cluster makes."""
+        return next(self._writes)
 
     def ruin(self, name: str, host: str) -> None:
         """Let a bug of the application replace all files; what they were is still the good data."""
@@ -154,13 +172,30 @@ class Ledger:
         self._given_up[name] |= set(self.holders(name))
         self.newest[name] = EMPTY
 
+    def leave(self, name: str, host: str) -> None:
+        """Note that services go on without a host's volume, whose writes must still be kept."""
+        self.left_behind.add((name, host))
+        self._given_up[name].add(host)
+        if self.holders(name) == [host]:
+            self.newest[name] = EMPTY
+
+    def adopt(self, name: str, host: str, writes: Content) -> None:
+        """Note that the newest data is now that of a host's directory, with at least `writes`."""
+        self.newest[name] = self.disks[host].data.get(name, EMPTY) | writes
+        self._given_up[name] = set(self.disks) - {host}
+        self._accepted[name].clear()
+
     def remove(self, name: str, host: str, how: str) -> None:
         """Judge that a host loses the content of a volume."""
         holders, accepted = self.holders(name), self._accepted[name]
+        is_owed = (name, host) in self.left_behind and name not in self.may_remove
+        self.left_behind.discard((name, host))
+        if is_owed and self.disks[host].data.get(name) and how != SET_ASIDE:
+            self.fail(LAST_COPY, f"{name} on {host} is {how}, and not set aside")
         if name in self.may_remove and (host in holders or host in accepted):
             self.forget(name)
         elif holders == [host] and not accepted.keys() - {host}:
-            self._fail(LAST_COPY, f"{name} on {host} is {how}, and no other host has its data")
+            self.fail(LAST_COPY, f"{name} on {host} is {how}, and no other host has its data")
         self.disks[host].data.pop(name, None)
 
     def drop_backup(self, name: str, run: str, host: str) -> None:
@@ -170,13 +205,13 @@ class Ledger:
         if good and name not in self.may_drop and not self._accepted[name]:
             kept = (c for d in self.disks.values() for (n, _), c in d.backups.items() if n == name)
             if not any(good <= content for content in kept):
-                self._fail(LAST_COPY, f"the best backup of {name}, on {host}, is removed")
+                self.fail(LAST_COPY, f"the best backup of {name}, on {host}, is removed")
+
+    def fail(self, invariant: str, details: str) -> None:
+        self.violations.append(Violation(invariant, details))
 
     def _is_newest(self, name: str, host: str) -> bool:
         return self.newest[name] <= self.disks[host].data.get(name, EMPTY)
-
-    def _fail(self, invariant: str, details: str) -> None:
-        self.violations.append(Violation(invariant, details))
 
 
 def is_ruined(content: Content) -> bool:
@@ -191,6 +226,8 @@ def _excludes(one: Use, other: Use) -> bool:
     """
     if not (one.is_written and other.is_written) or one.role != other.role:
         return False
+    if one.is_of_run or other.is_of_run:
+        return one.is_single and other.is_single and not (one.is_shared or other.is_shared)
     if one.service_id != other.service_id:
         return one.is_single or other.is_single
     return one.slot == other.slot and one.is_single and not one.is_shared

@@ -1,158 +1,51 @@
 """Plays what users do and what happens to them, and checks that no data is lost in silence.
 
-A seed makes a compose file and a list of steps. They run against `data_cluster`, and `data_ledger`
-judges every start of a container, every removal, and the containers that run after each step.
-Steps choose their objects when they run, so any of them can be left out: `shortest` does that
-with a sequence that fails.
+`data_scenarios` makes a compose file and a list of steps. They run against `data_cluster`.
+`data_ledger` judges every start of a container, every removal, and the containers that run after
+each step, and `data_deployments` what deployments promise. Steps choose their objects when they
+run, so any of them can be left out: `shortest` does that with a sequence that fails.
 """
 
 from __future__ import annotations
 
-import json
 import re
-import tempfile
 import traceback
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from pathlib import Path
 from random import Random
-from typing import Any, NamedTuple, TypeVar
+from unittest.mock import patch
 
 from cluster.daemon.feature_list import FEATURES
 from cluster.features.backups.findings import backup_findings
 from cluster.locality.policies import policy_of
+from cluster.model.anonymous_volumes import anonymous_mounts
 from cluster.model.container import Mount
+from cluster.model.diagnosis import Finding
 from cluster.model.service import Service
+from cluster.model.task_state import TaskState
 from cluster.model.volume_mounts import is_shared
+from cluster.model.volume_recovery import ASIDE_LABEL
 from cluster.store.state import ClusterState
 from stack.engine_api.backup_policy import ID_CHARACTERS
+from stack.project_files import tracked
+from tests.simulation.data_checkouts import tracked_lines
 from tests.simulation.data_cluster import DOWN_AFTER_S, DataCluster
-from tests.simulation.data_hosts import Host, name_of
-from tests.simulation.data_ledger import Violation
+from tests.simulation.data_compose_file import IDLE, IMAGE_VOLUMES, STACK
+from tests.simulation.data_containers import name_of
+from tests.simulation.data_deployments import Deployments
+from tests.simulation.data_hosts import Host
+from tests.simulation.data_ledger import EMPTY, HIDDEN_DATA, NO_RETURN, Violation
+from tests.simulation.data_losses import Losses
+from tests.simulation.data_programs import FILES, LATE_WRITES, PROGRAMS, ROW, SOURCES
+from tests.simulation.data_scenarios import HOSTS, Scenario, Step
+from tests.simulation.data_user import User
 
-T = TypeVar("T")
+RETURN_S = 15.0
+"""So long after its node is down, a service without data must run on another one."""
 
-STEPS = 10
-STACK = "s"
-HOSTS = ("h1", "h2", "h3")
-
-_BACKED_UP = {"backups": 1, "every": "30s", "verify": False}
-_VOLUMES: dict[str, dict[str, Any]] = {
-    "plain": {},
-    "saved": {"x-stack": _BACKED_UP},
-    "fenced": {"x-stack": {**_BACKED_UP, "failover_after": "10s"}},
-    "log": {"x-stack": {**_BACKED_UP, "failover_after": "10s"}},
-    "shared": {"x-stack": {**_BACKED_UP, "shared": True}},
-    "slot": {"x-stack": _BACKED_UP},
-}
-_PROJECTS: tuple[dict[str, tuple[str, ...]], ...] = (
-    {"db": ("plain",)},
-    {"db": ("saved",)},
-    {"db": ("fenced",)},
-    {"db": ("fenced", "log")},
-    {"db": ("/srv/db",)},
-    {"db": ("slot",)},
-    {"web": ("shared",)},
-    {"db": ("fenced", "plain")},
-    {"db": ("saved", "/srv/db")},
-    {"db": ("saved",), "job": ("saved:ro", "plain")},
-    {"app": ("/srv/app",), "job": ("/srv/app/in",)},
-)
-"""The mounts of each service; a volume is named after its kind."""
-
-_WEIGHTS = {
-    "update": 2,
-    "rename_service": 2,
-    "rename_volume": 1,
-    "scale": 4,
-    "roll_back": 2,
-    "remove": 1,
-    "drain": 1.5,
-    "reboot": 0.5,
-    "activate": 1,
-    "move": 4,
-    "use": 1,
-    "prune": 2,
-    "remove_volume": 1,
-    "remove_node": 1.5,
-    "back_up": 1.5,
-    "verify": 1,
-    "go_back": 1,
-    "ruin": 1,
-    "recover": 2,
-    "follow_advice": 1,
-    "back_up_cluster": 1,
-    "restore_cluster": 1.5,
-    "lose_node": 4,
-    "long_outage": 2.5,
-    "heal": 5,
-    "lose_leader": 2,
-    "delay_reports": 2,
-    "crash": 1,
-}
-_OF_BACKUPS = ("back_up", "verify", "go_back", "ruin", "recover", "long_outage", "follow_advice")
-_THEMES = (
-    "update rename_service scale roll_back lose_node heal",
-    "move drain prune lose_node lose_leader delay_reports heal",
-    "move use recover lose_node restore_cluster heal",
-    "back_up verify ruin go_back follow_advice use restore_cluster",
-    "long_outage recover lose_leader update heal",
-)
-"""Kinds of steps that meet in a scenario, beside some random ones."""
-
-_FAULTS = ("lose_node", "heal", "lose_leader", "crash")
-_WAITS_S = (0.0, 0.15, 0.3, 1.0, 6.0, 6.0, 6.0)
-
-
-class Step(NamedTuple):
-    """A method of `DataSimulation`, the number from which it chooses, and the time until the next.
-
-    A fault with `after_s` happens that much later, in the middle of the next steps.
-    """
-
-    kind: str
-    choice: int = 0
-    wait_s: float = 6.0
-    after_s: float = 0.0
-
-
-class Scenario(NamedTuple):
-    """All that a run depends on."""
-
-    project: dict[str, tuple[str, ...]]
-    steps: tuple[Step, ...]
-    replicas: int = 1
-    order: str = "stop-first"
-    stops_s: tuple[float, ...] = (0.5, 0.5, 0.5)
-
-
-def scenario_of(seed: int) -> Scenario:
-    """Return a random scenario."""
-    rng = Random(seed)
-    project = rng.choice(_PROJECTS)
-    mounts = {mount for mounts in project.values() for mount in mounts}
-    unfit = set() if any(map(_VOLUMES.get, mounts)) else set(_OF_BACKUPS)
-    unfit |= set() if mounts & _VOLUMES.keys() else {"move", "prune", "remove_volume"}
-    share, theme = rng.choice((0.15, 0.5)), rng.choice(_THEMES).split()
-    kinds = [k for k in _WEIGHTS if k not in unfit and (k in theme or rng.random() < share)]
-    steps = [Step("update", 0, rng.choice(_WAITS_S[1:]))]
-    chosen = rng.choices(kinds, [_WEIGHTS[kind] for kind in kinds], k=STEPS)
-    if "restore_cluster" in chosen:
-        chosen.insert(rng.randint(0, chosen.index("restore_cluster")), "back_up_cluster")
-    for kind in chosen:
-        step = Step(kind, rng.randrange(1 << 30), rng.choice(_WAITS_S))
-        if kind in _FAULTS and rng.random() < 0.3:
-            step = step._replace(wait_s=0.0, after_s=round(rng.uniform(0.1, 3), 1))
-        steps.append(step)
-    first = next(iter(project.values()))[0]
-    replicas = {"slot": (2, 3), "shared": (1, 2), "saved": (1,), "fenced": (1,)}
-    return Scenario(
-        project,
-        (*steps, Step("heal", seed, 10.0)),
-        replicas=rng.choice(replicas.get(first, (1, 1, 1, 2))),
-        order=rng.choice(("stop-first", "start-first")),
-        stops_s=tuple(rng.choice((0.3, 2.0)) for _ in HOSTS),
-    )
+LONG_LOSS_S = 100.0
+"""A node that is down for so long is not rebooting."""
 
 
 def failure_of(scenario: Scenario) -> Exception | None:
@@ -191,7 +84,7 @@ def story_of(scenario: Scenario) -> str:
     except Exception as error:
         place = traceback.extract_tb(error.__traceback__)[-1]
         where = f"{error!r} ({Path(place.filename).name}:{place.lineno})"
-        simulation.note(f"FAILED: {error if isinstance(error, Violation) else where}")
+        simulation.user.note(f"FAILED: {error if isinstance(error, Violation) else where}")
     return "\n".join(simulation.story)
 
 
@@ -199,17 +92,19 @@ class DataSimulation:
     """One run of a scenario; `story` is what has happened."""
 
     def __init__(self, scenario: Scenario) -> None:
-        self.story: list[str] = []
         self.cluster = DataCluster(dict(zip(HOSTS, scenario.stops_s, strict=True)))
-        self.cluster.on_restored = self._on_restored
+        self.cluster.look_s = scenario.look_s
+        self.cluster.image_volumes = {
+            role: [IMAGE_VOLUMES[one] for one in mounts if one in IMAGE_VOLUMES]
+            for role, mounts in scenario.project.items()
+        }
+        self.user = User(self.cluster)
+        self.story = self.user.story
         self.seen: Counter[str] = self.cluster.seen
         self._scenario = scenario
         self._ledger = self.cluster.ledger
-        self._rng = Random(0)
-        self._version = 0
-        self._replicas = scenario.replicas
-        self._renamed: set[str] = set()  # services and volumes that have their other name
-        self._printed: list[str] = []  # by the last command
+        self._losses = Losses(scenario, self.cluster)
+        self._faults = 0  # how many have happened
         self._is_recovering = False
         self._backup: tuple[ClusterState, dict[str, list[str]]] | None = None
 
@@ -219,97 +114,201 @@ class DataSimulation:
         Raises:
             Violation: an invariant does not hold.
         """
-        with self.cluster.running():
+        with self.cluster.running(), patch.object(tracked, "index_of", tracked_lines):
+            self._deployments = Deployments(self._scenario, self.cluster, self.user)
+            self._file = self._deployments.file
+            self._repository = self._deployments.repository
+            self.cluster.on_restored = self._on_restored
+            self.cluster.on_assigned = self._losses.note_assigned
+            self.cluster.on_start = self._deployments.check_place
             for step in self._scenario.steps:
                 if step.after_s:
                     self.cluster.loop.call_later(step.after_s, self._do, step)
                 else:
                     self._do(step)
                 self.cluster.run_for(step.wait_s)
-                for host in self.cluster.hosts.values():
-                    host.write()
-                for error in (*self._ledger.violations, *self.cluster.errors):
-                    raise error
-
-    def note(self, text: str) -> None:
-        self.story.append(f"{self.cluster.loop.time():6.1f} s  {text}")
+                self._judge()
+            self._check_named()
+            self._judge()
 
     def _do(self, step: Step) -> None:
-        self._rng = Random(step.choice)
+        earlier, self.user.rng = self.user.rng, Random(step.choice)
+        self._faults += step.after_s > 0
         getattr(self, step.kind)()
+        self.user.rng = earlier  # a fault may come in the middle of another step
+
+    def _judge(self) -> None:
+        for host in self.cluster.hosts.values():
+            host.write()
+        self._deployments.check_files()
+        for error in (*self._ledger.violations, *self.cluster.errors):
+            raise error
+
+    def _check_named(self) -> None:
+        """Judge that the doctor names the data that was set aside."""
+        asides = [
+            name
+            for host in self._hosts()
+            for name, volume in host.storage.volumes.items()
+            if ASIDE_LABEL in volume.labels and host.storage.has_writes(name) and host.leader
+        ]
+        said = " ".join(map(str, self._findings())) if asides else ""
+        for name in (one for one in asides if one not in said):
+            self._ledger.fail(HIDDEN_DATA, f"the doctor does not name {name}")
+
+    def _findings(self) -> list[Finding]:
+        state, now = self.cluster.state, self.cluster.clock.now()
+        found = [one for feature in FEATURES for one in feature.findings(state, now)]
+        return [*found, *backup_findings(state, now, lambda *_, **__: "")]
 
     # -- deployments -------------------------------------------------------------------------
 
     def update(self) -> None:
-        self._version += 1
-        self._deploy("--prune" if self._version > 1 else "")
+        self._file.version += 1
+        self._deployments.deploy("--prune" if self._file.version > 1 else "")
+
+    def deploy_again(self) -> None:
+        self._deployments.deploy("--prune")
 
     def rename_service(self) -> None:
-        self._renamed ^= {self._pick(list(self._scenario.project))}
-        self._deploy(self._pick(("--prune", "--prune", "--prune --atomic", "")))
+        self._file.renamed ^= {self.user.pick(list(self._scenario.project))}
+        self._deployments.deploy(self.user.pick(("--prune", "--prune", "--prune --atomic", "")))
 
     def rename_volume(self) -> None:
-        mounts = self._pick(list(self._scenario.project.values()))
-        self._renamed ^= {self._pick(mounts).partition(":")[0]}
-        self._deploy("--prune")
+        unnamed = {"anonymous", *IMAGE_VOLUMES, *(f"./{one}" for one in (*SOURCES, *FILES))}
+        for source in self.user.some([one for one in self._scenario.sources if one not in unnamed]):
+            self._file.renamed ^= {source}
+            self._deployments.deploy("--prune")
+
+    def toggle_read_only(self) -> None:
+        for path in self.user.some(self._repository.paths):
+            self._file.read_only ^= {f"./{path}"}
+            self._deployments.deploy("--prune")
 
     def scale(self) -> None:
-        for service in self._some(list(self.cluster.state.services)):
-            replicas = self._pick([n for n in (0, 1, 1, 1, 2, 2, 3) if n != service.spec.replicas])
+        for service in self.user.some(list(self.cluster.state.services)):
+            replicas = self.user.pick(
+                [n for n in (0, 1, 1, 1, 2, 2, 3) if n != service.spec.replicas]
+            )
             self._stack(f"service scale {service.spec.name}={replicas}")
 
     def roll_back(self) -> None:
-        names = [service.spec.name for service in self.cluster.state.services]
-        if names and self._rng.random() < 0.3:
-            self._stack(f"service rollback -d {self._pick(names)}")
+        names = self._services()
+        self._deployments.forget_places()
+        if names and self.user.happens(0.3):
+            self._stack(f"service rollback -d {self.user.pick(names)}")
         else:
             self._stack(f"rollback -d {STACK}")
 
     def remove(self) -> None:
-        names = [service.spec.name for service in self.cluster.state.services]
-        if names and self._rng.random() < 0.5:
-            self._stack(f"service rm {self._pick(names)}")
+        names = self._services()
+        if names and self.user.happens(0.5):
+            self._stack(f"service rm {self.user.pick(names)}")
         else:
             self._stack(f"rm --timeout 4 {STACK}")
 
-    def _deploy(self, options: str) -> None:
-        waiting = "-d" if self._rng.random() < 0.8 or self._version < 2 else "--stable 0"
-        content, shown = self._file()
-        with tempfile.NamedTemporaryFile("w", suffix=".yml") as file:
-            json.dump(content, file)
-            file.flush()
-            hidden = f"-c {file.name} --resolve-image never --timeout 6"
-            self._stack(f"deploy {waiting} {options} {STACK}", hidden=hidden, remark=shown)
+    def stop(self) -> None:
+        for name in self.user.some(self._services()):
+            self._stack(f"stop --timeout 6 {name}")
 
-    def _file(self) -> tuple[dict[str, Any], str]:
-        """Return the compose file, and its short form."""
-        services, volumes, shown = {}, {}, []
-        for role, mounts in self._scenario.project.items():
-            sources = []
-            for mount in mounts:
-                kind, colon, mode = mount.partition(":")
-                name = kind + "2" * (kind in self._renamed)
-                sources.append((name, f"{colon}{mode}"))
-                if kind in _VOLUMES:
-                    slot = {"name": f"{STACK}_{name}-{{{{.Task.Slot}}}}"} if kind == "slot" else {}
-                    volumes[name] = {**_VOLUMES[kind], **slot}
-            name = role + "2" * (role in self._renamed)
-            replicas = self._replicas if not services else 1
-            services[name] = {
-                "image": f"{role}:{self._version}",
-                "network_mode": "none",
-                "volumes": [f"{one}:/mnt/{n}{mode}" for n, (one, mode) in enumerate(sources)],
-                "deploy": {"replicas": replicas, "update_config": {"order": self._scenario.order}},
-            }
-            listed = " ".join(map("".join, sources))
-            shown.append(f"{replicas} x {name} v{self._version} with {listed}")
-        remark = f"{', '.join(shown)}; {self._scenario.order}"
-        return {"services": services, "volumes": volumes}, remark
+    def start(self) -> None:
+        for name in self._services():
+            self._stack(f"start --timeout 6 --stable 0 {name}")
+
+    def restart(self) -> None:
+        for name in self.user.some(self._services()):
+            self._stack(f"restart --timeout 6 --stable 0 {name}")
+
+    def discard_anonymous(self) -> None:
+        for name in self.user.some(self._services()):
+            kept = {one for one in self._volumes() if one.startswith(f"{name}.")}
+            self._removing(kept, f"restart -V --timeout 6 --stable 0 {name}")
+
+    def run(self) -> None:
+        """Run a service's own command, as the refusal advises, or else a repair beside it."""
+        for name in self.user.some(self._services()):
+            command = self.user.pick(("", "", "repair"))
+            result = self.user.stack(f"run -d {name} {command}")
+            if f"stack stop {name}" in result.printed and self._stack(f"stop --timeout 6 {name}"):
+                self._stack(f"run -d {name}")
+                if self.user.happens(0.5):
+                    self.update()
+
+    def end_run(self) -> None:
+        runs = [(host, one) for host in self._hosts() for one in host.running() if one.task.one_off]
+        for host, container in self.user.some(runs):
+            self.user.note(f"{container.name} ends on {host.name}")
+            host.kill(container, TaskState.COMPLETE)
+
+    # -- the project's files -----------------------------------------------------------------
+
+    def edit(self) -> None:
+        for path in self.user.some(self._repository.source_paths):
+            if path in FILES or self.user.happens(0.7):
+                name = self.user.pick(SOURCES[path])
+                self._repository.edit(name)
+                self.user.note(f"a developer edits {name}")
+            else:
+                name = f"{path}/{self.user.pick(('extra', 'more/extra'))}"
+                self.user.note(f"a developer {self._repository.add_or_delete(name)} {name}")
+            self._deployments.deploy("--prune")
+
+    def work_locally(self) -> None:
+        for path in self.user.some(self._repository.data_paths):
+            rewrites, commits = self.user.happens(0.3), self.user.happens(0.25)
+            self._repository.work_locally(path, rewrites=rewrites, commits=commits)
+            done = [
+                "writes to it",
+                *["rewrites its log"] * rewrites,
+                *["it is committed"] * commits,
+            ]
+            self.user.note(f"the laptop's program has ./{path}: {', '.join(done)}")
+            self._file.version += self.user.happens(0.5)
+            self._deployments.deploy("--prune", self._repository.laptop)
+
+    def use_compose(self) -> None:
+        """Let Compose run on the node's checkout, unless a volume has taken its directory over."""
+        server = self._repository.server
+        storage = self.cluster.hosts[server.hostname].storage
+        if any(storage.top(name).is_symlink() for name in storage.volumes):
+            return
+        for path in self.user.some(
+            [*self._repository.data_paths, *{"src"} & {*self._repository.paths}]
+        ):
+            place = self._repository.pulled(server).top / path
+            number = self._ledger.next_write()
+            writer = self.cluster.writer(ROW + f"{number}\n".encode())
+            if path in PROGRAMS:
+                PROGRAMS[path](writer, place)
+            else:
+                writer.append(place / "app.log")
+            unsettled = self._deployments.unsettled
+            unsettled[path] = unsettled.get(path, EMPTY) | {number}
+            self.user.note(f"Compose writes to ./{path} on {server.hostname}")
+
+    def write_late(self) -> None:
+        """Let a container write to storage that it has only read so far."""
+        running = [(host, one) for host in self._hosts() for one in host.running()]
+        for host, container in self.user.some(running):
+            for mount, use, _ in container.mounts:
+                if mount.target == IDLE and host.users_of(use.name) == [container]:
+                    self.user.note(f"{container.name} writes to {IDLE} on {host.name}")
+                    host.note_write(use)
+            for path, names in LATE_WRITES.items():
+                place = container.place_of(path)
+                if place is not None and not place.mounted.mount.read_only:
+                    name = self.user.pick(names)
+                    self.user.note(f"{container.name} writes ./{path}/{name} on {host.name}")
+                    self.seen["late writes"] += 1
+                    row = ROW + f"{host.note_write(place.mounted.use)}\n".encode()
+                    self.cluster.writer(row).append(host.file_at(place) / name)
+                    host.storage.look_soon(place.mounted.use.name)
 
     # -- volumes and nodes -------------------------------------------------------------------
 
     def drain(self) -> None:
-        self._stack(f"node drain {self._pick(('', '--move-volumes'))} {self._node(self._host())}")
+        option = self.user.pick(("", "--move-volumes"))
+        self._losses.note_said(self.user.stack(f"node drain {option} {self._node(self._host())}"))
 
     def reboot(self) -> None:
         """Do as the manual says, and take long."""
@@ -323,33 +322,35 @@ class DataSimulation:
                 self._stack(f"node update --availability active {self._node(host)}")
 
     def move(self) -> None:
-        for name in self._some(self._volumes()):
+        for name in self.user.some(self._volumes()):
             others = [h for h in self._hosts() if h.name not in self._ledger.holders(name)]
-            for host in self._some(others):
+            for host in self.user.some(others):
                 self._stack(f"volume move {name} {self._node(host)}")
 
     def use(self) -> None:
-        for name in self._some(self._storage()):
-            host = self._pick(self._hosts())
+        for name in self.user.some(self._storage()):
+            host = self.user.pick(self._hosts())
             if self._stack(f"volume use {name} {self._node(host)}"):
                 for other in self._storage() if name.startswith("/") else [name]:
                     if _overlap(name, other):
                         self._ledger.accept(other, host.name)
 
     def prune(self) -> None:
-        if self._rng.random() < 0.5:
+        if self.user.happens(0.5):
             self._stack("volume prune")
             return
         mounted = {name for _, _, name in self._mounted(slots=3)}
         self._removing(set(self._volumes()) - mounted, "volume prune --all")
 
     def remove_volume(self) -> None:
-        for name in self._some(self._volumes()):
-            node = self._pick(("", f"--node {self._host().name}"))
+        for name in self.user.some(self._volumes()):
+            node = self.user.pick(("", f"--node {self._host().name}"))
             self._removing({name}, f"volume rm {node} {name}")
 
     def remove_node(self) -> None:
-        for node in self._some([n for n in self.cluster.state.nodes if n.status.state == "down"]):
+        for node in self.user.some(
+            [n for n in self.cluster.state.nodes if n.status.state == "down"]
+        ):
             host = self.cluster.host_of(node.id)
             if (host is None or not host.is_connected) and self._stack(f"node rm {node.id}"):
                 if host is not None:
@@ -361,32 +362,34 @@ class DataSimulation:
 
     def _removing(self, names: set[str], command: str) -> None:
         self._ledger.may_remove = names
-        self._stack(command)
+        printed = self.user.stack(command).printed.splitlines()
         self._ledger.may_remove = set()
         for name in names:  # a host that is away keeps the files, but the user has given them up
-            if any(f"{name} on {host}" in self._printed for host in self._ledger.holders(name)):
+            if any(f"{name} on {host}" in printed for host in self._ledger.holders(name)):
                 self._ledger.forget(name)
 
     # -- backups -----------------------------------------------------------------------------
 
     def back_up(self) -> None:
-        for name in self._some(self._backed_up()):
+        for name in self.user.some(self._backed_up()):
             self._stack(f"backup run {name}")
 
     def recover(self) -> None:
-        for name in self._some(self._backed_up()):
+        for name in self.user.some(self._backed_up()):
             if all(host.is_connected for host in self._hosts()):
                 self.lose_node()
                 self.cluster.run_for(DOWN_AFTER_S + 1)
             self._restore(name)
 
     def verify(self) -> None:
-        for name in self._some(self._backed_up()):
+        for name in self.user.some(self._backed_up()):
             self._stack(f"backup verify {name}")
 
     def go_back(self) -> None:
         """Restore any backup in place of data that is not lost."""
-        for backup in self._some([b for node in self.cluster.state.nodes for b in node.backups]):
+        for backup in self.user.some(
+            [b for node in self.cluster.state.nodes for b in node.backups]
+        ):
             self._restore(f"{backup.volume} --id {backup.id[:ID_CHARACTERS]}")
 
     def _restore(self, arguments: str) -> None:
@@ -396,10 +399,7 @@ class DataSimulation:
 
     def follow_advice(self) -> None:
         """Remove what the doctor advises to; nobody needs the backups that no service asks for."""
-        state, now = self.cluster.state, self.cluster.clock.now()
-        found = [one for feature in FEATURES for one in feature.findings(state, now)]
-        found += backup_findings(state, now, lambda *_, **__: "")
-        remedies = " ".join(one.remedy for one in found)
+        remedies = " ".join(one.remedy for one in self._findings())
         for command in sorted(
             set(re.findall(r"stack ((?:backup|volume) rm[^,;`]*?_\S+)", remedies))
         ):
@@ -415,7 +415,7 @@ class DataSimulation:
         `failover_after` accepts the loss if the node has failed while it ran the service, and if the
         service can go on: all that it needs is restored.
         """
-        self.note(f"a backup of {name} is restored on {host}")
+        self.user.note(f"a backup of {name} is restored on {host}")
         if self._is_recovering:
             self._ledger.accept(name, host)
             return
@@ -430,7 +430,7 @@ class DataSimulation:
             self._ledger.accept(name, host, by_user=False)
 
     def back_up_cluster(self) -> None:
-        self.note("stack backup cluster save")
+        self.user.note("stack backup cluster save")
         self._backup = (
             self.cluster.state,
             {n: self._ledger.holders(n) for n in self._unreportable()},
@@ -450,8 +450,10 @@ class DataSimulation:
         if self._backup is None:
             return
         (state, holders), former = self._backup, self.cluster.manager
-        host = self._pick([former, *(one for one in self._hosts() if one.is_connected)])
-        self.note(f"the manager {former.name} is lost; stack backup cluster restore on {host.name}")
+        host = self.user.pick([former, *(one for one in self._hosts() if one.is_connected)])
+        self.user.note(
+            f"the manager {former.name} is lost; stack backup cluster restore on {host.name}"
+        )
         self.seen["restores of the cluster"] += 1
         if host is not former:
             former.is_gone = True
@@ -478,87 +480,97 @@ class DataSimulation:
 
     def lose_node(self) -> None:
         workers = [h for h in self._hosts() if h.is_connected and h is not self.cluster.manager]
-        for host in self._some([one for one in workers if self._has_data(one)] or workers):
+        for host in self.user.some([one for one in workers if self._has_data(one)] or workers):
             node = self.cluster.state.node(host.node_id)
             host.was_drained = node is not None and node.spec.availability == "drain"
             host.was_drained &= not host.running()
             self.cluster.cut(host)
-            if self._rng.random() < 0.5:
-                self.note(f"{host.name} is cut off")
+            if self.user.happens(0.5):
+                self.user.note(f"{host.name} is cut off")
             else:
-                self.note(f"{host.name} loses power")
+                self.user.note(f"{host.name} loses power")
                 host.power_off()
+
+    def lose_server(self) -> None:
+        """Lose the host of a service for good; if it has no data there, it must return."""
+        self.cluster.run_for(self._scenario.look_s + 1)
+        workers = [one for one in self._hosts() if one is not self.cluster.manager]
+        if not self.cluster.is_calm() or not (busy := [one for one in workers if one.running()]):
+            return
+        host, faults = self.user.pick(busy), self._faults
+        expected = self._losses.services_without_data(host)
+        self.user.note(f"{host.name} loses power for long")
+        self.cluster.cut(host)
+        host.power_off()
+        has_anonymous = any(map(host.storage.is_anonymous, host.storage.volumes))
+        self.cluster.run_for(DOWN_AFTER_S + RETURN_S)
+        running = {one.task.service_name for other in self._hosts() for one in other.running()}
+        for name in expected if faults == self._faults else ():
+            self.seen["returns without data"] += 1
+            if name not in running:
+                self._ledger.fail(NO_RETURN, f"{name} has only the project's files, and is down")
+        if has_anonymous:
+            self.cluster.run_for(LONG_LOSS_S)
 
     def long_outage(self) -> None:
         """Lose a node for about as long as a failover takes."""
         self.lose_node()
-        self.cluster.run_for(self._rng.uniform(20, 32))
+        self.cluster.run_for(self.user.rng.uniform(20, 32))
 
     def heal(self) -> None:
         for host in self.cluster.hosts.values():
-            if host.is_gone and self.cluster.leader is not None and self._rng.random() < 0.5:
-                self.note(f"{host.name} joins again")
+            if host.is_gone and self.cluster.leader is not None and self.user.happens(0.5):
+                self.user.note(f"{host.name} joins again")
                 self.seen["joins"] += 1
                 self.cluster.join(host)
         for host in self._hosts():
             if not host.is_connected or host.delays_statuses or host.delays_volumes:
-                self.note(f"{host.name} {'reports again' if host.is_connected else 'is back'}")
+                self.user.note(f"{host.name} {'reports again' if host.is_connected else 'is back'}")
                 host.is_connected, host.was_drained = True, False
                 host.delays_statuses = host.delays_volumes = False
                 host.wake.set()
 
     def lose_leader(self) -> None:
-        away_s = self._pick((0.5, 0.5, 12.0))
-        self.note(f"the cluster has no leader for {away_s:g} s")
+        away_s = self.user.pick((0.5, 0.5, 12.0))
+        self.user.note(f"the cluster has no leader for {away_s:g} s")
         self.cluster.lose_leader()
         self.cluster.loop.call_later(away_s, self.cluster.elect)
 
     def delay_reports(self) -> None:
-        host, what = self._host(), self._pick(("volumes", "volumes", "statuses"))
-        self.note(f"{host.name} delays its reports of {what}")
+        host, what = self._host(), self.user.pick(("volumes", "volumes", "statuses"))
+        self.user.note(f"{host.name} delays its reports of {what}")
         setattr(host, f"delays_{what}", True)
 
     def ruin(self) -> None:
         uses = [use for host in self._hosts() for one in host.running() for use in one.uses]
-        for use in self._some([u for u in uses if u.is_written and u.name in self._backed_up()]):
+        for use in self.user.some(
+            [u for u in uses if u.is_written and u.name in self._backed_up()]
+        ):
             if self._ledger.holders(use.name) == [use.host]:
-                self.note(f"{use.task} ruins {use.name}")
+                self.user.note(f"{use.task} ruins {use.name}")
                 self.seen["ruins"] += 1
                 self._ledger.ruin(use.name, use.host)
 
     def crash(self) -> None:
-        for host, one in self._some([(h, c) for h in self._hosts() for c in h.running()]):
-            self.note(f"{one.uses[0].task} crashes on {host.name}")
+        for host, one in self.user.some([(h, c) for h in self._hosts() for c in h.running()]):
+            self.user.note(f"{one.uses[0].task} crashes on {host.name}")
             host.kill(one)
 
     # -- choices -----------------------------------------------------------------------------
 
-    def _stack(self, command: str, *, hidden: str = "", remark: str = "") -> bool:
+    def _stack(self, command: str, *, remark: str = "") -> bool:
         """Type a command; return whether it has ended with 0."""
-        words = command.split()
-        self.note(f"stack {' '.join(words)}{remark and f'  # {remark}'}")
-        line = len(self.story) - 1
-        code, printed = self.cluster.type([*words, *hidden.split()])
-        assert code != 2, printed
-        self._printed = printed.splitlines()
-        if code:
-            self.story[line] += f"  -> {code}: {printed.strip().splitlines()[-1][:140]}"
-        name = " ".join(words[: 2 if words[0] in ("service", "volume", "node", "backup") else 1])
-        self.seen[f"{name}{' refused' * bool(code)}"] += 1
-        return not code
+        return self.user.stack(command, remark=remark).is_done
 
-    def _pick(self, choices: Sequence[T]) -> T:
-        return choices[int(self._rng.random() * len(choices))]
-
-    def _some(self, choices: Sequence[T]) -> list[T]:
-        return [self._pick(choices)] if choices else []
+    def _services(self) -> list[str]:
+        return [service.spec.name for service in self.cluster.state.services]
 
     def _hosts(self) -> list[Host]:
         return [host for host in self.cluster.hosts.values() if not host.is_gone]
 
     def _host(self) -> Host:
         """Return a host, rather one with data."""
-        return self._pick([*self._hosts(), *filter(self._has_data, self._hosts())])
+        return self.user.pick([*self._hosts(), *filter(self._has_data, self._hosts())])
 
     def _has_data(self, host: Host) -> bool:
         return any(host.name in self._ledger.holders(name) for name in self._storage())
@@ -584,10 +596,10 @@ class DataSimulation:
         """Yield the storage that services name, in their slots or in those that are `running`."""
         state = self.cluster.state
         for service in state.services:
-            assert service.spec.task_template.container_spec is not None
             numbers = {t.slot for t in state.tasks_of_service(service.id) if t.is_wanted}
             for slot in numbers if running else range(1, max(slots, service.spec.replicas, 1) + 1):
-                for mount in service.spec.task_template.container_spec.mounts:
+                named = (one for one in service.spec.task_template.container.mounts if one.source)
+                for mount in (*named, *anonymous_mounts(service, slot)):
                     yield service, mount, name_of(mount, slot)
 
 

@@ -21,7 +21,8 @@ from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
 from cluster.log import log
-from tests.simulation.data_simulation import DataSimulation, scenario_of, story_of
+from tests.simulation.data_scenarios import scenario_of
+from tests.simulation.data_simulation import DataSimulation, story_of
 from tests.simulation.raft_simulation import TICKS_IN_AN_HOUR, Simulation
 from tests.simulation.storage_simulation import StorageSimulation
 from tests.simulation.store_simulation import StoreSimulation

@@ -19,14 +19,8 @@ from cluster.scheduler import schedule
 from cluster.store.change import Updated
 from cluster.store.state import ClusterState
 from tests.simulation.data_ledger import LAST_COPY, OLDER_DATA, SECOND_WRITER, Violation
-from tests.simulation.data_simulation import (
-    DataSimulation,
-    Scenario,
-    Step,
-    failure_of,
-    scenario_of,
-    story_of,
-)
+from tests.simulation.data_scenarios import Scenario, Step, scenario_of
+from tests.simulation.data_simulation import DataSimulation, failure_of, story_of
 from tests.support.random_cases import cases
 
 SEEDS = cases(1000)

@@ -36,7 +36,10 @@ class Runs(Hosts):
         super().__init__(*(host(one) if one in older else current(one) for one in "abc"))
 
     def run(self, service: Service, *, is_detached: bool = False) -> Task:
-        wanted = Deployment(services=(WantedService(spec=service.spec),))
+        template = service.spec.task_template
+        client = replace(template, container_spec=replace(template.container, args=("psql",)))
+        spec = replace(service.spec, task_template=client)
+        wanted = Deployment(services=(WantedService(spec=spec),))
         self.do(lambda tx: create_run(tx, wanted, self.new_id, is_detached=is_detached))
         assert self.task.status.state <= TaskState.READY
         self.do(lambda tx: start_run(tx, self.task.id))

@@ -1,0 +1,84 @@
+"""Says when a service of `data_simulation` may go on without a volume, with no user asking for it.
+
+* The volume of a path may be left on a node that is lost or drained, if that node's last report
+  said that it had only the project's files.
+* So may an anonymous volume that was not reported as written.
+* One that was may be left by a service without other storage, if its node was removed or has been
+  down for longer than a reboot takes, or if the command that drained the node has named it.
+
+What the node has in such a volume must be set aside, which `data_ledger` checks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from cluster.model.task import Task
+from cluster.model.units import SECOND_NS
+from tests.simulation.data_cluster import DataCluster
+from tests.simulation.data_compose_file import VOLUMES
+from tests.simulation.data_hosts import Host
+from tests.simulation.data_programs import files_in
+from tests.simulation.data_scenarios import Scenario
+from tests.simulation.data_user import Result
+
+REBOOT_NS = 60 * SECOND_NS
+
+
+class Losses:
+    """Tells the ledger of the volumes that are left behind by these rules."""
+
+    def __init__(self, scenario: Scenario, cluster: DataCluster) -> None:
+        self._cluster = cluster
+        self._ledger = cluster.ledger
+        self._has_named_volume = bool(VOLUMES.keys() & scenario.sources)
+        self._renewed: set[str] = set()  # their new hosts may not have reported them yet
+        self._said = ""
+
+    def note_said(self, drain: Result) -> None:
+        self._said += drain.printed
+
+    def note_assigned(self, target: Host, task: Task) -> None:
+        """Look at the volumes that a task leaves on other hosts."""
+        for host in self._cluster.hosts.values():
+            for name in self._volumes_of(task, host) if host is not target else ():
+                if self._may_leave(name, host):
+                    self._renewed.add(name)
+                    self._ledger.leave(name, host.name)
+                    self._cluster.seen["volumes left behind"] += 1
+
+    def services_without_data(self, host: Host) -> list[str]:
+        """Return the services on a host that have nothing there but the project's files."""
+        for name in host.storage.volumes:
+            top = host.storage.top(name)
+            is_unwritten = not host.storage.has_writes(name) and not top.is_symlink()
+            has_files = host.storage.is_of_path(name) and files_in(top)
+            if not (is_unwritten and (has_files or host.storage.is_anonymous(name))):
+                return []
+        wanted = (one for one in host.running() if one.is_wanted and not one.task.one_off)
+        return sorted({one.task.service_name for one in wanted})
+
+    def _volumes_of(self, task: Task, host: Host) -> Iterator[str]:
+        mounted = {mount.source for mount in task.spec.container.mounts}
+        for name in host.storage.volumes:
+            is_of_slot = name.startswith(f"{task.service_name}.{task.slot}-")
+            if name in mounted or (is_of_slot and host.storage.is_anonymous(name)):
+                yield name
+
+    def _may_leave(self, name: str, host: Host) -> bool:
+        node = self._cluster.state.node(host.node_id)
+        if node is not None and node.keeps_tasks:
+            return False
+        reported = host.storage.reported.get(name)
+        if host.storage.is_of_path(name):
+            return reported == "given" or (reported != "written" and name in self._renewed)
+        if not host.storage.is_anonymous(name):
+            return False
+        if reported != "written":
+            return True
+        if self._has_named_volume:
+            return False
+        if node is None or name in self._said:
+            return True
+        down_ns = self._cluster.clock.now() - node.status.since
+        return node.status.state == "down" and down_ns >= REBOOT_NS

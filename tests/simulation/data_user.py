@@ -1,0 +1,68 @@
+"""The user of `data_simulation`: types commands, makes the random choices, and keeps the story."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from random import Random
+from typing import NamedTuple, TypeVar
+
+from tests.simulation.data_cluster import PATIENCE_S, DataCluster
+
+T = TypeVar("T")
+
+WRONG_USAGE = 2
+_INTERRUPTED = 130
+_RUN_PATIENCE_S = 10.0  # a run waits for its turn without a limit
+_GROUPS = ("service", "volume", "node", "backup")
+_SHOWN_LETTERS = 200
+
+
+class Result(NamedTuple):
+    """How a command has ended, and what it has printed."""
+
+    code: int
+    printed: str
+
+    @property
+    def is_done(self) -> bool:
+        return self.code == 0
+
+
+class User:
+    """Sits at one cluster; `rng` is that of the present step."""
+
+    def __init__(self, cluster: DataCluster) -> None:
+        self.story: list[str] = []
+        self.rng = Random(0)
+        self._cluster = cluster
+
+    def note(self, text: str) -> None:
+        self.story.append(f"{self._cluster.loop.time():6.1f} s  {text}")
+
+    def stack(
+        self, command: str, *, hidden: str = "", remark: str = "", may_be_invalid: bool = False
+    ) -> Result:
+        """Type a command; the story leaves its `hidden` options out."""
+        words = command.split()
+        self.note(f"stack {' '.join(words)}{remark and f'  # {remark}'}")
+        line = len(self.story) - 1
+        patience_s = _RUN_PATIENCE_S if words[0] == "run" else PATIENCE_S
+        result = Result(*self._cluster.type([words[0], *hidden.split(), *words[1:]], patience_s))
+        if not result.is_done:
+            reason = result.printed.strip().rpartition("\n")[2].replace(str(self._cluster.root), "")
+            self.story[line] += f"  -> {result.code}: {reason[:_SHOWN_LETTERS]}"
+        assert may_be_invalid or result.code != WRONG_USAGE, result.printed
+        assert words[0] == "run" or result.code != _INTERRUPTED, "the command does not end"
+        name = " ".join(words[:2]) if words[0] in _GROUPS else words[0]
+        self._cluster.seen[name if result.is_done else f"{name} refused"] += 1
+        return result
+
+    def pick(self, choices: Sequence[T]) -> T:
+        return choices[int(self.rng.random() * len(choices))]
+
+    def some(self, choices: Sequence[T]) -> list[T]:
+        """Return one of the choices, if there is any."""
+        return [self.pick(choices)] if choices else []
+
+    def happens(self, probability: float) -> bool:
+        return self.rng.random() < probability

@@ -1,0 +1,362 @@
+"""The volumes of a host of `data_simulation`, and the leader's steps on them.
+
+`data_ledger` knows which writes each volume has. The volume of a project's path also is a real
+directory, on which the node's real code works: it delivers files, compares them, says what the
+volume holds, and takes over directories.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Mapping
+from pathlib import Path
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from msgspec.structs import replace
+
+from cluster.engine.volume_directory import source_of
+from cluster.errors import FailedPrecondition, NotFound
+from cluster.executor import volume_files
+from cluster.features.backups import steps as backup_steps
+from cluster.features.volumes import steps
+from cluster.features.volumes.node import comparisons
+from cluster.features.volumes.node.directories import Directories
+from cluster.model.node_step import NodeStep
+from cluster.model.volume import FrozenVolume, Measures, NodeVolume, VolumeBackup
+from cluster.model.volume_recovery import ASIDE_LABEL
+from cluster.rpc.messages import VolumesReport
+from stack.engine_api import path_records
+from stack.engine_api.anonymous_volumes import is_anonymous
+from stack.engine_api.host_paths import DIRECTORY_LABEL, PATH_LABEL
+from tests.simulation.data_ledger import EMPTY, SET_ASIDE, Content, is_ruined
+from tests.simulation.data_programs import files_in, rows_in
+
+if TYPE_CHECKING:
+    from tests.simulation.data_cluster import DataCluster
+    from tests.simulation.data_hosts import Host
+
+
+class Copy(NamedTuple):
+    """The data of a volume at one moment: its writes, its files if it is a path's, and its host."""
+
+    content: Content
+    files: Path | None
+    source: str
+
+
+class HostVolumes:
+    """What the engine of a host stores, and the backups beside that."""
+
+    def __init__(self, cluster: DataCluster, host: Host) -> None:
+        self.volumes: dict[str, NodeVolume] = {}
+        self.reported: dict[str, path_records.Content] = {}  # as the managers have last heard
+        self._cluster = cluster
+        self._host = host
+        self._ledger = cluster.ledger
+        self._disk = cluster.ledger.disks[host.name]
+        self._marks: dict[str, str] = {}
+        self._removed: set[str] = set()
+        self._looking: set[str] = set()
+        self._mirrors: dict[tuple[str, str], Copy] = {}  # these four by volume and transfer
+        self._staged: dict[tuple[str, str], Copy] = {}
+        self._backups: dict[tuple[str, str], Copy] = {}
+        self._records: dict[tuple[str, str], VolumeBackup] = {}
+
+    def top(self, name: str) -> Path:
+        """Return the directory of a path's volume."""
+        return self._cluster.root / "volumes" / self._host.name / name / "_data"
+
+    def is_of_path(self, name: str) -> bool:
+        return name in self.volumes and PATH_LABEL in self.volumes[name].labels
+
+    def is_anonymous(self, name: str) -> bool:
+        return name in self.volumes and is_anonymous(name, self.volumes[name].labels)
+
+    def has_writes(self, name: str) -> bool:
+        return bool(self._disk.data.get(name))
+
+    def create(self, name: str, labels: Mapping[str, str]) -> None:
+        if name in self.volumes:
+            return
+        self.volumes[name] = NodeVolume(name=name, labels=labels)
+        self._marks[name] = self._cluster.new_id()
+        if self.is_of_path(name):
+            self.top(name).mkdir(parents=True)
+        self._host.report_soon()
+
+    def remove(self, name: str, how: str) -> None:
+        self._check_unused(name)
+        self._content(name)
+        self._ledger.remove(name, self._host.name, how)
+        shutil.rmtree(self.top(name).parent, ignore_errors=True)
+        del self.volumes[name]
+        self._removed.add(name)
+        self._host.report_soon()
+
+    # -- reports -----------------------------------------------------------------------------
+
+    def report(self) -> VolumesReport:
+        return VolumesReport(
+            volumes=tuple(map(self._described, sorted(self.volumes))),
+            removed=tuple(sorted(self._removed)),
+            backups=tuple(sorted(self._records.values(), key=lambda b: (b.volume, b.taken_at))),
+        )
+
+    def look_soon(self, name: str) -> None:
+        """Report a volume that may hold something else now, once the host has noticed that."""
+        is_watched = self.is_of_path(name) or self.is_anonymous(name)
+        if (
+            is_watched
+            and name not in self._looking
+            and self.reported.get(name) != self._holds(name)
+        ):
+            self._looking.add(name)
+            self._cluster.loop.call_later(self._cluster.look_s, self._look, name)
+
+    def _look(self, name: str) -> None:
+        self._looking.remove(name)
+        self._host.report_soon()
+
+    def note_received(self, report: VolumesReport) -> None:
+        self._removed.difference_update(report.removed)
+        self.reported = {one.name: one.content for one in report.volumes}
+
+    def _described(self, name: str) -> NodeVolume:
+        directory = source_of(self.top(name)) if self.is_of_path(name) else ""
+        return replace(self.volumes[name], content=self._holds(name), directory=directory)
+
+    def _holds(self, name: str) -> path_records.Content:
+        if self.is_of_path(name):
+            return volume_files.content_of(self.top(name))
+        if self.is_anonymous(name):
+            return "written" if self.has_writes(name) else "empty"
+        return ""
+
+    # -- the leader's steps ------------------------------------------------------------------
+
+    async def carry_out(self, step: NodeStep, body: bytes) -> object:
+        """Carry out a step that has received a `body`, and return its result."""
+        self._cluster.seen[f"steps {step.action}"] += 1
+        if isinstance(step, steps.TransferStep):
+            key = step.volume, step.transfer_id
+            if type(step).__module__ == steps.__name__:
+                return self._transfer(step, key)
+            return self._back_up(step, key)
+        match step:
+            case steps.Measure():
+                return Measures(sizes=dict.fromkeys(step.volumes, 1), room_bytes=1 << 30)
+            case steps.Remove():
+                self.remove(step.volume, "removed")
+            case steps.Digest():
+                staged = self._staged.get((step.volume, step.transfer_id))
+                return _digest(staged or self._copy(step.volume))
+            case steps.Freeze():
+                for name in step.volumes:
+                    if step.is_final:
+                        self._check_unused(name)
+                    self._mirrors[name, step.transfer_id] = self._copy(name)
+                return 0.0
+            case steps.Compare():
+                self._content(step.volume)
+                return comparisons._compared(self.top(step.volume), body, step.path)
+            case steps.LookAtVolume():
+                return await self._directories()._look_at_volume(step)
+            case steps.LookAtDirectory():
+                return await self._directories()._look(step)
+            case steps.TakeDirectory():
+                await self._take_over(step)
+            case backup_steps.SetAside() if step.volume in self.volumes:
+                self._set_aside(step)
+            case backup_steps.DiscardUnwritten():
+                return self._discard(step.volume)
+            case backup_steps.VerifyChecksums():
+                return ""
+            case backup_steps.SetAside() | backup_steps.ExpectBackups():
+                pass
+            case _:
+                assert isinstance(step, backup_steps.RemoveMirror), f"no host knows {step}"
+        return None
+
+    def _discard(self, name: str) -> bool:
+        if name in self.volumes and self._holds(name) in ("given", "empty"):
+            self.remove(name, "removed as unwritten")
+        return name not in self.volumes
+
+    def _set_aside(self, step: backup_steps.SetAside) -> None:
+        content = self._content(step.volume)
+        self.remove(step.volume, SET_ASIDE)
+        self.create(step.new_name, {ASIDE_LABEL: step.volume})
+        self._disk.data[step.new_name] = content
+
+    async def _take_over(self, step: steps.TakeDirectory) -> None:
+        """Let the node's own code do it, and tell the ledger what it has done."""
+        name = step.volume
+        before = self._disk.data.get(name, EMPTY)
+        await self._directories()._take(step)
+        after = rows_in(files_in(self.top(name)))
+        if before <= after:
+            pass
+        elif step.aside in self.volumes:
+            self._ledger.remove(name, self._host.name, SET_ASIDE)
+            self._disk.data[step.aside] = before
+        else:
+            self._ledger.remove(name, self._host.name, "replaced by a directory")
+        self._disk.data[name] = after
+        self._marks[name] = self._cluster.new_id()
+
+    def _directories(self) -> Directories:
+        engine: Any = _Engine(self)
+        return Directories(engine, engine, self._cluster.root / "stackd")
+
+    def _transfer(self, step: steps.TransferStep, key: tuple[str, str]) -> None:
+        name = step.volume
+        match step:
+            case steps.Create():
+                if step.is_move:
+                    self._check_unused(name)
+                self.create(name, step.labels)
+                if step.is_move:
+                    self._ledger.remove(name, self._host.name, "emptied for a move")
+                    self._put_files(name, None)
+            case steps.Push():
+                if step.is_final:
+                    self._check_unused(name)
+                self._send(step, self._mirrors[key] if step.is_mirrored else self._copy(name))
+            case steps.Place():
+                self._place(step, self._staged[key])
+            case steps.KeepMirror():
+                self._content(name)
+            case _:
+                known = steps.Stage | steps.SendPatches | steps.ApplyPatches | steps.Clean
+                assert isinstance(step, known), f"no host knows {step}"
+
+    def _send(self, step: steps.PipedStep, copy: Copy) -> None:
+        target = self._cluster.hosts[step.link.rpartition(" ")[2]].storage
+        target._staged[step.volume, step.transfer_id] = copy._replace(source=self._host.name)
+
+    def _place(self, step: steps.Place, copy: Copy) -> None:
+        name, host = step.volume, self._host.name
+        self._check_unused(name)
+        if self._content(name) and step.is_move:
+            raise FailedPrecondition(f"volume {name} was replaced here meanwhile")
+        if step.is_move:
+            self._ledger.moved(name, copy.source, host)
+        else:
+            self._cluster.on_restored(name, host)
+        self._disk.data[name] = copy.content
+        self._put_files(name, copy.files)
+        self._marks[name] = self._cluster.new_id()
+        self._host.report_soon()
+
+    def _back_up(self, step: steps.TransferStep, key: tuple[str, str]) -> object:
+        name = step.volume
+        match step:
+            case backup_steps.LendMirror():
+                self._content(name)
+            case backup_steps.Describe():
+                mirror = self._mirrors[key]
+                return FrozenVolume(
+                    mark=self._marks[name],
+                    digest=_digest(mirror),
+                    size_bytes=3 if is_ruined(mirror.content) else 1 << 20,
+                    is_empty=not mirror.content and not (mirror.files and files_in(mirror.files)),
+                )
+            case backup_steps.SumBackup():
+                return _digest(self._staged[key])
+            case backup_steps.PublishBackup():
+                self._backups[key] = self._staged[key]
+                self._disk.backups[key] = self._staged[key].content
+                self._records[key] = step.record
+                self._host.report_soon()
+            case backup_steps.RenewBackup() if key in self._records:
+                self._records[key] = step.record
+                self._host.report_soon()
+            case backup_steps.DropBackup():
+                self._records.pop(key, None)
+                self._ledger.drop_backup(*key, self._host.name)
+                self._host.report_soon()
+            case backup_steps.RestoreBackup() if (name, step.record.id) in self._records:
+                self._staged[key] = self._backups[name, step.record.id]
+            case backup_steps.SendBackup() if (name, step.record.id) in self._records:
+                self._send(step, self._backups[name, step.record.id])
+            case (
+                backup_steps.RenewBackup()
+                | backup_steps.RestoreBackup()
+                | backup_steps.SendBackup()
+            ):
+                raise NotFound(f"the backup of volume {name} is gone")
+            case _:
+                known = backup_steps.ReceiveBackup | backup_steps.CheckRestored
+                assert isinstance(step, known), f"no host knows {step}"
+        return None
+
+    # -- the data of a volume ----------------------------------------------------------------
+
+    def _content(self, name: str) -> Content:
+        if name not in self.volumes:
+            raise NotFound(f"no such volume: {name}")
+        return self._disk.data.get(name, EMPTY)
+
+    def _copy(self, name: str) -> Copy:
+        content, files = self._content(name), None
+        if self.is_of_path(name):
+            files = self._cluster.root / "copies" / self._cluster.new_id()
+            shutil.copytree(self.top(name), files)
+        return Copy(content, files, self._host.name)
+
+    def _put_files(self, name: str, files: Path | None) -> None:
+        """Replace the files of a path's volume; a directory that it has taken over stays."""
+        if not self.is_of_path(name):
+            return
+        shutil.rmtree(self.top(name).parent)
+        if files is None:
+            self.top(name).mkdir(parents=True)
+        else:
+            shutil.copytree(files, self.top(name))
+
+    def _check_unused(self, name: str) -> None:
+        if self._host.users_of(name):
+            raise FailedPrecondition(f"volume {name} is in use")
+
+
+class _Engine:
+    """What `Directories` needs of an engine, and of the node's other steps."""
+
+    def __init__(self, storage: HostVolumes) -> None:
+        self._storage = storage
+        self.pauses = SimpleNamespace(check_unmounted=self._check_unmounted)
+
+    async def info(self) -> dict[str, Any]:
+        return {"DockerRootDir": str(self._storage.top("").parent)}
+
+    async def list_volumes(self) -> list[dict[str, Any]]:
+        top = self._storage.top
+        return [
+            {"Name": name, "Driver": "local", "Labels": one.labels, "Mountpoint": str(top(name))}
+            for name, one in self._storage.volumes.items()
+        ]
+
+    async def create_volume(self, name: str, labels: Mapping[str, str]) -> None:
+        self._storage.create(name, {k: v for k, v in labels.items() if k != DIRECTORY_LABEL})
+        if not os.path.lexists(self._storage.top(name)):
+            self._storage.top(name).mkdir(parents=True)
+
+    async def top(self, name: str) -> Path:
+        self._storage._content(name)
+        return self._storage.top(name)
+
+    async def remove(self, name: str) -> None:
+        self._storage.remove(name, "removed")
+
+    def report_change(self) -> None:
+        self._storage._host.report_soon()
+
+    async def _check_unmounted(self, name: str) -> None:
+        self._storage._check_unused(name)
+
+
+def _digest(copy: Copy) -> str:
+    files = files_in(copy.files) if copy.files else {}
+    return str(hash(copy.content)) + str(sum(map(len, files.values())))
