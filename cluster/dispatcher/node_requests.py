@@ -13,6 +13,7 @@ on one side, the client, the node or the connection, ends the request on the oth
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass, field
 from typing import Final, TypeVar
 
 import msgspec
@@ -30,7 +31,7 @@ from cluster.rpc.running_request import RunningRequest
 from cluster.rpc.server import RpcServer
 from cluster.store.change import Deleted
 from cluster.store.transaction import ClusterStore
-from cluster.task_group import TaskGroup, wait_at_most
+from cluster.task_group import TaskGroup, run_beside, wait_at_most
 
 CONNECT_TIMEOUT_S: Final = 10.0
 """How long a node may take to fetch a request, a first connection included."""
@@ -47,8 +48,13 @@ T = TypeVar("T")
 OrderLine = Callable[[NodeId], Awaitable[object]]
 """Has the leader order a node to open a line here; returns late or never, and can be cancelled."""
 
-Line = asyncio.Queue[RequestOrder | None]
-"""The orders for one node; None closes the line."""
+
+@dataclass(eq=False)
+class Line:
+    """The orders for one node; None closes the line."""
+
+    orders: asyncio.Queue[RequestOrder | None] = field(default_factory=asyncio.Queue)
+    ended: asyncio.Event = field(default_factory=asyncio.Event)
 
 
 class NodeRequests:
@@ -62,6 +68,7 @@ class NodeRequests:
         self._lines: dict[NodeId, Line] = {}
         self._openings: dict[NodeId, asyncio.Future[Line | ClusterError]] = {}
         self._running: dict[str, RunningRequest] = {}
+        self._unfetched: set[str] = set()  # a request may be ordered twice, and is fetched once
         self._group: TaskGroup | None = None
 
     def serve_on(self, server: RpcServer) -> None:
@@ -108,12 +115,12 @@ class NodeRequests:
             )
         running = RunningRequest(self._new_id(), node.id, name, request)
         self._running[running.id] = running
+        self._unfetched.add(running.id)
+        order = RequestOrder(id=running.id, is_bulk=is_bulk)
         try:
             try:
                 async with asyncio.timeout(CONNECT_TIMEOUT_S):
-                    line = await self._line_to(node.id)
-                    line.put_nowait(RequestOrder(id=running.id, is_bulk=is_bulk))
-                    await running.fetched()
+                    await run_beside(running.fetched(), self._keep_ordering(node.id, order))
             except TimeoutError:
                 self._close_line(node.id)  # the next request orders another one
                 raise Unavailable(
@@ -122,6 +129,7 @@ class NodeRequests:
             yield running
         finally:
             del self._running[running.id]
+            self._unfetched.discard(running.id)
             running.end(Unavailable("the request has ended"))
 
     async def carry_out(self, node: Node, step: NodeStep, *, timeout_s: float) -> bytes:
@@ -172,7 +180,7 @@ class NodeRequests:
 
     async def line(self, caller: NodeIdentity, _: Empty) -> AsyncGenerator[RequestOrder, None]:
         """Stream the orders for a node, in place of an earlier line of it."""
-        line: Line = asyncio.Queue()
+        line = Line()
         node_id = caller.node_id
         self._close_line(node_id)
         self._lines[node_id] = line
@@ -182,7 +190,7 @@ class NodeRequests:
             while True:
                 try:
                     async with asyncio.timeout(IDLE_LINE_S):
-                        order = await line.get()
+                        order = await line.orders.get()
                 except TimeoutError:
                     if any(running.node_id == node_id for running in self._running.values()):
                         continue
@@ -193,6 +201,7 @@ class NodeRequests:
         finally:
             if self._lines.get(node_id) is line:
                 del self._lines[node_id]
+            line.ended.set()
 
     async def fetch(
         self, caller: NodeIdentity, parts: AsyncIterator[ResponsePart]
@@ -206,6 +215,9 @@ class NodeRequests:
         running = self._running.get(first.id) if first is not None else None
         if running is None or running.node_id != caller.node_id or self._group is None:
             raise NotFound("the request has ended")
+        if running.id not in self._unfetched:
+            raise NotFound("the request has been fetched")
+        self._unfetched.remove(running.id)
         receiving = self._group.create_task(running.receive(parts))
         try:
             with suppress(ClusterError):  # the client has gone
@@ -216,6 +228,16 @@ class NodeRequests:
             running.end(running.lost)
 
     # -- lines -------------------------------------------------------------------------------
+
+    async def _keep_ordering(self, node_id: NodeId, order: RequestOrder) -> None:
+        """Put an order on the line to a node, and on the next one whenever that line ends.
+
+        After a short power cut of the node, only the first order shows that its line is dead.
+        """
+        while True:
+            line = await self._line_to(node_id)
+            line.orders.put_nowait(order)
+            await line.ended.wait()
 
     async def _line_to(self, node_id: NodeId) -> Line:
         """Return the line to a node; requests that come together wait for the same one.
@@ -251,7 +273,7 @@ class NodeRequests:
 
     def _close_line(self, node_id: NodeId) -> None:
         if node_id in self._lines:
-            self._lines.pop(node_id).put_nowait(None)
+            self._lines.pop(node_id).orders.put_nowait(None)
 
     def _lose(self, node: Node) -> None:
         self._close_line(node.id)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+from contextlib import aclosing
 from pathlib import Path
 
 import pytest
@@ -13,8 +15,10 @@ from cluster.model.container_request import FEATURE as CONTAINERS
 from cluster.model.ids import NodeId
 from cluster.model.node_step import NodeStep
 from cluster.model.volume import FEATURE
-from cluster.rpc.messages import LineOrder
+from cluster.rpc.messages import Empty, LineOrder
+from cluster.task_group import TaskGroup
 from tests.support.builders import counting_ids, make_node
+from tests.support.identities import credentials
 from tests.support.memory_store import MemoryStore
 from tests.unit.cluster.features.volumes.volume_nodes import FakeNode, connected
 
@@ -33,4 +37,28 @@ async def test_an_error_without_a_text_ends_the_step(tmp_path: Path) -> None:
     requests = NodeRequests(store, order_line, counting_ids("o"))
     async with connected(requests, [agent]) as addr:
         with pytest.raises(FailedPrecondition, match="node a: FailedPrecondition"):
+            await requests.carry_out(node, Measure(volumes=()), timeout_s=20)
+
+
+async def test_a_request_whose_line_was_dead_is_ordered_on_a_new_one(tmp_path: Path) -> None:
+    def fail(_: NodeStep) -> None:
+        raise FailedPrecondition("it has arrived")
+
+    async def order_line(_: NodeId) -> None:
+        agent.lines.receive((LineOrder(id="line", addr=addr),))
+
+    async def lose_an_order() -> None:
+        async with aclosing(requests.line(identity, Empty())) as orders:
+            await anext(orders)
+
+    node = make_node("a", features=(CONTAINERS, FEATURE))
+    store = MemoryStore(node)
+    agent = FakeNode("a", tmp_path, store)
+    agent.before = fail
+    identity = credentials(node.id, "worker").identity
+    requests = NodeRequests(store, order_line, counting_ids("o"))
+    async with connected(requests, [agent]) as addr, TaskGroup() as group:
+        group.create_task(lose_an_order())
+        await asyncio.sleep(0)
+        with pytest.raises(FailedPrecondition, match="it has arrived"):
             await requests.carry_out(node, Measure(volumes=()), timeout_s=20)
