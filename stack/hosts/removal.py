@@ -124,7 +124,8 @@ class Removal:
 
         def uninstall(host: Host) -> None:
             if deleted := (self._volumes if volumes == "delete" else self._moved).get(host):
-                host.run('docker volume rm -f "$@"', *deleted)
+                for directory in step(host, "remove_volumes", *deleted).splitlines():
+                    host.say(f"directory {directory} stays as it is")
             backups = step(host, "backups").split() if volumes == "delete" else self._spare[host]
             step(host, "remove_backups", *backups)
             kept = apt_step(host, "uninstall", patience_s=self._timeout_s)

@@ -226,8 +226,21 @@ volumes() {
             docker volume inspect --format '{{.Name}} 0 {{.Mountpoint}}' "$name"
     done | while read -r name of_stack directory; do
         [ -n "$(ls -A "$directory")" ] || continue
-        echo "$name $(du -sk "$directory" | cut -f 1) $((of_stack > 0))"
+        echo "$name $(du -sk "$directory/" | cut -f 1) $((of_stack > 0))"
     done
+}
+
+# Removes some volumes. Prints the directories that they had taken over, which stay as they are.
+remove_volumes() {
+    for name; do
+        data=$(docker volume inspect --format '{{.Mountpoint}}' "$name" 2>/dev/null) || continue
+        # The engine refuses to remove a volume whose data is a link, and one that a container has.
+        if [ -L "$data" ] && [ -z "$(docker ps -aq --filter "volume=$name")" ]; then
+            readlink "$data"
+            rm "$data"
+        fi
+    done
+    docker volume rm -f "$@" >/dev/null
 }
 
 backups_directory() {

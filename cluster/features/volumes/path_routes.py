@@ -27,7 +27,7 @@ class _Records(SpecStruct, frozen=True, kw_only=True, gc=False):
     paths: tuple[PathRecord, ...] = ()
 
 
-@ROUTES.add("PUT", "/stackyard/project-paths/{name}", audit="deploy", tokens="stack")
+@ROUTES.add("PUT", "/stackyard/project-paths/{name}", audit="stack deploy", tokens="stack")
 async def store_paths(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Replace the records of a stack's paths, unless a manager is too old to keep them."""
     store, stack = api.store, request.parameter("name")

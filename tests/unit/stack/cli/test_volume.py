@@ -11,6 +11,8 @@ from typing import Any
 
 import pytest
 
+from stack.engine_api.anonymous_volumes import anonymous_labels, anonymous_name
+from stack.engine_api.host_paths import PATH_LABEL
 from stack.engine_api.volume_archive import ArchiveWriter, DamagedArchive
 from stack.features.volumes.transfers import plain_chunks
 from tests.unit.stack.cli.command_line import Cli
@@ -264,3 +266,20 @@ def test_a_file_without_a_checksum_is_refused_before_anything_is_sent(cli, volum
     cli("volume", "load", "data", "-i", "plain.tar", "--yes", code=1)
     assert "--plain" in cli.err
     assert volumes.requests == []
+
+
+def test_the_list_says_what_a_volume_stands_for_and_a_removal_that_its_directory_stays(
+    cli: Cli, volumes: Volumes
+) -> None:
+    assert "HOLDS" not in cli("volume", "ls")
+    name = anonymous_name("shop_db", 1, "/var/lib/db")
+    labels = anonymous_labels("shop", "shop_db", 1, "/var/lib/db")
+    volumes.listed = [
+        volume("shop_dir-a", "h1", "data", Labels={PATH_LABEL: "a"}, Directory="/srv/shop/a"),
+        volume("shop_dir-b", "h1", "data", Labels={PATH_LABEL: "b"}),
+        volume(name, "h1", "data", Labels=labels),
+    ]
+    ends = [line.rstrip().rpartition("  ")[2] for line in cli("volume", "ls").splitlines()]
+    assert ends == ["HOLDS", "./a in /srv/shop/a", "./b", "/var/lib/db (anonymous)"]
+    removed = cli("volume", "rm", "shop_dir-a")
+    assert removed == "shop_dir-a on h1: removed; /srv/shop/a stays as it is\n"
