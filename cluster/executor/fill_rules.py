@@ -256,9 +256,8 @@ class _Planner:
             if (wanted := changes.get(path)) and self._has_already(path, wanted):
                 accepted[path] = wanted
         for path, wanted in accepted.items():
-            # A volume of one tracked file has nothing that the project could not make anew.
-            is_all = not self._entries[path].path and wanted.origin == "tracked"
-            self._files[path] = wanted if is_all else wanted._replace(source="found")
+            is_projects = _is_single_source_file(self._entries[path])
+            self._files[path] = wanted if is_projects else wanted._replace(source="found")
         return {path: one for path, one in changes.items() if path not in accepted}
 
     def _has_already(self, path: str, wanted: Delivered) -> bool:
@@ -380,3 +379,9 @@ class _Planner:
             return self._record.obeyed
         current = {one for one in self._record.obeyed if now <= one.until}
         return current | {Obeyed(order.id, part, order.until) for part in self._parts}
+
+
+def _is_single_source_file(entry: Entry) -> bool:
+    """Whether an entry is all of its path, and tracked or text, as ``./nginx.conf`` is."""
+    is_text = entry.stored is None and b"\0" not in entry.content
+    return not entry.path and (entry.origin == "tracked" or is_text)

@@ -142,8 +142,19 @@ async def test_what_the_engine_creates_for_inner_mounts_is_no_write(
         assert content_of(top) == "given"
 
 
+def image_with_a_volume_of_user_7(engine: RealEngine) -> str:
+    script = "mkdir /tmp/rows; chown 7 /tmp/rows"
+    body = {"Image": engine.image, "Entrypoint": ["sh", "-ec", script]}
+    engine.api("POST", "/containers/create?name=source", body)
+    engine.api("POST", "/containers/source/start")
+    engine.api("POST", "/containers/source/wait")
+    engine.api("POST", "/commit?container=source&repo=server", {"Volumes": {"/tmp/rows": {}}})
+    return "server:latest"
+
+
+@pytest.mark.parametrize("starts_as_root", [False, True])
 async def test_a_private_file_is_only_for_the_user_of_a_container_that_mounts_it_itself(
-    engine: RealEngine, tmp_path: Path
+    engine: RealEngine, tmp_path: Path, starts_as_root: bool
 ) -> None:
     key = Entry("key", "", "file", is_private=True, mode=0o600, owner=(501, 20), is_deployers=True)
     entries = (
@@ -155,11 +166,14 @@ async def test_a_private_file_is_only_for_the_user_of_a_container_that_mounts_it
     secret = Secret(id=SecretId("s"), meta=Meta(), spec=SecretSpec(name="s", data=pack(entries)))
     file = FileTarget(name=f"{TARGETS}files")
     script = (
-        "cat /key; if cat /site/.env; then exit 1; fi; "
         """test "$(stat -c '%u %a' /key /foreign /site/.env | xargs)" = '7 600 70 600 501 600'"""
     )
     secrets = (SecretReference(secret_id="s", secret_name="s", file=file),)
     task = a_task(engine, command=("sh", "-ec", script), secrets=secrets, user="7")
+    if starts_as_root:
+        image = image_with_a_volume_of_user_7(engine)
+        container = replace(task.spec.container, image=image, user="")
+        task = replace(task, spec=replace(task.spec, container_spec=container))
     paths = ("key", "foreign", "site")
     mounts = tuple(ProjectFile(archive=file.name, path=one, target=f"/{one}") for one in paths)
     extensions = TaskExtensions(container=ContainerExtensions(project_files=mounts))

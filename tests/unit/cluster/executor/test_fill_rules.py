@@ -207,12 +207,15 @@ def test_a_file_that_is_only_found_equal_may_be_data_unless_git_tracks_it(top: P
     assert content(top) == {"app.db": "rows", "src/main.py": "2", "src/new.py": "1"}
 
 
-@pytest.mark.parametrize(("origin", "expected"), [("tracked", "given"), ("", "written")])
-def test_a_single_file_that_is_found_equal_is_the_projects_if_git_tracks_it(
-    top: Path, origin: Origin, expected: str
+@pytest.mark.parametrize(
+    ("origin", "text", "expected"),
+    [("tracked", "\0", "given"), ("", "1", "given"), ("", "\0", "written")],
+)
+def test_a_single_file_that_is_found_equal_is_the_projects_if_it_is_tracked_or_text(
+    top: Path, origin: Origin, text: str, expected: str
 ) -> None:
-    write(top, {"data": "1"})
-    deliver(top, Archive(entries=(Entry("data", "", "file", b"1", origin=origin),)))
+    write(top, {"data": text})
+    deliver(top, Archive(entries=(Entry("data", "", "file", text.encode(), origin=origin),)))
     assert content_of(top) == expected
 
 
