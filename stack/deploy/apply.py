@@ -10,6 +10,7 @@ from stack.deploy.file_versions import rename_credential_spec
 from stack.deploy.plan import ObservedStack, Step, updated_spec
 from stack.engine.client import EngineClient
 from stack.engine.payloads import FileKind, Json
+from stack.engine_api.extensions import dependencies_of
 from stack.errors import OutOfSequence
 from stack.translate.json_members import plain
 from stack.translate.stack_spec import StackSpec
@@ -29,7 +30,7 @@ class Applied(msgspec.Struct, frozen=True):
 
 def apply(
     client: EngineClient,
-    steps: Iterable[Step],
+    steps: Sequence[Step],
     observed: ObservedStack,
     notify: Callable[[ObjectEvent | ScaleEvent], None],
     *,
@@ -50,8 +51,9 @@ def apply(
     ids = file_ids(observed)
     services: list[str] = []
     warnings: list[str] = []
+    followers = _followers(steps)
     for step in steps:
-        _notify_of(step, notify)
+        _notify_of(step, followers, notify)
         login = logins.get(step.name, "")
         match step.action, step.kind:
             case "create", "network":
@@ -73,8 +75,33 @@ def apply(
     return Applied(tuple(services), tuple(dict.fromkeys(warnings)))
 
 
-def _notify_of(step: Step, notify: Callable[[ObjectEvent | ScaleEvent], None]) -> None:
-    notify(step.event)
+def _followers(steps: Sequence[Step]) -> dict[str, tuple[str, ...]]:
+    """Return the unchanged services that may restart with dependencies, as ``links`` ask to.
+
+    Steps are in the order of the dependencies.
+    """
+    moving: set[str] = set()
+    found = {}
+    for step in (one for one in steps if one.kind == "service"):
+        if step.action == "update":
+            moving.add(step.name)
+        elif step.action == "keep":
+            needed = dependencies_of(step.current["Spec"].get("Labels") or {})
+            if names := [name for name, how in needed.items() if how.restart and name in moving]:
+                found[step.name] = tuple(names)
+                moving.add(step.name)
+    return found
+
+
+def _notify_of(
+    step: Step,
+    followers: Mapping[str, tuple[str, ...]],
+    notify: Callable[[ObjectEvent | ScaleEvent], None],
+) -> None:
+    event = step.event
+    if step.kind == "service" and step.name in followers:
+        event = msgspec.structs.replace(event, restarts_with=followers[step.name])
+    notify(event)
     if step.action == "update" and step.kind == "service":
         former, wanted = _replicas(step.current["Spec"]), _replicas(step.request)
         if former is not None and wanted is not None and former != wanted:
@@ -106,8 +133,9 @@ def apply_at_once(
         EngineError: the API refused; the request is not applied.
     """
     kept: list[str] = []
+    followers = _followers(steps)
     for step in steps:
-        _notify_of(step, notify)
+        _notify_of(step, followers, notify)
         match step.action, step.kind:
             case "keep", _:
                 _send_login(client, step, logins.get(step.name, ""))

@@ -34,6 +34,8 @@ class ObjectEvent(Event, frozen=True, kw_only=True, tag="object"):
     name: str
     id: str = ""  # "" before it is created
     paths: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET  # of a secret with project files
+    # Of an unchanged service: the updated dependencies whose restart replaces its tasks too.
+    restarts_with: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
 
 
 class FillEvent(Event, frozen=True, kw_only=True, tag="fill"):
@@ -137,6 +139,9 @@ def line_of(event: ObjectEvent | FillEvent | ScaleEvent | ServiceEvent) -> str:
             shown = name_some(map(shown_path, paths), 3)
             removal = f"Removing the cluster's copy of {shown} ({event.name})"  # one version
             return removal if event.action == "remove" else f"Sending {shown}"
+        case ObjectEvent(restarts_with=tuple(names)):
+            but = f"but restarts if {' or '.join(names)} does"
+            return f"Service {event.name} is unchanged, {but} (id: {event.id})"
         case ObjectEvent(action="keep"):
             return f"{event.kind.capitalize()} {event.name} is unchanged (id: {event.id})"
         case ObjectEvent():

@@ -81,6 +81,15 @@ def test_stop_and_restart_refuse_only_for_an_anonymous_volume_that_no_node_keeps
     assert replicas(cli) == {"shop_web": 0}
 
 
+def test_a_linked_service_is_said_to_restart_with_its_dependency(cli: Cli) -> None:
+    linked = FILE.replace("depends_on: [db], ", "")
+    Path("docker-compose.yml").write_text(linked)
+    cli(*UP)
+    Path("docker-compose.yml").write_text(linked.replace("db: {image: i}", "db: {image: j}"))
+    assert "Service shop_web is unchanged, but restarts if shop_db does" in cli(*UP)
+    assert "restarts" not in cli(*UP)
+
+
 def test_a_service_is_the_same_alone_as_in_the_whole_project(cli: Cli) -> None:
     cli(*UP, "db")
     alone = specs(cli)["shop_db"]
