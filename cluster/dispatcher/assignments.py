@@ -198,7 +198,7 @@ def _first_tasks(tasks: list[Task]) -> set[TaskId]:
 def _for_node(state: ClusterState, task: Task) -> Task:
     """Return a task as its node gets it."""
     if task.one_off:  # nodes store tasks, which must not hold a login
-        task = replace(task, one_off=OneOff())
+        task = replace(task, one_off=OneOff(is_sole_writer=task.one_off.is_sole_writer))
     if is_deployed_by_stack(state, task.service_name, task.service_labels):
         task = replace(task, service_labels={**task.service_labels, KEEPS_LABEL: "true"})
     return task

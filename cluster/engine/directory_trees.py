@@ -1,4 +1,4 @@
-"""Exchanges, syncs and removes the directories in which the local engine keeps the files of volumes.
+"""Exchanges, syncs and removes the directories with the files of the local engine's volumes.
 
 All of it blocks. The executor and the transfers of volumes use it.
 """

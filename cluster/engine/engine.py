@@ -1,7 +1,7 @@
 """The operations of a node on its local Docker Engine: containers, networks, images and streams.
 
 `cluster.executor` runs tasks with it.  Calls go through the low-level client of the docker SDK
-(`sdk_calls`), which sends no requests of its own: a task takes three, create, start and inspect.
+(`sdk_calls`), which sends no requests of its own, so a task takes only a few.
 Events, logs and pulls are streams of the asynchronous `client`: cancelling one closes it.
 """
 

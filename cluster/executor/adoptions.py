@@ -5,6 +5,7 @@ service only since. It runs on undisturbed, and its data moves when it has stopp
 `node_volumes` reports each volume under its future name. `slot_volumes` holds the slot's lock.
 """
 
+import contextlib
 from collections.abc import Callable
 from pathlib import Path
 
@@ -73,7 +74,8 @@ class Adoptions:
                 volume = await self._engine.volume(mount["Name"])
                 found[target] = {**volume, "Name": name, "Labels": labels}
         tops = {target: data_directory(volume) for target, volume in found.items()}
-        await self._record(task, container, tops)
+        with contextlib.suppress(NotFound):  # without its image, all files count as written
+            await self._record(task, container, tops)
         return found
 
     async def _record(self, task: Task, container: Json, tops: dict[str, Path]) -> None:

@@ -15,6 +15,7 @@ import hashlib
 import os
 import stat
 from collections.abc import Iterator, Set
+from itertools import islice
 from pathlib import Path
 from typing import Final
 
@@ -32,6 +33,8 @@ _FORMER: Final = ".stackyard-former-"
 
 _CACHE: Final = "__pycache__"
 _DIGEST_BYTES: Final = 16
+_SYNCED_ONE_BY_ONE: Final = 100
+"""For more files the whole disk is synced, which also waits for what others have written."""
 
 
 class Given(msgspec.Struct, frozen=True, kw_only=True):
@@ -86,8 +89,13 @@ def record(top: Path, image: str, mount_points: Set[str], like: Path | None = No
 
 def seal(top: Path, image: str, mount_points: Set[str]) -> None:
     """Record files that an image has just given; cut short by a power cut, they would stay."""
-    if not _is_empty(top):
+    paths = list(islice(_entries(top), _SYNCED_ONE_BY_ONE + 1))
+    if len(paths) > _SYNCED_ONE_BY_ONE:
         write_out(top)
+    else:
+        for entry in (one for _, one in paths if one.is_file(follow_symlinks=False)):
+            with closing_descriptor(os.open(entry, os.O_RDONLY)) as descriptor:
+                os.fsync(descriptor)
     record(top, image, mount_points)
 
 
@@ -181,20 +189,27 @@ def _described(top: Path, image: str, mount_points: Set[str], most: int | None =
 
 
 def _lines(top: Path, mount_points: Set[str]) -> Iterator[bytes]:
-    """Yield a line for each entry that counts. Links are not followed, and no file is opened."""
+    """Yield a line for each entry that counts; no file is opened."""
+    for path, entry in _entries(top):
+        if not entry.is_dir(follow_symlinks=False):
+            if facts := _facts(entry, is_mount_point=path in mount_points):
+                yield os.fsencode(f"{path}\0{facts}")
+        elif path not in mount_points:
+            yield os.fsencode(path)
+
+
+def _entries(top: Path) -> Iterator[tuple[str, os.DirEntry[str]]]:
+    """Yield all below a directory but Python's caches, with relative paths; links stay links."""
     directories = [""]
     while directories:
         directory = directories.pop()
         with os.scandir(top / directory) as entries:
             for entry in entries:
-                path = directory + entry.name
-                if not entry.is_dir(follow_symlinks=False):
-                    if facts := _facts(entry, is_mount_point=path in mount_points):
-                        yield os.fsencode(f"{path}\0{facts}")
-                elif entry.name != _CACHE:
-                    directories.append(f"{path}/")
-                    if path not in mount_points:
-                        yield os.fsencode(path)
+                if entry.is_dir(follow_symlinks=False):
+                    if entry.name == _CACHE:
+                        continue
+                    directories.append(f"{directory}{entry.name}/")
+                yield directory + entry.name, entry
 
 
 def _facts(entry: os.DirEntry[str], *, is_mount_point: bool) -> str:

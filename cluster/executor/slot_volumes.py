@@ -64,6 +64,7 @@ class SlotVolumes:
         self._images = ImageFiles(engine, cluster_id)
         self.adoptions = Adoptions(engine, self._images)
         self._inherited: dict[TaskId, Task] = {}  # whose containers may have volumes to adopt
+        self._changed: set[TaskId] = set()  # those of them that `run` has to look at
         self._locks = WeakValueDictionary[str, asyncio.Lock]()
         self._is_due = asyncio.Event()
 
@@ -166,7 +167,7 @@ class SlotVolumes:
         """Note that a task's container may have the engine's own anonymous volumes."""
         if keeps_anonymous(task.service_labels) and not task.one_off:
             self._inherited[task.id] = task
-            self._is_due.set()
+            self.tidy_soon(task)
 
     async def release(self, task: Task) -> None:
         """Adopt the volumes of a container that has stopped, so that it can be removed.
@@ -196,7 +197,9 @@ class SlotVolumes:
                     await (await self._directory(name)).settle(has_failed=True)
 
     def tidy_soon(self, task: Task) -> None:
-        """Note that a task's container has ended or was removed."""
+        """Note that a task's container was found, has ended or was removed."""
+        if task.id in self._inherited:
+            self._changed.add(task.id)
         if keeps_anonymous(task.service_labels):
             self._is_due.set()
 
@@ -214,8 +217,13 @@ class SlotVolumes:
                 await asyncio.sleep(RETRY_PAUSE_S)
 
     async def _tidy(self) -> None:
-        for task in list(self._inherited.values()):
-            await self.release(task)
+        changed, self._changed = self._changed, set()
+        try:
+            for task in [one for one in self._inherited.values() if one.id in changed]:
+                await self.release(task)
+        except ClusterError:
+            self._changed |= changed
+            raise
         kept = list(filter(is_slot_volume, await self._engine.list_volumes()))
         unused = await self._engine.unused_volumes() if kept else ()
         for volume in kept:

@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 
 from cluster.engine.engine import Engine
-from cluster.engine.volume_directory import drop_source, link_directory
 from cluster.executor.node_volumes import NodeVolumes
 from cluster.executor.slot_volumes import SlotVolumes
 from stack.engine_api.host_paths import DIRECTORY_LABEL
@@ -68,7 +67,8 @@ async def test_a_container_that_binds_the_directory_of_a_volume_is_its_writer(
     directory.mkdir(parents=True)
     made = {"Name": "in-place", "Labels": {DIRECTORY_LABEL: "/forged"}}
     top = Path(engine.api("POST", "/volumes/create", made)["Mountpoint"])
-    link_directory(top, directory)
+    top.rmdir()
+    top.symlink_to(directory)
     for name, bound in (("above", directory.parent), ("beside", engine.shared / "other")):
         body = {"Image": engine.image, "Entrypoint": ["sleep", "300"]}
         binds = {"HostConfig": {"Binds": [f"{bound}:/data"]}}
@@ -78,5 +78,5 @@ async def test_a_container_that_binds_the_directory_of_a_volume_is_its_writer(
         listed = await NodeVolumes(client, SlotVolumes(client, "").adoptions).list()
     (volume,) = (one for one in listed if one.name == "in-place")
     assert (volume.directory, volume.writers, volume.labels) == (str(directory), ("above",), {})
-    drop_source(top)
+    top.unlink()
     engine.api("DELETE", "/volumes/in-place")
