@@ -251,7 +251,7 @@ class _Planner:
             for path, wanted in changes.items()
             if wanted and not wanted.is_directory and self._has_already(path, wanted)
         }
-        self._plan.changed += accepted
+        self._plan.changed += (p for p, one in accepted.items() if self._is_worth_a_start(p, one))
         for path in set().union(*map(directories_above, accepted)):
             if (wanted := changes.get(path)) and self._has_already(path, wanted):
                 accepted[path] = wanted
@@ -259,6 +259,10 @@ class _Planner:
             is_projects = _is_single_source_file(self._entries[path])
             self._files[path] = wanted if is_projects else wanted._replace(source="found")
         return {path: one for path, one in changes.items() if path not in accepted}
+
+    def _is_worth_a_start(self, path: str, accepted: Delivered) -> bool:
+        """Whether a file was edited in place, or must be recorded so that later edits arrive."""
+        return path in self._files or self._volume.is_users_own or accepted.origin == "tracked"
 
     def _has_already(self, path: str, wanted: Delivered) -> bool:
         return self._is_new_content(path, wanted) and self._volume.has(path, wanted)

@@ -199,7 +199,8 @@ def test_owners_times_caches_and_mount_points_are_no_writes(top: Path) -> None:
 def test_a_file_that_is_only_found_equal_may_be_data_unless_git_tracks_it(top: Path) -> None:
     there = {"app.db": "rows", "src/main.py": "1"}
     write(top, there)
-    assert deliver(top, there).changed == ["app.db", "src/main.py"]
+    assert compare(top, git(there), "data").changed == ("app.db", "src/main.py")
+    assert not deliver(top, there).changed, "nothing needs a restart"
     assert content_of(top) == "written"
     assert deliver(top, there | {"app.db": "laptop"}, 2).withheld == ["app.db"]
     assert deliver(top, there | {"journal": "laptop"}, 3).withheld == ["journal"]
