@@ -6,12 +6,13 @@ import hashlib
 import json
 import os
 import re
+import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 from tests.support.deploying_machines import Machine, laptop
-from tools.lab.cluster import Cluster, idle, wait_for
+from tools.lab.cluster import MANAGER, Cluster, idle, wait_for
 
 
 @contextmanager
@@ -60,6 +61,9 @@ def test_a_token_deploys_edits_and_rolls_back_a_large_clone(cluster: Cluster) ->
         assert cluster.rows("image", "ls") == []
         with cluster.unchanged("shop_app", "shop_web"):
             assert "Sending" not in machine.deploy(project, "--resolve-image", "never")
+            # The managers lose the files, as after a restore from a backup without images.
+            shutil.rmtree(cluster.lab.host(MANAGER).directory / "stackd/images/blobs")
+            assert "MB of . to the managers" in machine.deploy(project, "--resolve-image", "never")
 
         (project / "main.py").write_text("second")
         web = cluster.container_ids("shop_web")
