@@ -107,7 +107,7 @@ def checked_node(state: ClusterState, wanted: TakeOver, now: Timestamp) -> Node:
     if not node.supports(steps.TAKES_OVER):
         raise FailedPrecondition(
             f"{cannot}, as it forbids host-binds",
-            "deploy from a machine that is no node, which copies the files",
+            "deploy from a machine that is no node, which uploads the files",
         )
     if node.status.state != "ready" or node.volumes is None:
         raise Unavailable(f"{cannot}, as it is not ready", "see `stack node ls`")

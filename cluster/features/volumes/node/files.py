@@ -16,7 +16,6 @@ from pathlib import Path
 from typing import BinaryIO, Final, ParamSpec, TypeVar
 
 from cluster.durable_files import closing_descriptor
-from cluster.engine.directory_trees import ENVIRONMENT as ENVIRONMENT  # noqa: PLC0414
 from cluster.engine.directory_trees import remove_tree
 from cluster.features.volumes.node.confinement import check_result, closed_directory, path_of
 from cluster.model.room import room_bytes

@@ -71,7 +71,8 @@ async def test_records_are_stored_listed_and_audited_once(
     assert local_node.memory.view().revision == revision
     assert await table(manager) == {"shop": [DATA]}
     entries = (await manager("GET", "/stackyard/audit"))[1]
-    assert [one["Changes"][0]["Name"] for one in entries if one["Action"] == "stack deploy"] == ["shop"]
+    written = [one for one in entries if one["Action"] == "stack deploy"]
+    assert [one["Changes"][0]["Name"] for one in written] == ["shop"]
     await manager("PUT", f"{ROUTE}/shop", {"Paths": []})
     assert await table(manager) == {}
 

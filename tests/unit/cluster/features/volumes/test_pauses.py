@@ -92,6 +92,8 @@ class Engine:
     socket, states = {str(engine.socket)!r}, ["running", "paused"]
     async def list_containers(self, _):
         return [dict(Id="1", Mounts=[dict(Name="data")])]
+    async def volume(self, _):
+        return dict(Mountpoint={str(lab.a.data())!r})
     async def inspect(self, _):
         return dict(State=dict(Status=self.states.pop(0)))
 async def work():
