@@ -321,6 +321,9 @@ class _Plan:
         instead = f"`stack volume load {self._held.name} --plain` replaces the volume's files"
         if self._overwrite is not None:
             self._layout.say("error", self._use, f"{text}, even with --overwrite", instead)
+        elif content.is_database and has_data:
+            is_mounted = self._held.name in self._layout.facts.mounted
+            self._layout.say("note", self._use, text, instead, news=not is_mounted)
         else:
             self._layout.say("warning", self._use, text, instead, harmless=has_data)
 

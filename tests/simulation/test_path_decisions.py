@@ -1,0 +1,600 @@
+"""What a deployment decides about mounted paths: the real ``stack``, leader and delivery rule.
+
+No program runs in the containers; a test writes for them. Projects are in no git repository unless
+a test makes one.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+import shutil
+import subprocess
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from cluster.model.hooks import extensions_of
+from cluster.model.ids import SecretId
+from cluster.model.task import Task
+from cluster.model.task_state import TaskState
+from stack.engine.client import EngineClient
+from stack.engine_api.host_paths import held_paths_labels
+from stack.engine_api.project_files import unpack
+from tests.simulation.data_cluster import DataCluster
+
+
+class Shop:
+    """A stack, and the checkouts from which it is deployed."""
+
+    def __init__(self, cluster: DataCluster) -> None:
+        self.cluster = cluster
+        self.root = cluster.root
+        self.here = self.root / "first"
+
+    def write(self, files: Mapping[str, str], top: Path | None = None) -> None:
+        for name, text in files.items():
+            file = (top or self.here) / name
+            file.parent.mkdir(parents=True, exist_ok=True)
+            file.write_text(text)
+            self.cluster.writer(b"").stamp(file)
+
+    def commit(self, *paths: str) -> None:
+        for words in (("init", "-q"), ("add", *paths)):
+            subprocess.run(["git", *words], cwd=self.here, check=True)
+
+    def describe(self, volumes: Any = None, **services: Any) -> None:
+        """Write the compose file; a list stands for a service with these mounts."""
+        usual: dict[str, Any] = {"image": "i", "network_mode": "none"}
+        whole = {
+            name: usual | ({"volumes": one} if isinstance(one, list) else one)
+            for name, one in services.items()
+        }
+        project = {"name": "shop", "services": whole, "volumes": volumes or {}}
+        self.write({"compose.yml": json.dumps(project)})
+
+    def work_on(self, machine: str) -> None:
+        self.cluster.hostname = machine
+
+    def move(self, name: str, *, machine: str = "laptop") -> None:
+        """Go on in a copy of the project."""
+        self.here = shutil.copytree(self.here, self.root / name)
+        self.work_on(machine)
+
+    def stack(self, *arguments: str, code: int | None = 0) -> str:
+        found, printed = self.cluster.type(arguments)
+        assert code in {None, found}, printed
+        self.cluster.run_for(3)
+        assert not self.cluster.errors
+        return printed
+
+    def deploy(self, *options: str, code: int | None = 0, **services: Any) -> str:
+        if services:
+            self.describe(**services)
+        usual = ("--resolve-image", "never", "--stable", "0", "--prune", "--timeout", "30s")
+        file = str(self.here / "compose.yml")
+        return self.stack("deploy", "-c", file, *usual, *options, code=code)
+
+    def follow(self, printed: str, option: str) -> str:
+        """Run the printed command that has an option."""
+        (command,) = re.findall(rf"`stack deploy ({option}[^`]*)`", printed)
+        return self.deploy(*shlex.split(command))
+
+    def deploy_as_0_4_0(self, service: str, node: str, *mounts: str) -> None:
+        """Deploy as that release did on a node: writable paths are bind mounts that hold it."""
+        pairs = [one.split(":") for one in mounts]
+        sources = {str(self.here / path): self.cluster.hosts[node].node_id for path, _ in pairs}
+        usual = {"deploy": {"labels": held_paths_labels(sources)}}
+        elsewhere, self.here = self.here, self.root / "elsewhere"
+        self.deploy(**{service: usual | {"volumes": [f"{elsewhere / p}:{t}" for p, t in pairs]}})
+        self.here = elsewhere
+        self.describe(**{service: list(mounts)})
+
+    def tasks(self, service: str) -> list[Task]:
+        tasks = (one for one in self.cluster.state.tasks if one.service_name == f"shop_{service}")
+        return [one for one in tasks if one.is_wanted and one.status.state is TaskState.RUNNING]
+
+    def task_ids(self, *services: str) -> list[str]:
+        return [task.id for one in services for task in self.tasks(one)]
+
+    def nodes(self, *services: str) -> set[str]:
+        return {task.node_id[:2] for one in services for task in self.tasks(one)}
+
+    def mounts(self, service: str) -> dict[str, str]:
+        """Return the source at each target, with its subpath."""
+        return {
+            one.target: f"{one.source}/{one.volume_options.subpath}".rstrip("/")
+            if one.volume_options
+            else one.source.removeprefix(str(self.root))
+            for one in self.tasks(service)[0].spec.container.mounts
+        }
+
+    def archived(self, service: str) -> dict[str, str]:
+        """Return the files in the archives of a service, by their path in the project."""
+        references = self.tasks(service)[0].spec.container.secrets
+        secrets = (self.cluster.state.secret(SecretId(one.secret_id)) for one in references)
+        entries = (entry for one in secrets if one for entry in unpack(one.spec.data))
+        files = (one for one in entries if one.kind == "file")
+        return {f"{one.top}/{one.path}".rstrip("/"): one.content.decode() for one in files}
+
+    def sent(self, service: str) -> dict[str, str]:
+        settings = extensions_of(self.tasks(service)[0].spec).container
+        return {one.target: one.path for one in settings.project_files}
+
+    def files(self, volume: str) -> dict[str, str]:
+        top = self._storage(volume).top(volume)
+        found = (one for one in top.rglob("*") if one.is_file() and ".stackyard" not in one.name)
+        return {str(one.relative_to(top)): one.read_text() for one in found}
+
+    def container_writes(self, volume: str, files: Mapping[str, str]) -> None:
+        storage = self._storage(volume)
+        self.write(files, storage.top(volume))
+        storage.look_soon(volume)
+        self.cluster.run_for(3)
+
+    def _storage(self, volume: str) -> Any:
+        assert self.cluster.state.cluster is not None
+        host = self.cluster.host_of(self.cluster.state.cluster.volume_homes[volume].node_id)
+        assert host is not None
+        return host.storage
+
+
+@pytest.fixture
+def shop() -> Iterator[Shop]:
+    cluster = DataCluster({"h1": 0, "h2": 0, "h3": 0})
+    with cluster.running():
+        yield Shop(cluster)
+
+
+def keyed(mount: str, **keys: Any) -> dict[str, Any]:
+    source, target, *options = mount.split(":")
+    long = {"type": "bind", "source": source, "target": target, "read_only": bool(options)}
+    return long | {"x-stack": keys}
+
+
+def with_replicas(*mounts: Any, **deploy: Any) -> dict[str, Any]:
+    return {"volumes": list(mounts), "deploy": deploy or {"replicas": 3}}
+
+
+def is_quiet(printed: str) -> bool:
+    return "warning" not in printed and "note:" not in printed
+
+
+DATA = "shop_dir-data"
+
+
+# what is only read
+
+
+def test_an_edit_replaces_exactly_the_tasks_that_mount_it(shop: Shop) -> None:
+    shop.write({"a.conf": "a", "b.conf": "b", "conf/x": "x", "conf/.git/HEAD": ""})
+    a, b = ["./a.conf:/a:ro", "./conf:/conf:ro"], ["./b.conf:/b:ro,z", "./conf:/conf:ro"]
+    assert is_quiet(shop.deploy("--strict", a=a, b=b))
+    assert (shop.archived("a"), shop.mounts("a")) == ({"a.conf": "a", "conf/x": "x"}, {})
+    assert len(shop.cluster.state.secrets) == 3
+    before = {name: shop.tasks(name)[0].id for name in "ab"}
+    shop.move("clone", machine="h3")
+    shop.deploy("--dry-run")
+    shop.write({"a.conf": "edited"})
+    shop.deploy()
+    assert [name for name in "ab" if shop.tasks(name)[0].id != before[name]] == ["a"]
+    shop.stack("rollback", "shop")
+    assert shop.archived("a")["a.conf"] == "a"
+
+
+def test_a_checkout_without_the_files_does_not_take_them_away(shop: Shop) -> None:
+    assert "does not exist, so containers get an empty" in shop.deploy(web=["./certs:/certs:ro"])
+    shop.deploy()
+    shop.write({"certs/key": "k"})
+    shop.deploy()
+    shutil.rmtree(shop.here / "certs")
+    assert "compose.yml:1: services.web.volumes[0]: ./certs does not exist" in shop.deploy(code=2)
+    shop.write({"certs/.gitkeep": ""})
+    assert "loses the files" in shop.deploy("--strict", code=2)
+    assert shop.archived("web") == {"certs/key": "k"}
+
+
+@pytest.mark.parametrize("machine", ["laptop", "h3"])
+@pytest.mark.parametrize("mount", ["./certs/live:/live", "./certs:/certs", "./certs:/certs:ro"])
+def test_nor_does_it_with_another_mount_of_them(shop: Shop, machine: str, mount: str) -> None:
+    shop.write({"certs/live/key": "k"})
+    shop.deploy(web=["./certs/live:/live:ro"])
+    shutil.rmtree(shop.here / "certs")
+    shop.work_on(machine)
+    assert "the running service has files there" in shop.deploy(web=[mount], code=2)
+    (shop.here / "certs/live").mkdir(parents=True)
+    assert "loses the files" in shop.deploy()
+    assert is_quiet(shop.deploy())
+
+
+def test_only_the_path_with_create_host_path_false_has_to_exist(shop: Shop) -> None:
+    www = keyed("./www:/www:ro") | {"bind": {"create_host_path": False}}
+    assert "create_host_path is false" in shop.deploy(web=[www, "./www/up:/up"], code=2)
+    shop.write({"www/index": "i"})
+    shop.deploy()
+
+
+def test_a_written_path_in_a_directory_that_is_read_is_mounted_inside(shop: Shop) -> None:
+    shop.write({"www/index": "i", "www/up/old": "o", "www/state": "s"})
+    shop.deploy(web=["./www:/www:ro"], app=["./www/up:/up", "./www/state:/state"])
+    inside = {"/www/up": "shop_dir-www--up", "/www/state": "shop_file-www--state/state"}
+    assert (shop.sent("web"), shop.mounts("web")) == ({"/www": "www"}, inside)
+    assert len(shop.nodes("web", "app")) == 1
+
+
+def test_steps_get_the_paths_too(shop: Shop) -> None:
+    shop.write({"init.sh": "true"})
+    step = {"command": ["sh"], "volumes": ["./init.sh:/init.sh:ro", "./data:/data"]}
+    shop.describe(db={"volumes": ["./data:/data:ro"], "pre_start": [step]})
+    shown = shop.stack("config", "shop", "-c", str(shop.here / "compose.yml"), "--objects")
+    assert str(shop.here) not in shown
+    assert "shop_dir-data" in shown
+    assert "(stack deploy fails)" not in shown
+
+
+# what is written, from a machine that is no node
+
+
+def test_a_volume_stays_whatever_machine_deploys(shop: Shop) -> None:
+    first = shop.deploy("--strict", db=["./data:/data"], saver=["./data/dumps:/dumps:ro"])
+    assert "./data is kept in the volume shop_dir-data" in first
+    assert not (shop.here / "data").exists()
+    assert shop.mounts("saver") == {"/dumps": "shop_dir-data/dumps"}
+    shop.container_writes(DATA, {"rows": "1"})
+    node = shop.nodes("db")
+    shop.move("on-node", machine="h3")
+    assert is_quiet(shop.deploy("--dry-run"))
+    shop.stack("rm", "shop")
+    shop.deploy(renamed=["./data:/elsewhere"])
+    assert (shop.mounts("renamed"), shop.nodes("renamed")) == (
+        {"/elsewhere": "shop_dir-data"},
+        node,
+    )
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+@pytest.mark.parametrize(
+    ("before", "after", "expected"),
+    [
+        (["./d/db:/db"], ["./d:/d"], {"/d": "shop_dir-d", "/d/db": "shop_dir-d--db"}),
+        (["./d:/d"], ["./d/db:/db"], {"/db": "shop_dir-d/db"}),
+        (["./d:/d", "./d/db:/db"], ["./d/db:/db"], {"/db": "shop_dir-d/db"}),
+        (["./d:/d"], ["./d:/d:ro"], {"/d": "shop_dir-d"}),
+        (["./d/db:/db"], ["./d:/d:ro"], {"/d/db": "shop_dir-d--db"}),
+    ],
+)
+def test_other_mounts_of_the_same_data_show_it(
+    shop: Shop, before: list[str], after: list[str], expected: dict[str, str], *, is_removed: bool
+) -> None:
+    shop.deploy(db=before)
+    shop.container_writes(shop.mounts("db")[before[0].partition(":")[2]], {"rows": "1"})
+    if is_removed:
+        shop.stack("rm", "shop")
+    shop.deploy(db=after)
+    assert shop.mounts("db") == expected
+
+
+def test_the_output_of_config_deploys_the_same_stack(shop: Shop) -> None:
+    shop.write({"a.conf": "a"})
+    shop.deploy(db=["./data:/data", "./a.conf:/a:ro", keyed("./cache:/cache", scratch=True)])
+    shop.write({"compose.yml": shop.stack("config", "shop", "-c", str(shop.here / "compose.yml"))})
+    shop.deploy("--dry-run")
+
+
+def test_a_volume_with_a_relative_device_is_that_path(shop: Shop) -> None:
+    volumes = {"rows": {"driver_opts": {"type": "none", "o": "bind", "device": "./data"}}}
+    shop.deploy(volumes=volumes, db=["rows:/rows"], saver=["./data:/data:ro"])
+    assert (shop.mounts("db"), shop.mounts("saver")) == (
+        {"/rows": "shop_dir-data"},
+        {"/data": "shop_dir-data"},
+    )
+    shop.deploy("--dry-run")
+
+
+def test_a_global_service_has_a_volume_on_each_node(shop: Shop) -> None:
+    said = shop.deploy(agent=with_replicas("./state:/state", mode="global"))
+    assert "each has a ./state of its own" in said
+
+
+def test_a_checkout_that_lacks_a_filled_path_changes_nothing(shop: Shop) -> None:
+    shop.write({"app.db": "rows", "conf/a": "a"})
+    assert "belongs to the project until" in shop.deploy(app=["./app.db:/db", "./conf:/c"])
+    shop.write({"conf/a": "edited"})
+    shop.deploy()
+    shop.move("pipeline")
+    (shop.here / "app.db").unlink()
+    (shop.here / "conf/a").unlink()
+    shop.deploy("--dry-run")
+    shop.deploy()
+    assert shop.files("shop_dir-conf") == {"a": "edited"}
+    assert shop.files("shop_file-app.db") == {"app.db": "rows"}
+
+
+def test_a_file_that_a_checkout_lacks_is_named_and_a_rollback_brings_it_back(shop: Shop) -> None:
+    shop.write({"conf/a": "a", "conf/local": "l"})
+    shop.deploy(web=["./conf:/conf"])
+    (shop.here / "conf/local").unlink()
+    assert "./conf/local: removed" in shop.deploy("--strict")
+    assert shop.files("shop_dir-conf") == {"a": "a"}
+    shop.stack("rollback", "shop")
+    assert shop.files("shop_dir-conf") == {"a": "a", "local": "l"}
+
+
+@pytest.mark.parametrize("is_written", [False, True])
+def test_adding_ro_warns_only_if_containers_have_written(shop: Shop, *, is_written: bool) -> None:
+    shop.write({"conf/a": "a"})
+    shop.deploy(web=with_replicas("./conf:/conf"))
+    assert len(shop.nodes("web")) == 1
+    if is_written:
+        shop.container_writes("shop_dir-conf", {"state": "s"})
+    said = shop.deploy(web=with_replicas("./conf:/conf:ro"))
+    assert ("no longer shows what containers have written" in said) == is_written
+    assert len(shop.nodes("web")) == 3
+    assert is_quiet(shop.deploy())
+
+
+def test_a_service_sees_what_a_tool_of_another_profile_writes(shop: Shop) -> None:
+    tool = {"volumes": ["./certs:/certs"], "profiles": ["tools"]}
+    shop.deploy(web=["./certs:/certs:ro"], issue=tool)
+    before = shop.task_ids("web")
+    shop.deploy("--profile", "tools")
+    assert shop.mounts("web") == shop.mounts("issue") == {"/certs": "shop_dir-certs"}
+    assert shop.task_ids("web") == before
+
+
+def test_an_edit_restarts_only_the_services_that_see_it(shop: Shop) -> None:
+    shop.write({"main.py": "1", "nginx.conf": "n"})
+    shop.describe(app=[".:/app"], db=["./data/db:/db"], proxy=["./nginx.conf:/n:ro"])
+    shop.deploy()
+    assert shop.mounts("db") == {"/db": "shop_dir-data--db"}
+    shop.container_writes("shop_dir-data--db", {"rows": "1"})
+    before = shop.task_ids("app", "db", "proxy")
+    shop.write({"main.py": "2"})
+    shop.deploy("--strict")
+    after = shop.task_ids("app", "db", "proxy")
+    assert [one == other for one, other in zip(before, after, strict=True)] == [False, True, True]
+
+
+def test_a_local_database_is_named_and_stays_local_while_source_arrives(shop: Shop) -> None:
+    shop.write({"app/main.py": "1", "app/app.db": "seed"})
+    shop.commit("app/main.py")
+    shop.deploy(app=["./app:/app"])
+    shop.container_writes("shop_dir-app", {"app.db": "rows", "cache/x": "c"})
+    before = shop.task_ids("app")
+    shop.write({"app/app.db-wal": "local"})
+    assert "./app/app.db-wal will not arrive" in shop.deploy("--strict")
+    assert shop.task_ids("app") == before
+    shop.write({"app/main.py": "2"})
+    shop.deploy("--strict")
+    assert shop.files("shop_dir-app") == {"main.py": "2", "app.db": "rows", "cache/x": "c"}
+    assert shop.archived("app") == {"app/main.py": "2"}
+
+
+def test_the_printed_overwrite_lists_what_it_discards_and_happens_once(shop: Shop) -> None:
+    shop.write({"data/app.db": "seed"})
+    shop.deploy(db=["./data:/data"])
+    shop.container_writes(DATA, {"app.db": "rows", "app.db-wal": "more"})
+    shop.write({"data/app.db": "local"})
+    said = shop.deploy("--strict", code=2)
+    listed = shop.deploy("--overwrite", "./data/app.db", "--dry-run", code=10)
+    assert "./data/app.db-wal: --overwrite discards" in listed
+    assert shop.files(DATA) == {"app.db": "rows", "app.db-wal": "more"}
+    shop.follow(said, "--overwrite")
+    assert shop.files(DATA) == {"app.db": "local"}
+    shop.container_writes(DATA, {"app.db": "new rows"})
+    shop.stack("service", "update", "--force", "shop_db")
+    assert is_quiet(shop.deploy("--dry-run"))
+    assert shop.files(DATA) == {"app.db": "new rows"}
+
+
+@pytest.mark.parametrize("option", ["--overwrite", "--use-directory", "--use-volume"])
+def test_an_option_for_a_path_that_is_not_mounted_is_refused(shop: Shop, option: str) -> None:
+    assert "they have ./data" in shop.deploy(option, "./dta", db=["./data:/data"], code=2)
+    assert not shop.cluster.state.services
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_another_path_at_the_same_target_is_said(shop: Shop, *, is_removed: bool) -> None:
+    shop.deploy(web=["./uploads:/files"])
+    shop.container_writes("shop_dir-uploads", {"a.jpg": "a"})
+    if is_removed:
+        shop.stack("rm", "shop")
+    assert "the data stays in volume shop_dir-uploads" in shop.deploy(web=["./media:/files"])
+    assert is_quiet(shop.deploy())
+    assert "./uploads belongs to the cluster" in shop.stack("status", "shop")
+
+
+# on a node
+
+
+def test_check_diff_deploy_and_status_agree_on_the_old_server(shop: Shop) -> None:
+    shop.work_on("h1")
+    shop.write({"data/rows": "1", "nginx.conf": "n", "app.db": "\0"})
+    shop.describe(db=["./data:/data", "./app.db:/a", "./new:/new"], web=["./nginx.conf:/n"])
+    file = str(shop.here / "compose.yml")
+    taken = "./data may have data that containers have written, so it is taken over in place on h1"
+    assert taken in " ".join(shop.stack("check", file).split())
+    assert "taken over" not in shop.stack("check", "--offline", file)
+    assert taken in shop.stack("diff", "-c", file, "--resolve-image", "never", code=10)
+    assert not any(node.volumes for node in shop.cluster.state.nodes)
+    assert taken in shop.deploy("--strict")
+    shop.container_writes(DATA, {"rows": "2"})
+    assert (shop.here / "data/rows").read_text() == "2"
+    assert is_quiet(shop.deploy("--dry-run"))
+    owners = dict(re.findall(r"(\S+) belongs to the (\w+)", shop.stack("status", "shop")))
+    assert owners == {
+        "./app.db": "cluster",
+        "./data": "cluster",
+        "./new": "cluster",
+        "./nginx.conf": "project",
+    }
+
+
+@pytest.mark.parametrize("how", ["git", "key"])
+def test_the_projects_own_directory_is_not_taken_over(shop: Shop, how: str) -> None:
+    shop.work_on("h1")
+    shop.write({"conf/a": "a"})
+    if how == "git":
+        shop.commit("conf")
+    mount = keyed("./conf:/conf", host_path=False) if how == "key" else "./conf:/conf"
+    assert "belongs to the project" in shop.deploy(web=[mount])
+    shop.container_writes("shop_dir-conf", {"a": "written"})
+    assert (shop.here / "conf/a").read_text() == "a"
+
+
+@pytest.mark.parametrize(
+    ("option", "rows"), [("--use-directory", "real"), ("--use-volume", "trial")]
+)
+def test_two_places_with_data_are_refused_and_each_command_works(
+    shop: Shop, option: str, rows: str
+) -> None:
+    shop.deploy(db=["./data:/data"])
+    shop.container_writes(DATA, {"rows": "trial"})
+    shop.move("server", machine="h2")
+    shop.write({"data/rows": "real"})
+    said = shop.deploy(code=2)
+    assert "two places have data for ./data" in said
+    shop.follow(said, option)
+    assert shop.files(DATA) == {"rows": rows}
+    assert (shop.here / "data/rows").read_text() == "real"
+    assert "two places" not in shop.deploy("--dry-run")
+
+
+def test_a_directory_that_a_volume_has_left_counts_again_once_it_is_written(shop: Shop) -> None:
+    shop.work_on("h1")
+    shop.write({"data/rows": "1"})
+    shop.deploy(db=["./data:/data"])
+    shop.stack("volume", "move", DATA, "h2")
+    shop.container_writes(DATA, {"rows": "2"})
+    assert is_quiet(shop.deploy("--strict"))
+    shop.write({"data/rows": "by Compose"})
+    assert "two places have data" in shop.deploy(code=2)
+
+
+def test_a_project_that_was_moved_on_its_node_keeps_its_data(shop: Shop) -> None:
+    shop.work_on("h1")
+    shop.write({"data/rows": "1"})
+    shop.deploy(db=["./data:/data"])
+    shop.stack("rm", "shop")
+    shop.here = shop.here.rename(shop.root / "moved")
+    shop.deploy()
+    shop.container_writes(DATA, {"rows": "2"})
+    assert (shop.here / "data/rows").read_text() == "2"
+
+
+def test_a_node_that_does_not_suit_the_services_gives_a_copy(shop: Shop) -> None:
+    shop.work_on("h3")
+    shop.write({"data/rows": "1"})
+    workers = {"constraints": ["node.role == worker"]}
+    said = shop.deploy(db=with_replicas("./data:/data", placement=workers))
+    assert "constraints keep its services away from h3" in said
+    shop.container_writes(DATA, {"rows": "2"})
+    assert is_quiet(shop.deploy())
+
+
+def test_the_output_of_config_in_another_directory_does_not_hide_the_volume(shop: Shop) -> None:
+    shop.deploy(db=["./data:/data"])
+    shop.container_writes(DATA, {"rows": "1"})
+    project, shop.here = shop.here, shop.root / "other"
+    (project / "data").mkdir()
+    shop.deploy(db=[f"{project}/data:/data"])
+    shop.here = project
+    shop.follow(shop.deploy(code=2), "--use-volume")
+    assert shop.mounts("db") == {"/data": DATA}
+
+
+# stacks of 0.4.0
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+@pytest.mark.parametrize(
+    ("service", "mount", "expected"),
+    [
+        ("db", "./d/db:/db", {"/db": "/first/d/db"}),
+        ("db", "./d/db:/db:ro", {"/db": "/first/d/db"}),
+        ("pg", "./d/db:/rows", {"/rows": "/first/d/db"}),
+        ("db", "./d/db/x:/x", {"/x": "/first/d/db/x"}),
+        ("db", "./d:/d", {"/d": "shop_dir-d", "/d/db": "/first/d/db"}),
+    ],
+)
+def test_a_laptop_goes_on_with_the_bind_mounts(
+    shop: Shop, service: str, mount: str, expected: dict[str, str], *, is_removed: bool
+) -> None:
+    shop.deploy_as_0_4_0("db", "h3", "./d/db:/db", "./logs:/logs")
+    if is_removed:
+        shop.stack("rm", "shop")
+    shop.move("laptop")
+    said = shop.deploy(**{service: [mount, "./logs:/logs"]})
+    assert "./d/db stays " in said
+    assert "the files here are not used" in said
+    assert shop.mounts(service) == expected | {"/logs": "/first/logs"}
+    assert shop.nodes(service) == {"h3"}
+
+
+def test_bind_mounts_are_matched_once_and_restart_nothing(shop: Shop) -> None:
+    shop.deploy_as_0_4_0("db", "h3", "./data:/data")
+    before = shop.task_ids("db")
+    shop.move("laptop")
+    shop.deploy()
+    assert shop.task_ids("db") == before
+    assert "./data belongs to the host" in shop.stack("status", "shop")
+    shop.deploy(db=["./data:/data"], other=["/srv/logs:/logs"])
+    shop.deploy(db=["./data:/data"], other=["./logs:/logs"])
+    assert shop.mounts("other") == {"/logs": "shop_dir-logs"}
+
+
+@pytest.mark.parametrize("keys", [{}, {"host_path": False}, {"backups": 1}])
+def test_a_laptop_converts_bind_mounts_in_place(shop: Shop, keys: dict[str, Any]) -> None:
+    shop.write({"data/rows": "1"})
+    shop.deploy_as_0_4_0("db", "h3", "./data:/data")
+    shop.move("laptop")
+    shutil.rmtree(shop.here / "data")
+    if keys:
+        shop.deploy(db=[keyed("./data:/data", **keys)])
+    else:
+        shop.follow(shop.deploy(), "--take-over")
+    assert (shop.mounts("db"), shop.nodes("db")) == ({"/data": DATA}, {"h3"})
+    shop.container_writes(DATA, {"more": "2"})
+    shop.stack("rollback", "shop")
+    assert shop.mounts("db") == {"/data": "/first/data"}
+    shop.write({"first/data/rows": "3"}, shop.root)
+    shop.deploy()
+    assert shop.files(DATA) == {"rows": "3", "more": "2"}
+
+
+def test_adding_ro_to_a_bound_file_lets_it_travel(shop: Shop) -> None:
+    shop.write({"nginx.conf": "n"})
+    shop.deploy_as_0_4_0("web", "h3", "./nginx.conf:/n")
+    shop.move("laptop")
+    shop.deploy(web=["./nginx.conf:/n:ro"])
+    assert (shop.sent("web"), shop.mounts("web")) == ({"/n": "nginx.conf"}, {})
+    assert is_quiet(shop.deploy())
+
+
+def test_what_a_release_before_that_has_deployed_is_unchanged(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shop.write({"conf/a": "a", "conf/state/b": "b"})
+    with monkeypatch.context() as earlier:
+        earlier.setattr(EngineClient, "has_project_files", lambda *_: False)
+        web = with_replicas("./conf:/conf:ro", "./up:/up")
+        said = shop.deploy("--strict", web=web, db=["./conf/state:/state", ".:/all:ro"])
+    assert "relative paths stay bind mounts" in said
+    assert "warning" not in shop.deploy("--dry-run")
+
+
+@pytest.mark.parametrize("is_forgotten", [False, True])
+def test_data_that_may_belong_to_a_path_is_asked_about(shop: Shop, *, is_forgotten: bool) -> None:
+    shop.deploy_as_0_4_0("db", "h3", "./data/db:/db")
+    shop.stack("rm", "shop")
+    shop.move("laptop")
+    said = shop.deploy(db=["./data:/d"], code=2)
+    assert "first/data/db on h3, which may belong to ./data" in said
+    if is_forgotten:
+        shop.stack("volume", "rm", str(shop.root / "first/data/db"))
+    else:
+        shop.deploy(db=[keyed("./data:/d", host_path=False)])
+    shop.deploy(db=["./data:/d"])
