@@ -25,7 +25,8 @@ from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from cluster.store.deployed_services import is_deployed_by_stack
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import VolumeFill
-from stack.engine_api.host_paths import is_within, normal_path
+from stack.engine_api.host_paths import held_paths_in, is_within, normal_path
+from stack.engine_api.path_records import PathRecord
 from stack.engine_api.project_files import shown_path
 
 _MOST_REPLACED = 5  # how many unnamed services with the same mount target are compared
@@ -144,11 +145,11 @@ def _removed_services(state: ClusterState, stacks: Iterable[str]) -> dict[str, S
 def _replaced_storage(state: ClusterState, service: Service, old: Service) -> Iterator[str]:
     """Name storage that takes the place of other storage, at its target or instead of it."""
     had, has = _by_target(old), _by_target(service)
-    kept, known = {use.storage for use in has.values()}, {use.storage for use in had.values()}
+    known = {use.storage for use in had.values()}
     left = {
         target: use.storage
         for target, use in had.items()
-        if use.is_written and _is_left(state, use.storage, kept)
+        if use.is_written and _is_left(state, use.storage, old, service)
     }
     is_same = old.spec.name == service.spec.name
     elsewhere = [one for target, one in left.items() if target not in has and is_same]
@@ -174,29 +175,44 @@ def _replaced_storage(state: ClusterState, service: Service, old: Service) -> It
         yield text
 
 
-def _is_left(state: ClusterState, storage: Storage, kept: Collection[Storage]) -> bool:
-    """Whether some storage may have data that a service with the `kept` storage does not see."""
+def _is_left(state: ClusterState, storage: Storage, old: Service, new: Service) -> bool:
+    """Whether storage of an `old` service may have data that a `new` one does not see."""
+    kept = {use.storage for use in _by_target(new).values()}
     if storage in kept or not _may_have_data(state, storage):
         return False
+    if storage.kind == "path":
+        volumes = (fill for fill in _fills(new) if Storage("volume", fill.volume) in kept)
+        return not any(_takes_over(state, fill, storage, old) for fill in volumes)
     # No service may mount the volume any more, so `is_renewable` would not know it.
     home = homes_of(state).get(storage.name)
     if home is not None and home.content in {"given", "empty"}:
         return False
-    return not any(_are_one(state, storage, other) for other in kept)
+    return not any(_still_has(state, path, storage.name) for path in kept if path.kind == "path")
 
 
-def _are_one(state: ClusterState, one: Storage, other: Storage) -> bool:
-    """Whether one is a directory of the host, and the other the volume that has taken it over."""
-    path, volume = (one, other) if one.kind == "path" else (other, one)
-    if (path.kind, volume.kind) != ("path", "volume"):
-        return False
+def _takes_over(state: ClusterState, fill: VolumeFill, path: Storage, old: Service) -> bool:
+    """Whether the volume of a project's path has taken over a bind mount, or is about to."""
+    is_new = not _may_have_data(state, Storage("volume", fill.volume))
+    for record in _records_with(state, path):
+        if record.kind == "volume" and record.volume == fill.volume:
+            return True
+        if record.kind == "bind" and record.path == fill.path:
+            return is_new  # a dry run, before the volume is made
+    # A stack of an earlier release gets its records only after that dry run.
+    is_of_project = path.name in held_paths_in(old.spec.labels)
+    return is_new and is_of_project and path.name.endswith(f"/{fill.path}")
+
+
+def _still_has(state: ClusterState, path: Storage, volume: str) -> bool:
+    """Whether the data of a volume is in the directory that it has taken over."""
+    records = (one for one in _records_with(state, path) if one.volume == volume)
+    # A single file is copied, and so counts as left at once.
+    return any(one.kind == "volume" and (one.is_file or not one.left_at) for one in records)
+
+
+def _records_with(state: ClusterState, path: Storage) -> list[PathRecord]:
     records = state.cluster.project_paths.get(path.stack, ()) if state.cluster else ()
-    return any(
-        record.volume == volume.name and is_within(path.name, record.directory)
-        for record in records
-        if record.kind == "volume" and record.directory
-        if record.is_file or not record.left_at  # a file is copied, and so left at once
-    )
+    return [one for one in records if one.directory and is_within(path.name, one.directory)]
 
 
 def _fills(service: Service) -> tuple[VolumeFill, ...]:

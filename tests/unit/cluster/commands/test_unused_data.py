@@ -19,9 +19,11 @@ from cluster.model.volume import NodeVolume, VolumeBackup, VolumeHome
 from cluster.store.formats import FORMAT_FEATURES
 from stack.engine_api.anonymous_volumes import anonymous_labels, anonymous_name
 from stack.engine_api.extensions import ContainerExtensions, Extensions, VolumeFill, label_text
+from stack.engine_api.host_paths import held_paths_labels
 from stack.engine_api.path_records import PathRecord
 from stack.engine_api.well_known import EXTENSION_LABEL
 from tests.support.builders import make_cluster
+from tests.unit.cluster.commands.stack_steps import LABELS
 from tests.unit.cluster.commands.storage_steps import Shop, bind, mounting, volume
 
 ANONYMOUS = anonymous_name("db", 1, "/data")
@@ -136,6 +138,21 @@ def test_a_bind_mount_may_become_the_volume_that_took_it_over(directory: str, wa
     site.record(project_paths={"shop": (record,)})
     assert bool(site.files(with_path("data", "db"))) == warns
     assert bool(site.roll_back().warnings) == warns
+
+
+@pytest.mark.parametrize("is_recorded", [True, False])
+@pytest.mark.parametrize(("path", "warns"), [("db", False), ("renamed", True)])
+def test_the_dry_run_before_a_bind_mount_is_taken_over_does_not_warn_either(
+    is_recorded: bool, path: str, warns: bool
+) -> None:
+    site = Site()
+    held = held_paths_labels({"/srv/db": "n1"})
+    site.files(mounting("db", bind("/srv/db"), labels=LABELS | held))
+    if is_recorded:
+        site.record(
+            project_paths={"shop": (PathRecord(path="db", kind="bind", directory="/srv/db"),)}
+        )
+    assert bool(site.files(with_path("new", path))) == warns
 
 
 def with_anonymous(content: Any) -> Site:
