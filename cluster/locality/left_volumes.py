@@ -4,15 +4,15 @@
 container has written to it.
 """
 
-import time
 from typing import Final
 
 from msgspec.structs import replace
 
 from cluster.model.cluster import Cluster
+from cluster.model.cron import name_stamp
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
-from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.units import Timestamp
 from cluster.model.volume_recovery import LeftVolume
 
 LEFT_FORMAT: Final = 2
@@ -32,8 +32,7 @@ def with_left(
 
 def aside_name(name: str, now: Timestamp) -> str:
     """Return the name under which the data of a volume is kept when it is set aside."""
-    stamp = time.strftime("%Y%m%d-%H%M%S", time.gmtime(now // SECOND_NS))
-    return f"{name[:_NAME_CHARACTERS]}-aside-{stamp}"
+    return f"{name[:_NAME_CHARACTERS]}-aside-{name_stamp(now)}"
 
 
 def is_left_on(cluster: Cluster, name: str, node: Node) -> bool:

@@ -265,7 +265,8 @@ def _wait_for_reboot(name: str, node: Node, now: Timestamp) -> Place:
         return Place()
     return Place(
         refusal=f"volume {name} is on {node.shown_name}, which {condition_of(node, now)}: unless it"
-        f" is back within {REBOOT_NS // SECOND_NS} seconds, the task starts elsewhere without it",
+        f" is back within {REBOOT_NS // SECOND_NS} seconds, the task starts on another node"
+        " without it",
         is_brief=True,
         until=until,
     )

@@ -97,6 +97,11 @@ def time_text(at: Timestamp) -> str:
     return f"{datetime.fromtimestamp(at // SECOND_NS, UTC):%Y-%m-%d %H:%M:%S} UTC"
 
 
+def name_stamp(at: Timestamp) -> str:
+    """Return a time in UTC as a part of a name, such as ``20260131-140200``."""
+    return f"{datetime.fromtimestamp(at // SECOND_NS, UTC):%Y%m%d-%H%M%S}"
+
+
 def _next_s(fields: str, zone: tzinfo, after_s: int) -> int:
     from cronsim import CronSim, CronSimError  # few clusters have schedules
 

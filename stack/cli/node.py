@@ -224,7 +224,7 @@ def drain(
     A task stops as soon as its replacement is prepared, or with update order start-first as soon as
     it runs. Tasks that cannot run on another node are stopped without a replacement. That includes
     tasks with a writable bind mount, and tasks with a local volume unless you pass --move-volumes.
-    Without that option, a task whose only data is in anonymous volumes starts empty elsewhere.
+    Without it, a task whose only data is in anonymous volumes starts empty on another node.
     """
     found = [_find(client, name) for name in names]
     if move_volumes:

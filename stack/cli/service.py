@@ -19,6 +19,7 @@ from stack.console.service_names import find_service
 from stack.console.terminal import say
 from stack.engine.client import EngineClient, repeated_if_changed
 from stack.engine.payloads import Json
+from stack.engine_api.host_paths import PATH_LABEL
 from stack.engine_api.well_known import SCRATCH, SHARED, VOLUME_LABEL
 from stack.errors import StackError, UsageError
 from stack.features.cron.commands import run, runs
@@ -105,9 +106,14 @@ def _scale(client: EngineClient, name: str, replicas: int) -> None:
 
 
 def _local_volumes(template: Json) -> Iterator[str]:
-    """The volumes that have one name for all tasks, and their data in an engine's directory."""
+    """The volumes that have one name for all tasks, and their data in an engine's directory.
+
+    Those of a project's paths are left to the managers, which know whether replicas share them.
+    """
     for mount in (template.get("ContainerSpec") or {}).get("Mounts") or ():
         name, options = mount.get("Source", ""), mount.get("VolumeOptions") or {}
+        if PATH_LABEL in (options.get("Labels") or {}):
+            continue
         driver = options.get("DriverConfig") or {}
         if (
             mount.get("Type") == "volume"

@@ -6,8 +6,10 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.commands.stacks import Deployment, WantedService
+from cluster.dispatcher.assignments import Assignments
 from cluster.errors import FailedPrecondition
 from cluster.features.run.rules import create_run, end_runs, start_run
+from cluster.locality.runs import contested
 from cluster.model.container import Mount
 from cluster.model.service import Service
 from cluster.model.task import Task
@@ -70,6 +72,16 @@ def test_such_a_run_is_refused_beside_the_service_and_one_with_another_command_i
     assert run(model, db, "psql").status.state is TaskState.RUNNING
     model.deploy(with_command(mounting("db", data, image="db:2"), "server"))
     assert [task.spec.container.image for task in model.running("db")] == ["db:2"]
+
+
+def test_the_node_is_told_enough_to_keep_such_a_run_and_its_service_apart() -> None:
+    model, db = ReportingHosts(), mounting("db", volume("data"))
+    repair = run(model, db)
+    model.deploy(db)
+    message = Assignments(repair.node_id).next_message(model.state)
+    assert message is not None
+    (sent,) = message.tasks
+    assert str(contested(model.wanted("db")[0], sent)) == "volume data"
 
 
 def test_a_second_such_run_waits_for_the_first() -> None:
