@@ -160,6 +160,30 @@ def test_data_on_another_node_is_set_aside_only_when_the_user_chooses_the_direct
         server.remove(project, "kept")
 
 
+def test_an_empty_volume_makes_way_under_its_task_and_an_anonymous_one_moves_along(
+    cluster: Cluster,
+) -> None:
+    away = {"placement": {"constraints": ["node.hostname != h3"]}}
+    db = {**lean(**away), "volumes": ["./data:/data", "/state"]}
+    with manager(cluster) as server:
+        cluster.stack("node", "update", "--availability", "pause", "h2")
+        server.deploy(make_project(server, None, db=db))
+        cluster.stack("node", "update", "--availability", "active", "h2")
+        run(cluster, "echo kept > /state/file")
+        wait_for("the report", lambda: sorted(contents(cluster).values()) == ["empty", "written"])
+        before = cluster.container_ids("kept_db")
+
+        project = make_project(server, db=db)
+        server.deploy(project)
+        cluster.wait_running("kept_db", 1, without=before)
+        assert run(cluster, "cat /data/rows /state/file") == "1\nkept\n"
+        wait_for("the new content", lambda: contents(cluster)[VOLUME] == "written")
+        cluster.stack("volume", "move", VOLUME, "h2")
+        assert run(cluster, "cat /data/rows /state/file") == "1\nkept\n"
+        assert cluster.wait_running("kept_db", 1)[0].host == 2
+        server.remove(project, "kept")
+
+
 def test_bind_mounts_are_converted_with_the_last_writes_of_their_task(cluster: Cluster) -> None:
     script = "trap 'sleep 1; echo last | tee -a /data/rows /app.db; exit' TERM;"
     script += "cat /data/rows /app.db > /tmp/first; sleep 9999 & wait"
