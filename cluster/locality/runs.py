@@ -2,10 +2,13 @@
 
 Both would be servers on the same files. Whichever comes second waits: the scheduler gives it no
 node, and the agent checks again before it starts a container. A run with another command, such as
-a client or a migration, works beside the service.
+a client or a migration, works beside the service. If the service is renamed meanwhile, or gives its
+storage away, the scheduler lets the next writer wait in its place.
 """
 
 from collections.abc import Iterable, Iterator
+
+from msgspec.structs import replace
 
 from cluster.locality.storage import Storage, mounted_by
 from cluster.model.task import Task
@@ -30,7 +33,7 @@ def contested(task: Task, other: Task) -> Storage | None:
 def why_not_beside(task: Task, others: Iterable[Task], state: ClusterState) -> str:
     """Return which of some placed tasks must end before a task starts, and how; "" for none."""
     for other in others:
-        if storage := contested(task, other):
+        if storage := contested(task, other) or _taken_over(state, task, other):
             node = state.node(other.node_id)
             way_out = f"run `stack stop {other.service_name}` first"
             if other.one_off is not None and node is not None:
@@ -44,6 +47,18 @@ def tasks_at_work(state: ClusterState) -> Iterator[Task]:
     for node in state.nodes:
         if node.status.state != "down":
             yield from state.tasks.find("load", carried_key(node.id))
+
+
+def _taken_over(state: ClusterState, task: Task, run: Task) -> Storage | None:
+    """Return storage of a task to which a run writes in place of a service that no longer does."""
+    if run.one_off is None or not (run.one_off.is_sole_writer and run.one_off.has_service):
+        return None
+    if task.id == run.id or (task.one_off is not None and not task.one_off.is_sole_writer):
+        return None
+    service = state.service_by_name(run.service_name)
+    kept = _written_alone(replace(run, spec=service.spec.task_template)) if service else []
+    left = [one for one in _written_alone(run) if not any(map(one.overlaps, kept))]
+    return next((one for one in _written_alone(task) if any(map(one.overlaps, left))), None)
 
 
 def _written_alone(task: Task) -> list[Storage]:

@@ -66,6 +66,7 @@ class OneOff(ObjectStruct, frozen=True, kw_only=True, gc=False):
     ends_with_stack: bool = False  # its stack had services when it was created
     is_sole_writer: bool = False  # it has the command of a service whose data takes one writer
     shares_paths: bool = False  # as that service
+    has_service: bool = False  # that service was deployed when the task was created
 
 
 class Task(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="task", tag_field="kind"):

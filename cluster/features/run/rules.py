@@ -69,6 +69,7 @@ def create_run(
         ends_with_stack=has_services(tx.state, stack),
         is_sole_writer=_is_sole_writer(spec, origin, has_own_command=has_own_command),
         shares_paths=origin is not None and origin.shares_paths,
+        has_service=origin is not None,
     )
     task = new_task(service, 1, task_id, now=tx.now, desired_state=TaskState.READY)
     own = {use.storage for use in uses_of(service)}

@@ -84,6 +84,26 @@ def test_the_node_is_told_enough_to_keep_such_a_run_and_its_service_apart() -> N
     assert str(contested(model.wanted("db")[0], sent)) == "volume data"
 
 
+@DATA
+def test_a_renamed_service_waits_for_the_run_of_its_former_name(data: Mount) -> None:
+    model = ReportingHosts()
+    model.deploy(mounting("db", data, replicas=0), mounting("other"))
+    repair = run(model, mounting("db", data))
+    model.deploy(mounting("postgres", data), remove="db")
+    assert model.why("postgres").startswith(f"waiting: {repair.name} runs the command of db on ")
+    model.do(lambda tx: end_runs(tx, [repair.id]))
+    assert model.where("postgres")
+
+
+def test_services_that_share_a_volume_do_not_wait_for_each_others_runs() -> None:
+    model, media = ReportingHosts(), volume("media")
+    model.deploy(mounting("worker", media, replicas=0))
+    run(model, mounting("worker", media))
+    run(model, mounting("tool", media))
+    model.deploy(mounting("app", media))
+    assert model.where("app")
+
+
 def test_a_second_such_run_waits_for_the_first() -> None:
     model, db = ReportingHosts(), mounting("db", volume("data"))
     first = run(model, db)
