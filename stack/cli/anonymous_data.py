@@ -77,7 +77,9 @@ def discard_anonymous(
     except StackError as error:
         if specs:
             names = " ".join(one["Name"] for one in specs)
-            error.add_note(f"left stopped; to go on with the data, run `stack start {names}`")
+            error.add_note(
+                f"left stopped; `stack start {names}` goes on with what was not discarded"
+            )
         raise
 
 
