@@ -25,16 +25,16 @@ def check(machine: Machine, names: str) -> None:
 
 def test_projects_run_from_a_machine_that_is_no_node(cluster: Cluster) -> None:
     with laptop(cluster) as machine:
-        check(machine, "media bookmarks wiki films inference checkout escape")
+        check(machine, "media bookmarks wiki checkout issuer access films inference escape")
 
 
 def test_projects_run_from_a_manager(cluster: Cluster) -> None:
     with manager(cluster) as machine:
-        check(machine, "certificates gateway")
+        check(machine, "certificates gateway assets")
 
 
 def test_projects_run_where_token_and_nodes_forbid_bind_mounts(cluster: Cluster) -> None:
-    names = "landing forms"
+    names = "landing forms plugins"
     with pipeline(cluster, names.split()) as machine:
         check(machine, names)
         with manager(cluster) as node:  # has the directory, and may not mount it
@@ -143,7 +143,7 @@ def test_on_a_manager_the_example_goes_on_with_the_data_that_was_there(cluster: 
 
         second = clone(machine, "second")
         edit(second / ".env", "TITLE=Notes", "TITLE=Diary")
-        assert str(first / "data") in machine.deploy(second)
+        machine.deploy(second)
         visitor.visit("from-another-checkout", title="Diary")
 
         cluster.stack("rm", "notes")

@@ -37,6 +37,7 @@ def test_a_database_and_a_large_file_arrive_after_a_killed_deployment(cluster: C
         (project / "app.db").write_bytes(content := os.urandom(12 << 20))
         (project / "data/db").mkdir(parents=True, mode=0o700)
         (project / "data/db/PG_VERSION").write_text("16\n")
+        (project / "data/rows").write_bytes(content)
         os.chown(project / "data/db", 999, 999)
 
         refused = machine.run(project, *AS_A_USER, "stack", *options).stdout
@@ -50,11 +51,13 @@ def test_a_database_and_a_large_file_arrive_after_a_killed_deployment(cluster: C
         cluster.stack("unlock", "shop")
         lines = [one for one in machine.deploy(project).splitlines() if one.startswith("Copying")]
         assert lines[:5] == [
-            f"Copying ./app.db (12.6 MB) into volume shop_file-app.db on h3: {percent}%"
+            f"Copying ./data (12.6 MB) into volume shop_dir-data on h3: {percent}%"
             for percent in (0, 25, 50, 75, 100)
         ]
         [task] = cluster.wait_running("shop_app", 1)
-        look = "md5sum /app.db; stat -c %u:%a /data/db; echo more >> /app.db"
+        look = (
+            "cmp /app.db /data/rows; md5sum /app.db; stat -c %u:%a /data/db; echo more >> /app.db"
+        )
         seen = cluster.docker("exec", task.id, "sh", "-ec", look, host=task.host).stdout.split()
         assert seen == [
             hashlib.md5(content, usedforsecurity=False).hexdigest(),

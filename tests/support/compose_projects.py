@@ -6,18 +6,19 @@ A project begins with `=== NAME: what it shows`. Its parts begin with `---`:
     --- PATH             a file with the lines that follow; executable if they begin with `#!`
     --- PATH/            an empty directory
     --- PATH -> TARGET   a link
+    --- git              git tracks the files that are not ignored, before the script `before` runs
     --- before           a script that runs in the project's directory before the deployment
     --- checks           steps, each followed by what it must print
 
 The first part is the compose file. A deployment must name its line with the comment `warned here`,
-and must fail and create nothing because of one with `refused here`, or from a pipeline with
-`refused to a token`. The steps are:
+and must fail and create nothing because of one with `refused here`. The steps are:
 
     SERVICE$ SCRIPT      runs in every container of the service, as its user
     @nodes$ SCRIPT       runs on every node
     @project$ SCRIPT     runs in the project's directory
     @deploy SERVICE…     deploys again, which may replace the containers of these services only
     @recreate SERVICE    replaces its containers
+    @run SERVICE         runs its command once, in a container of its own
     @down                removes the project, and deploys it again
 
 Docker Compose passes the same checks: see `scripts/soak projects --help`.
@@ -33,6 +34,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
+from tests.support.checkouts import COMMIT
 from tests.support.deploying_machines import Machine
 from tools.lab.cluster import Container
 from tools.lab.host import ROOT, environment
@@ -72,8 +74,6 @@ class Project:
 
     def refusal(self, machine: Machine) -> str | None:
         """The place at which a deployment from a machine is refused."""
-        if "STACK_TOKEN" in machine.variables and (place := self.place_of("refused to a token")):
-            return place
         if machine.may_bind and self.place_of("refused here, but for a node"):
             return None
         return self.place_of("refused here")
@@ -81,7 +81,7 @@ class Project:
     def write(self, top: Path) -> Path:
         """Write the files, and return the directory of the compose file."""
         for heading, lines in self.parts.items():
-            if heading in {"before", "checks"}:
+            if heading in {"git", "before", "checks"}:
                 continue
             name, kind, rest = re.fullmatch(r"(.*?)(?:(: | -> )(.*))?", heading).groups()
             path = top / name
@@ -93,6 +93,8 @@ class Project:
             else:
                 path.write_text(f"{rest}\n" if kind else lines)
                 path.chmod(0o755 if lines.startswith("#!") else 0o644)
+        if "git" in self.parts:
+            _output(["sh", "-ec", COMMIT], top)
         _output(["sh", "-ec", f"{self.parts.get('before', '')}\nchown -hR --from=0 {OWNER} ."], top)
         return top / self.file.parent
 
@@ -164,6 +166,8 @@ def _step(machine: Machine, name: str, directory: Path, who: str, what: str) -> 
             _deploy_again(machine, name, directory, what.split())
         case "@recreate":
             machine.recreate(directory, name, what)
+        case "@run":
+            machine.run_once(directory, what)
         case "@down":
             machine.remove(directory, name)
             machine.deploy(directory)

@@ -20,7 +20,7 @@ from urllib.parse import quote, urlencode
 from tests.support.small_image import busybox_archive
 from tests.support.tcp_manager import PORT, accepting_tokens
 from tools.lab.cluster import COMMAND_LIMIT_S, HOSTS, MANAGER, WORKERS, Cluster, Container, wait_for
-from tools.lab.host import NETNS, environment
+from tools.lab.host import NETNS, environment, running
 
 BUILDER = (
     2  # lends its engine to a machine that is no node, and its network, as the engine pushes to it
@@ -76,6 +76,10 @@ class Machine:
 
     def recreate(self, directory: Path, name: str, service: str) -> None:
         self.cluster.stack("service", "update", "--force", f"{name}_{service}")
+
+    def run_once(self, directory: Path, service: str) -> None:
+        done = self.run(directory, self.variables.get("COMPOSE", "stack"), "run", "--rm", service)
+        assert done.returncode == 0, done.stdout
 
     def remove(self, directory: Path, name: str) -> None:
         self.cluster.stack("rm", name, code=None)
@@ -162,14 +166,15 @@ def laptop(cluster: Cluster) -> Iterator[Machine]:
 
 
 @contextmanager
-def manager(cluster: Cluster) -> Iterator[Machine]:
-    """The manager, whose directory the workers lack."""
-    host = cluster.lab.host(MANAGER)
+def manager(cluster: Cluster, index: int = MANAGER) -> Iterator[Machine]:
+    """A manager, whose directory the other hosts lack."""
+    host = cluster.lab.host(index)
+    others = [one for one in HOSTS if one != index]
     variables = {
         "DOCKER_HOST": f"unix://{host.stackd_socket}",
         "STACK_BUILD_HOST": f"unix://{host.engine_socket}",
     }
-    with _machine(cluster, WORKERS, cluster.lab.argv_in(MANAGER), variables) as machine:
+    with _machine(cluster, others, cluster.lab.argv_in(index), variables) as machine:
         machine.may_bind = True
         yield machine
 
@@ -218,10 +223,15 @@ def _machine(
     with tempfile.TemporaryDirectory(prefix="sy-projects-") as directory, ExitStack() as stack:
         for host in others:
             lab.enter(host, "mount", "-t", "tmpfs", "-o", "ro", "tmpfs", directory)
-            stack.callback(lab.enter, host, "umount", directory, check=False)
+            stack.callback(_uncover, cluster, host, directory)
         machine = Machine(cluster, Path(directory), prefix, variables)
         try:
             yield machine
         finally:
             for host in HOSTS if machine.tags else ():
                 lab.enter(host, "docker", "rmi", "--force", *machine.tags, check=False)
+
+
+def _uncover(cluster: Cluster, host: int, directory: str) -> None:
+    if running(cluster.lab.host(host), "init"):
+        cluster.lab.enter(host, "umount", directory, check=False)
