@@ -60,6 +60,9 @@ class Checkout:
         if self._has_git:
             writer.put(self.top / _INDEX, "\n".join([COMPOSE_FILE, *sorted(committed)]).encode())
 
+    def tracks(self, name: str) -> bool:
+        return self._has_git and name in self._pulled
+
     def files_of(self, path: str) -> dict[str, bytes]:
         """Return the files at or below a path, by their paths in the project."""
         found = files_in(self.top / path)
@@ -115,6 +118,7 @@ class Repository:
         if commits:
             others = {n: c for n, c in self._committed.items() if not n.startswith(path)}
             self._committed = others | self.laptop.files_of(path)
+            self.pulled(self.laptop)
 
     def _checkout(self, name: str, hostname: str) -> Checkout:
         return Checkout(name, self._root / hostname / "shop", hostname, has_git=self._has_git)

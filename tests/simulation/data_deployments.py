@@ -19,11 +19,19 @@ from tests.simulation.data_compose_file import STACK, ComposeFile
 from tests.simulation.data_containers import Container
 from tests.simulation.data_deliveries import sent_files
 from tests.simulation.data_hosts import Host
-from tests.simulation.data_ledger import EMPTY, HIDDEN_DATA, LOST_EDIT, TWO_PLACES, Content
+from tests.simulation.data_ledger import (
+    EMPTY,
+    HIDDEN_DATA,
+    LOST_EDIT,
+    RESTLESS,
+    TWO_PLACES,
+    Content,
+)
 from tests.simulation.data_programs import ROW, Files, files_in
 from tests.simulation.data_scenarios import Scenario
 from tests.simulation.data_user import WRONG_USAGE, Result, User
 
+_HAS_CHANGES = 10
 _CHOICES = re.compile(r"`stack deploy (--use-(?:directory|volume) [^`]+)`")
 _OVERWRITE = re.compile(r"`stack deploy (--overwrite [^`]+)`")
 
@@ -50,6 +58,9 @@ class Deployments:
         self._promises: dict[frozenset[str], Promise] = {}  # by the specs that a deployment made
         self._newest: Promise | None = None
         self._places: dict[str, str] = {}  # the volume in which containers have found each path
+        self._changes: list[tuple[str, str]] = []  # the volumes that they have lost, with a text
+        self._named: set[str] = set()  # the volumes of which a deployment has warned
+        self._declined: set[str] = set()  # the paths for which the user has chosen the volume
         self._reported_data: set[str] = set()  # the volumes that the last deployment knew data in
 
     def deploy(self, options: str, checkout: Checkout | None = None) -> None:
@@ -64,6 +75,28 @@ class Deployments:
             self._choose(checkout, options, choices)
         elif (advice := _OVERWRITE.search(result.printed)) and self._user.happens(0.25):
             self._overwrite(checkout, options, advice[1])
+        elif result.is_done and self.repository.paths and self._user.happens(0.1):
+            self._check_repetition(checkout)
+
+    def _check_repetition(self, checkout: Checkout) -> None:
+        """Judge that the same deployment from the same machine would change nothing."""
+        result = self._type(checkout, "--dry-run")
+        if result.code == _HAS_CHANGES:
+            self._ledger.fail(RESTLESS, " ".join(result.printed.split()))
+
+    def _type(self, checkout: Checkout, options: str) -> Result:
+        file = checkout.top / COMPOSE_FILE
+        file.write_text(json.dumps(self.file.content()))
+        machine = f"; from {checkout.name}" if self.repository.paths else ""
+        self._cluster.hostname = checkout.hostname
+        result = self._user.stack(
+            f"deploy {options} {STACK}",
+            hidden=f"-c {file} --resolve-image never --timeout 6",
+            remark=f"{self.file}{machine}",
+            may_be_invalid=bool(self.repository.paths),
+        )
+        self._cluster.hostname = self.repository.laptop.hostname
+        return result
 
     def _some_checkout(self) -> Checkout:
         repository = self.repository
@@ -78,24 +111,13 @@ class Deployments:
         return repository.pulled(repository.server if machine == "server" else repository.laptop)
 
     def _deploy(self, checkout: Checkout, options: str) -> Result:
-        file = checkout.top / COMPOSE_FILE
-        file.write_text(json.dumps(self.file.content()))
         taken = self._to_be_taken_over(checkout, options)
         for volume in taken.values():
             self._ledger.accept(volume, checkout.hostname)
         known = self._known_writes()
         self._reported_data = self._volumes_with_reported_data()
         waiting = "-d" if self._user.happens(0.8) or self.file.version < 2 else "--stable 0"
-        self._cluster.hostname = checkout.hostname
-        result = self._user.stack(
-            f"deploy {waiting} {options} {STACK}",
-            hidden=f"-c {file} --resolve-image never --timeout 6",
-            remark=f"{self.file}; from {checkout.name}"
-            if self.repository.paths
-            else f"{self.file}",
-            may_be_invalid=bool(self.repository.paths),
-        )
-        self._cluster.hostname = "laptop"
+        result = self._type(checkout, f"{waiting} {options}")
         self._cluster.seen[f"deploy from {checkout.name.split()[1]}"] += result.is_done
         for path, volume in taken.items():
             self._settle(path, volume, checkout, result)
@@ -108,7 +130,10 @@ class Deployments:
     def _written_paths(self, checkout: Checkout) -> Iterator[tuple[str, str]]:
         """Yield the paths with Compose's data that a deployment may write to, with their volumes."""
         for path in self.unsettled if checkout is self.repository.server else ():
-            if f"./{path}" not in self.file.read_only | self.file.renamed:
+            is_mounted = f"./{path}" not in self.file.read_only | self.file.renamed
+            data = (name for name, text in checkout.files_of(path).items() if ROW in text)
+            # What Compose has written to a tracked file cannot be told from an edit.
+            if is_mounted and path not in self._declined and not all(map(checkout.tracks, data)):
                 yield path, self._places.get(path) or volume_of(path)
 
     def _contested(self, checkout: Checkout) -> list[str]:
@@ -148,7 +173,7 @@ class Deployments:
         result = self._deploy(checkout, f"{options} {choice}")
         self._cluster.seen[f"deploy {choice.split()[0]}"] += result.is_done
         if result.is_done and "--use-volume" in choice:
-            self.unsettled.pop(choice.split()[1].removeprefix("./"), None)
+            self._declined.add(choice.split()[1].removeprefix("./"))
         if result.is_done:
             result = self._deploy(checkout, options)
         if _CHOICES.search(result.printed) or (was_calm and result.code == WRONG_USAGE):
@@ -187,7 +212,7 @@ class Deployments:
     ) -> None:
         self._newest = None
         self._promises.pop(self._specs(), None)
-        self._forget_named_places(result.printed)
+        self._note_named(result.printed)
         if not result.is_done:
             return
         paths = (path for path in self.repository.source_paths if self._has_its_name(path))
@@ -198,11 +223,10 @@ class Deployments:
     def _has_its_name(self, path: str) -> bool:
         return f"./{path}" not in self.file.renamed
 
-    def _forget_named_places(self, printed: str) -> None:
-        warnings = [line for line in printed.splitlines() if line.startswith("warning")]
-        for path, volume in list(self._places.items()):
-            if any(re.search(rf"{re.escape(volume)}(?![\w-])", line) for line in warnings):
-                del self._places[path]
+    def _note_named(self, printed: str) -> None:
+        warnings = (line for line in printed.splitlines() if line.startswith("warning"))
+        self._named = {word.rstrip(".,;:") for line in warnings for word in line.split()}
+        self._judge_places()
 
     def _specs(self) -> frozenset[str]:
         services = self._cluster.state.services
@@ -212,21 +236,40 @@ class Deployments:
         """Note that the user has asked for earlier mounts."""
         self._places.clear()
 
-    def check_place(self, container: Container) -> None:
-        """Judge that a starting container finds each path with data where it has been so far."""
+    def note_start(self, container: Container) -> None:
+        """Note where a starting container finds each path with data."""
         if not self._is_current(container):
             return
-        for path in self.repository.data_paths:
+        for path in filter(container.mentions, self.repository.data_paths):
             place = container.place_of(path)
             volume = place.mounted.use.name if place else ""
             former = self._places.get(path, volume)
-            if former != volume and former in self._reported_data and container.mentions(path):
+            if former != volume and former in self._reported_data:
                 text = f"{container.name} finds ./{path} in {place or 'memory'}, not in {former}"
-                self._ledger.fail(HIDDEN_DATA, text)
+                self._changes.append((former, text))
             if place is not None and place.mounted.use.is_written:
                 self._places[path] = volume
 
-    def check_files(self) -> None:
+    def judge(self) -> None:
+        """Judge what the containers see that have started or run on."""
+        self._judge_places()
+        self._judge_files()
+
+    def _judge_places(self) -> None:
+        """Judge that the last deployment has named the volumes that containers no longer have."""
+        for path, volume in list(self._places.items()):
+            if volume in self._named and not self._is_mounted(volume):
+                del self._places[path]
+        for volume, text in self._changes:
+            if volume not in self._named:
+                self._ledger.fail(HIDDEN_DATA, text)
+        self._changes.clear()
+
+    def _is_mounted(self, volume: str) -> bool:
+        containers = (one.spec.task_template.container for one in self._cluster.state.services)
+        return any(mount.source == volume for one in containers for mount in one.mounts)
+
+    def _judge_files(self) -> None:
         """Judge the source files that containers see, once all of them have the present specs."""
         running = [(host, one) for host in self._cluster.hosts.values() for one in host.running()]
         promise = self._promises.get(self._specs())
@@ -260,8 +303,6 @@ class Deployments:
             if seen.get(name) == promise.files.get(name) or ROW in seen.get(name, b""):
                 continue
             is_said = _is_named(name, promise.printed)
-            if place is not None and host.storage.top(place.mounted.use.name).is_symlink():
-                must_arrive = False
             if not must_arrive and (is_said or (container.has_warning and writes != known)):
                 self._cluster.seen["edits withheld"] += 1
                 continue

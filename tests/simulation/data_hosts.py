@@ -346,12 +346,13 @@ class Host:
         )
 
     def _is_single(self, task: Task, mount: Mount) -> bool:
-        is_of_slot = "{{" in mount.source or is_anonymous(mount.source, labels_of(mount))
-        return is_of_slot or self._is_shared(task, mount) or not self._has_replicas(task)
+        is_of_all = _is_of_path(mount) or labels_of(mount).get(VOLUME_LABEL) == SHARED
+        return _is_of_slot(mount) or is_of_all or not self._has_replicas(task)
 
     def _is_shared(self, task: Task, mount: Mount) -> bool:
-        """Whether the file lets tasks write side by side: replicas share a path of the project."""
-        if _is_of_path(mount) and self._has_replicas(task):
+        """Whether tasks may write side by side; replicas share a path, and a run is one of them."""
+        is_of_replicas = _is_of_path(mount) or (task.one_off and not _is_of_slot(mount))
+        if is_of_replicas and self._has_replicas(task):
             return True
         return labels_of(mount).get(VOLUME_LABEL) == SHARED
 
@@ -372,7 +373,7 @@ class Host:
             return False
         for mount, use, _ in one.mounts:
             use.is_single = self._is_single(task, mount)
-            use.is_shared = self._is_shared(task, mount)
+            use.is_shared |= self._is_shared(task, mount)
         return True
 
 
@@ -382,6 +383,10 @@ def _role_of(task: Task) -> str:
 
 def _is_of_path(mount: Mount) -> bool:
     return mount.target.startswith(PROJECT) or PATH_LABEL in labels_of(mount)
+
+
+def _is_of_slot(mount: Mount) -> bool:
+    return "{{" in mount.source or is_anonymous(mount.source, labels_of(mount))
 
 
 def _is_for_data(mount: Mount) -> bool:

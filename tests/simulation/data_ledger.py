@@ -23,6 +23,7 @@ FOREIGN_FILE = "a deployment puts a foreign file beside data"
 TWO_PLACES = "two places with data are not settled by the user"
 HIDDEN_DATA = "data is left behind without a word"
 LOST_EDIT = "an edit does not arrive, and nothing says so"
+RESTLESS = "a repeated deployment changes something"
 NO_RETURN = "a service without data does not return"
 
 SET_ASIDE = "set aside"
@@ -181,6 +182,7 @@ class Ledger:
 
     def adopt(self, name: str, host: str, writes: Content) -> None:
         """Note that the newest data is now that of a host's directory, with at least `writes`."""
+        self.left_behind.update((name, other) for other in self.holders(name) if other != host)
         self.newest[name] = self.disks[host].data.get(name, EMPTY) | writes
         self._given_up[name] = set(self.disks) - {host}
         self._accepted[name].clear()
@@ -194,6 +196,8 @@ class Ledger:
             self.fail(LAST_COPY, f"{name} on {host} is {how}, and not set aside")
         if name in self.may_remove and (host in holders or host in accepted):
             self.forget(name)
+        elif how == SET_ASIDE and accepted.get(host):
+            self.forget(name)  # the user has chosen other data on the same host
         elif holders == [host] and not accepted.keys() - {host}:
             self.fail(LAST_COPY, f"{name} on {host} is {how}, and no other host has its data")
         self.disks[host].data.pop(name, None)

@@ -86,8 +86,8 @@ _WEIGHTS = {
 }
 _OF_BACKUPS = ("back_up", "verify", "go_back", "ruin", "recover", "long_outage", "follow_advice")
 _OF_VOLUMES = ("move", "prune", "remove_volume")
-_OF_PATHS = ("edit", "deploy_again", "toggle_read_only", "lose_server")
-_OF_WRITTEN_PATHS = ("work_locally", "use_compose")
+_OF_PATHS = ("deploy_again", "toggle_read_only")
+_ANONYMOUS = frozenset({"VOLUME", "anonymous"})
 _BACKED_UP = frozenset({"saved", "fenced", "log", "shared", "slot"})
 _SELDOM_WRITTEN = frozenset({"./conf", "./nginx.conf", "./src", "idle"})
 _READ = _SELDOM_WRITTEN | {"./www", "./site.conf"}
@@ -102,11 +102,14 @@ _THEMES = (
 )
 """Kinds of steps that meet in a scenario, beside some random ones."""
 
-_THEMES_OF_PATHS = (
-    "edit deploy_again work_locally roll_back write_late remove",
-    "use_compose deploy_again update remove move work_locally",
-    "write_late delay_reports lose_node lose_server drain heal edit",
-)
+_THEMES_OF_PROJECTS = {
+    "edit": "edit deploy_again roll_back write_late remove toggle_read_only",
+    "work_locally": "work_locally deploy_again roll_back remove rename_volume",
+    "use_compose": "use_compose deploy_again update remove move",
+    "write_late": "write_late delay_reports lose_node lose_server drain heal",
+    "discard_anonymous": "update stop start drain lose_server delay_reports heal",
+}
+"""Further themes, each for the projects to which one kind of step fits."""
 
 _FAULTS = ("lose_node", "heal", "lose_leader", "crash")
 _WAITS_S = (0.0, 0.15, 0.3, 1.0, 6.0, 6.0, 6.0)
@@ -173,10 +176,11 @@ def scenario_of(seed: int) -> Scenario:
 def _steps(rng: Random, project: Project) -> list[Step]:
     words = {word for mounts in project.values() for one in mounts for word in one.split(":")}
     unfit = _unfit_kinds(words)
-    themes = _THEMES if "edit" in unfit else (*_THEMES, *_THEMES_OF_PATHS, *_THEMES_OF_PATHS)
-    share = rng.choice((0.15, 0.5))
-    theme = rng.choice(themes).split()
+    own_themes = [theme for kind, theme in _THEMES_OF_PROJECTS.items() if kind not in unfit]
+    share = rng.choice((0.05, 0.15, 0.5))
+    theme = rng.choice(own_themes if own_themes and rng.random() < 0.6 else _THEMES).split()
     kinds = [k for k in _WEIGHTS if k not in unfit and (k in theme or rng.random() < share)]
+    kinds = kinds or ["update"]
     chosen = rng.choices(kinds, [_WEIGHTS[kind] for kind in kinds], k=STEPS)
     if "restore_cluster" in chosen:
         chosen.insert(rng.randint(0, chosen.index("restore_cluster")), "back_up_cluster")
@@ -199,8 +203,11 @@ def _unfit_kinds(words: set[str]) -> set[str]:
         _OF_BACKUPS: bool(words & _BACKED_UP),
         _OF_VOLUMES: has_volumes,
         _OF_PATHS: bool(paths),
-        _OF_WRITTEN_PATHS: bool(paths - _READ) or "./src" in paths,
+        ("work_locally",): bool(paths - _READ),
+        ("use_compose",): bool(paths - _READ) or "./src" in paths,
+        ("edit",): bool(paths & _READ),
+        ("lose_server",): bool(paths or words & _ANONYMOUS),
         ("write_late",): bool(words & _SELDOM_WRITTEN),
-        ("discard_anonymous",): bool(words & {"VOLUME", "anonymous"}),
+        ("discard_anonymous",): bool(words & _ANONYMOUS),
     }
     return {kind for kinds, is_fit in needs.items() if not is_fit for kind in kinds}

@@ -120,7 +120,7 @@ class DataSimulation:
             self._repository = self._deployments.repository
             self.cluster.on_restored = self._on_restored
             self.cluster.on_assigned = self._losses.note_assigned
-            self.cluster.on_start = self._deployments.check_place
+            self.cluster.on_start = self._deployments.note_start
             for step in self._scenario.steps:
                 if step.after_s:
                     self.cluster.loop.call_later(step.after_s, self._do, step)
@@ -140,7 +140,7 @@ class DataSimulation:
     def _judge(self) -> None:
         for host in self.cluster.hosts.values():
             host.write()
-        self._deployments.check_files()
+        self._deployments.judge()
         for error in (*self._ledger.violations, *self.cluster.errors):
             raise error
 

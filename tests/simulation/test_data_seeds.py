@@ -11,14 +11,29 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.commands import stacks
+from cluster.dispatcher import assignments
+from cluster.executor.container_writes import ContainerWrites
 from cluster.features.backups.rules import failover, lost_volumes, retention
-from cluster.locality import storage
+from cluster.locality import anonymous, renewal, runs, storage
+from cluster.locality.storage import Storage
 from cluster.locality.task_places import TaskPlaces
+from cluster.model.task import Task
 from cluster.orchestrator import restored_state
 from cluster.scheduler import schedule
 from cluster.store.change import Updated
 from cluster.store.state import ClusterState
-from tests.simulation.data_ledger import LAST_COPY, OLDER_DATA, SECOND_WRITER, Violation
+from stack.engine_api.project_files import Origin
+from stack.project_files import deliveries, two_places
+from tests.simulation.data_ledger import (
+    FOREIGN_FILE,
+    LAST_COPY,
+    LOST_EDIT,
+    NO_RETURN,
+    OLDER_DATA,
+    SECOND_WRITER,
+    TWO_PLACES,
+    Violation,
+)
 from tests.simulation.data_scenarios import Scenario, Step, scenario_of
 from tests.simulation.data_simulation import DataSimulation, failure_of, story_of
 from tests.support.random_cases import cases
@@ -43,6 +58,14 @@ MUST_HAPPEN = (
     "steps drop",
     "steps remove",
     "steps aside",
+    "steps discard",
+    "deploy from laptop",
+    "deploy from node",
+    "deploy from pipeline",
+    "directories taken over",
+    "paths judged",
+    "starts of runs",
+    "volumes left behind",
 )
 
 
@@ -145,6 +168,42 @@ def a_ruin_replaces_all_backups(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(retention, "_before_shrinking", lambda _: None)
 
 
+def each_file_is_delivered_alone(monkeypatch: pytest.MonkeyPatch) -> None:
+    def in_the_way(writes: ContainerWrites, path: str, origin: Origin) -> list[str]:
+        return [path] if writes.is_theirs(path, origin) else []
+
+    monkeypatch.setattr(ContainerWrites, "in_the_way", in_the_way)
+
+
+def an_images_volume_ends_with_its_container(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(assignments, "is_deployed_by_stack", lambda *_: False)
+
+
+def an_images_volume_keeps_no_task(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(anonymous, "as_anonymous", lambda _: None)
+
+
+def a_volume_wins_over_the_directory(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(two_places, "chosen", lambda _layout, _local, volume, *_: volume)
+
+
+def a_service_starts_beside_its_run(monkeypatch: pytest.MonkeyPatch) -> None:
+    contested = runs.contested
+
+    def of_runs_only(task: Task, other: Task) -> Storage | None:
+        return contested(task, other) if task.one_off else None
+
+    monkeypatch.setattr(runs, "contested", of_runs_only)
+
+
+def a_projects_file_keeps_its_service_on_a_lost_node(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(renewal, "is_renewable", lambda *_: False)
+
+
+def an_edit_is_withheld_in_silence(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(deliveries._Plan, "_say_withheld", lambda *_, **__: None)
+
+
 class Bug(NamedTuple):
     """A former bug, the invariant that it breaks, and the steps and mounts that it needs.
 
@@ -165,14 +224,23 @@ class Bug(NamedTuple):
 
 
 BUGS = (
-    Bug(a_renamed_service_runs_beside_the_old_one, SECOND_WRITER, "rename_service saved", 89),
-    Bug(a_bind_mount_keeps_no_task, OLDER_DATA, "/srv/db", 13),
-    Bug(scaling_back_keeps_any_task, OLDER_DATA, "scale lose_node", 80),
-    Bug(a_restored_cluster_believes_its_homes, OLDER_DATA, "move restore_cluster", 1),
-    Bug(a_home_waits_for_a_report, OLDER_DATA, "lose_node rename_service /srv/db", 962),
-    Bug(a_drained_node_fails_over, OLDER_DATA, "reboot fenced", 1970),
-    Bug(a_failover_leaves_other_storage_behind, LAST_COPY, "long_outage fenced plain", 68),
-    Bug(a_ruin_replaces_all_backups, LAST_COPY, "ruin back_up saved", 147),
+    Bug(a_renamed_service_runs_beside_the_old_one, SECOND_WRITER, "rename_service saved", 169),
+    Bug(a_bind_mount_keeps_no_task, OLDER_DATA, "/srv/db", 1),
+    Bug(scaling_back_keeps_any_task, OLDER_DATA, "scale lose_node", 36),
+    Bug(a_restored_cluster_believes_its_homes, OLDER_DATA, "move restore_cluster", 78),
+    Bug(a_home_waits_for_a_report, OLDER_DATA, "lose_node rename_service /srv/db", 13321),
+    Bug(a_drained_node_fails_over, OLDER_DATA, "reboot fenced", 3146),
+    Bug(a_failover_leaves_other_storage_behind, LAST_COPY, "long_outage fenced plain", 125),
+    Bug(a_ruin_replaces_all_backups, LAST_COPY, "ruin back_up saved", 1410),
+    Bug(each_file_is_delivered_alone, FOREIGN_FILE, "work_locally ./data", 541),
+    Bug(an_images_volume_ends_with_its_container, LAST_COPY, "update VOLUME", 19),
+    Bug(an_images_volume_keeps_no_task, OLDER_DATA, "VOLUME", 19),
+    Bug(a_volume_wins_over_the_directory, TWO_PLACES, "use_compose ./data", 47),
+    Bug(a_service_starts_beside_its_run, SECOND_WRITER, "run", 12),
+    Bug(
+        a_projects_file_keeps_its_service_on_a_lost_node, NO_RETURN, "lose_server ./nginx.conf", 244
+    ),
+    Bug(an_edit_is_withheld_in_silence, LOST_EDIT, "write_late edit ./conf", 628),
 )
 
 
