@@ -239,10 +239,11 @@ def drain(
                     client, one["ID"], {}, Availability=one["Spec"].get("Availability") or "active"
                 )
             raise
+    warnings = [*_held_services(*_data_on(client, found))]  # a drain gives some volumes up at once
     for one in found:
         _change(client, one["ID"], {}, Availability="drain")
         say(node_name(one))
-    print_warnings(_held_services(*_data_on(client, found)))
+    print_warnings(warnings)
     if wait:
         wait_until_empty(client, found, timeout_s=timeout_s, report=say)
 

@@ -10,10 +10,18 @@ from tests.unit.stack.cli.test_volume import Volumes, volume
 
 def test_a_drain_names_the_anonymous_data_that_stays_and_not_what_is_made_anew(cli: Cli) -> None:
     here = {"NodeID": cli.engine.nodes[0]["ID"]}
-    Volumes(cli).listed = [
+    volumes = Volumes(cli)
+    volumes.listed = [
         volume("conf", "alpha", "data", "proxy", IsRenewable=True) | here,
         volume("db.1-data", "alpha", "data", "db", IsDispensable=True) | here,
     ]
+
+    def answer(method: str, path: str, query: dict[str, str], body: Any) -> Any:
+        if method == "POST":  # the leader gives them a new home as soon as the node is drained
+            volumes.listed = []
+        return volumes.answer(method, path, query, body)
+
+    cli.engine.answer = answer  # type: ignore[method-assign]
     cli("node", "drain", "alpha")
     (warning,) = cli.err.splitlines()
     assert "db starts on another node without the data in its anonymous volume db.1-data" in warning
