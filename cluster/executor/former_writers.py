@@ -4,17 +4,19 @@ That is the container of a compose project, or any other that is no task of this
 databases on one volume destroy it, and neither notices the other, as each has its own process IDs.
 """
 
+import asyncio
 import posixpath
 from typing import Any, Final
 
 from cluster.engine.engine import Engine
+from cluster.engine.volume_directory import data_directory, source_of
 from cluster.errors import Unavailable
 from cluster.executor.create_payload import CLUSTER_LABEL
 from cluster.model.stack import stack_of
 from cluster.model.task import Task
 from cluster.model.volume import is_own
 from cluster.model.volume_mounts import has_volumes, mounts_of
-from stack.engine_api.host_paths import is_within, normal_path
+from stack.engine_api.host_paths import PATH_LABEL, is_within, normal_path
 from stack.engine_api.well_known import SERVICE_ID_LABEL
 
 _PROJECT_LABEL: Final = "com.docker.compose.project"
@@ -28,13 +30,15 @@ async def check_former_writers(engine: Engine, task: Task, container_id: str) ->
     """Check that the created container of a task would not be the second writer of a volume.
 
     A container that joins a volume of the service, as one for backups does, stops no task. That of
-    the same service in the compose project with the stack's name always does. For a bind mount it
-    is the service of that name in the project that has the path.
+    the same service in the compose project with the stack's name always does. For a bind mount,
+    and for a directory or file that a volume has taken over, it is the service of that name in the
+    project that has the path.
 
     Raises:
         Unavailable: the task must wait; the text says what to stop.
     """
-    for volume in sorted(_written(await engine.inspect(container_id)) if has_volumes(task) else ()):
+    volumes = sorted(_written(await engine.inspect(container_id))) if has_volumes(task) else []
+    for volume in volumes:
         writers = [
             one
             for one in await engine.list_containers({"volume": [volume], "status": _LIVE})
@@ -44,6 +48,7 @@ async def check_former_writers(engine: Engine, task: Task, container_id: str) ->
             writers = [one for one in writers if _service_name(one) == task.service_name]
         await _wait_for(engine, writers, f"volume {volume}")
     paths = [one.source for one in mounts_of(task.spec) if one.type == "bind" and not one.read_only]
+    paths += await _taken_over(engine, volumes)
     name = task.service_name.removeprefix(f"{stack_of(task.service_labels)}_")
     filters = {"label": [f"{_SERVICE_LABEL}={name}"], "status": _LIVE}
     namesakes = await engine.list_containers(filters) if paths else []
@@ -61,6 +66,17 @@ async def _wait_for(engine: Engine, writers: list[dict[str, Any]], storage: str)
         )
 
 
+async def _taken_over(engine: Engine, volumes: list[str]) -> list[str]:
+    """Return the directories and files of the host in which the data of these volumes lives."""
+    paths = []
+    for name in volumes:
+        volume = await engine.volume(name)
+        is_of_a_path = PATH_LABEL in (volume.get("Labels") or {})
+        if is_of_a_path and (path := await asyncio.to_thread(source_of, data_directory(volume))):
+            paths.append(path)
+    return paths
+
+
 def _keeps_data(container: dict[str, Any], path: str) -> bool:
     """Whether a compose project's container may write to a path in or beside that project."""
     labels, mounts = container["Labels"], container.get("Mounts") or ()
@@ -69,7 +85,8 @@ def _keeps_data(container: dict[str, Any], path: str) -> bool:
         return False
     above = posixpath.dirname(project)  # not "/", which has the engine's socket
     is_near = is_within(path, project if above == "/" else above)
-    return is_near and any(one.get("RW") and one.get("Source") == path for one in mounts)
+    written = (one.get("Source", "") for one in mounts if one.get("RW"))
+    return is_near and any(is_within(source, path) for source in written)
 
 
 async def _may_be_shared(engine: Engine, task: Task, volume: str) -> bool:
