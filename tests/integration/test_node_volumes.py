@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -11,6 +11,8 @@ import pytest
 from cluster.engine.engine import Engine
 from cluster.executor.node_volumes import NodeVolumes
 from cluster.executor.slot_volumes import SlotVolumes
+from cluster.features.volumes.node.steps import VolumeSteps
+from cluster.features.volumes.steps import Remove
 from stack.engine_api.host_paths import DIRECTORY_LABEL
 from tests.integration.conftest import RealEngine
 
@@ -80,3 +82,18 @@ async def test_a_container_that_binds_the_directory_of_a_volume_is_its_writer(
     assert (volume.directory, volume.writers, volume.labels) == (str(directory), ("above",), {})
     top.unlink()
     engine.api("DELETE", "/volumes/in-place")
+
+
+async def test_a_volume_that_the_node_has_just_removed_itself_counts_as_removed(
+    engine: RealEngine, tmp_path: Path
+) -> None:
+    async def nothing() -> AsyncIterator[bytes]:
+        yield b""
+
+    async def send(data: bytes) -> None:
+        pytest.fail(f"a removal has no result, but sent {data!r}")
+
+    async with Engine(engine.socket) as client:
+        node = VolumeSteps(client, tmp_path)
+        await node.recover()
+        await node.carry_out(Remove(volume="gone"), nothing(), send)

@@ -91,7 +91,7 @@ class VolumeSteps:
         self.handle(
             plain(steps.GetSizes, lambda step: self._sizes(step.volume)),
             plain(steps.Measure, self._measure),
-            plain(steps.Remove, lambda step: self.remove(step.volume)),
+            plain(steps.Remove, self._remove_if_there),
             plain(steps.Digest, self._digest),
             streaming(steps.KeepMirror, self._keep_mirror),
             plain(steps.Freeze, self._freeze),
@@ -175,6 +175,10 @@ class VolumeSteps:
                 can_clone=all(map(can_clone, roots.values())),
             )
         )
+
+    async def _remove_if_there(self, step: steps.Remove) -> None:
+        with contextlib.suppress(NotFound):  # the executor removes unwritten ones of slots itself
+            await self.remove(step.volume)
 
     async def remove(self, volume: str) -> None:
         """Remove a volume, and the containers of tasks that had it: ended, or never started.
