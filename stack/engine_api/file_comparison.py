@@ -24,6 +24,7 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True, rename="pascal", omi
         untracked: the new or changed files that would not arrive, as git does not track them.
         in_the_way: some of the files of containers that are the reason for `withheld`.
         overwritten: what containers have written, and the user's option would replace or remove.
+        place: tells this directory of the volume from later ones, for an `Overwrite`.
     """
 
     content: Content = ""
@@ -33,3 +34,4 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True, rename="pascal", omi
     untracked: tuple[str, ...] = ()
     in_the_way: tuple[str, ...] = ()
     overwritten: tuple[str, ...] = ()
+    place: str = ""

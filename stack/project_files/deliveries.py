@@ -17,12 +17,20 @@ from msgspec.structs import replace
 from stack.engine_api.content_digest import content_digest
 from stack.engine_api.file_comparison import Comparison
 from stack.engine_api.host_paths import overlap
-from stack.engine_api.project_files import Archive, Entry, Overwrite, Stored, pack_archive
+from stack.engine_api.project_files import Archive, Entry, Overwrite, pack_archive
 from stack.project_files.cluster import CannotCompare
 from stack.project_files.content import LARGE, LARGE_READ_ONLY, WRITABLE, Content, Limits
-from stack.project_files.facts import Fill, Node
-from stack.project_files.layout import Delivery, InVolume, Layout, in_format_1, some
+from stack.project_files.facts import Fill
+from stack.project_files.layout import (
+    Delivery,
+    InVolume,
+    Layout,
+    in_format_1,
+    some,
+    without_content,
+)
 from stack.project_files.names import archive_key
+from stack.project_files.two_places import FOR_EVER, passed_over_until
 from stack.project_files.uses import Use
 from stack.translate.stack_spec import FirstFill
 
@@ -80,24 +88,30 @@ class _Plan:
     def _read(self) -> tuple[Entry, ...]:
         """Return the entries that may be delivered; have those copied once that cannot be."""
         layout = self._layout
-        content = self._only_source() if self._is_in_place() else self._deliverable()
+        content = self._only_source() if self._has_foreign_data() else self._deliverable()
         entries = layout.with_mount_points(self._local, content.entries)
         if layout.facts.archive_format < 2:
             return tuple(in_format_1(one) for one in entries)
         return entries
 
-    def _is_in_place(self) -> bool:
-        """Whether the directory here is or was the volume, or one is taken over: none is copied."""
+    def _has_foreign_data(self) -> bool:
+        """Whether the files here are data that the volume has or had, or that was rejected."""
         layout, held = self._layout, self._held
         if held.taken is not None:
             return not held.is_file
         record = layout.records.get(self._local)
-        if self._known is None or held.is_file or record is None:
+        if self._known is None or record is None:
             return False
-        if record.directory != self._local or (record.left_at and self._overwrite):
+        is_recorded = record.directory == self._local and not held.is_file
+        if not (is_recorded or record.passed_over or self._local in layout.passed_over):
             return False
         node = layout.cluster.own_node(self._local)
-        return isinstance(node, Node) and node.id == record.node_id
+        if isinstance(node, str):
+            return False
+        was_taken = is_recorded and node.id == record.node_id
+        if self._overwrite is not None:
+            return was_taken and not record.left_at
+        return was_taken or passed_over_until(layout, self._local, node, self._local) == FOR_EVER
 
     def _deliverable(self) -> Content:
         layout, content = self._layout, self._whole()
@@ -209,6 +223,7 @@ class _Plan:
             return running, None
         if is_same:
             return running, None
+        archive = _bound_to(archive, comparison)
         is_written = comparison.content == "written"
         labels = self._digests(archive.entries)
         label = SOURCE_LABEL if is_written else FILES_LABEL
@@ -236,7 +251,7 @@ class _Plan:
     def _compare(self, archive: Archive) -> Comparison:
         if self._known is None or self._held.is_copy:
             return Comparison()
-        listed = replace(archive, entries=tuple(map(_without_content, archive.entries)))
+        listed = replace(archive, entries=tuple(map(without_content, archive.entries)))
         found = self._layout.cluster.compare(self._held.name, self._path, listed)
         if found is None:
             return Comparison()
@@ -267,7 +282,7 @@ class _Plan:
 
     def _digest(self, entries: Iterable[Entry]) -> str:
         """Return a digest of what containers see of some entries; a guess is slow to check."""
-        seen = (replace(_without_content(one), origin="") for one in entries)
+        seen = (replace(without_content(one), origin="") for one in entries)
         listed = hashlib.sha256(msgspec.msgpack.encode(sorted(seen, key=lambda one: one.path)))
         return content_digest(listed.digest(), f"{self._held.name} files", "")
 
@@ -279,6 +294,9 @@ class _Plan:
         if self._held.taken is None:
             layout.say("note", use, self._what(), news=self._held.name not in layout.facts.mounted)
         found = self._comparisons
+        if self._overwrite and self._known and self._known.has_data and not found:
+            text = f"--overwrite: the node of {layout.place_of(self._held.name)} does not answer"
+            layout.say("error", use, text, "see `stack node ls`")
         if removed := self._shown(path for one in found for path in one.removed):
             layout.say("note", use, f"{some(removed)}: removed, as the project no longer has that")
         for path in self._shown(path for one in found for path in one.overwritten):
@@ -351,11 +369,11 @@ def _is_seen(path: str, parts: _Parts) -> bool:
     return not parts or any(overlap(f"/{path}", f"/{one}") for one in parts)
 
 
-def _without_content(entry: Entry) -> Entry:
-    if entry.kind != "file" or entry.stored:
-        return entry
-    stored = Stored(hashlib.sha256(entry.content).digest(), len(entry.content))
-    return replace(entry, content=b"", stored=stored)
+def _bound_to(archive: Archive, comparison: Comparison) -> Archive:
+    """Let an order to overwrite hold only for the data whose files were listed to the user."""
+    if archive.overwrite is None or not comparison.place:
+        return replace(archive, overwrite=None)
+    return replace(archive, overwrite=replace(archive.overwrite, place=comparison.place))
 
 
 def _without_untracked(archive: Archive) -> Archive:

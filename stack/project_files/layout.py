@@ -3,6 +3,7 @@
 `stack.project_files.decision` fills it in, and `stack.project_files.mounting` applies it.
 """
 
+import hashlib
 import posixpath
 from collections.abc import Iterable
 from shlex import quote
@@ -15,7 +16,7 @@ from stack.compose.tree import Mark
 from stack.compose.types import Compose, Volume
 from stack.engine_api.host_paths import PATH_LABEL, is_within, normal_path, overlap
 from stack.engine_api.path_records import PathRecord
-from stack.engine_api.project_files import Entry, shown_path
+from stack.engine_api.project_files import Entry, Stored, shown_path
 from stack.engine_api.well_known import SCRATCH
 from stack.engine_api.wording import name_some
 from stack.project_files.cluster import Cluster
@@ -275,6 +276,14 @@ class Layout:
 def in_format_1(entry: Entry) -> Entry:
     """Return an entry without what nodes of 0.4.0 cannot read."""
     return msgspec.structs.replace(entry, origin="", mode=None, owner=None, is_deployers=False)
+
+
+def without_content(entry: Entry) -> Entry:
+    """Return an entry with the digest of a file in place of its content."""
+    if entry.kind != "file" or entry.stored:
+        return entry
+    stored = Stored(hashlib.sha256(entry.content).digest(), len(entry.content))
+    return msgspec.structs.replace(entry, content=b"", stored=stored)
 
 
 def some(names: Iterable[str]) -> str:

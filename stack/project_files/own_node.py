@@ -10,8 +10,10 @@ from collections.abc import Collection
 from msgspec.structs import replace
 
 from stack.engine_api.host_paths import may_hold_data, overlap
+from stack.engine_api.project_files import Archive
 from stack.project_files import two_places
-from stack.project_files.content import WRITABLE, Content
+from stack.project_files.cluster import CannotCompare
+from stack.project_files.content import LARGE, WRITABLE, Content
 from stack.project_files.facts import Node
 from stack.project_files.layout import InVolume, Layout, OnHost, Taken, some
 from stack.project_files.uses import fits_one_node, joined_with
@@ -48,10 +50,10 @@ def without_data(layout: Layout, local: str, held: InVolume) -> InVolume:
         return two_places.chosen(layout, local, held, node, local)
     use, shown = layout.uses_of(local)[0], layout.shown(local)
     if held.is_file and _is_text(layout.read(local, WRITABLE)):
-        return copied(layout, local, held, node)
+        return _copied(layout, local, held, node)
     if why_not := _why_not_here(layout, local, held, node):
         _say_copied(layout, local, held, why_not)
-        return copied(layout, local, held, node)
+        return _copied(layout, local, held, node)
     how = "copied" if held.is_file else "taken over in place"
     text = (
         f"{shown} may have data that containers have written, so it is {how} on {node.name}, as"
@@ -62,7 +64,21 @@ def without_data(layout: Layout, local: str, held: InVolume) -> InVolume:
     return replace(held, taken=Taken(node.id, local))
 
 
-def copied(layout: Layout, local: str, held: InVolume, node: Node) -> InVolume:
+def is_as_given(layout: Layout, local: str, held: InVolume) -> bool:
+    """Whether a volume of the project already has all files here that git does not vouch for."""
+    entries = layout.read(local, LARGE).entries
+    archive = Archive(entries=entries)
+    try:
+        found = layout.cluster.compare(held.name, layout.relative(local), archive)
+    except CannotCompare:
+        return False
+    if found is None or found.content != "given" or not entries:
+        return False
+    tracked = {one.path for one in entries if one.origin == "tracked"}
+    return tracked.issuperset(found.changed)
+
+
+def _copied(layout: Layout, local: str, held: InVolume, node: Node) -> InVolume:
     """Return a volume that gets a copy of this node's files, which are then no second place."""
     two_places.pass_over(layout, local, node, local, layout.cluster.now_ns())
     return held

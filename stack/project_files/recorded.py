@@ -151,10 +151,8 @@ def _beside_directories(layout: Layout, local: str, held: InVolume) -> InVolume:
     if known.has_data:
         return two_places.chosen(layout, local, held, node, local)
     is_chosen = two_places.is_named(layout, local, layout.choices.use_directory)
-    if (
-        known.content == "given" and not is_chosen
-    ):  # the cluster has seen that the path is the project's
-        return own_node.copied(layout, local, held, node)
+    if known.content == "given" and not is_chosen and own_node.is_as_given(layout, local, held):
+        return held
     return own_node.without_data(layout, local, held)
 
 

@@ -52,5 +52,6 @@ def passed_over_until(layout: Layout, local: str, node: Node, directory: str) ->
     if record is None:
         return 0
     was_used = (record.node_id, record.directory) == (node.id, directory)
-    until_ns = record.passed_over.get(f"{node.id}:{directory}", 0)
+    passed_over = {**record.passed_over, **layout.passed_over.get(local, {})}
+    until_ns = passed_over.get(f"{node.id}:{directory}", 0)
     return max(until_ns, record.left_at) if was_used else until_ns

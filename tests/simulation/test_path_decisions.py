@@ -460,7 +460,20 @@ def test_two_places_with_data_are_refused_and_each_command_works(
     shop.follow(said, option)
     assert shop.files(DATA) == {"rows": rows}
     assert (shop.here / "data/rows").read_text() == "real"
-    assert "two places" not in shop.deploy("--dry-run")
+    assert is_quiet(shop.deploy("--dry-run"))
+
+
+def test_a_path_of_the_project_is_taken_over_only_if_the_node_has_other_files(shop: Shop) -> None:
+    shop.write({"data/seed": "s"})
+    shop.deploy(db=["./data:/data"])
+    shop.move("server", machine="h2")
+    assert is_quiet(shop.deploy("--dry-run"))
+    shop.write({"data/rows": "by Compose"})
+    assert "taken over in place on h2" in shop.deploy()
+    shop.here = shop.root / "first"
+    shop.work_on("laptop")
+    shop.deploy()
+    assert shop.files(DATA) == {"seed": "s", "rows": "by Compose"}
 
 
 def test_a_directory_that_a_volume_has_left_counts_again_once_it_is_written(shop: Shop) -> None:
