@@ -37,6 +37,9 @@ Kind = Literal["missing", "directory", "file"]
 class VolumeView(Protocol):
     """What a volume has; no method follows a link."""
 
+    place: str
+    """Tells the volume's directory from those that a move, a load or a restore makes."""
+
     is_users_own: bool
     """It is a directory of the host that was taken over in place, and always counts as written."""
 

@@ -31,7 +31,7 @@ from cluster.executor.fill_record import (
     is_inside,
     lies_in,
 )
-from stack.engine_api.project_files import Archive, Entry, Origin
+from stack.engine_api.project_files import Archive, Entry, Origin, Overwrite
 
 _OBSTACLES_OF_A_PATH: Final = 10  # so many are named
 
@@ -166,6 +166,14 @@ class _Planner:
     def _has_files(self) -> bool:
         return any(one.kind != "directory" for one in self._entries.values())
 
+    @cached_property
+    def _order(self) -> Overwrite | None:
+        """The user's order to overwrite, if it holds now and for this data."""
+        order = self._delivery.archive.overwrite
+        if order is None or self._delivery.now > order.until:
+            return None
+        return order if order.place in {"", self._volume.place} else None
+
     def _overwrite(self) -> None:
         """Make the paths of the user's order exactly what the project has."""
         forced = self._plan.forced = set(self._forced_paths())
@@ -186,8 +194,8 @@ class _Planner:
         self._make(changes)
 
     def _forced_paths(self) -> Iterator[str]:
-        order = self._delivery.archive.overwrite
-        if order is None or self._delivery.now > order.until:
+        order = self._order
+        if order is None:
             return
         done = {one.part for one in self._record.obeyed if one.id == order.id}
         if all(lies_in(part, done) for part in self._parts):
@@ -378,8 +386,8 @@ class _Planner:
         return {part: stamps[part] for part in kept} | dict.fromkeys(parts, stamp)
 
     def _new_obeyed(self) -> set[Obeyed]:
-        order, now = self._delivery.archive.overwrite, self._delivery.now
-        if order is None or now > order.until:
+        order, now = self._order, self._delivery.now
+        if order is None:
             return self._record.obeyed
         current = {one for one in self._record.obeyed if now <= one.until}
         return current | {Obeyed(order.id, part, order.until) for part in self._parts}

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from cluster.durable_files import closing_descriptor
+from cluster.engine.volume_directory import mark_of
 from cluster.executor.container_writes import ContainerWrites, is_cache
 from cluster.executor.file_access import Owner
 from cluster.executor.fill_record import (
@@ -34,7 +35,7 @@ from cluster.executor.volume_changes import (
     staging_in,
     write_out,
 )
-from cluster.executor.volume_tree import NOT_THERE, VolumeTree
+from cluster.executor.volume_tree import NOT_THERE, VolumeTree, name_of
 from stack.engine_api.file_comparison import MOST_NAMED, Comparison
 from stack.engine_api.path_records import Content
 from stack.engine_api.project_files import Archive, Entry
@@ -58,13 +59,14 @@ def compare(top: Path, archive: Archive, path: str) -> Comparison:
         plan = plan_of(files.record, files.tree, Delivery(archive, path, now=time.time_ns()))
         untracked = [path for path, one in plan.untracked.items() if not files.tree.has(path, one)]
         return Comparison(
-            untracked=_shown(untracked),
             content=files.content(),
             changed=_shown(plan.changed),
             removed=_shown(plan.removed),
             withheld=_shown(plan.withheld),
+            untracked=_shown(untracked),
             in_the_way=_shown(plan.in_the_way),
             overwritten=_shown(plan.overwritten),
+            place=files.tree.place if archive.overwrite else "",
         )
 
 
@@ -79,12 +81,12 @@ def locked_volume(top: Path, root: Owner | None = None) -> Iterator["VolumeFiles
 class VolumeFiles:
     """The files of a volume, and their record."""
 
-    def __init__(self, tree: VolumeTree, place: RecordPlace, root: Owner) -> None:
+    def __init__(self, tree: VolumeTree, stored: RecordPlace, root: Owner) -> None:
         """Read the record of the volume, and add what was done before a crash."""
         self.tree = tree
         self._root = root
-        self._place = place
-        self.record = record = place.read()
+        self._stored = stored
+        self.record = record = stored.read()
         for path, begun in record.pending.items():
             if begun is None and tree.kind(path) == "missing":
                 record.files.pop(path, None)
@@ -172,7 +174,7 @@ class VolumeFiles:
 
     def save(self) -> None:
         """Store the record if it has changed, so that a full disk keeps no task from restarting."""
-        self._place.save(self.record)
+        self._stored.save(self.record)
 
 
 @contextlib.contextmanager
@@ -195,7 +197,8 @@ def _locks_soon(lock: int) -> bool:
 @contextlib.contextmanager
 def _opened(top: Path, root: Owner) -> Iterator[VolumeFiles]:
     with closing_descriptor(os.open(top, os.O_RDONLY | os.O_DIRECTORY)) as descriptor:
-        tree = VolumeTree(descriptor, is_users_own=top.is_symlink())
+        place = mark_of(Path(name_of(descriptor)))
+        tree = VolumeTree(descriptor, place=place, is_users_own=top.is_symlink())
         yield VolumeFiles(tree, RecordPlace(top, tree), root)
 
 

@@ -34,9 +34,10 @@ _digests: dict[bytes, bytes] = {}
 class VolumeTree:
     """The files below an open directory; `VolumeView` describes its questions."""
 
-    def __init__(self, top: int, *, is_users_own: bool = False) -> None:
+    def __init__(self, top: int, *, place: str = "", is_users_own: bool = False) -> None:
         """Use the descriptor `top`, which the caller closes."""
         self.top = top
+        self.place = place
         self.is_users_own = is_users_own
 
     def kind(self, path: str) -> Kind:

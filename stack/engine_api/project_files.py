@@ -98,12 +98,14 @@ class Overwrite(msgspec.Struct, frozen=True, kw_only=True):
     """A user's order to replace what containers have written at or below some paths of a volume.
 
     A volume obeys each `id` once, and none after the time `until`, in nanoseconds since 1970. So a
-    restart, a rollback or a restore does not repeat it.
+    restart or a rollback does not repeat it. With the `place` of a comparison, it holds only for
+    the data that was compared: not after a move, a load or a restore, which may forget the `id`.
     """
 
     paths: tuple[str, ...]  # "" is the whole volume
     id: str
     until: int
+    place: str = ""
 
 
 class Archive(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -115,6 +115,18 @@ async def test_users_in_a_user_namespace_own_their_files(
         engine.api("DELETE", "/volumes/filled")
 
 
+async def test_a_task_names_the_change_that_was_withheld(
+    engine: RealEngine, top: Path, tmp_path: Path
+) -> None:
+    async with a_node(engine, tmp_path) as node:
+        await run(engine, node, 1, "echo own >/tmp/d/f")
+        task, secret = a_script(engine, 2, "sleep 100", b"2")
+        node.assign(task, secrets=(secret,))
+        (warning,) = (await node.reaches(S.RUNNING, task.id)).warnings
+        assert warning.endswith("run `stack deploy --overwrite ./data/f`")
+        assert (top / "f").read_text() == "own\n"
+
+
 async def test_the_files_of_a_service_come_back_when_a_run_with_local_edits_ends(
     engine: RealEngine, top: Path, tmp_path: Path
 ) -> None:

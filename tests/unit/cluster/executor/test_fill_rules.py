@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import sqlite3
 from contextlib import closing
 from pathlib import Path
@@ -255,6 +256,21 @@ def test_overwriting_a_directory_removes_the_containers_files_there_once(top: Pa
     deliver(top, sent, 4)
     deliver(top, replace(sent, overwrite=Overwrite(paths=("",), id="old", until=1)), 5)
     assert content(top) == {"db/app.db": "later", "db/new": "?1"}
+
+
+def test_an_order_to_overwrite_is_not_repeated_on_data_that_was_restored(top: Path) -> None:
+    deliver(top, {"app.db": "1"})
+    write(top, {"app.db": "rows"})
+    shutil.copytree(top, backup := top.with_name("backup"))
+    order = overwrite("app.db")
+    place = compare(top, archive({"app.db": "2"}, overwrite=order), "data").place
+    sent = archive({"app.db": "2"}, overwrite=replace(order, place=place))
+    deliver(top, sent, 2)
+    assert content(top) == {"app.db": "2"}
+    shutil.rmtree(top)
+    backup.rename(top)
+    assert deliver(top, sent, 2).withheld == ["app.db"]
+    assert content(top) == {"app.db": "rows"}
 
 
 def test_overwriting_a_file_removes_only_those_that_are_named_after_it(top: Path) -> None:
