@@ -90,7 +90,7 @@ FOUND = [  # rule, file, line
     ("proxy-network", proxied(TRAEFIK, IN_TWO, ROUTED), 4),
     ("refused", web("cap_add:", "- NET_ADMIN", "- NET_ADMN"), 6),
     ("bind-relative", web("volumes: [./conf:/etc/conf]"), 4),
-    ("bind-absolute", web("volumes: [~/conf:/etc/conf]"), 4),
+    ("bind-relative", web("volumes: [~/conf:/etc/conf]"), 4),
     ("bind-relative", web("volumes:", "- {type: bind, source: ., target: /app}"), 5),
     ("bind-absolute", web("volumes: [/srv/data:/data]"), 4),
     ("restart-schedule", web("restart: always", "x-stack: {schedule: daily}"), 4),
