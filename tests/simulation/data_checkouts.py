@@ -65,8 +65,7 @@ class Checkout:
 
     def files_of(self, path: str) -> dict[str, bytes]:
         """Return the files at or below a path, by their paths in the project."""
-        found = files_in(self.top / path)
-        return {f"{path}/{name}".rstrip("/"): content for name, content in found.items()}
+        return files_in(self.top / path, path)
 
 
 class Repository:
@@ -82,7 +81,7 @@ class Repository:
         self._numbers = count(1)
         self._committed = {name: b"first\n" for p in self.source_paths for name in SOURCES[p]}
         self.laptop = self._checkout("the laptop", "laptop")
-        self.server = self._checkout(f"the node {scenario.server}", scenario.server)
+        self.server = self._checkout("the node", scenario.server)
         for path in self.data_paths:
             if path in FILES or scenario.local_data in ("tracked", "untracked"):
                 self.work_locally(path, rewrites=True, commits=scenario.local_data == "tracked")

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import functools
 import gc
+import hashlib
 import io
 import math
 import os
@@ -72,7 +73,7 @@ from stack.engine.client import EngineClient
 from stack.engine.endpoint import Endpoint
 from stack.engine_api import project_files
 from tests.compat.memory_node import MemoryNode, counting_ids
-from tests.simulation.data_containers import Container
+from tests.simulation.data_containers import Container, essence_of
 from tests.simulation.data_hosts import Host
 from tests.simulation.data_ledger import Ledger
 from tests.simulation.data_programs import Writer
@@ -144,6 +145,21 @@ class DataCluster:
         are_ready = all(node.accepts_tasks for node in self.state.nodes)
         return are_ready and not is_late and all(one.leader for one in self.hosts.values())
 
+    def is_current(self, container: Container) -> bool:
+        """Whether a container is a wanted one of a service, with that service's present spec."""
+        task = self.state.task(container.task.id)
+        service = self.state.service(container.task.service_id)
+        if task is None or service is None or not task.is_wanted:
+            return False
+        return essence_of(task.spec) == essence_of(service.spec.task_template)
+
+    def settled_containers(self) -> list[tuple[Host, Container]]:
+        """Return all containers if they are current and no task is missing, and otherwise none."""
+        running = [(host, one) for host in self.hosts.values() for one in host.running()]
+        wanted = {task.id for task in self.state.tasks if task.is_wanted}
+        are_current = all(host.leader and self.is_current(one) for host, one in running)
+        return running if are_current and wanted == {one.task.id for _, one in running} else []
+
     @contextmanager
     def running(self) -> Iterator[None]:
         """Connect ``stack`` and the clock to this cluster, and run it."""
@@ -162,7 +178,7 @@ class DataCluster:
             yield
 
     def _stand_ins(self) -> Iterable[tuple[object, str, object]]:
-        """Return what is replaced while the cluster runs: sockets, clocks and threads."""
+        """Return what is replaced while the cluster runs: sockets, clocks, threads, and what is slow."""
         time = SimpleNamespace(sleep=self._poll, time_ns=self.clock.now)
         return (
             (command_context, "new_client", lambda _: _Client(self)),
@@ -176,6 +192,7 @@ class DataCluster:
             (run_command, "_renew", lambda *_: None),
             (directories, "in_thread", asyncio.to_thread),
             (directories, "write_out", lambda _: None),
+            (hashlib, "scrypt", _cheap_scrypt),
             (os, "fsync", lambda _: None),
             (recovery, "LOOK_S", 2 * POLL_S),
             (runs, "LOOK_EVERY_S", 2 * POLL_S),
@@ -381,6 +398,10 @@ class Leader:
         if task.status.state is TaskState.ASSIGNED and task.is_wanted:
             self._cluster.on_assigned(host, task)
         host.wake.set()
+
+
+def _cheap_scrypt(content: bytes, *, salt: bytes, dklen: int, **_: int) -> bytes:
+    return hashlib.sha256(salt + content).digest()[:dklen]
 
 
 @functools.cache

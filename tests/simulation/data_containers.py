@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from cluster.model.container import Mount
 from cluster.model.hooks import extensions_of
+from cluster.model.service import TaskSpec
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from stack.engine_api.host_paths import is_within
@@ -83,6 +84,13 @@ class Container:
 
 def task_name(task: Task) -> str:
     return f"{task.service_name}.{'run' if task.one_off else task.slot}"
+
+
+def essence_of(spec: TaskSpec) -> str:
+    """Return what tells the specs of two deployments apart, and survives scaling and restarts."""
+    container = spec.container
+    mounts = [(one.source, one.target, one.read_only) for one in container.mounts]
+    return f"{container.image} {mounts} {[one.secret_name for one in container.secrets]}"
 
 
 def name_of(mount: Mount, slot: int) -> str:

@@ -15,6 +15,7 @@ from cluster.model.ids import SecretId
 from cluster.model.task import Task
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import VolumeFill
+from stack.engine_api.host_paths import is_within
 from stack.engine_api.project_files import TARGETS, Archive, unpack_archive
 from tests.simulation.data_compose_file import PROJECT
 from tests.simulation.data_containers import Container
@@ -36,15 +37,15 @@ def archives_of(task: Task, state: ClusterState) -> dict[str, Archive]:
     return archives
 
 
-def sent_files(container: Container) -> dict[str, bytes]:
-    """Return the read-only files that a container has in memory, by their paths in the project."""
+def sent_files(container: Container, path: str) -> dict[str, bytes]:
+    """Return the files of a read-only path that a container has, by their paths in the project."""
     files = {}
     for mount in extensions_of(container.task.spec).container.project_files:
         for entry in container.archives[mount.archive].entries:
             if entry.top == mount.path and entry.kind == "file":
                 inside = f"{mount.target}/{entry.path.removeprefix(mount.subpath)}".rstrip("/")
                 files[inside.removeprefix(f"{PROJECT}/")] = entry.content
-    return files
+    return {name: text for name, text in files.items() if is_within(f"/{name}", f"/{path}")}
 
 
 def deliver(cluster: DataCluster, storage: HostVolumes, container: Container) -> None:

@@ -43,7 +43,7 @@ from tests.simulation.data_containers import (
     task_name,
 )
 from tests.simulation.data_ledger import Use
-from tests.simulation.data_programs import FILES, PROGRAMS, ROW
+from tests.simulation.data_programs import FILES, PROGRAMS, row_of
 from tests.simulation.data_volumes import HostVolumes
 
 if TYPE_CHECKING:
@@ -317,7 +317,7 @@ class Host:
             if place is None or not place.mounted.use.is_written:
                 continue
             if path not in FILES or self.file_at(place).is_file():
-                row = ROW + f"{self.note_write(place.mounted.use)}\n".encode()
+                row = row_of(self.note_write(place.mounted.use))
                 program(self._cluster.writer(row), self.file_at(place))
                 self.storage.look_soon(place.mounted.use.name)
         if (place := one.place_of("src")) and not place.mounted.mount.read_only:

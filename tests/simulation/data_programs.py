@@ -27,6 +27,7 @@ SOURCES: Mapping[str, tuple[str, ...]] = {
 }
 """The paths whose files developers edit, with those that they have at first."""
 
+_BINARY_HEADER = b"SQLite format 3\0\n"
 _OF_DATABASES = ("app.db", "manifest", "incr.")  # how the names of files that belong together begin
 
 
@@ -85,6 +86,8 @@ def _redis(writer: Writer, directory: Path) -> None:
 
 
 def _single_file(writer: Writer, file: Path) -> None:
+    if not file.exists():
+        writer.put(file, _BINARY_HEADER)
     writer.append(file)
 
 
@@ -125,15 +128,15 @@ def rewrite_log(writer: Writer, path: str, directory: Path) -> None:
         writer.remove(directory / "app.db-wal")
 
 
-def files_in(top: Path) -> dict[str, bytes]:
-    """Return the files below a directory; a file by itself has the name ""."""
-    if top.is_file():
-        return {"": top.read_bytes()}
-    return {
-        os.path.relpath(file := Path(directory, name), top): file.read_bytes()
-        for directory, _, names in os.walk(top)
-        for name in sorted(names)
-    }
+def row_of(number: int) -> bytes:
+    """Return the line of an acknowledged write."""
+    return ROW + f"{number}\n".encode()
+
+
+def files_in(top: Path, path: str = ".") -> dict[str, bytes]:
+    """Return the files at or below `top`, by their names if `top` were called `path`."""
+    files = [top] if top.is_file() else sorted(one for one in top.rglob("*") if one.is_file())
+    return {str(path / file.relative_to(top)): file.read_bytes() for file in files}
 
 
 def rows_in(files: Files) -> frozenset[int]:

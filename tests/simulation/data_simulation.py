@@ -35,9 +35,9 @@ from tests.simulation.data_compose_file import IDLE, IMAGE_VOLUMES, STACK
 from tests.simulation.data_containers import name_of
 from tests.simulation.data_deployments import Deployments
 from tests.simulation.data_hosts import Host
-from tests.simulation.data_ledger import EMPTY, HIDDEN_DATA, NO_RETURN, Violation
+from tests.simulation.data_ledger import HIDDEN_DATA, NO_RETURN, Violation
 from tests.simulation.data_losses import Losses
-from tests.simulation.data_programs import FILES, LATE_WRITES, PROGRAMS, ROW, SOURCES
+from tests.simulation.data_programs import FILES, LATE_WRITES, SOURCES, row_of
 from tests.simulation.data_scenarios import HOSTS, Scenario, Step
 from tests.simulation.data_user import User
 
@@ -120,7 +120,7 @@ class DataSimulation:
             self._repository = self._deployments.repository
             self.cluster.on_restored = self._on_restored
             self.cluster.on_assigned = self._losses.note_assigned
-            self.cluster.on_start = self._deployments.note_start
+            self.cluster.on_start = self._deployments.places.note_start
             for step in self._scenario.steps:
                 if step.after_s:
                     self.cluster.loop.call_later(step.after_s, self._do, step)
@@ -194,7 +194,7 @@ class DataSimulation:
 
     def roll_back(self) -> None:
         names = self._services()
-        self._deployments.forget_places()
+        self._deployments.places.note_rollback()
         if names and self.user.happens(0.3):
             self._stack(f"service rollback -d {self.user.pick(names)}")
         else:
@@ -257,34 +257,22 @@ class DataSimulation:
         for path in self.user.some(self._repository.data_paths):
             rewrites, commits = self.user.happens(0.3), self.user.happens(0.25)
             self._repository.work_locally(path, rewrites=rewrites, commits=commits)
-            done = [
-                "writes to it",
-                *["rewrites its log"] * rewrites,
-                *["it is committed"] * commits,
-            ]
-            self.user.note(f"the laptop's program has ./{path}: {', '.join(done)}")
+            self.user.note(f"the laptop's program writes to ./{path}")
+            if rewrites:
+                self.user.note("it rewrites its log")
+            if commits:
+                self.user.note("a developer commits its files")
             self._file.version += self.user.happens(0.5)
             self._deployments.deploy("--prune", self._repository.laptop)
 
     def use_compose(self) -> None:
         """Let Compose run on the node's checkout, unless a volume has taken its directory over."""
-        server = self._repository.server
-        storage = self.cluster.hosts[server.hostname].storage
-        if any(storage.top(name).is_symlink() for name in storage.volumes):
-            return
-        for path in self.user.some(
-            [*self._repository.data_paths, *{"src"} & {*self._repository.paths}]
-        ):
-            place = self._repository.pulled(server).top / path
-            number = self._ledger.next_write()
-            writer = self.cluster.writer(ROW + f"{number}\n".encode())
-            if path in PROGRAMS:
-                PROGRAMS[path](writer, place)
-            else:
-                writer.append(place / "app.log")
-            unsettled = self._deployments.unsettled
-            unsettled[path] = unsettled.get(path, EMPTY) | {number}
-            self.user.note(f"Compose writes to ./{path} on {server.hostname}")
+        directory, repository = self._deployments.directory, self._repository
+        written = [*repository.data_paths, *(one for one in repository.paths if one == "src")]
+        for path in () if directory.is_in_use() else self.user.some(written):
+            server = repository.pulled(repository.server)
+            self.user.note(f"Compose writes to ./{path} on the node {server.hostname}")
+            directory.write_with_compose(path)
 
     def write_late(self) -> None:
         """Let a container write to storage that it has only read so far."""
@@ -300,7 +288,7 @@ class DataSimulation:
                     name = self.user.pick(names)
                     self.user.note(f"{container.name} writes ./{path}/{name} on {host.name}")
                     self.seen["late writes"] += 1
-                    row = ROW + f"{host.note_write(place.mounted.use)}\n".encode()
+                    row = row_of(host.note_write(place.mounted.use))
                     self.cluster.writer(row).append(host.file_at(place) / name)
                     host.storage.look_soon(place.mounted.use.name)
 

@@ -52,6 +52,7 @@ class HostVolumes:
     def __init__(self, cluster: DataCluster, host: Host) -> None:
         self.volumes: dict[str, NodeVolume] = {}
         self.reported: dict[str, path_records.Content] = {}  # as the managers have last heard
+        self.taken_over: set[str] = set()  # volumes that have got a directory or file lately
         self._cluster = cluster
         self._host = host
         self._ledger = cluster.ledger
@@ -196,14 +197,13 @@ class HostVolumes:
         before = self._disk.data.get(name, EMPTY)
         await self._directories()._take(step)
         after = rows_in(files_in(self.top(name)))
-        if before <= after:
-            pass
-        elif step.aside in self.volumes:
-            self._ledger.remove(name, self._host.name, SET_ASIDE)
-            self._disk.data[step.aside] = before
-        else:
-            self._ledger.remove(name, self._host.name, "replaced by a directory")
+        if not before <= after:
+            is_kept = step.aside in self.volumes
+            self._ledger.remove(name, self._host.name, SET_ASIDE if is_kept else "replaced")
+            if is_kept:
+                self._disk.data[step.aside] = before
         self._disk.data[name] = after
+        self.taken_over.add(name)
         self._marks[name] = self._cluster.new_id()
 
     def _directories(self) -> Directories:
@@ -310,11 +310,13 @@ class HostVolumes:
         """Replace the files of a path's volume; a directory that it has taken over stays."""
         if not self.is_of_path(name):
             return
-        shutil.rmtree(self.top(name).parent)
+        new = self._cluster.root / "staged" / "_data"  # made first, so that it gets another inode
         if files is None:
-            self.top(name).mkdir(parents=True)
+            new.mkdir(parents=True)
         else:
-            shutil.copytree(files, self.top(name))
+            shutil.copytree(files, new)
+        shutil.rmtree(self.top(name).parent)
+        new.parent.rename(self.top(name).parent)
 
     def _check_unused(self, name: str) -> None:
         if self._host.users_of(name):
