@@ -32,7 +32,7 @@ class Deployments:
         self.repository = Repository(scenario, cluster.root, cluster.clock.now)
         self.places = Places(cluster, self.repository.data_paths)
         self.directory = NodeDirectory(cluster, self.repository.server, self.file)
-        self._edits = Edits(cluster, self.repository.source_paths, has_git=scenario.has_git)
+        self.edits = Edits(cluster, self.repository.source_paths, has_git=scenario.has_git)
         self._cluster = cluster
         self._ledger = cluster.ledger
         self._user = user
@@ -54,7 +54,7 @@ class Deployments:
         """Judge what the containers see that have started or run on."""
         self.places.judge()
         self.directory.judge()
-        self._edits.judge()
+        self.edits.judge()
 
     def _some_checkout(self) -> Checkout:
         repository = self.repository
@@ -71,7 +71,7 @@ class Deployments:
     def _deploy(self, checkout: Checkout, options: str) -> Result:
         is_on_node = checkout is self.repository.server
         expected = self.directory.expect(options) if is_on_node else None
-        visible = self._edits.visible_writes()
+        visible = self.edits.visible_writes()
         self.places.note_begin()
         waiting = "-d" if self._user.happens(0.8) or self.file.version < 2 else "--stable 0"
         result = self._type(checkout, f"{waiting} {options}")
@@ -81,7 +81,7 @@ class Deployments:
             self.directory.note_end(expected, result)
         if result.code != WRONG_USAGE:
             self.places.note_end(result)
-            self._edits.note_end(checkout, result, visible)
+            self.edits.note_end(checkout, result, visible)
         return result
 
     def _type(self, checkout: Checkout, options: str) -> Result:

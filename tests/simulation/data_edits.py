@@ -55,6 +55,11 @@ class Edits:
             self._newest = Promise(files, result.printed, visible)
             self._promises[self._specs()] = self._newest
 
+    def note_replaced(self, volume: str) -> None:
+        """Note that a user has chosen other data; no deployment has the files of a directory."""
+        if volume in self._ledger.adopted:
+            self._promises.clear()
+
     def judge(self) -> None:
         promise = self._promises.get(self._specs())
         if promise is None:
@@ -67,12 +72,13 @@ class Edits:
         place = container.place_of(path)
         volume = place.mounted.use.name if place else ""
         writes = self._ledger.newest.get(volume, EMPTY)
-        if writes and promise is not self._newest:
+        has_data = bool(writes) or volume in self._ledger.adopted
+        if has_data and promise is not self._newest:
             return
         self._cluster.seen["paths judged"] += 1
         found = files_in(host.file_at(place), path) if place else sent_files(container, path)
         wanted = promise.files[path]
-        may_be_withheld = bool(writes) and not (path == "src" and self._has_git)
+        may_be_withheld = has_data and not (path == "src" and self._has_git)
         # Only the task's status can tell of writes that the command could not see.
         is_in_status = container.has_warning and writes != promise.visible.get(volume, EMPTY)
         for name in sorted(wanted.keys() | _sources(found).keys()):

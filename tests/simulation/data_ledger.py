@@ -77,6 +77,7 @@ class Ledger:
         self.may_remove: set[str] = set()  # storage whose loss the present command names
         self.may_drop: set[str] = set()  # the same for backups
         self.may_overwrite: set[str] = set()  # volumes that one delivery may change as it likes
+        self.adopted: set[str] = set()  # volumes whose files nobody has seen being written
         self.left_behind: set[tuple[str, str]] = set()  # storage that a host has to set aside
         self._running: list[Use] = []
         self._accepted: defaultdict[str, dict[str, bool]] = defaultdict(dict)  # host: by a user

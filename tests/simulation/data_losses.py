@@ -4,7 +4,8 @@
   said that it had only the project's files.
 * So may an anonymous volume that was not reported as written.
 * One that was may be left by a service without other storage, if its node was removed or has been
-  down for longer than a reboot takes, or if the command that drained the node has named it.
+  down for longer than a reboot takes, or if it is drained and a drain or a deployment has named
+  the volume.
 
 What the node has in such a volume must be set aside, which `data_ledger` checks.
 """
@@ -18,9 +19,10 @@ from cluster.model.units import SECOND_NS
 from tests.simulation.data_cluster import DataCluster
 from tests.simulation.data_compose_file import VOLUMES
 from tests.simulation.data_hosts import Host
+from tests.simulation.data_ledger import HIDDEN_DATA
 from tests.simulation.data_programs import files_in
 from tests.simulation.data_scenarios import Scenario
-from tests.simulation.data_user import Result
+from tests.simulation.data_user import User
 
 REBOOT_NS = 60 * SECOND_NS
 
@@ -28,15 +30,13 @@ REBOOT_NS = 60 * SECOND_NS
 class Losses:
     """Tells the ledger of the volumes that are left behind by these rules."""
 
-    def __init__(self, scenario: Scenario, cluster: DataCluster) -> None:
+    def __init__(self, scenario: Scenario, cluster: DataCluster, user: User) -> None:
         self._cluster = cluster
         self._ledger = cluster.ledger
         self._has_named_volume = bool(VOLUMES.keys() & scenario.sources)
         self._renewed: set[str] = set()  # their new hosts may not have reported them yet
-        self._said = ""
-
-    def note_said(self, drain: Result) -> None:
-        self._said += drain.printed
+        self._drained: set[str] = set()  # the command that has to name them may not have ended
+        self._user = user
 
     def note_assigned(self, target: Host, task: Task) -> None:
         """Look at the volumes that a task leaves on other hosts."""
@@ -46,6 +46,13 @@ class Losses:
                     self._renewed.add(name)
                     self._ledger.leave(name, host.name)
                     self._cluster.seen["volumes left behind"] += 1
+
+    def judge(self) -> None:
+        """Judge that commands have named the data that was left on drained nodes."""
+        for name in sorted(self._drained):
+            if not any(name in line and "without" in line for line in self._user.warnings):
+                self._ledger.fail(HIDDEN_DATA, f"a service leaves {name} on a drained node")
+        self._drained.clear()
 
     def services_without_data(self, host: Host) -> list[str]:
         """Return the services on a host that have nothing there but the project's files."""
@@ -78,7 +85,10 @@ class Losses:
             return True
         if self._has_named_volume:
             return False
-        if node is None or name in self._said:
+        if node is None:
+            return True
+        if node.spec.availability == "drain":
+            self._drained.add(name)
             return True
         down_ns = self._cluster.clock.now() - node.status.since
         return node.status.state == "down" and down_ns >= REBOOT_NS

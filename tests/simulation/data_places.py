@@ -45,8 +45,8 @@ class Places:
         self._only_read = {one.source for one in self._mounts()} - written
 
     def note_end(self, deployment: Result) -> None:
-        warnings = (line for line in deployment.printed.splitlines() if line.startswith("warning"))
-        self._named = {word.rstrip(".,;:") for line in warnings for word in line.split()}
+        words = (word for line in deployment.warnings for word in line.split())
+        self._named = {word.rstrip(".,;:") for word in words}
         self.judge()
 
     def note_rollback(self) -> None:

@@ -103,7 +103,7 @@ class DataSimulation:
         self.seen: Counter[str] = self.cluster.seen
         self._scenario = scenario
         self._ledger = self.cluster.ledger
-        self._losses = Losses(scenario, self.cluster)
+        self._losses = Losses(scenario, self.cluster, self.user)
         self._faults = 0  # how many have happened
         self._is_recovering = False
         self._backup: tuple[ClusterState, dict[str, list[str]]] | None = None
@@ -141,6 +141,7 @@ class DataSimulation:
         for host in self.cluster.hosts.values():
             host.write()
         self._deployments.judge()
+        self._losses.judge()
         for error in (*self._ledger.violations, *self.cluster.errors):
             raise error
 
@@ -296,7 +297,7 @@ class DataSimulation:
 
     def drain(self) -> None:
         option = self.user.pick(("", "--move-volumes"))
-        self._losses.note_said(self.user.stack(f"node drain {option} {self._node(self._host())}"))
+        self._stack(f"node drain {option} {self._node(self._host())}")
 
     def reboot(self) -> None:
         """Do as the manual says, and take long."""
@@ -319,6 +320,7 @@ class DataSimulation:
         for name in self.user.some(self._storage()):
             host = self.user.pick(self._hosts())
             if self._stack(f"volume use {name} {self._node(host)}"):
+                self._deployments.edits.note_replaced(name)
                 for other in self._storage() if name.startswith("/") else [name]:
                     if _overlap(name, other):
                         self._ledger.accept(other, host.name)
@@ -404,6 +406,7 @@ class DataSimulation:
         service can go on: all that it needs is restored.
         """
         self.user.note(f"a backup of {name} is restored on {host}")
+        self._deployments.edits.note_replaced(name)
         if self._is_recovering:
             self._ledger.accept(name, host)
             return
@@ -447,6 +450,7 @@ class DataSimulation:
             former.is_gone = True
             former.power_off()
             self.cluster.cut(former)
+        self._deployments.places.note_rollback()
         self.cluster.restore(state, host)
         for one in self.cluster.hosts.values():
             if self.cluster.state.node(one.node_id) is None:  # it has joined after the backup
@@ -541,7 +545,7 @@ class DataSimulation:
 
     def crash(self) -> None:
         for host, one in self.user.some([(h, c) for h in self._hosts() for c in h.running()]):
-            self.user.note(f"{one.uses[0].task} crashes on {host.name}")
+            self.user.note(f"{one.name} crashes on {host.name}")
             host.kill(one)
 
     # -- choices -----------------------------------------------------------------------------

@@ -27,12 +27,17 @@ class Result(NamedTuple):
     def is_done(self) -> bool:
         return self.code == 0
 
+    @property
+    def warnings(self) -> list[str]:
+        return [line for line in self.printed.splitlines() if line.startswith("warning")]
+
 
 class User:
     """Sits at one cluster; `rng` is that of the present step."""
 
     def __init__(self, cluster: DataCluster) -> None:
         self.story: list[str] = []
+        self.warnings: list[str] = []  # all that commands have printed
         self.rng = Random(0)
         self._cluster = cluster
 
@@ -48,6 +53,7 @@ class User:
         line = len(self.story) - 1
         patience_s = _RUN_PATIENCE_S if words[0] == "run" else PATIENCE_S
         result = Result(*self._cluster.type([words[0], *hidden.split(), *words[1:]], patience_s))
+        self.warnings += result.warnings
         if not result.is_done:
             reason = result.printed.strip().rpartition("\n")[2].replace(str(self._cluster.root), "")
             self.story[line] += f"  -> {result.code}: {reason[:_SHOWN_LETTERS]}"

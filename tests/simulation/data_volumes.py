@@ -204,6 +204,7 @@ class HostVolumes:
                 self._disk.data[step.aside] = before
         self._disk.data[name] = after
         self.taken_over.add(name)
+        self._ledger.adopted.add(name)
         self._marks[name] = self._cluster.new_id()
 
     def _directories(self) -> Directories:
