@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import json
-import re
 from pathlib import Path
 
+from tests.support.checkouts import printed_commands
 from tests.support.deploying_machines import laptop
 from tools.lab.cluster import HOSTS, Cluster, lean
 
@@ -16,7 +16,10 @@ CHECK = "grep -q rows /srv/app.db && test -s /conf/a && touch /srv/app.db /data/
 
 def test_edits_arrive_and_written_files_stay_through_transfers(cluster: Cluster) -> None:
     def inside(script: str) -> str:
-        return cluster.stack("exec", "filled_app", "sh", "-c", script).stdout
+        """As the container's user; an `exec` would fail while a backup pauses the container."""
+        [container] = cluster.wait_running("filled_app", 1)
+        as_nobody = ("busybox", "nsenter", "-S", "65534", "-G", "65534")
+        return cluster.enter(container, *as_nobody, "sh", "-c", script).stdout
 
     def write(**files: str) -> None:
         for name, text in files.items():
@@ -63,13 +66,12 @@ def test_edits_arrive_and_written_files_stay_through_transfers(cluster: Cluster)
 
         inside("printf own >/conf/b; printf ,more >>/srv/app.db")
         write(a="a2", b="b2")
-        events = machine.deploy(project, "--atomic", "--output", "json").splitlines()
-        (warning,) = (json.loads(one)["message"] for one in events if "not applied" in one)
-        assert warning.startswith("conf/b: ")
-        assert inside("cat /conf/a /conf/b /srv/app.db") == "a2ownrows,more"
-        for command in ("status", "ps"):
-            assert warning in cluster.stack(command, "filled").stderr
-        shell("\n".join(re.findall("`(.*?)`", warning)))
+        with cluster.unchanged("filled_app"):
+            said = machine.deploy(project, "--atomic")
+        assert "./conf/a, ./conf/b will not arrive" in said
+        assert inside("cat /conf/a /conf/b /srv/app.db") == "a1ownrows,more"
+        [command] = printed_commands(said, "--overwrite")
+        shell(command)
         assert "warning" not in cluster.stack("ps", "filled").stderr
 
         write(a="broken")
@@ -84,7 +86,7 @@ def test_edits_arrive_and_written_files_stay_through_transfers(cluster: Cluster)
         shell(f"stack volume save {CONF} -o ../saved; stack volume load {CONF} -y -i ../saved")
         cluster.wait_running("filled_app", 1)
         write(a="a3")
-        assert "not applied" not in machine.deploy(project), "the record has followed the volume"
+        assert "not arrive" not in machine.deploy(project), "the record has followed the volume"
         assert inside("cat /conf/a /conf/b /srv/app.db") == "a3b2rows,more"
     cluster.restore()
     for name in (CONF, FILE):

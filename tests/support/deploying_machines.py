@@ -180,14 +180,21 @@ def manager(cluster: Cluster, index: int = MANAGER) -> Iterator[Machine]:
 
 
 @contextmanager
-def pipeline(cluster: Cluster, stacks: Collection[str]) -> Iterator[Machine]:
-    """A machine with a deploy token without `host-binds`; all nodes forbid those too."""
+def pipeline(
+    cluster: Cluster, stacks: Collection[str], *, may_run: bool = False
+) -> Iterator[Machine]:
+    """A machine with a deploy token without `host-binds`; all nodes forbid those too.
+
+    With `may_run` the token allows `stack run`.
+    """
     with ExitStack() as stack:
         for host in WORKERS:
             stack.callback(_restart, cluster, host)
             _restart(cluster, host, *NO_BINDS)
         certificates = stack.enter_context(accepting_tokens(cluster, *NO_BINDS))
         allowed = [word for name in stacks for word in ("--stack", name)]
+        if may_run:
+            allowed += ["--allow", "exec"]
         token = cluster.stack("token", "create", "projects", *allowed, "--expires", "1d").stdout
         machine = stack.enter_context(laptop(cluster))
         machine.variables = {

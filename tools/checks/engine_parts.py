@@ -62,6 +62,27 @@ PARTS = (
     ),
     Part("managers", "28", ("tests/e2e/managers",)),
     Part(
+        "project-data",
+        "28,20.10",
+        (
+            "tests/e2e/test_lost_project_files.py",
+            "tests/e2e/test_old_server.py",
+            "tests/e2e/test_project_data.py",
+        ),
+    ),
+    Part(
+        "storage",
+        "20.10",
+        (
+            "tests/e2e/test_anonymous_volumes.py",
+            "tests/e2e/test_bind_mounts_of_projects.py",
+            "tests/e2e/test_large_paths.py",
+            "tests/e2e/test_placement_by_paths.py",
+            "tests/e2e/test_returning_stacks.py",
+            "tests/e2e/test_take_overs.py",
+        ),
+    ),
+    Part(
         "recordings",
         "20.10",
         (
@@ -113,6 +134,7 @@ PARTS = (
         (
             "tests/e2e/test_encryption_upgrade.py",
             "tests/e2e/test_feature_upgrade.py",
+            "tests/e2e/test_project_upgrade.py",
             "tests/e2e/test_upgrade.py",
         ),
     ),

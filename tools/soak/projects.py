@@ -66,7 +66,7 @@ def _machine(
     if kind == "compose":
         return compose_host(cluster, compose.absolute())
     if kind == "pipeline":
-        return pipeline(cluster, [one.name for one in chosen])
+        return pipeline(cluster, [one.name for one in chosen], may_run=True)
     return laptop(cluster) if kind == "laptop" else manager(cluster)
 
 
