@@ -240,14 +240,16 @@ def _wait_for(state: ClusterState, name: str, home: VolumeHome, now: Timestamp) 
     node = state.node(home.node_id)
     if node is None or node.status.has_left:
         return Renewal()
+    volume = Storage("volume", name)
+    tasks = state.tasks_of_node(node.id)
+    users = [task for task in tasks if any(one == volume for one, _ in mounted_by(task))]
     if not is_renewable(state, name):
+        if node.status.state == "ready" and not any(state.service_of(one) for one in users):
+            return Renewal(place=_wait_for_move(name, node, now))
         return Renewal(place=_wait_for_reboot(name, node, now))
     if node.status.state == "down":
         return Renewal()
     where = f"volume {name} is made anew once {node.shown_name}"
-    volume = Storage("volume", name)
-    tasks = state.tasks_of_node(node.id)
-    users = [task for task in tasks if any(one == volume for one, _ in mounted_by(task))]
     if live := [t for t in users if TaskState.ASSIGNED <= t.status.state <= TaskState.RUNNING]:
         place = Place(refusal=f"{where} has stopped {live[0].name}", is_brief=True)
         lasting = (task for task in live if task.one_off is None and not task.is_of_job)
@@ -257,6 +259,12 @@ def _wait_for(state: ClusterState, name: str, home: VolumeHome, now: Timestamp) 
         refusal = f"{where} has reported the last writes"
         return Renewal(place=Place(refusal=refusal, is_brief=True, until=until))
     return Renewal()
+
+
+def _wait_for_move(name: str, node: Node, now: Timestamp) -> Place:
+    """Keep data that no task had when its node was drained, so that nobody was warned of it."""
+    where = f"volume {name} is on {node.shown_name}, which {condition_of(node, now)}"
+    return Place(refusal=f"{where}: `stack volume move {name} NODE` moves it to another node")
 
 
 def _wait_for_reboot(name: str, node: Node, now: Timestamp) -> Place:

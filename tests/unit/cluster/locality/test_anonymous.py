@@ -53,6 +53,17 @@ def test_a_slot_stays_with_its_data_through_an_update_a_stop_and_a_removal() -> 
     assert model.where("db") == "a"
 
 
+def test_a_service_that_was_away_during_a_drain_waits_for_its_data() -> None:
+    model = with_database()
+    model.deploy(remove="db")
+    model.set_node("a", availability="drain")
+    model.deploy(mounting("db"))
+    assert not model.running("db")
+    model.set_node("a", availability="active")
+    model.run_for(20)
+    assert model.where("db") == "a"
+
+
 def test_its_tasks_are_replaced_stop_first() -> None:
     model = with_database()
     model.checks.append(one_writer)
