@@ -26,6 +26,7 @@ class Limits(msgspec.Struct, frozen=True):
     for_volume: bool = False
     is_stored: bool = False
     only_tracked: bool = False  # then nothing is read without git
+    doubts_changes: bool = False  # a file that differs from git's index counts as untracked
 
     def __str__(self) -> str:
         return f"{self.size_bytes >> 20} MiB or {self.entries} files"

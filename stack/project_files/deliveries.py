@@ -15,7 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from stack.engine_api.content_digest import content_digest
-from stack.engine_api.file_comparison import Comparison
+from stack.engine_api.file_comparison import MOST_NAMED, Comparison
 from stack.engine_api.host_paths import overlap
 from stack.engine_api.project_files import Archive, Entry, Overwrite, pack_archive
 from stack.project_files.cluster import CannotCompare
@@ -81,6 +81,7 @@ class _Plan:
         self._fills = [one for one in layout.facts.fills if one.volume == held.name and one.archive]
         self._overwrite = self._overwrite_order()
         self._comparisons: list[Comparison] = []
+        self._is_beside_data = self._has_foreign_data()
         self._entries = self._read()
 
     # -- what the project has ------------------------------------------------------------------
@@ -88,7 +89,7 @@ class _Plan:
     def _read(self) -> tuple[Entry, ...]:
         """Return the entries that may be delivered; have those copied once that cannot be."""
         layout = self._layout
-        content = self._only_source() if self._has_foreign_data() else self._deliverable()
+        content = self._only_source() if self._is_beside_data else self._deliverable()
         entries = layout.with_mount_points(self._local, content.entries)
         if layout.facts.archive_format < 2:
             return tuple(in_format_1(one) for one in entries)
@@ -137,7 +138,10 @@ class _Plan:
         return self._read_with(WRITABLE, LARGE)
 
     def _only_source(self) -> Content:
-        content = self._read_with(*(replace(one, only_tracked=True) for one in (WRITABLE, LARGE)))
+        """Read what git tracks. On a node, containers may have changed that too."""
+        small = replace(WRITABLE, only_tracked=True, doubts_changes=self._is_beside_data)
+        large = replace(LARGE, only_tracked=True, doubts_changes=self._is_beside_data)
+        content = self._read_with(small, large)
         return Content() if content.is_database else content
 
     def _read_with(self, small: Limits, large: Limits) -> Content:
@@ -241,18 +245,35 @@ class _Plan:
         if kept and {one.secret for one in kept} == {one.secret for one in running}:
             return kept, None
         if is_written:
-            archive = _without_untracked(archive)
+            archive = self._for_written(archive)
         is_running = self._held.name in self._layout.facts.mounted
         is_needless = Content(entries=archive.entries).is_empty or (is_running and is_idle)
         if is_written and is_needless and not (archive.overwrite or running):
             return [], None
         return [], self._packed(key, archive, labels)
 
+    def _for_written(self, archive: Archive) -> Archive:
+        """Leave out what never arrives beside data, so a laptop's database stays on the laptop.
+
+        A file that git has tracked before stays in, or the node would take it for deleted.
+        """
+        forced = archive.overwrite.paths if archive.overwrite else ()
+        smaller = _without_untracked(archive, forced)
+        if smaller == archive:
+            return archive
+        found = self._ask(smaller)
+        if found is None or len(found.removed) >= MOST_NAMED:
+            return archive
+        return _without_untracked(archive, (*forced, *found.removed, *found.withheld))
+
+    def _ask(self, archive: Archive) -> Comparison | None:
+        listed = replace(archive, entries=tuple(map(without_content, archive.entries)))
+        return self._layout.cluster.compare(self._held.name, self._path, listed)
+
     def _compare(self, archive: Archive) -> Comparison:
         if self._known is None or self._held.is_copy:
             return Comparison()
-        listed = replace(archive, entries=tuple(map(without_content, archive.entries)))
-        found = self._layout.cluster.compare(self._held.name, self._path, listed)
+        found = self._ask(archive)
         if found is None:
             return Comparison()
         self._comparisons.append(found)
@@ -376,14 +397,13 @@ def _bound_to(archive: Archive, comparison: Comparison) -> Archive:
     return replace(archive, overwrite=replace(archive.overwrite, place=comparison.place))
 
 
-def _without_untracked(archive: Archive) -> Archive:
-    """Leave out what never arrives beside data, so that a laptop's database stays on the laptop."""
-    forced = archive.overwrite.paths if archive.overwrite else ()
+def _without_untracked(archive: Archive, kept: Sequence[str]) -> Archive:
+    """Leave out the untracked entries, except those at, above and below the `kept` paths."""
 
     def is_sent(entry: Entry) -> bool:
         if entry.origin != "untracked" or (entry.kind == "directory" and not entry.path):
             return True
         path = f"/{entry.path}"
-        return any(overlap(path, f"/{one}") for one in forced)
+        return any(overlap(path, f"/{one}") for one in kept)
 
     return replace(archive, entries=tuple(filter(is_sent, archive.entries)))

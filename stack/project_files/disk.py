@@ -8,7 +8,7 @@ import functools
 import hashlib
 import os
 import stat
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Collection, Iterator
 from itertools import islice, takewhile
 from typing import Final
 
@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from stack.compose.variables import is_utf8
 from stack.engine_api.host_paths import is_within
-from stack.engine_api.project_files import Entry, Origin, Stored
+from stack.engine_api.project_files import Entry, Stored
 from stack.project_files.access import Checkout
 from stack.project_files.content import PLACEHOLDERS, Content, Kind, Limits
 from stack.project_files.names import relative_path
@@ -69,7 +69,7 @@ class ProjectDisk:
         left = {os.path.relpath(one, path) for one in without}
         needs_git = limits.for_volume or limits.only_tracked or self._checkout.is_strict
         tracked = self._tracked_at(real) if needs_git else Tracked()
-        return _Walk(top, real, project, left, limits, self._checkout, tracked.origin).content()
+        return _Walk(top, real, project, left, limits, self._checkout, tracked).content()
 
     def has_untracked(self, path: str, without: Collection[str], since_ns: int = 0) -> bool:
         """Whether a path has a file that git does not track and that was modified after a time."""
@@ -128,7 +128,7 @@ class _Walk(msgspec.Struct):
     without: Collection[str]
     limits: Limits
     checkout: Checkout
-    origin: Callable[[str], Origin]
+    tracked: Tracked
     _size_bytes: int = 0
     _entries: list[Entry] = []
     _places: dict[str, str] = {}  # of the files, which are read once all are known to fit
@@ -159,7 +159,7 @@ class _Walk(msgspec.Struct):
         )
 
     def _is_wanted(self, place: str) -> bool:
-        return not self.limits.only_tracked or self.origin(place) == "tracked"
+        return not self.limits.only_tracked or self.tracked.origin(place) == "tracked"
 
     def _add(self, path: str, place: str, parents: tuple[str, ...]) -> None:
         """Add what is at `place` as `path`; `parents` are the directories that led to it."""
@@ -198,17 +198,23 @@ class _Walk(msgspec.Struct):
     def _keep(self, entry: Entry, place: str, found: os.stat_result) -> None:
         """Add a file or directory, with its owner and mode if they are unusual."""
         # The project's own directory is often private, as a home or a temporary directory is.
-        is_hidden = place != self.project and self.checkout.hides(place, found, self.origin(place))
+        is_hidden = place != self.project and self.checkout.hides(
+            place, found, self.tracked.origin(place)
+        )
         if is_hidden or (self.limits.for_volume and self.checkout.has_other_writers(found)):
             entry = self.checkout.with_access(entry, found)
         self._entries.append(self._with_origin(entry, place))
 
     def _with_origin(self, entry: Entry, place: str) -> Entry:
-        return replace(entry, origin=self.origin(place)) if self.limits.for_volume else entry
+        return (
+            replace(entry, origin=self.tracked.origin(place)) if self.limits.for_volume else entry
+        )
 
     def _with_content(self, entry: Entry) -> Entry:
         if entry.kind != "file":
             return entry
+        if self.limits.doubts_changes and self.tracked.is_changed(self._places[entry.path]):
+            entry = replace(entry, origin="untracked")
         with open(self._places[entry.path], "rb") as file:
             if not self.limits.is_stored:
                 return replace(entry, content=file.read(os.fstat(file.fileno()).st_size))

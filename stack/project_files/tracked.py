@@ -4,10 +4,11 @@ Only the index is read. No program that a repository's configuration names is ru
 this in another user's checkout, which git refuses unless it is told where the repository is.
 """
 
+import hashlib
 import os
 import posixpath
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Final
 
 import msgspec
@@ -16,6 +17,7 @@ from stack.engine_api.host_paths import is_within
 from stack.engine_api.project_files import Origin
 
 _TIMEOUT_S: Final = 60
+_SHA1_DIGITS: Final = 40
 _MODE_OF_SUBMODULES: Final = "160000"
 _WITHOUT_PROGRAMS: Final = ("-c", "core.fsmonitor=", "-c", f"core.hooksPath={os.devnull}")
 _WITHOUT_FETCHING: Final = {"GIT_NO_LAZY_FETCH": "1", "GIT_ALLOW_PROTOCOL": ""}
@@ -26,6 +28,7 @@ class Tracked(msgspec.Struct, frozen=True):
 
     paths: frozenset[str] = frozenset()
     submodules: tuple[str, ...] = ()
+    blobs: Mapping[str, str] = {}  # the ID of each file's content in the index
 
     def origin(self, place: str) -> Origin:
         """Return whether git tracks a real path, or something below it."""
@@ -34,6 +37,17 @@ class Tracked(msgspec.Struct, frozen=True):
         if place in self.paths or any(is_within(place, one) for one in self.submodules):
             return "tracked"
         return "untracked"
+
+    def is_changed(self, place: str) -> bool:
+        """Whether a file differs from the index; one that git filters on checkout always does."""
+        blob = self.blobs.get(place)
+        if blob is None:
+            return False
+        algorithm = "sha1" if len(blob) == _SHA1_DIGITS else "sha256"
+        with open(place, "rb") as file:  # noqa: PTH123 (pathlib is slow to import)
+            header = b"blob %d\0" % os.fstat(file.fileno()).st_size
+            digest = hashlib.file_digest(file, lambda: hashlib.new(algorithm, header))
+        return digest.hexdigest() != blob
 
 
 def repository_of(place: str) -> str:
@@ -46,9 +60,11 @@ def tracked_in(repository: str, project: str) -> Tracked:
     """Return what a checkout tracks; nothing if it lies around `project` but has none of it."""
     paths: set[str] = set()
     submodules: list[str] = []
+    blobs: dict[str, str] = {}
     for line in index_of(repository):
         facts, _, name = line.partition("\t")
         place = posixpath.join(repository, name)
+        blobs[place] = facts.split()[1]
         if facts.startswith(_MODE_OF_SUBMODULES):
             submodules.append(place)
         for one in _upwards(place):
@@ -57,7 +73,7 @@ def tracked_in(repository: str, project: str) -> Tracked:
             paths.add(one)
     if is_within(project, repository) and project not in paths:
         return Tracked()
-    return Tracked(frozenset(paths), tuple(submodules))
+    return Tracked(frozenset(paths), tuple(submodules), blobs)
 
 
 def index_of(repository: str) -> list[str]:

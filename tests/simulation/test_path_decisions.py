@@ -373,6 +373,31 @@ def test_a_local_database_is_named_and_stays_local_while_source_arrives(shop: Sh
     assert shop.archived("app") == {"app/main.py": "2"}
 
 
+def test_a_file_that_git_no_longer_tracks_stays(shop: Shop) -> None:
+    shop.write({"app/main.py": "1", "app/settings": "s"})
+    shop.commit("app")
+    shop.deploy(app=["./app:/app"])
+    shop.container_writes("shop_dir-app", {"cache/x": "c"})
+    subprocess.run(["git", "rm", "-q", "--cached", "app/settings"], cwd=shop.here, check=True)
+    shop.write({"app/main.py": "2"})
+    shop.deploy("--strict")
+    assert shop.files("shop_dir-app") == {"main.py": "2", "settings": "s", "cache/x": "c"}
+
+
+def test_a_tracked_file_that_a_container_of_compose_has_changed_is_data(shop: Shop) -> None:
+    shop.write({"data/manifest": "seed"})
+    shop.commit("data")
+    laptop = shop.here
+    shop.move("server", machine="h1")
+    shop.write({"data/manifest": "live", "data/log.2": "rows"})
+    shop.deploy(db=["./data:/data"])
+    shop.deploy()
+    shop.here = laptop
+    shop.work_on("laptop")
+    assert "./data/manifest will not arrive" in shop.deploy(db=["./data:/data"])
+    assert shop.files(DATA) == {"manifest": "live", "log.2": "rows"}
+
+
 def test_the_printed_overwrite_lists_what_it_discards_and_happens_once(shop: Shop) -> None:
     shop.write({"data/app.db": "seed"})
     shop.deploy(db=["./data:/data"])
