@@ -130,10 +130,11 @@ def _beside_volume(state: ClusterState, path: Storage, user: _User) -> Iterator[
 
 def _stands_for(state: ClusterState, path: Storage, relative: str) -> bool:
     """Whether a bind mount is of a relative path; stacks of earlier releases have no record."""
-    records = state.cluster.project_paths.get(path.stack, ()) if state.cluster else ()
-    for record in (one for one in records if one.kind == "bind" and one.directory == path.name):
-        return record.path == relative and not record.is_declared
-    return path.name.endswith(f"/{relative}")
+    records = state.cluster.project_paths.get(path.stack) if state.cluster else None
+    if records is None:
+        return path.name.endswith(f"/{relative}")
+    binds = (one for one in records if one.kind == "bind" and not one.is_declared)
+    return any((one.directory, one.path) == (path.name, relative) for one in binds)
 
 
 def _node_with_data(state: ClusterState, storage: Storage, users: Sequence[_User]) -> Node | None:
