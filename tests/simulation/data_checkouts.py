@@ -61,7 +61,7 @@ class Checkout:
             writer.put(self.top / _INDEX, "\n".join([COMPOSE_FILE, *sorted(committed)]).encode())
 
     def tracks(self, name: str) -> bool:
-        return self._has_git and name in self._pulled
+        return self._has_git and name in (COMPOSE_FILE, *self._pulled)
 
     def files_of(self, path: str) -> dict[str, bytes]:
         """Return the files at or below a path, by their paths in the project."""

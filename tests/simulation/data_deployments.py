@@ -16,6 +16,7 @@ from tests.simulation.data_edits import Edits
 from tests.simulation.data_ledger import LOST_EDIT, RESTLESS, TWO_PLACES
 from tests.simulation.data_node_directory import NodeDirectory
 from tests.simulation.data_places import Places
+from tests.simulation.data_programs import Files
 from tests.simulation.data_scenarios import Scenario
 from tests.simulation.data_user import WRONG_USAGE, Result, User
 
@@ -32,7 +33,7 @@ class Deployments:
         self.repository = Repository(scenario, cluster.root, cluster.clock.now)
         self.places = Places(cluster, self.repository.data_paths)
         self.directory = NodeDirectory(cluster, self.repository.server, self.file)
-        self.edits = Edits(cluster, self.repository.source_paths, has_git=scenario.has_git)
+        self.edits = Edits(cluster, has_git=scenario.has_git)
         self._cluster = cluster
         self._ledger = cluster.ledger
         self._user = user
@@ -81,8 +82,15 @@ class Deployments:
             self.directory.note_end(expected, result)
         if result.code != WRONG_USAGE:
             self.places.note_end(result)
-            self.edits.note_end(checkout, result, visible)
+            self.edits.note_end(self._sources_in(checkout), result, visible)
         return result
+
+    def _sources_in(self, checkout: Checkout) -> dict[str, Files]:
+        """Return the source files by path, but not those that the user has decided against."""
+        is_in_doubt = checkout is self.repository.server and not checkout.tracks(COMPOSE_FILE)
+        unused = self.directory.declined if is_in_doubt else set()
+        paths = (path for path in self.repository.source_paths if path not in unused)
+        return {path: checkout.files_of(path) for path in paths}
 
     def _type(self, checkout: Checkout, options: str) -> Result:
         file = checkout.top / COMPOSE_FILE
@@ -99,10 +107,12 @@ class Deployments:
         return result
 
     def _choose(self, checkout: Checkout, options: str, choices: list[str]) -> None:
-        """Run one of the commands that a refusal has named; it must settle the matter."""
+        """Choose for each path as a refusal has offered; that must settle the matter."""
         if {choice.split()[0] for choice in choices} != {"--use-directory", "--use-volume"}:
             self._ledger.fail(TWO_PLACES, f"the refusal names only {', '.join(choices)}")
-        choice = self._user.pick(choices)
+        paths = dict.fromkeys(one.split()[1] for one in choices)
+        offers = ([one for one in choices if one.endswith(f" {path}")] for path in paths)
+        choice = " ".join(map(self._user.pick, offers))
         was_calm = self._cluster.is_calm()
         result = self._deploy(checkout, f"{options} {choice}")
         if result.is_done:

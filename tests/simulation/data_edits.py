@@ -6,10 +6,9 @@ repository, whatever caches the program writes there.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import NamedTuple
 
-from tests.simulation.data_checkouts import Checkout
 from tests.simulation.data_cluster import DataCluster
 from tests.simulation.data_containers import Container, essence_of
 from tests.simulation.data_deliveries import sent_files
@@ -28,12 +27,11 @@ class Promise(NamedTuple):
 
 
 class Edits:
-    """What the deployments have promised for some paths."""
+    """What the deployments have promised."""
 
-    def __init__(self, cluster: DataCluster, paths: Sequence[str], *, has_git: bool) -> None:
+    def __init__(self, cluster: DataCluster, *, has_git: bool) -> None:
         self._cluster = cluster
         self._ledger = cluster.ledger
-        self._paths = paths
         self._has_git = has_git
         self._promises: dict[frozenset[str], Promise] = {}  # by the specs that a deployment made
         self._newest: Promise | None = None
@@ -46,14 +44,20 @@ class Edits:
             if all(self._cluster.hosts[one].leader for one in self._ledger.holders(name))
         }
 
-    def note_end(self, checkout: Checkout, result: Result, visible: Mapping[str, Content]) -> None:
-        """Note a deployment, which could see these writes when it began."""
+    def note_end(
+        self, files: Mapping[str, Files], result: Result, visible: Mapping[str, Content]
+    ) -> None:
+        """Note a deployment of some paths' files, which could see these writes when it began."""
         self._newest = None
         self._promises.pop(self._specs(), None)
         if result.is_done:
-            files = {path: _sources(checkout.files_of(path)) for path in self._paths}
-            self._newest = Promise(files, result.printed, visible)
+            sources = {path: _sources(of_path) for path, of_path in files.items()}
+            self._newest = Promise(sources, result.printed, visible)
             self._promises[self._specs()] = self._newest
+
+    def forget(self) -> None:
+        """Note that the cluster was restored, which is no rollback of files."""
+        self._promises.clear()
 
     def note_replaced(self, volume: str) -> None:
         """Note that a user has chosen other data; no deployment has the files of a directory."""
@@ -65,7 +69,7 @@ class Edits:
         if promise is None:
             return
         for host, container in self._cluster.settled_containers():
-            for path in filter(container.mentions, self._paths):
+            for path in filter(container.mentions, promise.files):
                 self._judge_path(promise, host, container, path)
 
     def _judge_path(self, promise: Promise, host: Host, container: Container, path: str) -> None:

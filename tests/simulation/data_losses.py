@@ -42,7 +42,9 @@ class Losses:
         """Look at the volumes that a task leaves on other hosts."""
         for host in self._cluster.hosts.values():
             for name in self._volumes_of(task, host) if host is not target else ():
-                if self._may_leave(name, host):
+                holders = self._ledger.holders(name)
+                is_old_copy = bool(holders) and host.name not in holders
+                if not is_old_copy and self._may_leave(name, host):
                     self._renewed.add(name)
                     self._ledger.leave(name, host.name)
                     self._cluster.seen["volumes left behind"] += 1

@@ -15,7 +15,7 @@ from tests.simulation.data_cluster import DataCluster
 from tests.simulation.data_compose_file import STACK, ComposeFile
 from tests.simulation.data_ledger import EMPTY, OLDER_DATA, TWO_PLACES, Content
 from tests.simulation.data_programs import PROGRAMS, ROW, files_in, row_of, rows_in
-from tests.simulation.data_user import Result
+from tests.simulation.data_user import WRONG_USAGE, Result
 
 
 class Expected(NamedTuple):
@@ -36,7 +36,7 @@ class NodeDirectory:
         self._checkout = checkout
         self._storage = cluster.hosts[checkout.hostname].storage
         self._file = file
-        self._declined: set[str] = set()
+        self.declined: set[str] = set()  # the paths for which the user has chosen the volume
         self._due: dict[str, Content] = {}  # the writes that containers are about to get
 
     def is_in_use(self) -> bool:
@@ -54,19 +54,20 @@ class NodeDirectory:
 
     def expect(self, options: str) -> Expected:
         """Return what a deployment from here has to do, and allow that."""
-        if declined := re.findall(r"--use-volume \./(\S+)", options):
-            return Expected(declined=tuple(declined))
+        declined = re.findall(r"--use-volume \./(\S+)", options)
         chosen = re.findall(r"--use-directory \./(\S+)", options)
-        with_data = [one for one in self.unsettled if self._counts(one) and one not in chosen]
+        with_data = [one for one in self.unsettled if self._counts(one)]
+        with_data = [one for one in with_data if one not in (*chosen, *declined)]
         contested = tuple(one for one in with_data if self._has_known_data(volume_of(one)))
         taken = (*chosen, *(one for one in with_data if one not in contested))
         for path in taken:
             self._ledger.accept(volume_of(path), self._checkout.hostname)
-        return Expected(contested, taken)
+        return Expected(contested, taken, tuple(declined))
 
     def note_end(self, expected: Expected, deployment: Result) -> None:
+        if deployment.code != WRONG_USAGE:
+            self.declined.update(expected.declined)
         if deployment.is_done:
-            self._declined.update(expected.declined)
             for path in expected.contested:
                 self._ledger.fail(TWO_PLACES, f"./{path} has data on the node and in a volume")
         for path in expected.taken:
@@ -93,7 +94,7 @@ class NodeDirectory:
 
         What Compose has written to tracked files alone cannot be told from an edit.
         """
-        if path in self._declined or f"./{path}" in self._file.read_only | self._file.renamed:
+        if path in self.declined or f"./{path}" in self._file.read_only | self._file.renamed:
             return False
         data = (name for name, text in self._checkout.files_of(path).items() if ROW in text)
         return not all(map(self._checkout.tracks, data))

@@ -73,7 +73,8 @@ class Places:
             if change.former_volume not in self._named:
                 self._cluster.ledger.fail(HIDDEN_DATA, change.text)
         self._changes.clear()
-        given_up = self._named - {one.source for one in self._mounts()}
+        unknown = set(self._volumes.values()) - self._with_data
+        given_up = (self._named | unknown) - {one.source for one in self._mounts()}
         self._volumes = {path: one for path, one in self._volumes.items() if one not in given_up}
 
     def _mounts(self) -> list[Mount]:
