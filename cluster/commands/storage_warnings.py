@@ -146,10 +146,11 @@ def _replaced_storage(state: ClusterState, service: Service, old: Service) -> It
     """Name storage that takes the place of other storage, at its target or instead of it."""
     had, has = _by_target(old), _by_target(service)
     known = {use.storage for use in had.values()}
+    kept = {use.storage for use in has.values()}
     left = {
         target: use.storage
         for target, use in had.items()
-        if use.is_written and _is_left(state, use.storage, old, service)
+        if use.is_written and _is_left(state, use.storage, old, service, kept)
     }
     is_same = old.spec.name == service.spec.name
     elsewhere = [one for target, one in left.items() if target not in has and is_same]
@@ -175,9 +176,10 @@ def _replaced_storage(state: ClusterState, service: Service, old: Service) -> It
         yield text
 
 
-def _is_left(state: ClusterState, storage: Storage, old: Service, new: Service) -> bool:
-    """Whether storage of an `old` service may have data that a `new` one does not see."""
-    kept = {use.storage for use in _by_target(new).values()}
+def _is_left(
+    state: ClusterState, storage: Storage, old: Service, new: Service, kept: Collection[Storage]
+) -> bool:
+    """Whether storage of an `old` service may have data that a `new` one with `kept` lacks."""
     if storage in kept or not _may_have_data(state, storage):
         return False
     if storage.kind == "path":

@@ -17,7 +17,6 @@ from msgspec.structs import replace
 
 from cluster.commands.name_owners import OtherStacks
 from cluster.errors import PermissionDenied
-from cluster.locality.storage import slots_of
 from cluster.model.cluster import DEFAULT_TASK_HISTORY
 from cluster.model.cron import runs_a_minute
 from cluster.model.meta import Meta
@@ -25,7 +24,7 @@ from cluster.model.service import Service
 from cluster.model.stack import stack_of
 from cluster.model.timetable import schedule_of
 from cluster.model.token import DeployToken
-from cluster.model.volume_mounts import all_mounts, mounts_of
+from cluster.model.volume_mounts import all_mounts, mounts_of, slots_of
 from cluster.orchestrator.scheduled_services import tasks_of_run
 from cluster.store.change import Change, Deleted, StoredObject
 from cluster.store.state import ClusterState

@@ -240,7 +240,7 @@ def _room_bytes(file: Mounted) -> int:
 
 
 def _private_mounts(files: Sequence[Mounted]) -> dict[str, str]:
-    private = {}
+    private: dict[str, str] = {}
     for number, file in enumerate(files):
         if isinstance(file, MountedTree):
             paths = {one.path for one in file.entries if access_of(one).goes_to_user}

@@ -94,7 +94,8 @@ class VolumeContents:
             for one in due:
                 one.is_stirred = False
             async with self._looking:
-                if due and await asyncio.to_thread(_look, due):
+                has_changed = await asyncio.to_thread(_look, due) if due else False
+                if has_changed:
                     on_change()
 
 

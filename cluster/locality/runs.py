@@ -26,8 +26,8 @@ def contested(task: Task, other: Task) -> Storage | None:
     is_global = any(one.mode.startswith("global") for one in (task, other))
     if is_global and task.node_id and task.node_id != other.node_id:
         return None
-    written = _written_alone(other)
-    return next((one for one in _written_alone(task) if any(map(one.overlaps, written))), None)
+    written = written_alone(other)
+    return next((one for one in written_alone(task) if any(map(one.overlaps, written))), None)
 
 
 def why_not_beside(task: Task, others: Iterable[Task], state: ClusterState) -> str:
@@ -56,10 +56,11 @@ def _taken_over(state: ClusterState, task: Task, run: Task) -> Storage | None:
     if task.id == run.id or (task.one_off is not None and not task.one_off.is_sole_writer):
         return None
     service = state.service_by_name(run.service_name)
-    kept = _written_alone(replace(run, spec=service.spec.task_template)) if service else []
-    left = [one for one in _written_alone(run) if not any(map(one.overlaps, kept))]
-    return next((one for one in _written_alone(task) if any(map(one.overlaps, left))), None)
+    kept = written_alone(replace(run, spec=service.spec.task_template)) if service else []
+    left = [one for one in written_alone(run) if not any(map(one.overlaps, kept))]
+    return next((one for one in written_alone(task) if any(map(one.overlaps, left))), None)
 
 
-def _written_alone(task: Task) -> list[Storage]:
+def written_alone(task: Task) -> list[Storage]:
+    """Return the storage that a task writes to and does not share."""
     return [one for one, mount in mounted_by(task) if not (mount.read_only or is_shared(mount))]

@@ -48,7 +48,7 @@ from cluster.locality.former_writers import FormerWriters
 from cluster.locality.left_directories import why_outdated
 from cluster.locality.place import Place
 from cluster.locality.renewal import runs_left_with, with_renewed
-from cluster.locality.runs import tasks_at_work, why_not_beside
+from cluster.locality.runs import tasks_at_work, why_not_beside, written_alone
 from cluster.locality.storage import Storage, StorageGroup, has_storage_of_slots, may_have_storage
 from cluster.locality.task_places import TaskPlaces
 from cluster.model.cluster import Cluster
@@ -221,8 +221,10 @@ class _Pass:
         for tasks, pipeline, loads in self._refused:  # last, with all assignments counted
             self._refuse(tasks, pipeline.explain(loads))
         cluster = with_claims(self._state, self._placed(), self._places) or self._renewed
-        changed = (*self._updated, *self._stopped.values(), *filter(None, [cluster]))
-        return Plan(update=changed, wake_at=min(self._wakes, default=None))
+        changed: list[Task | Cluster] = [*self._updated, *self._stopped.values()]
+        if cluster is not None:
+            changed.append(cluster)
+        return Plan(update=tuple(changed), wake_at=min(self._wakes, default=None))
 
     def _placed(self) -> list[Task]:
         return [task for task in self._updated if task.status.state is TaskState.ASSIGNED]
@@ -250,6 +252,8 @@ class _Pass:
 
     def _waits_for_run(self, task: Task) -> bool:
         """Whether a run and its service would write side by side; then the task says so."""
+        if not written_alone(task):
+            return False
         if task.one_off is not None:
             others = [*tasks_at_work(self._state), *self._placed()]
         else:
@@ -276,7 +280,7 @@ class _Pass:
     def _confirm(self, tasks: list[Task], pipeline: Pipeline) -> None:
         """Decide on tasks of one service and spec version that have a node."""
         for task in tasks:
-            if all_mounts(task.spec) and self._waits_for_run(task):
+            if self._waits_for_run(task):
                 continue
             load = self._nodes.nodes.get(task.node_id)
             allowance = allowance_on(task.node_id, task, self._nodes.replaced_tasks(task))

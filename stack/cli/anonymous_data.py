@@ -17,7 +17,7 @@ from stack.deploy.poller import Poller
 from stack.deploy.progress import has_ended
 from stack.deploy.service_stops import stop_services
 from stack.engine.client import EngineClient
-from stack.engine.payloads import Json, Task
+from stack.engine.payloads import Json, Service, Task
 from stack.engine_api.anonymous_volumes import SERVICE_LABEL, TARGET_LABEL, is_anonymous
 from stack.errors import EngineError, NotFound, StackError
 from stack.translate.object_names import scoped
@@ -139,7 +139,7 @@ def remove_anonymous(
             report(f"discarded the data in {described(one)}")
 
 
-def check_kept(client: EngineClient, services: Iterable[Json]) -> None:
+def check_kept(client: EngineClient, services: Iterable[Service]) -> None:
     """Refuse to stop a service whose nodes would not keep its anonymous volumes.
 
     That is one of Docker's own clients, or one on a node of an earlier release.

@@ -56,14 +56,16 @@ def rm(
 )
 @click.option("--remove-orphans", is_flag=True, expose_value=False, help="Always enabled.")
 @pass_client
-def down(client: EngineClient, *, volumes: bool, yes: bool, **times: float) -> None:
+def down(
+    client: EngineClient, *, volumes: bool, yes: bool, timeout_s: float, wait_s: float
+) -> None:
     """Remove the stack of the project in this directory, dependents first, as 'stack rm' does.
 
     Backups, external volumes and the data in mounted paths are kept, even with -v.
     """
     stack = stack_here("name a stack with 'stack -p STACK'")
     if not volumes:
-        remove_stacks(client, (stack,), yes=True, **times)
+        remove_stacks(client, (stack,), yes=True, timeout_s=timeout_s, wait_s=wait_s)
         return
     declared, anonymous = _own_volumes(client, stack), _anonymous_volumes(client, stack)
     _check_allowed(declared)
@@ -73,7 +75,9 @@ def down(client: EngineClient, *, volumes: bool, yes: bool, **times: float) -> N
         if not (yes or (sys.stdin.isatty() and sys.stderr.isatty())):
             raise UsageError(f"-v removes all data of {data}: without a terminal, add --yes")
         confirm(f"Remove {stack}, and all data of {data}?", yes=yes)
-    remove_stacks(client, (stack,), yes=True, keeps_data=not with_data, **times)
+    remove_stacks(
+        client, (stack,), yes=True, keeps_data=not with_data, timeout_s=timeout_s, wait_s=wait_s
+    )
     remove_anonymous(client, _anonymous_volumes(client, stack), say)
     remove_volumes(client, declared)
 

@@ -70,14 +70,15 @@ def _route(one: TakeOver) -> str:
 def _request(wanted: StackSpec, one: TakeOver) -> Json:
     containers = (spec["TaskTemplate"]["ContainerSpec"] for spec in wanted.services)
     mounts = (mount for container in containers for mount in container.get("Mounts") or ())
-    options = (mount["VolumeOptions"] for mount in mounts if mount.get("Source") == one.volume)
+    own = (mount for mount in mounts if mount.get("Source") == one.volume)
+    labels = next((mount["VolumeOptions"].get("Labels") for mount in own), None)
     return {
         "Stack": wanted.name,
         "Path": one.path,
         "NodeID": one.node_id,
         "Directory": one.directory,
         "IsFile": one.is_file,
-        "Labels": next(options, {}).get("Labels") or {},
+        "Labels": labels or {},
         "Replace": one.replaces,
     }
 

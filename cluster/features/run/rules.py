@@ -75,6 +75,8 @@ def create_run(
     own = {use.storage for use in uses_of(service)}
     if origin and own and own <= {use.storage for use in uses_of(origin)}:
         task, one_off = _beside(tx.state, task, origin), replace(one_off, mode=origin.spec.mode)
+    elif origin and origin.anonymous_targets and not own:  # another node may have an old copy
+        task = _beside(tx.state, task, origin)
     if origin is not None:
         task = _with_idle_volumes(tx.state, task, origin)
     task = replace(task, one_off=one_off)
@@ -158,8 +160,8 @@ def _is_sole_writer(spec: ServiceSpec, origin: Service | None, *, has_own_comman
 
 
 def _with_idle_volumes(state: ClusterState, task: Task, origin: Service) -> Task:
-    """Give a task the anonymous volumes of a service without tasks, as for a repair."""
-    if any(one.is_active for one in state.tasks_of_service(origin.id)):
+    """Give a task the anonymous volumes of a service without placed tasks, as for a repair."""
+    if any(one.is_active and one.node_id for one in state.tasks_of_service(origin.id)):
         return task
     slot = storage_map(state).slots_of(origin)[0]
     targets = origin.anonymous_targets.get(slot)

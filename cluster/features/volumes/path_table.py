@@ -16,6 +16,7 @@ from cluster.commands.token_scope import denied
 from cluster.errors import InvalidArgument
 from cluster.locality.homes import homes_of
 from cluster.locality.paths import path_homes
+from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.stack import archived_name
 from cluster.model.token import DeployToken
@@ -122,7 +123,7 @@ def followed(state: ClusterState, record: PathRecord, now: Timestamp) -> PathRec
     if not _exists(state, record.volume):
         return _without_directory(record)
     home = homes_of(state).get(record.volume)
-    node_id = home.node_id if home is not None else record.node_id
+    node_id = home.node_id if home is not None else NodeId(record.node_id)
     node = state.node(node_id)
     volumes = node.volumes or () if node is not None else ()
     volume = next((one for one in volumes if one.name == record.volume), None)

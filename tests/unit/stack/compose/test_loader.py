@@ -129,10 +129,11 @@ def test_volumes_and_tmpfs_become_mounts_in_order() -> None:
     )
     mounts = loaded.compose.services[0].mounts
     assert mounts[1].project.is_relative
+    assert mounts[2].project.home == "/home/u"
     assert mounts == (
         Mount(type="volume", source="data", target="/d", read_only=True),
         Mount(type="bind", source="/srv/shop/x", target="/x", project=mounts[1].project),
-        Mount(type="bind", source="/home/u/y", target="/y"),
+        Mount(type="bind", source="/home/u/y", target="/y", project=mounts[2].project),
         Mount(type="volume", target="/anon"),
         Mount(type="tmpfs", target="/t", size=2**20),
     )
