@@ -120,6 +120,16 @@ def test_scaling_up_and_back_does_not_end_the_doubt_after_a_restore() -> None:
     ]
 
 
+def test_a_run_beside_a_service_does_not_get_the_old_copy_of_its_anonymous_volume() -> None:
+    steps = (Step("update"), Step("move", 654496866), Step("run", 1040718259))
+    simulation = DataSimulation(Scenario({"db": ("VOLUME",)}, steps))
+    simulation.play()
+    assert [line.split("  ")[-1] for line in simulation.story[-2:]] == [
+        "stack volume move s_db.1-image-rows-51b72d h3",
+        "stack run -d s_db repair",
+    ]
+
+
 def test_a_seed_always_plays_the_same() -> None:
     first, second = (DataSimulation(scenario_of(1)) for _ in range(2))
     first.play()
