@@ -6,6 +6,7 @@ a checkout keeps the list of its tracked files where `tracked_lines` reads it.
 
 from __future__ import annotations
 
+import hashlib
 import shutil
 from collections.abc import Callable
 from itertools import count
@@ -29,8 +30,7 @@ _INDEX = ".git/index"
 
 def tracked_lines(repository: str) -> list[str]:
     """Stand in for ``git ls-files --stage``."""
-    paths = Path(repository, _INDEX).read_text().splitlines() if repository else []
-    return [f"100644 0 0\t{path}" for path in paths]
+    return Path(repository, _INDEX).read_text().splitlines() if repository else []
 
 
 class Checkout:
@@ -40,7 +40,7 @@ class Checkout:
         self.name = name
         self.top = top
         self.hostname = hostname
-        self._has_git = has_git
+        self.has_git = has_git
         self._pulled: Files = {}
 
     def pull(self, committed: Files, writer: Writer) -> None:
@@ -57,11 +57,13 @@ class Checkout:
             else:
                 writer.remove(file)
         self._pulled = dict(committed)
-        if self._has_git:
-            writer.put(self.top / _INDEX, "\n".join([COMPOSE_FILE, *sorted(committed)]).encode())
+        if self.has_git:
+            files = {COMPOSE_FILE: b"", **committed}
+            lines = (f"100644 {_blob_id(files[name])} 0\t{name}\n" for name in sorted(files))
+            writer.put(self.top / _INDEX, "".join(lines).encode())
 
     def tracks(self, name: str) -> bool:
-        return self._has_git and name in (COMPOSE_FILE, *self._pulled)
+        return self.has_git and name in self._pulled
 
     def files_of(self, path: str) -> dict[str, bytes]:
         """Return the files at or below a path, by their paths in the project."""
@@ -124,3 +126,8 @@ class Repository:
 
     def _writer(self) -> Writer:
         return Writer(LOCAL_ROW + f"{next(self._numbers)}\n".encode(), self._now_ns())
+
+
+def _blob_id(content: bytes) -> str:
+    """Return the ID by which git knows a file's content."""
+    return hashlib.sha1(b"blob %d\0%b" % (len(content), content), usedforsecurity=False).hexdigest()

@@ -87,7 +87,7 @@ class Deployments:
 
     def _sources_in(self, checkout: Checkout) -> dict[str, Files]:
         """Return the source files by path, but not those that the user has decided against."""
-        is_in_doubt = checkout is self.repository.server and not checkout.tracks(COMPOSE_FILE)
+        is_in_doubt = checkout is self.repository.server and not checkout.has_git
         unused = self.directory.declined if is_in_doubt else set()
         paths = (path for path in self.repository.source_paths if path not in unused)
         return {path: checkout.files_of(path) for path in paths}

@@ -14,7 +14,7 @@ from tests.simulation.data_checkouts import Checkout
 from tests.simulation.data_cluster import DataCluster
 from tests.simulation.data_compose_file import STACK, ComposeFile
 from tests.simulation.data_ledger import EMPTY, OLDER_DATA, TWO_PLACES, Content
-from tests.simulation.data_programs import PROGRAMS, ROW, files_in, row_of, rows_in
+from tests.simulation.data_programs import PROGRAMS, files_in, row_of, rows_in
 from tests.simulation.data_user import WRONG_USAGE, Result
 
 
@@ -92,12 +92,10 @@ class NodeDirectory:
     def _counts(self, path: str) -> bool:
         """Whether the file lets services write to a path, and its data here is still in question.
 
-        What Compose has written to tracked files alone cannot be told from an edit.
+        A change of a tracked single file is taken for an edit, which is withheld with a warning.
         """
-        if path in self.declined or f"./{path}" in self._file.read_only | self._file.renamed:
-            return False
-        data = (name for name, text in self._checkout.files_of(path).items() if ROW in text)
-        return not all(map(self._checkout.tracks, data))
+        is_written = f"./{path}" not in self._file.read_only | self._file.renamed
+        return is_written and path not in self.declined and not self._checkout.tracks(path)
 
     def _has_known_data(self, volume: str) -> bool:
         hosts = (self._cluster.hosts[one] for one in self._ledger.holders(volume))
