@@ -50,6 +50,9 @@ STOP_TIMEOUT_S: Final = 180.0
 REGISTERING_S: Final = 5.0
 """How long a move waits for nodes that have not found a new leader yet."""
 
+REPORTING_S: Final = 5.0
+"""How long a transfer waits for a node to report its new volume."""
+
 SMALL_BYTES: Final = 32 * 1024 * 1024
 """So little data is left to the pass while the service is stopped."""
 
@@ -117,6 +120,8 @@ class VolumeTransfers:
                     last = size
                 report("stopping the service")
                 await self._finish(move, transfer_id, report, is_mirrored=is_mirrored)
+            for part in move.parts:  # the user's next command must find them there
+                await self.until_reported(move.target, part.name)
             report(f"moved to {there}")
             for part in move.parts:
                 _report_directory(part.name, part.source, report)
@@ -383,7 +388,7 @@ class VolumeTransfers:
 
     async def until_reported(self, node: Node, name: str, directory: str = "") -> None:
         """Wait a moment for a node to report a new volume, which its tasks would miss otherwise."""
-        deadline_s = self._clock.monotonic_s() + REGISTERING_S
+        deadline_s = self._clock.monotonic_s() + REPORTING_S
         while self._clock.monotonic_s() < deadline_s:
             volumes = (self._store.view().node(node.id) or node).volumes or ()
             if any(one.name == name and one.directory == directory for one in volumes):

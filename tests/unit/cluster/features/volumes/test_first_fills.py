@@ -49,7 +49,7 @@ UNFINISHED = NodeVolume(name=NAME, labels={FIRST_FILL_LABEL: ""})
 
 @pytest.fixture
 async def lab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Lab]:
-    monkeypatch.setattr(transfers, "REGISTERING_S", 0)  # these nodes send no reports
+    monkeypatch.setattr(transfers, "REPORTING_S", 0)  # these nodes send no reports
     lab = Lab(tmp_path)
     async with running(lab):
         yield lab

@@ -42,7 +42,7 @@ def describe(lab: Lab, name: str, *features: str) -> None:
 @pytest.fixture
 async def lab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Lab]:
     """The volume ``data`` has a file on node a."""
-    monkeypatch.setattr(transfers, "REGISTERING_S", 0)  # these nodes send no reports
+    monkeypatch.setattr(transfers, "REPORTING_S", 0)  # these nodes send no reports
     lab = Lab(tmp_path)
     lab.store.put(replace(lab.store.view().cluster, stored_format=NEWEST_FORMAT))
     for node in (lab.a, lab.b):

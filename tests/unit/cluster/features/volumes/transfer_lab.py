@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from cluster.clock import SystemClock
 from cluster.dispatcher.node_requests import NodeRequests
+from cluster.features.volumes.leader import transfers
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.locality.homes import homes_of
 from cluster.model.container import ContainerSpec, Mount
@@ -104,7 +105,8 @@ class Lab:
 
 
 @pytest.fixture
-async def lab(tmp_path: Path) -> AsyncIterator[Lab]:
+async def lab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Lab]:
+    monkeypatch.setattr(transfers, "REPORTING_S", 0)  # these nodes send no reports
     lab = Lab(tmp_path)
     async with running(lab):
         yield lab
