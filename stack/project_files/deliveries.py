@@ -112,7 +112,11 @@ class _Plan:
         was_taken = is_recorded and node.id == record.node_id
         if self._overwrite is not None:
             return was_taken and not record.left_at
-        return was_taken or passed_over_until(layout, self._local, node, self._local) == FOR_EVER
+        if passed_over_until(layout, self._local, node, self._local) != FOR_EVER or was_taken:
+            return was_taken
+        text = f"{layout.shown(self._local)} on {node.name} is not used, as --use-volume has chosen"
+        layout.say("note", self._use, f"{text}: only its committed files are sent")
+        return True
 
     def _deliverable(self) -> Content:
         layout, content = self._layout, self._whole()

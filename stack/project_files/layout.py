@@ -104,6 +104,7 @@ class Layout:
         packs: the files of large deliveries, which go to the managers' storage.
         first_fills: the volumes that are filled once, before the services are created.
         passed_over: the new members of `PathRecord.passed_over`, by path.
+        undecided: the paths for which the user has to choose between two places.
         created: the directories of bind mounts that are to be created on this node.
         notes: what is to be said; with an error among them the rest must not be deployed.
     """
@@ -131,6 +132,7 @@ class Layout:
         self.packs: list[Packed] = []
         self.first_fills: list[FirstFill] = []
         self.passed_over: dict[str, dict[str, int]] = {}
+        self.undecided: list[str] = []
         self.created: set[str] = set()
         self.notes: list[Note] = []
         self._contents: dict[tuple[str, tuple[str, ...], Limits], Content] = {}

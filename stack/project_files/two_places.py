@@ -10,7 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from stack.project_files.facts import Node
-from stack.project_files.layout import InVolume, Layout, Taken
+from stack.project_files.layout import InVolume, Layout, Taken, some
 
 FOR_EVER: Final = 2**62
 """The time in `PathRecord.passed_over` of a directory that the user has decided against."""
@@ -32,6 +32,9 @@ def chosen(layout: Layout, local: str, held: InVolume, node: Node, directory: st
         f" volume's data aside; `stack deploy --use-volume {quote(shown)}` goes on with the volume"
         " and leaves the directory as it is"
     )
+    if layout.undecided:
+        instead += f"; give the option for {some(map(layout.shown, layout.undecided))} too"
+    layout.undecided.append(local)
     layout.say("error", use, f"two places have data for {shown}, {there} and {volume}", instead)
     return held
 

@@ -485,7 +485,8 @@ def test_two_places_with_data_are_refused_and_each_command_works(
     shop.follow(said, option)
     assert shop.files(DATA) == {"rows": rows}
     assert (shop.here / "data/rows").read_text() == "real"
-    assert is_quiet(shop.deploy("--dry-run"))
+    again = shop.deploy("--dry-run", "--strict")
+    assert ("is not used" in again) == (option == "--use-volume")
 
 
 def test_a_path_of_the_project_is_taken_over_only_if_the_node_has_other_files(shop: Shop) -> None:
