@@ -15,7 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from stack.engine_api.content_digest import content_digest
-from stack.engine_api.file_comparison import MOST_NAMED, Comparison
+from stack.engine_api.file_comparison import Comparison
 from stack.engine_api.host_paths import overlap
 from stack.engine_api.project_files import Archive, Entry, Overwrite, pack_archive
 from stack.project_files.cluster import CannotCompare
@@ -219,7 +219,11 @@ class _Plan:
     def _kept_or_new(
         self, key: str, archive: Archive, running: list[Fill]
     ) -> tuple[list[Fill], Delivery | None]:
-        """Return the running archives that are as good as the new one, or else the new one."""
+        """Return the running archives that are as good as the new one, or else the new one.
+
+        The new one has the untracked files too: the node would take them for deleted otherwise, if
+        the containers' files are gone when the task starts, as a lock file is.
+        """
         is_same = bool(running) and all(self._has_same_bytes(one, archive) for one in running)
         if is_same and not (self._known and self._known.has_data):
             return running, None
@@ -232,52 +236,38 @@ class _Plan:
         if is_same:
             return running, None
         archive = _bound_to(archive, comparison)
-        is_written = comparison.content == "written"
         labels = self._digests(archive.entries)
-        label = SOURCE_LABEL if is_written else FILES_LABEL
-        is_idle = bool(comparison.content) and not (
-            comparison.changed or comparison.removed or comparison.overwritten
-        )
-        is_withheld = is_idle and bool(comparison.withheld)
-        kept = []
-        for fill in running if archive.overwrite is None else ():
-            digest = self._labels_of(fill).get(label)
-            is_unlabelled = digest is None and is_idle  # as the archives of 0.4.0 are
-            is_whole = fill.secret not in self._layout.facts.without_packs
-            if is_whole and (digest == labels[label] or is_withheld or is_unlabelled):
-                kept.append(fill)
-        if kept and {one.secret for one in kept} == {one.secret for one in running}:
-            return kept, None
-        if is_written:
-            archive = self._for_written(archive)
-        is_running = self._held.name in self._layout.facts.mounted
-        is_needless = Content(entries=archive.entries).is_empty or (is_running and is_idle)
-        if is_written and is_needless and not (archive.overwrite or running):
-            return [], None
+        if archive.overwrite is None:
+            if running and all(self._is_as_good(one, labels, comparison) for one in running):
+                return running, None
+            if not running and self._is_needless(archive, comparison):
+                return [], None
         return [], self._packed(key, archive, labels)
 
-    def _for_written(self, archive: Archive) -> Archive:
-        """Leave out what never arrives beside data, so a laptop's database stays on the laptop.
+    def _is_as_good(self, fill: Fill, labels: dict[str, str], comparison: Comparison) -> bool:
+        """Whether a running archive gives containers what one with these labels would."""
+        if fill.secret in self._layout.facts.without_packs:
+            return False
+        label = SOURCE_LABEL if comparison.content == "written" else FILES_LABEL
+        digest = self._labels_of(fill).get(label)
+        if digest == labels[label]:
+            return True
+        is_of_0_4_0 = digest is None
+        return (is_of_0_4_0 or bool(comparison.withheld)) and _changes_nothing(comparison)
 
-        A file that git has tracked before stays in, or the node would take it for deleted.
-        """
-        forced = archive.overwrite.paths if archive.overwrite else ()
-        smaller = _without_untracked(archive, forced)
-        if smaller == archive:
-            return archive
-        found = self._ask(smaller)
-        if found is None or len(found.removed) >= MOST_NAMED:
-            return archive
-        return _without_untracked(archive, (*forced, *found.removed, *found.withheld))
-
-    def _ask(self, archive: Archive) -> Comparison | None:
-        listed = replace(archive, entries=tuple(map(without_content, archive.entries)))
-        return self._layout.cluster.compare(self._held.name, self._path, listed)
+    def _is_needless(self, archive: Archive, comparison: Comparison) -> bool:
+        """Whether services without an archive can stay so, as it would bring nothing to data."""
+        if comparison.content != "written":
+            return False
+        source = tuple(one for one in archive.entries if one.origin != "untracked")
+        is_running = self._held.name in self._layout.facts.mounted
+        return Content(entries=source).is_empty or (is_running and _changes_nothing(comparison))
 
     def _compare(self, archive: Archive) -> Comparison:
         if self._known is None or self._held.is_copy:
             return Comparison()
-        found = self._ask(archive)
+        listed = replace(archive, entries=tuple(map(without_content, archive.entries)))
+        found = self._layout.cluster.compare(self._held.name, self._path, listed)
         if found is None:
             return Comparison()
         self._comparisons.append(found)
@@ -401,13 +391,7 @@ def _bound_to(archive: Archive, comparison: Comparison) -> Archive:
     return replace(archive, overwrite=replace(archive.overwrite, place=comparison.place))
 
 
-def _without_untracked(archive: Archive, kept: Sequence[str]) -> Archive:
-    """Leave out the untracked entries, except those at, above and below the `kept` paths."""
-
-    def is_sent(entry: Entry) -> bool:
-        if entry.origin != "untracked" or (entry.kind == "directory" and not entry.path):
-            return True
-        path = f"/{entry.path}"
-        return any(overlap(path, f"/{one}") for one in kept)
-
-    return replace(archive, entries=tuple(filter(is_sent, archive.entries)))
+def _changes_nothing(comparison: Comparison) -> bool:
+    """Whether the node has answered that a delivery would leave the volume as it is."""
+    has_changes = comparison.changed or comparison.removed or comparison.overwritten
+    return bool(comparison.content) and not has_changes

@@ -135,6 +135,9 @@ class Shop:
         storage.look_soon(volume)
         self.cluster.run_for(3)
 
+    def container_deletes(self, volume: str, name: str) -> None:
+        (self._storage(volume).top(volume) / name).unlink()
+
     def _storage(self, volume: str) -> Any:
         assert self.cluster.state.cluster is not None
         host = self.cluster.host_of(self.cluster.state.cluster.volume_homes[volume].node_id)
@@ -358,7 +361,7 @@ def test_an_edit_restarts_only_the_services_that_see_it(shop: Shop) -> None:
     assert [one == other for one, other in zip(before, after, strict=True)] == [False, True, True]
 
 
-def test_a_local_database_is_named_and_stays_local_while_source_arrives(shop: Shop) -> None:
+def test_a_local_database_is_named_and_withheld_while_source_arrives(shop: Shop) -> None:
     shop.write({"app/main.py": "1", "app/app.db": "seed"})
     shop.commit("app/main.py")
     shop.deploy(app=["./app:/app"])
@@ -370,7 +373,18 @@ def test_a_local_database_is_named_and_stays_local_while_source_arrives(shop: Sh
     shop.write({"app/main.py": "2"})
     shop.deploy("--strict")
     assert shop.files("shop_dir-app") == {"main.py": "2", "app.db": "rows", "cache/x": "c"}
-    assert shop.archived("app") == {"app/main.py": "2"}
+
+
+def test_untracked_settings_stay_when_the_only_write_was_a_lock_file(shop: Shop) -> None:
+    shop.write({"app/main.py": "1", "app/.env": "e"})
+    shop.commit("app/main.py")
+    shop.deploy(app=["./app:/app"])
+    shop.container_writes("shop_dir-app", {"server.pid": "1"})
+    shop.write({"app/main.py": "2"})
+    shop.deploy()
+    shop.container_deletes("shop_dir-app", "server.pid")
+    shop.stack("service", "update", "--force", "shop_app")
+    assert shop.files("shop_dir-app") == {"main.py": "2", ".env": "e"}
 
 
 def test_a_file_that_git_no_longer_tracks_stays(shop: Shop) -> None:
