@@ -372,7 +372,8 @@ class Host:
         if task.node_id != self.node_id:  # it had no node yet in the backup of a restored cluster
             return False
         for mount, use, _ in one.mounts:
-            use.is_single = self._is_single(task, mount)
+            if task.one_off is None:  # a run stays with the replica that it was started beside
+                use.is_single = self._is_single(task, mount)
             use.is_shared |= self._is_shared(task, mount)
         return True
 

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from cluster.errors import FailedPrecondition, InvalidArgument, NotFound
 from cluster.locality.paths import are_apart, nodes_of_path, path_homes, path_of
 from cluster.locality.places import suits
+from cluster.locality.runs import tasks_at_work, written_alone
 from cluster.locality.storage import Storage, storage_map, uses_of
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
@@ -148,6 +149,14 @@ def _check_unwritten(
     state: ClusterState, services: Iterable[Service], paths: set[Storage], node: Node
 ) -> None:
     """Refuse to leave files that still change, unless it is a choice among nodes with writers."""
+    for run in (one for one in tasks_at_work(state) if one.one_off and one.node_id != node.id):
+        written = written_alone(run)
+        there = state.node(run.node_id)
+        if there is not None and any(one.overlaps(path) for one in written for path in paths):
+            raise FailedPrecondition(
+                f"{run.name} writes to {min(paths)} on {there.shown_name}",
+                f"let it end, copy the files to {node.shown_name}, and run this again",
+            )
     writers = {
         there.id: (task, there)
         for service in services

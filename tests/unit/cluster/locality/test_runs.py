@@ -9,6 +9,7 @@ from cluster.commands.stacks import Deployment, WantedService
 from cluster.dispatcher.assignments import Assignments
 from cluster.errors import FailedPrecondition
 from cluster.features.run.rules import create_run, end_runs, start_run
+from cluster.features.volumes.paths import use_path
 from cluster.locality.runs import contested
 from cluster.model.container import Mount
 from cluster.model.service import Service
@@ -124,3 +125,13 @@ def test_a_run_of_a_stopped_service_goes_to_its_anonymous_volume() -> None:
     model.report("a", anonymous("db"))
     model.deploy(mounting("db", replicas=0), mounting("busy", on="a", replicas=3))
     assert run(model, db, "repair").node_id == "a"
+
+
+def test_no_other_node_is_chosen_for_a_path_while_a_run_writes_to_it() -> None:
+    model, db = ReportingHosts(), mounting("db", bind("/srv/data"))
+    model.deploy(db)
+    model.deploy(mounting("db", bind("/srv/data"), replicas=0))
+    task = run(model, db, "repair")
+    other = next(node for node in model.state.nodes if node.id != task.node_id)
+    with pytest.raises(FailedPrecondition, match="let it end, copy the files"):
+        model.do(lambda tx: use_path(tx, "/srv/data", other))
