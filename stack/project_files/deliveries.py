@@ -89,6 +89,8 @@ class _Plan:
     def _read(self) -> tuple[Entry, ...]:
         """Return the entries that may be delivered; have those copied once that cannot be."""
         layout = self._layout
+        if self._held.has_node_data:
+            self._copy_once()
         content = self._only_source() if self._is_beside_data else self._deliverable()
         entries = layout.with_mount_points(self._local, content.entries)
         if layout.facts.archive_format < 2:
@@ -100,6 +102,8 @@ class _Plan:
         layout, held = self._layout, self._held
         if held.taken is not None:
             return not held.is_file
+        if held.has_node_data:
+            return True
         record = layout.records.get(self._local)
         if self._known is None or record is None:
             return False
@@ -112,8 +116,10 @@ class _Plan:
         was_taken = is_recorded and node.id == record.node_id
         if self._overwrite is not None:
             return was_taken and not record.left_at
-        if passed_over_until(layout, self._local, node, self._local) != FOR_EVER or was_taken:
-            return was_taken
+        until_ns = passed_over_until(layout, self._local, node, self._local)
+        if was_taken or until_ns != FOR_EVER:
+            was_copied = until_ns > 0 and self._known.has_data and not held.is_file
+            return was_taken or was_copied
         text = f"{layout.shown(self._local)} on {node.name} is not used, as --use-volume has chosen"
         layout.say("note", self._use, f"{text}: only its committed files are sent")
         return True

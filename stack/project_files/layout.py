@@ -74,13 +74,17 @@ class Taken(msgspec.Struct, frozen=True):
 
 
 class InVolume(msgspec.Struct, frozen=True):
-    """A path that is the volume `name`; each node has its own of one that `is_copy`."""
+    """A path that is the volume `name`; each node has its own of one that `is_copy`.
+
+    One that `has_node_data` gets a copy of a node's directory once, as that cannot be taken over.
+    """
 
     name: str
     volume: Volume
     is_file: bool
     taken: Taken | None = None
     is_copy: bool = False
+    has_node_data: bool = False
 
 
 class Delivery(msgspec.Struct, frozen=True):

@@ -53,7 +53,9 @@ def without_data(layout: Layout, local: str, held: InVolume) -> InVolume:
         return _copied(layout, local, held, node)
     if why_not := _why_not_here(layout, local, held, node):
         _say_copied(layout, local, held, why_not)
-        return _copied(layout, local, held, node)
+        is_one_volume = all(fits_one_node(one.service) for one in layout.uses_of(local))
+        is_new = layout.known(held) is None
+        return _copied(layout, local, replace(held, has_node_data=is_one_volume and is_new), node)
     how = "copied" if held.is_file else "taken over in place"
     text = (
         f"{shown} may have data that containers have written, so it is {how} on {node.name}, as"

@@ -538,14 +538,13 @@ def test_a_project_that_was_moved_on_its_node_keeps_its_data(shop: Shop) -> None
     assert (shop.here / "data/rows").read_text() == "2"
 
 
-def test_a_node_that_does_not_suit_the_services_gives_a_copy(shop: Shop) -> None:
+def test_a_node_that_does_not_suit_the_services_gives_a_copy_as_data(shop: Shop) -> None:
     shop.work_on("h3")
     shop.write({"data/rows": "1"})
     workers = {"constraints": ["node.role == worker"]}
-    said = shop.deploy(db=with_replicas("./data:/data", placement=workers))
+    said = shop.deploy("--dry-run", db=with_replicas("./data:/data", placement=workers), code=10)
     assert "constraints keep its services away from h3" in said
-    shop.container_writes(DATA, {"rows": "2"})
-    assert is_quiet(shop.deploy())
+    assert "is filled once from here and belongs to the cluster" in said
 
 
 def test_the_output_of_config_in_another_directory_does_not_hide_the_volume(shop: Shop) -> None:
