@@ -34,8 +34,7 @@ services_argument = click.argument("names", nargs=-1, metavar="[SERVICE]...")
 def stop(client: EngineClient, names: tuple[str, ...], *, timeout_s: float, renew: bool) -> None:
     """Stop services of the project, dependents first. Their replica counts are remembered."""
     specs = _chosen(client, names, keeps_data=not renew)
-    warnings = stop_services(client, specs, lambda one: _say(f"{one} stopped"), Poller(), timeout_s)
-    print_warnings(warnings)
+    stop_services(client, specs, _say_stopped, Poller(), timeout_s, print_warnings)
     if renew:
         discard_anonymous(client, [one["Name"] for one in specs], _say, Poller(), timeout_s)
 
@@ -83,6 +82,10 @@ def _roll(
     for service_id in ids:
         print_warnings(change_service(client, service_id, change))
     converge(client, "", ids, seen, waiting, output_of().show)
+
+
+def _say_stopped(name: str) -> None:
+    _say(f"{name} stopped")
 
 
 def _say(text: str) -> None:

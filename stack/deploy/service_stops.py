@@ -18,15 +18,15 @@ def stop_services(
     report: Callable[[str], None],
     poller: Poller,
     timeout_s: float,
-) -> list[str]:
-    """Stop services and wait for their tasks; `report` gets each name. Return the warnings.
+    warn: Callable[[list[str]], None] = lambda _: None,
+) -> None:
+    """Stop services and wait for their tasks; `report` gets each name, and `warn` the warnings.
 
     Raises:
         TimedOut: a task has not stopped.
     """
     left = list(specs)
     stopping: dict[str, Json] = {}
-    warnings: list[str] = []
     late = TimedOut(f"tasks have not stopped after {timeout_s:g} s: see 'stack ps'")
 
     def advance() -> bool:
@@ -36,12 +36,11 @@ def stop_services(
         needed = {name for one in left for name in dependencies_of(one.get("Labels") or {})}
         for spec in [one for one in left if one["Name"] not in needed] or left:  # or a cycle
             if spec["Name"] not in stopping:
-                warnings.extend(change_service(client, spec["Name"], stop_spec))
+                warn(change_service(client, spec["Name"], stop_spec))
                 stopping[spec["Name"]] = spec
         return not left
 
     poller.wait_until(advance, lambda: late, timeout_s)
-    return warnings
 
 
 @repeated_if_changed

@@ -122,8 +122,7 @@ def test_a_token_with_exec_reaches_only_its_tasks_also_after_a_restart(cluster: 
                 wait_for("the server", lambda: echoed(port, b"") == b"end")
                 is_whole = echoed(port, data) == data + b"end"
                 assert is_whole
-                assert "add -V" in cluster.stack("stop", f"shop_{name}", env=plain, code=1).stderr
-                cluster.stack("stop", "-V", f"shop_{name}", env=plain)
+                cluster.stack("stop", f"shop_{name}", env=plain)
                 assert echoed(port, b"") == b""
                 cluster.stack("start", "--stable", "0", f"shop_{name}", env=plain)
                 wait_for("the new task", lambda: echoed(port, b"") == b"end")

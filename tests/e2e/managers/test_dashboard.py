@@ -340,7 +340,7 @@ def test_the_backups_of_a_volume_and_their_restore_test_are_shown(shop: Shop) ->
     with shop.dashboard_at(MANAGERS[0], PHONE) as view:
         view.go("volumes", "Kept on", "healthy", "It is not backed up off-site")
         (size,) = re.findall(r"kept_rows .*?([\d.]+ k?B)", group.stack("volume", "ls").stdout)
-        view.see("complete", f"the volume's files{size}")
+        view.see("not enough", "path /srv has no backups", f"the volume's files{size}")
         view.see("Bind mounts that keep services on a node", "/srv")
         view.go("", "kept_rows", "is not backed up off-site")
     group.stack("rm", "kept")

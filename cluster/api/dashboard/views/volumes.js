@@ -100,6 +100,7 @@ const troubleOf = (backup) => backup.Trouble && html`<span class="error-text">It
 function BackupState({ backup }) {
   if (backup.IsDamaged) return html`<${Badge} kind="bad">damaged</${Badge}>`;
   if (backup.IsRenewed === false) return html`<${Badge} kind="warn" title="stack backup rm --stale removes it">stale</${Badge}>`;
+  if (backup.IsEnough === false) return html`<${Badge} kind="warn">not enough</${Badge}>`;
   if (backup.Trouble) return html`<${Badge} kind="warn">behind</${Badge}>`;
   return backup.TakenAt ? html`<${Badge} kind="ok">complete</${Badge}>` : html`<span class="muted">being made</span>`;
 }
