@@ -119,7 +119,7 @@ class Disk(Protocol):
         ...
 
     def has_untracked(self, path: str, without: Collection[str], since_ns: int = 0) -> bool:
-        """Whether a path has a file that git does not track and that was modified after a time.
+        """Whether a path has a file that git lacks or has otherwise, modified after a time.
 
         Without git every file counts, and so does a directory that cannot be read. Placeholders
         and Python's caches do not.

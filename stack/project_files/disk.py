@@ -72,15 +72,16 @@ class ProjectDisk:
         return _Walk(top, real, project, left, limits, self._checkout, tracked).content()
 
     def has_untracked(self, path: str, without: Collection[str], since_ns: int = 0) -> bool:
-        """Whether a path has a file that git does not track and that was modified after a time."""
+        """Whether a path has a file that git lacks or has otherwise, modified after a time."""
         if self.kind(path) == "missing":
             return False
         real = self._place_of(path)
         tracked = self._tracked_at(real)
         left = {os.path.join(real, os.path.relpath(one, path)) for one in without}
-        files = (one for one in _files_at(real, left) if tracked.origin(one) != "tracked")
+        files = _files_at(real, left)
+        newer = (one for one in files if not since_ns or os.lstat(one).st_mtime_ns > since_ns)
         try:
-            return any(not since_ns or os.lstat(one).st_mtime_ns > since_ns for one in files)
+            return any(tracked.origin(one) != "tracked" or tracked.is_changed(one) for one in newer)
         except OSError:
             return True
 

@@ -1,6 +1,6 @@
 """Decides about the files that a path has on the node on which ``stack`` runs.
 
-Nobody saw who wrote them. What git tracks is the project's, and anything else may be the data of
+Nobody saw who wrote them. What git has is the project's, and anything else may be the data of
 containers that Compose ran. A directory with such files is taken over in place, and so is a single
 file unless it is text.
 """
@@ -63,7 +63,8 @@ def without_data(layout: Layout, local: str, held: InVolume) -> InVolume:
     )
     instead = "if it has only files of the project, add :ro, or x-stack: {host_path: false}"
     layout.say("note", use, text, instead)
-    return replace(held, taken=Taken(node.id, local))
+    taken = replace(held, taken=Taken(node.id, local))
+    return _copied(layout, local, taken, node) if held.is_file else taken
 
 
 def is_as_given(layout: Layout, local: str, held: InVolume) -> bool:

@@ -144,7 +144,8 @@ def _beside_directories(layout: Layout, local: str, held: InVolume) -> InVolume:
     if node is None:
         return held
     is_at_home = layout.facts.homes.get(held.name) == node
-    if known.directory == local and is_at_home:
+    is_file_left = held.is_file and held.name in layout.facts.mounted  # tasks write to the copy
+    if known.directory == local and is_at_home and not is_file_left:
         return held
     if known.directory and is_at_home and _has_moved(layout, local, node, known.directory):
         return own_node.without_data(layout, local, held)

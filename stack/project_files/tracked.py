@@ -41,7 +41,7 @@ class Tracked(msgspec.Struct, frozen=True):
     def is_changed(self, place: str) -> bool:
         """Whether a file differs from the index; one that git filters on checkout always does."""
         blob = self.blobs.get(place)
-        if blob is None:
+        if blob is None or os.path.islink(place):  # noqa: PTH114
             return False
         algorithm = "sha1" if len(blob) == _SHA1_DIGITS else "sha256"
         with open(place, "rb") as file:  # noqa: PTH123 (pathlib is slow to import)

@@ -90,12 +90,9 @@ class NodeDirectory:
         self._due.clear()
 
     def _counts(self, path: str) -> bool:
-        """Whether the file lets services write to a path, and its data here is still in question.
-
-        A change of a tracked single file is taken for an edit, which is withheld with a warning.
-        """
+        """Whether the file lets services write to a path, and its data here is still in question."""
         is_written = f"./{path}" not in self._file.read_only | self._file.renamed
-        return is_written and path not in self.declined and not self._checkout.tracks(path)
+        return is_written and path not in self.declined
 
     def _has_known_data(self, volume: str) -> bool:
         hosts = (self._cluster.hosts[one] for one in self._ledger.holders(volume))

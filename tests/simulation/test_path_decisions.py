@@ -503,6 +503,17 @@ def test_two_places_with_data_are_refused_and_each_command_works(
     assert ("is not used" in again) == (option == "--use-volume")
 
 
+def test_a_committed_seed_that_compose_has_changed_is_a_second_place(shop: Shop) -> None:
+    shop.write({"data/rows": "seed"})
+    shop.commit("data")
+    shop.deploy(db=["./data:/data"])
+    shop.container_writes(DATA, {"rows": "trial"})
+    shop.move("server", machine="h2")
+    assert is_quiet(shop.deploy("--dry-run"))
+    shop.write({"data/rows": "real"})
+    assert "two places have data for ./data" in shop.deploy(code=2)
+
+
 def test_a_path_of_the_project_is_taken_over_only_if_the_node_has_other_files(shop: Shop) -> None:
     shop.write({"data/seed": "s"})
     shop.deploy(db=["./data:/data"])
