@@ -152,7 +152,9 @@ class _Plan:
         small = replace(WRITABLE, only_tracked=True, doubts_changes=self._is_beside_data)
         large = replace(LARGE, only_tracked=True, doubts_changes=self._is_beside_data)
         content = self._read_with(small, large)
-        return Content() if content.is_database else content
+        if content.is_database:
+            return Content()
+        return replace(content, entries=_with_doubted_neighbours(content.entries))
 
     def _read_with(self, small: Limits, large: Limits) -> Content:
         content = self._layout.read(self._local, small)
@@ -388,6 +390,16 @@ def _path_in(volume: str, local: str) -> str:
 def _is_seen(path: str, parts: _Parts) -> bool:
     """Whether a path in a volume is at, below or above one of some parts."""
     return not parts or any(overlap(f"/{path}", f"/{one}") for one in parts)
+
+
+def _with_doubted_neighbours(entries: tuple[Entry, ...]) -> tuple[Entry, ...]:
+    """Count as untracked the files beside one that has changed: they may belong together."""
+    files = [one for one in entries if one.kind == "file"]
+    changed_in = {posixpath.dirname(one.path) for one in files if one.origin == "untracked"}
+    doubted = {one.path for one in files if posixpath.dirname(one.path) in changed_in}
+    return tuple(
+        replace(one, origin="untracked") if one.path in doubted else one for one in entries
+    )
 
 
 def _bound_to(archive: Archive, comparison: Comparison) -> Archive:
