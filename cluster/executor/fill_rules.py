@@ -30,6 +30,7 @@ from cluster.executor.fill_record import (
     directories_above,
     is_inside,
     lies_in,
+    parent_of,
 )
 from stack.engine_api.project_files import Archive, Entry, Origin, Overwrite
 
@@ -134,6 +135,7 @@ class _Planner:
                 self._plan.untracked[path] = wanted
         self._make(free)
         self._make_all_or_none(self._without_accepted(careful))
+        self._accept_nothing_beside_conflicts()
         self._keep_needed_directories()
         self._plan.record = self._new_record()
         implied = set().union(*map(directories_above, self._plan.changed))
@@ -271,6 +273,16 @@ class _Planner:
     def _is_worth_a_start(self, path: str, accepted: Delivered) -> bool:
         """Whether a file was edited in place, or must be recorded so that later edits arrive."""
         return path in self._files or self._volume.is_users_own or accepted.origin == "tracked"
+
+    def _accept_nothing_beside_conflicts(self) -> None:
+        """Leave a file to the containers that is only equal, beside one that they have changed."""
+        contested = set(map(parent_of, self._plan.blocked))
+        for path, one in list(self._files.items()) if contested else ():
+            is_new = path not in self._record.files and one.source == "found"
+            if is_new and not one.is_directory and parent_of(path) in contested:
+                del self._files[path]
+                if path in self._plan.changed:
+                    self._plan.changed.remove(path)
 
     def _has_already(self, path: str, wanted: Delivered) -> bool:
         return self._is_new_content(path, wanted) and self._volume.has(path, wanted)

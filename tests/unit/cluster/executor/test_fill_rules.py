@@ -364,3 +364,10 @@ def test_an_earlier_task_delivers_again_once_a_run_has_withdrawn(top: Path) -> N
     assert PathVolume(top).withdraw(stamp(5)._replace(version=101), Stamp())
     deliver(top, {"a": "deployed"})
     assert content(top) == {"a": "deployed"}
+
+
+def test_a_file_that_is_found_equal_beside_a_conflict_stays_the_containers(top: Path) -> None:
+    write(top, {"manifest": "log.1", "log.1": "rows"})
+    assert deliver(top, git({"manifest": "log.1", "log.1": "seed"})).withheld == ["log.1"]
+    assert deliver(top, git({"manifest": "log.2"}), 2).withheld == ["manifest"]
+    assert content(top) == {"manifest": "log.1", "log.1": "rows"}
