@@ -5,6 +5,7 @@ Its named volume is mounted one level too high, so all its rows are in an anonym
 
 from __future__ import annotations
 
+import contextlib
 import json
 import signal
 from collections.abc import Iterator
@@ -184,11 +185,14 @@ def test_files_and_dumps_are_verified_and_restored_also_after_the_loss_of_their_
 
     cluster.lab.poweron(HOME)
 
-    def are_settled() -> bool:
-        left = cluster.lab.engine(HOME, "GET", "/volumes")["Volumes"]
-        return all("-aside-" in one["Name"] and "init" not in one["Name"] for one in left)
+    def unsettled() -> list[str]:
+        names = (one["Name"] for one in cluster.lab.engine(HOME, "GET", "/volumes")["Volumes"])
+        own = (name for name in names if name.startswith(("files_", "dumps_")))
+        return [name for name in own if "-aside-" not in name or "init" in name]
 
-    wait_for("the old volumes to be set aside or removed", are_settled)
+    with contextlib.suppress(AssertionError):  # the line below names them
+        wait_for("the old volumes to be set aside or removed", lambda: not unsettled())
+    assert unsettled() == []
     for project in projects:
         place = f"{PGDATA} of {project.name}_db in "
         wait_for("the doctor", lambda p=project, place=place: place in "".join(p.findings()))

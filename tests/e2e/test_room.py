@@ -110,9 +110,12 @@ def test_other_options_and_a_second_writer_are_refused_or_said(cluster: Cluster)
         here = ("--stable", "0", "--resolve-image", "never", *flags)
         return cluster.stack("deploy", "-c", file, *here, "shop", code=code).stderr
 
+    def is_listed() -> bool:
+        return "shop_files" in cluster.stack("volume", "ls").stdout
+
     deploy({})
     (running,) = cluster.wait_running("shop_web", 1)
-    wait_for("the report", lambda: cluster.rows("volume", "ls"))
+    wait_for("the report", is_listed)
     text = f"volume shop_files on h{TIGHT} has device 'old' instead of 'new'"
     assert text in deploy({"device": "new"}, "--dry-run", code=1)
     assert text in deploy({"device": "new"}, code=1)
@@ -133,5 +136,5 @@ def test_other_options_and_a_second_writer_are_refused_or_said(cluster: Cluster)
 
     cluster.stack("rm", "--yes", "shop")
     cluster.stack("volume", "rm", "--yes", "shop_files")
-    wait_for("the report", lambda: not cluster.rows("volume", "ls"))
+    wait_for("the report", lambda: not is_listed())
     assert "warning" not in deploy({"device": "new"})
