@@ -19,8 +19,8 @@ def keep_recorded(layout: Layout) -> None:
     """Place the paths that have data, or say what their mounts no longer show."""
     for local, record in sorted(layout.records.items()):
         if not layout.uses_of(local):
-            continue
-        if record.kind == "bind" and _has_data_on_host(layout, record):
+            _say_if_replaced(layout, local, record)
+        elif record.kind == "bind" and _has_data_on_host(layout, record):
             _keep_bind(layout, local, record)
         elif record.volume in layout.facts.volumes:
             _keep_volume(layout, local, record)
@@ -28,6 +28,22 @@ def keep_recorded(layout: Layout) -> None:
     for local, held in layout.volumes():
         if held.taken is None:
             layout.data[local] = _beside_directories(layout, local, held)
+
+
+def _say_if_replaced(layout: Layout, local: str, record: PathRecord) -> None:
+    """Warn of another path at the target where a service that was removed since had data.
+
+    The managers warn of that for services that still exist.
+    """
+    known = layout.facts.volumes.get(record.volume)
+    if record.kind != "volume" or known is None or not known.has_data:
+        return
+    existing = {one.service for one in layout.facts.fills if one.volume == record.volume}
+    for use in (one for one in layout.uses if one.is_enabled and one.is_written):
+        if ":".join(use.place) in record.mounts and use.service.name not in existing:
+            former, volume = layout.shown(local), layout.place_of(record.volume)
+            text = f"{use.mount.target} was {former}, and the data stays in {volume}"
+            layout.say("warning", use, text, f"to keep using it, mount {former} there")
 
 
 def _has_data_on_host(layout: Layout, record: PathRecord) -> bool:

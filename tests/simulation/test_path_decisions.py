@@ -446,6 +446,16 @@ def test_another_path_at_the_same_target_is_said(shop: Shop, *, is_removed: bool
     assert "./uploads belongs to the cluster" in shop.stack("status", "shop")
 
 
+def test_a_renamed_path_is_said_after_its_service_was_removed(shop: Shop) -> None:
+    shop.deploy(web=["./uploads:/files"], other=[])
+    shop.container_writes("shop_dir-uploads", {"a.jpg": "a"})
+    shop.stack("service", "rm", "shop_web")
+    said = shop.deploy("--strict", web=["./media:/files"], other=[], code=2)
+    assert "/files was ./uploads, and the data stays in the volume shop_dir-uploads" in said
+    shop.deploy()
+    assert is_quiet(shop.deploy())
+
+
 # on a node
 
 
