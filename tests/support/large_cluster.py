@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
+import socket
 import subprocess
 import sys
 import threading
@@ -58,9 +59,14 @@ class Stackd:
         self._stopping.clear()
         self._throttling = threading.Thread(target=self._throttle, args=(process,))
         self._throttling.start()
-        until(lambda: (self.directory / "api.sock").exists() or process.poll() is not None)
+        until(lambda: self._is_listening() or process.poll() is not None)
         if process.poll() is not None:
             sys.exit(f"stackd did not start: {self.log()}")
+
+    def _is_listening(self) -> bool:
+        """The socket's file exists a moment before it takes connections."""
+        with socket.socket(socket.AF_UNIX) as probe:
+            return probe.connect_ex(str(self.directory / "api.sock")) == 0
 
     def stop(self, how: signal.Signals = signal.SIGTERM) -> None:
         """End the process, if it runs."""

@@ -15,7 +15,7 @@ export function findProblems({ nodes, services, tasks, volumes = [], domains = [
     ...nodes.map(nodeProblem),
     ...domainProblems(domains, now),
     ...volumes.map(restoreTestProblem),
-    ...(volumes.backups ?? []).map((one) => backupProblem(one.Trouble || !one.Elsewhere ? one : { ...one, ...one.Elsewhere, Kept: [one.Elsewhere] })),
+    ...(volumes.backups ?? []).map((one) => backupProblem((one.Trouble && one.IsEnough !== false) || !one.Elsewhere?.Trouble ? one : { ...one, ...one.Elsewhere, Kept: [one.Elsewhere] })),
     ...services.map((service) => serviceProblem(service, byService.get(service.id) ?? [], nodes, now)),
   ].filter(Boolean);
   const weight = { bad: 0, warn: 1, busy: 2 };
