@@ -218,7 +218,7 @@ class _Planner:
         differences: Changes = {}
         for path, wanted in self._wanted.items():
             last = self._files.get(path)
-            if last is not None and wanted.origin:
+            if last is not None and wanted.origin and not self._is_newly_tracked(path):
                 self._files[path] = last._replace(origin=wanted.origin)
             if last is None or last.digest != wanted.digest:
                 differences[path] = wanted
@@ -342,7 +342,15 @@ class _Planner:
 
     def _origin(self, path: str) -> Origin:
         """Return what git says of a path; of one that the project lacks, what it said last."""
+        if path in self._wanted and self._is_newly_tracked(path):
+            return ""
         return (self._wanted.get(path) or self._files[path]).origin
+
+    def _is_newly_tracked(self, path: str) -> bool:
+        """Whether git has got a file together with a change, as when local data is committed."""
+        last, wanted = self._record.files.get(path), self._wanted[path]
+        was_untracked = last is not None and last.origin == "untracked"
+        return was_untracked and wanted.origin == "tracked" and self._is_new_content(path, wanted)
 
     def _is_directory(self, path: str) -> bool:
         return (self._wanted.get(path) or self._files[path]).is_directory

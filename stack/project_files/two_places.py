@@ -22,6 +22,8 @@ def chosen(layout: Layout, local: str, held: InVolume, node: Node, directory: st
     there, volume = f"{directory} on {node.name}", layout.place_of(held.name)
     if is_named(layout, local, layout.choices.use_directory):
         layout.say("note", use, f"{shown} takes over {there}, and what {volume} has is set aside")
+        if held.is_file:  # it is copied, and what it has now is no second place afterwards
+            pass_over(layout, local, node, directory, layout.cluster.now_ns())
         return replace(held, taken=Taken(node.id, directory, replaces=True))
     if is_named(layout, local, layout.choices.use_volume):
         layout.say("note", use, f"{shown} is {volume}; {there} stays as it is, and is not used")

@@ -371,3 +371,11 @@ def test_a_file_that_is_found_equal_beside_a_conflict_stays_the_containers(top: 
     assert deliver(top, git({"manifest": "log.1", "log.1": "seed"})).withheld == ["log.1"]
     assert deliver(top, git({"manifest": "log.2"}), 2).withheld == ["manifest"]
     assert content(top) == {"manifest": "log.1", "log.1": "rows"}
+
+
+def test_local_data_that_is_committed_later_does_not_arrive(top: Path) -> None:
+    deliver(top, git({"manifest": "?log.1", "log.1": "?seed", "main.py": "1"}))
+    write(top, {"log.1": "rows"})
+    committed = git({"manifest": "log.2", "log.2": "local", "main.py": "1"})
+    for version in (2, 3):
+        assert deliver(top, committed, version).withheld == ["manifest", "log.2"]
