@@ -145,7 +145,8 @@ def read_written(path: Path) -> bytes:
     That rest is a hole; it is most of the last log segment.
     """
     with path.open("rb") as file:
-        descriptor, end = file.fileno(), 0
+        descriptor = file.fileno()
+        end = 0
         with contextlib.suppress(OSError):  # no more data behind the offset
             while True:
                 start = os.lseek(descriptor, end, os.SEEK_DATA)

@@ -16,7 +16,9 @@ LEVELS: Final[Mapping[str, int]] = {"debug": 10, "info": 20, "warning": 30, "err
 """The levels, most verbose first."""
 
 EVENT_WIDTH = 30
-_RESET, _BRIGHT, _DIM = "\x1b[0m", "\x1b[1m", "\x1b[2m"
+_RESET = "\x1b[0m"
+_BRIGHT = "\x1b[1m"
+_DIM = "\x1b[2m"
 _RED, _GREEN, _YELLOW, _MAGENTA, _CYAN = (f"\x1b[{number}m" for number in (31, 32, 33, 35, 36))
 _LEVEL_COLOURS = {"debug": _GREEN, "info": _GREEN, "warning": _YELLOW, "error": _RED}
 

@@ -103,7 +103,8 @@ class LocalState:
             await asyncio.to_thread(self._write, *self._next())
         except OSError as error:
             if error.strerror != self._failure:  # once, as the log may be on that disk
-                path, self._failure = str(self._path), error.strerror
+                path = str(self._path)
+                self._failure = error.strerror
                 log.error("cannot write the local state", path=path, error=self._failure)  # noqa: TRY400  # a full disk needs no traceback
             self._dirty.set()
             await asyncio.sleep(RETRY_S)

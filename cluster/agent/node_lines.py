@@ -70,7 +70,8 @@ class NodeLines:
 
     def follow(self, managers: Iterable[str]) -> None:
         """End the lines to those that are managers no more; they must not reach anything."""
-        former, self._managers = self._managers, frozenset(managers)
+        former = self._managers
+        self._managers = frozenset(managers)
         for line, addr in self._held.items():
             if addr in former - self._managers:
                 line.cancel()

@@ -102,7 +102,8 @@ class NodeNetworks:
 
     def update_view(self, change: ViewChange) -> None:
         """Apply a change of the view."""
-        before, self._view = self._view, merge(self._view, change)
+        before = self._view
+        self._view = merge(self._view, change)
         if before is None or _ids(before) - _ids(self._view):
             self._has_lost_networks = True
         if before is None or not only_adds_backends(before, change):

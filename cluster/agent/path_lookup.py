@@ -31,7 +31,8 @@ class PathLookup:
         paths = [one for one in order.paths if one not in blocking]
         states: dict[str, PathState] = {}
         same: list[str] = []
-        loop, ended = asyncio.get_running_loop(), asyncio.Event()
+        loop = asyncio.get_running_loop()
+        ended = asyncio.Event()
 
         def look() -> None:
             for path in paths:

@@ -154,7 +154,8 @@ class PlainContainerMonitor:
 
     def _on_event(self, event: dict[str, Any]) -> None:
         """Notice what changes a plain container in a network of the cluster, and nothing else."""
-        action, container = event.get("Action"), event["Actor"]["ID"]
+        action = event.get("Action")
+        container = event["Actor"]["ID"]
         attributes = event["Actor"].get("Attributes") or {}
         if event.get("Type") == "network":
             container = attributes.get("container")

@@ -169,10 +169,8 @@ class Session:
         closed_s = self.clock.monotonic_s() - self._closed_s
         if self.is_open or self._error is None or closed_s < self.times.shown_after_s:
             return ""
-        text, reason = (
-            f"has had no connection to the managers for {closed_s:.0f} s",
-            str(self._error),
-        )
+        text = f"has had no connection to the managers for {closed_s:.0f} s"
+        reason = str(self._error)
         hint = "check this host's clock: " if any(sign in reason for sign in CLOCK_SIGNS) else ""
         return f"{text}: {hint}{reason}"
 
@@ -380,7 +378,8 @@ class Session:
 
     async def _run_session(self, addr: str) -> ClusterError:
         """Run one session until it ends, and return the reason."""
-        had_opened, self._had_opened = self._had_opened, False
+        had_opened = self._had_opened
+        self._had_opened = False
         if not addr:
             return Unavailable("no address of a manager is known")
         causes: list[ClusterError] = []
@@ -401,7 +400,8 @@ class Session:
             causes.extend(errors_in(group))
         finally:
             if self._opened is not None:
-                self._opened, self._error = None, None
+                self._opened = None
+                self._error = None
                 self._closed_s = self.clock.monotonic_s()
         return causes[0]
 
@@ -450,7 +450,8 @@ class Session:
     def require_generation(self, generation: int) -> None:
         """Reject managers that are of an older generation from now on."""
         if generation > self.generation:
-            self.generation, self._is_outdated = generation, True
+            self.generation = generation
+            self._is_outdated = True
 
     def _check_generation(self, message: SessionMessage) -> None:
         """Reject managers of an older generation, which may still run after a restore.
@@ -467,7 +468,8 @@ class Session:
                 " one: see 'stack cluster doctor' here"
             )
         if generation >= self.generation:
-            self.generation, self._is_outdated = generation, False
+            self.generation = generation
+            self._is_outdated = False
             return
         named = [manager.addr for manager in self.worker.managers]
         if self._is_outdated or self._addr_now not in named:
@@ -478,7 +480,8 @@ class Session:
 
     def _handle_message(self, message: SessionMessage) -> None:
         self._check_generation(message)
-        self._is_crowded, self.spread_s = message.is_crowded, message.spread_s
+        self._is_crowded = message.is_crowded
+        self.spread_s = message.spread_s
         self.worker.update_managers(message.managers)
         self.on_message(message)
 
@@ -488,7 +491,8 @@ class Session:
         raise SessionEnded
 
     async def _beat(self, link: NodeChannel, first: SessionMessage) -> NoReturn:
-        request, turns = HeartbeatRequest(session_id=first.session_id), HeartbeatTurns()
+        request = HeartbeatRequest(session_id=first.session_id)
+        turns = HeartbeatTurns()
 
         async def beat() -> int:
             period_ns = self.beat_without_rpc(first.session_id)

@@ -110,7 +110,9 @@ def next_step(
 
 _AFTER_START = (Step.AWAIT_HEALTH, Step.REPORT_RUNNING)
 
-_O, _D, _S = ObservedState, DesiredState, Step
+_O = ObservedState
+_D = DesiredState
+_S = Step
 _WANTED = (_D.READY, _D.RUNNING)
 _ALIVE = (_O.BEFORE_READY, _O.READY, _O.STARTING, _O.RUNNING)
 

@@ -223,7 +223,8 @@ class TaskRunner:
 
     def _confirm(self) -> None:
         """Report when the engine agrees with an early check: an update is watched from then."""
-        status, container = self.status, self._controller.container
+        status = self.status
+        container = self._controller.container
         is_open = status.is_unconfirmed and status.state is TaskState.RUNNING
         if is_open and container is not None and container.health == "healthy":
             ahead_ns = max(0, self._clock.now() - status.timestamp) if container.pid else 0

@@ -156,7 +156,8 @@ class VolumeReports:
                         log.warning("cannot report the volumes", error=self.error)
                 await asyncio.sleep(OLD_MANAGER_RETRY_S if is_old else RETRY_S)
             else:
-                self.error, sent = "", request
+                self.error = ""
+                sent = request
                 self._removed.difference_update(removed)
 
 

@@ -106,7 +106,8 @@ class Worker:
                 self._dismiss(task.id)
             for task in self.tasks.values():
                 self._start(task, self._restored.get(task.id))
-            self._restored, self._restored_leaving = {}, ()
+            self._restored = {}
+            self._restored_leaving = ()
 
     def apply(self, message: AssignmentsMessage) -> None:
         """Apply a message of the dispatcher; `run` must be running."""

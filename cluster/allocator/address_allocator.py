@@ -49,9 +49,11 @@ class AddressAllocator:
             NoFreeAddress: all are in use; the message names `owner` and a fix.
         """
         assert network.allocation is not None
-        held, requested = self._held_of(network), self._requested_in(network)
+        held = self._held_of(network)
+        requested = self._requested_in(network)
         ip_range = ipaddress.IPv4Network(network.allocation.ip_range)
-        first, size = int(ip_range.network_address), ip_range.num_addresses
+        first = int(ip_range.network_address)
+        size = ip_range.num_addresses
         last = self._cursors.get(network.id, 0)
         start = last + 1 - first if first <= last < first + size else 0
         for step in range(min(size, MAX_TRIES)):
@@ -116,7 +118,8 @@ class AddressAllocator:
         taken = self._held_of(network) | self._requested_in(network)
         taken.update(_number(one.partition("/")[0]) for one in _indexed(self._state, network))
         ip_range = ipaddress.IPv4Network(network.allocation.ip_range)
-        first, size = int(ip_range.network_address), ip_range.num_addresses
+        first = int(ip_range.network_address)
+        size = ip_range.num_addresses
         return len(taken), size - sum(first <= number < first + size for number in taken)
 
     def _requested_in(self, network: Network) -> set[int]:
@@ -130,7 +133,8 @@ class AddressAllocator:
         return known
 
     def _is_held(self, network: Network, number: int) -> bool:
-        state, address = self._state, str(ipaddress.IPv4Address(number))
+        state = self._state
+        address = str(ipaddress.IPv4Address(number))
         users = state.tasks.count("network", f"{network.id} {address}")
         users += state.nodes.count("address", address) if network.spec.ingress else 0
         is_stored = users > 0 and (network.id, number) not in self._released

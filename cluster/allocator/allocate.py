@@ -309,7 +309,8 @@ def _is_incomplete(node: Node, ingress: Network | None) -> bool:
 
 
 def _incomplete_nodes(state: ClusterState) -> list[Node]:
-    ingress, nodes = ingress_network(state), state.nodes
+    ingress = ingress_network(state)
+    nodes = state.nodes
     lacking = sorted({*nodes.ids("index", "0"), *nodes.ids("address", "")})
     found = filter(None, map(nodes.get, lacking)) if ingress else nodes
     return [node for node in found if _is_incomplete(node, ingress)]

@@ -61,7 +61,8 @@ def claim(users: dict[str, str], network: Network, address: str, user: str, owne
         InvalidArgument: the address is not in the network.
         FailedPrecondition: another user has it.
     """
-    ipv6, name = ipv6_subnet(network), network.spec.name
+    ipv6 = ipv6_subnet(network)
+    name = network.spec.name
     if ipv6 is None:
         raise InvalidArgument(
             f"address {address} for {owner}: network {name} has no IPv6; leave the address out, "

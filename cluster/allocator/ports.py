@@ -115,7 +115,8 @@ def _held_ports(
     state: ClusterState, service: Service, released: Released, outgoing: Collection[str]
 ) -> set[PortConfig]:
     """Return the ports of a service's spec that another one of its stack may keep for now."""
-    stored, spec = state.service(service.id), service.spec.endpoint_spec
+    stored = state.service(service.id)
+    spec = service.spec.endpoint_spec
     before = awaited_ports(stored) if stored is not None else ()
     stack = stack_of(service.spec.labels)
     if not stack or spec is None or not (before or outgoing):

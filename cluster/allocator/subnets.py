@@ -193,7 +193,8 @@ def _check_ipv6_subnet(
 ) -> None:
     text = ipv6_config(network.spec).subnet
     for other, _ in taken if text and _wants_ipv6(network) else ():
-        subnet, part = ipaddress.IPv6Network(text, strict=False), ipv6_subnet(other)
+        subnet = ipaddress.IPv6Network(text, strict=False)
+        part = ipv6_subnet(other)
         if part is not None and subnet.overlaps(ipaddress.IPv6Network(part.subnet)):
             raise FailedPrecondition(
                 f"IPAM.Config: subnet {subnet} overlaps {part.subnet} of network "

@@ -187,7 +187,8 @@ class ClientConnection(asyncio.Protocol):
     def _requests_relay(self, head: Head) -> bool:
         if self._unauthenticated is not None:
             self._unauthenticated.received()
-        is_first, self._has_begun = not self._has_begun, True
+        is_first = not self._has_begun
+        self._has_begun = True
         if head.first_line == _HTTP2:
             return is_first and is_local_administrator(self._transport)
         if not head.field(b"upgrade") or not is_administrator(self._transport):

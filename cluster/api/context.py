@@ -131,7 +131,8 @@ class RequestContext(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def state(self) -> ClusterState:
         """The cluster's state as the caller may see it; raises as `LocalNode.replica` does."""
-        state, token = self.node.replica().view(), self.caller.token
+        state = self.node.replica().view()
+        token = self.caller.token
         return state if token is None else self.visible(state, token)
 
     def state_or_none(self) -> ClusterState | None:
@@ -166,7 +167,8 @@ class RequestContext(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def author(self) -> Author:
         """The caller as the audit log names it."""
-        token, origin = self.caller.token, self.caller.origin
+        token = self.caller.token
+        origin = self.caller.origin
         return Author(
             name=self.caller.name,
             origin=origin.place,
@@ -180,7 +182,9 @@ class RequestContext(msgspec.Struct, frozen=True, kw_only=True):
         This node's log has every refusal, the audit log one a minute: the holder of a token must
         not be able to fill it.
         """
-        store, author, action = self.node.store(), self.author, self.action
+        store = self.node.store()
+        author = self.author
+        action = self.action
         log.info(
             "deploy token refused",
             token=author.name,
@@ -201,7 +205,8 @@ class RequestContext(msgspec.Struct, frozen=True, kw_only=True):
         Raises:
             LeaderRequired: another manager leads.
         """
-        store, author = self.node.store(), self.author
+        store = self.node.store()
+        author = self.author
         log.info(
             "secrets of the cluster shown", to=author.name, origin=author.origin, action=action
         )

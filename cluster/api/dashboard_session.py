@@ -61,7 +61,8 @@ def check_origin(http: web.BaseRequest, *, has_effect: bool) -> None:
     Raises:
         PermissionDenied: it comes from another site.
     """
-    site, origin = http.headers.get("Sec-Fetch-Site"), http.headers.get("Origin")
+    site = http.headers.get("Sec-Fetch-Site")
+    origin = http.headers.get("Origin")
     if site is not None:
         is_own = site == "same-origin" or (site == "none" and not has_effect)
     else:

@@ -32,7 +32,9 @@ def check_page(field: Callable[[str], str], transport: Any, *, has_effect: bool)
     `field` returns the value of a header field, "" if it is missing. `has_effect` says whether the
     request does more than read, as `routing` knows.
     """
-    host, origin, site = field("Host"), field("Origin"), field("Sec-Fetch-Site")
+    host = field("Host")
+    origin = field("Origin")
+    site = field("Sec-Fetch-Site")
     if any(map(field, _OF_BROWSERS)) and not _has_https(field) and _is_misled(host, transport):
         raise PermissionDenied(
             f"Host: {host[:80]} is not this machine: use localhost, also in a proxy's Host header"
@@ -96,7 +98,8 @@ def _is_misled(host: str, transport: Any) -> bool:
         return False  # it serves only metrics
     try:
         parts = urlsplit(f"//{host}")
-        name, port = (parts.hostname or "").rstrip("."), parts.port
+        name = (parts.hostname or "").rstrip(".")
+        port = parts.port
     except ValueError:
         return True
     if port is None and own_port != _HTTP_PORT:

@@ -64,7 +64,8 @@ async def query_leader(node: LocalNode, request: ApiRequest, caller: Caller) -> 
         NotLeader: there is no leader; the request was not carried out.
         Unavailable: the leader failed; the request may have been carried out.
     """
-    status, body = 0, bytearray()
+    status = 0
+    body = bytearray()
     async with aclosing(node.manager().forward(await _forwarded(request, caller))) as parts:
         async for part in parts:
             status = status or part.status
@@ -81,10 +82,12 @@ async def _forwarded(request: ApiRequest, caller: Caller) -> ForwardRequest:
         headers.append(("Authorization", f"Bearer {token_of(http)}"))
     if caller.is_dashboard:
         headers.append((PAGE_HEADER, "1"))
-    target, body = http.raw_path, await request.body()
+    target = http.raw_path
+    body = await request.body()
     newest = max(request.newest, request.version)  # an older release takes no newer one
     if request.version > NEWEST_OF_ALL_RELEASES:  # each release then takes the nearest it knows
-        target, newest = split_path(target)[1], request.version
+        target = split_path(target)[1]
+        newest = request.version
     has_spec = _SERVICE_SPEC.fullmatch(request.path) and request.query.get("rollback") != "previous"
     if has_spec and request.version >= SWAP_SINCE:
         body = msgspec.json.encode(with_swap_in_label(parse_body(body)))

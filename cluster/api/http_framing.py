@@ -154,7 +154,8 @@ class MessageScanner:
         if head.is_chunked:
             self._state = _State.CHUNK_SIZE
         elif left:
-            self._state, self._left = _State.SIZED_BODY, left
+            self._state = _State.SIZED_BODY
+            self._left = left
         return head
 
     def _next_body(self) -> bytes | None:

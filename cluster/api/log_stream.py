@@ -80,7 +80,8 @@ async def stream_logs(
 
 
 def _options(query: Mapping[str, str]) -> LogOptions:
-    has_stdout, has_stderr = lenient_flag(query, "stdout"), lenient_flag(query, "stderr")
+    has_stdout = lenient_flag(query, "stdout")
+    has_stderr = lenient_flag(query, "stderr")
     if not (has_stdout or has_stderr):
         raise InvalidArgument("Bad parameters: you must choose at least one stream")
     return LogOptions(

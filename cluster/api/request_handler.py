@@ -156,7 +156,8 @@ class RequestHandler:
                 await self._settle_version(request, offered)
                 response = await self._answer(request, caller)
         except UnsupportedVersion as error:
-            is_plain, text = error.is_plain, f"{error}\n"
+            is_plain = error.is_plain
+            text = f"{error}\n"
             response = web.Response(status=400, text=text) if is_plain else error_response(error)
         except ClusterError as error:
             response = error_response(error)
@@ -192,7 +193,8 @@ class RequestHandler:
         Raises:
             Unauthenticated: the client has no valid credentials.
         """
-        http, text = request.http, ""
+        http = request.http
+        text = ""
         has_effect = self.routes.has_effect(request.method, request.path, request.query)
         try:
             text = token_of(http)
@@ -297,7 +299,8 @@ class RequestHandler:
     ) -> web.StreamResponse:
         """Answer a request with a deploy token."""
         await self._context.time.wait(token)
-        method, path = request.method, request.path
+        method = request.method
+        path = request.path
         match = _match_for_token(self.routes, caller, token, method, path)
         if match is None:
             action = f"{method} {path}"

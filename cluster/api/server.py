@@ -106,12 +106,15 @@ class ApiServer:
         handler = RequestHandler(context, Path(listener.getsockname()))
         http = _http_server(handler.handle, self.clock)
         scrapes = _http_server(only_metrics(handler.handle), self.clock)
-        group, routes = context.group, handler.routes
+        group = context.group
+        routes = handler.routes
         settings = ConnectionSettings(
             http, context.engine, group, partial(_is_relayed, routes), partial(_is_handled, routes)
         )
         for_scrapes = ConnectionSettings(scrapes, context.engine, group)
-        limit, scrape_limit, token_limit = ConnectionLimit(), ConnectionLimit(), ConnectionLimit()
+        limit = ConnectionLimit()
+        scrape_limit = ConnectionLimit()
+        token_limit = ConnectionLimit()
         refusals = RefusalLog(self.clock)
         loop = asyncio.get_running_loop()
         servers: list[asyncio.Server] = []

@@ -41,7 +41,8 @@ def _current_key(api: RequestContext) -> RemoteKey | None:
 
 async def _listen(key: RemoteKey, protocol_of: _ProtocolOf) -> None:
     endpoint = _ALL_ADDRESSES._replace(context=server_context(key))
-    loop, protocol = asyncio.get_running_loop(), protocol_of(endpoint)
+    loop = asyncio.get_running_loop()
+    protocol = protocol_of(endpoint)
     try:
         with closing(await listen(loop.create_server, protocol, endpoint.host, endpoint.port)):
             await asyncio.Event().wait()

@@ -51,7 +51,8 @@ class TokenTime:
         resume: Callable[[Any], Any] = work.send
         value = None
         while True:
-            began_s, cpu_s = time.monotonic(), time.thread_time()
+            began_s = time.monotonic()
+            cpu_s = time.thread_time()
             try:
                 awaited = resume(value)
             except StopIteration as end:
@@ -61,9 +62,11 @@ class TokenTime:
                     since_s = max(self._repaid_at_s[token.id], began_s)
                     self._repaid_at_s[token.id] = since_s + used_s / SHARE
             try:
-                resume, value = work.send, (yield awaited)
+                resume = work.send
+                value = yield awaited
             except BaseException as error:  # noqa: BLE001 - passed on, as `await` does
-                resume, value = work.throw, error
+                resume = work.throw
+                value = error
 
 
 def within_time(token: DeployToken, work: Callable[[], T]) -> T:

@@ -39,7 +39,8 @@ def new_root_ca(now: Timestamp, common_name: str = "swarm-ca") -> RootCa:
     """Create a root: an ECDSA P-256 key with a self-signed certificate, valid for 20 years."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
-    begins, ends = _date(Timestamp(now - BACKDATE_NS)), _date(now) + _ROOT_VALIDITY
+    begins = _date(Timestamp(now - BACKDATE_NS))
+    ends = _date(now) + _ROOT_VALIDITY
     certificate = (
         _builder(name, name, key.public_key(), begins, ends, is_authority=True)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
@@ -171,7 +172,8 @@ class Authority:
                 x509.NameAttribute(NameOID.COMMON_NAME, node_id),
             ]
         )
-        issuer, begins = self._certificate, _date(Timestamp(now - BACKDATE_NS))
+        issuer = self._certificate
+        begins = _date(Timestamp(now - BACKDATE_NS))
         ends = min(_date(Timestamp(now + validity_ns)), issuer.not_valid_after_utc)
         names = x509.SubjectAlternativeName([x509.DNSName(ROLE_NAMES[role]), x509.DNSName(node_id)])
         purposes = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
@@ -184,8 +186,10 @@ class Authority:
 
     def sign_site(self, csr_pem: str, domain: str, now: Timestamp) -> str:
         """Sign a web server's certificate for 90 days, and return it as PEM."""
-        begins, ends = _date(Timestamp(now - BACKDATE_NS)), _date(now) + datetime.timedelta(days=90)
-        issuer, key = self._certificate.subject, _requested_key(csr_pem)
+        begins = _date(Timestamp(now - BACKDATE_NS))
+        ends = _date(now) + datetime.timedelta(days=90)
+        issuer = self._certificate.subject
+        key = _requested_key(csr_pem)
         return self._signed(
             _builder(x509.Name([]), issuer, key, begins, ends, is_authority=False)
             .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)

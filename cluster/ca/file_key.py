@@ -59,6 +59,7 @@ class FileKey:
             return b""
         except OSError as error:
             raise FatalStorageError(f"{self._path}: cannot be read: {error}") from error
-        kind, body = content[: len(_CLEAR)], content[len(_CLEAR) :]
+        kind = content[: len(_CLEAR)]
+        body = content[len(_CLEAR) :]
         key = self._lock.unwrap(body, _PURPOSE) if kind == _WRAPPED else body
         return key if key and len(key) == _KEY_BYTES else b""

@@ -71,7 +71,8 @@ class SaltedCipher(NamedTuple):
 
     def decrypt(self, key: bytes, encrypted: bytes, purpose: bytes) -> bytes | None:
         """Return the data, None if the key, the data or the purpose does not match."""
-        salt, rest = encrypted[: self.salt_bytes], encrypted[self.salt_bytes :]
+        salt = encrypted[: self.salt_bytes]
+        rest = encrypted[self.salt_bytes :]
         try:
             return self._derived(key, salt).decrypt(bytes(_NONCE_BYTES), rest, purpose)
         except InvalidTag:
@@ -173,7 +174,9 @@ class NodeLock:
 
     def forget(self) -> None:
         """Reset, after the node has left the cluster and its files are removed."""
-        self._file, self.keys, self.unlock_key = None, (), ""
+        self._file = None
+        self.keys = ()
+        self.unlock_key = ""
 
     def wrap(self, data: bytes, purpose: bytes) -> bytes | None:
         """Encrypt data with the node key; return None if it has to be written in plain text."""
@@ -192,7 +195,8 @@ class NodeLock:
     ) -> None:
         encrypted = _CIPHER.encrypt(parse_unlock_key(unlock_key), b"".join(keys), b"node keys")
         self._write(_File(sealed=encrypted, is_complete=is_complete))
-        self.keys, self.unlock_key = keys, unlock_key
+        self.keys = keys
+        self.unlock_key = unlock_key
 
     def _write(self, file: _File) -> None:
         write_atomically(self._path, [msgspec.json.encode(file)])

@@ -37,7 +37,8 @@ def newest_for(
     With a digest in the name, only the image that has it is returned. `stacks` are names or the
     patterns of a token; "" stands for services of no stack.
     """
-    digest, stacks = image.partition("@")[2], tuple(stacks)
+    digest = image.partition("@")[2]
+    stacks = tuple(stacks)
     found = [one for one in named(image) if all(_counts_for(state, one, stack) for stack in stacks)]
     newest = max(found, key=lambda one: one.pushed_at, default=None)
     return None if newest is None or digest not in {"", newest.digest} else newest

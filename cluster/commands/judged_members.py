@@ -109,7 +109,8 @@ def _unjudged(value: object, place: str) -> Iterator[str]:
     elif isinstance(value, msgspec.Struct):
         judged = JUDGED.get(type(value).__name__, "").split()
         for member in members_of(type(value)):
-            item, inner = getattr(value, member.name), f"{place}.{member.encode_name}".lstrip(".")
+            item = getattr(value, member.name)
+            inner = f"{place}.{member.encode_name}".lstrip(".")
             if member.name in judged:
                 yield from _unjudged(item, inner)
             elif item != _default(member):

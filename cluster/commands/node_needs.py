@@ -64,7 +64,9 @@ class NodeNeeds:
     def __init__(
         self, before: ClusterState, state: ClusterState, names: Iterable[str], now: Timestamp
     ) -> None:
-        self._state, self._now, self._places = state, now, TaskPlaces(state, now)
+        self._state = state
+        self._now = now
+        self._places = TaskPlaces(state, now)
         self._fitting = cache(lambda rules: [one for one in state.nodes if node_fits(rules, one)])
         services = filter(None, map(state.service_by_name, names))
         self._needs = [self._need(before, one) for one in services if _has_tasks(one.spec)]
@@ -86,7 +88,8 @@ class NodeNeeds:
                     yield self._of_path(need, path, *map(sorted, by_state.values()))
 
     def _need(self, before: ClusterState, service: Service) -> _Need:
-        spec, former = service.spec, before.service(service.id)
+        spec = service.spec
+        former = before.service(service.id)
         paths: dict[str, str] = {}
         for number, run in enumerate(runs_of(spec)):
             for path, member in _paths_of(run.spec, self._places.volumes):
@@ -160,7 +163,8 @@ class NodeNeeds:
 
     def _may_appear(self, need: _Need, path: str) -> bool:
         """Whether the deployment may create a path: by a container of its stack, or as a volume."""
-        stack, path = stack_of(need.service.spec.labels), normal_path(path)
+        stack = stack_of(need.service.spec.labels)
+        path = normal_path(path)
         for other in (one for one in self._state.services if stack_of(one.spec.labels) == stack):
             template = other.spec.task_template
             if other.id == need.service.id and not extensions_of(template).pre_start:

@@ -78,7 +78,8 @@ class Rollouts:
             case Stack() as stack:
                 name = stack.name
             case Service() as service:
-                name, may_fail = stack_of(service.spec.labels), bool(service.update_status)
+                name = stack_of(service.spec.labels)
+                may_fail = bool(service.update_status)
             case Task() as task:
                 name = stack_of(task.service_labels)
                 may_fail = task.status.is_unconfirmed and task.status.state.is_terminal
@@ -92,7 +93,8 @@ class Rollouts:
 
     def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:
         """Plan the next step of a stack's deployment."""
-        tx, stack = Transaction(state, now), state.stack_by_name(key)
+        tx = Transaction(state, now)
+        stack = state.stack_by_name(key)
         if stack and (held := stack.rollout) and held.state == "held" and held.former:
             for service in services_of_stack(state, key):
                 if failed := rollout_outcome.late_failure(state, service, held, now):

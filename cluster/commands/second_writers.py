@@ -58,7 +58,8 @@ def second_writers(
         present = state.service_by_name(spec.name)
         known = PathIndex((one, one) for one in (written_by(present) if present else ()))
         for storage in sorted(written_by(_with(spec, present))):
-            is_new, is_global = not known.find(storage), spec.is_global
+            is_new = not known.find(storage)
+            is_global = spec.is_global
             case = storage, is_new, is_global
             olds = examples.get(case) or writers.find(storage)
             examples[case] = {old.spec.is_global: old for old in olds}.values()
@@ -107,7 +108,8 @@ def written_by(service: Service) -> set[Storage]:
     Beyond what it keeps on a node, that is what all nodes have: network file systems, and paths
     that are the same everywhere.
     """
-    spec, slots = service.spec, slots_of(service)[:_COMPARED_SLOTS]
+    spec = service.spec
+    slots = slots_of(service)[:_COMPARED_SLOTS]
     uses = (use for slot in slots for use in uses_of(service, slot))
     found = {use.storage for use in uses if use.is_written and use.storage.kind != "temporary"}
     for mount in mounts_of(spec.task_template):

@@ -110,7 +110,8 @@ def update_file(tx: Transaction, text: str, version: int, spec: FileSpec, new_id
 
 def _new_version(file: File, spec: FileSpec, version: int) -> FileSpec:
     """Check that an update may change the content, and return the spec of the new version."""
-    stack, base = stack_of(file.spec.labels), base_of(file.spec)
+    stack = stack_of(file.spec.labels)
+    base = base_of(file.spec)
     if not stack or stack_of(spec.labels) != stack:
         raise InvalidArgument(_ONLY_LABELS)
     if base != file.spec.name:
@@ -144,7 +145,8 @@ def _rotate(tx: Transaction, before: File, wanted: FileSpec, new_id: NewId) -> N
 
 def _versions(state: ClusterState, file: File) -> list[File]:
     """Return all versions of a secret or config, `file` included."""
-    stack, name = stack_of(file.spec.labels), base_of(file.spec)
+    stack = stack_of(file.spec.labels)
+    name = base_of(file.spec)
     return [
         one
         for one in files_of_kind(state, kind_of(file.spec))
@@ -154,7 +156,8 @@ def _versions(state: ClusterState, file: File) -> list[File]:
 
 def _rename_by_digest(tx: Transaction, file: File) -> None:
     """Rename the old version by its digest."""
-    base, digest = file.spec.name, digest_of(file.spec)
+    base = file.spec.name
+    digest = digest_of(file.spec)
     labels = {**(file.spec.labels or {}), CONTENT_LABEL: digest, VERSION_LABEL: base}
     spec = replace(file.spec, name=versioned_name(base, digest), labels=labels)
     tx.update(replace(file, spec=spec))
@@ -165,7 +168,8 @@ def _update_services(tx: Transaction, kind: FileKind, before_id: str, target: Fi
 
     Services of the stack switch from any version, other services from the last one only.
     """
-    stack, services = stack_of(target.spec.labels), tx.state.services
+    stack = stack_of(target.spec.labels)
+    services = tx.state.services
     versions = {str(one.id) for one in _versions(tx.state, target)}
     for user in sorted({user for one in versions for user in services.ids(kind, one)}):
         service = services.get(user)

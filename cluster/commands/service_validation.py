@@ -93,7 +93,8 @@ def _without_settings_of_removed_ports(spec: ServiceSpec, former: ServiceSpec) -
     before, now = (set(map(numbers_of, some)) for some in ports)
     if not now < before:
         return spec
-    extensions, removed = decode_extensions(spec.labels), before - now
+    extensions = decode_extensions(spec.labels)
+    removed = before - now
     left = tuple(one for one in extensions.ports if numbers_of(one) not in removed)
     if left == extensions.ports:
         return spec

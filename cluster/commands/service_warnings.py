@@ -115,7 +115,8 @@ def _missing_volumes(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
     stacks may rely on it.
     """
     template = spec.task_template
-    container, stack = template.container_spec, stack_of(spec.labels)
+    container = template.container_spec
+    stack = stack_of(spec.labels)
     constraints = template.placement.constraints if template.placement is not None else ()
     if not stack or container is None:
         return

@@ -80,7 +80,8 @@ def create_service(
         FailedPrecondition: no free port is left to assign, or a volume has other options.
         Unimplemented: a setting that is not supported.
     """
-    before, service_id = tx.state, ServiceId(new_id())
+    before = tx.state
+    service_id = ServiceId(new_id())
     if not spec.name:
         spec = replace(spec, name=_free_name(tx.state, new_id))
     spec = validate_service_spec(tx.state, spec, must_start=must_start)
@@ -123,7 +124,8 @@ def update_service(
         OutOfSequence: the service has changed since.
         Unimplemented: another name or mode, or a setting that is not supported.
     """
-    before, service = tx.state, find_service(tx.state, service_text)
+    before = tx.state
+    service = find_service(tx.state, service_text)
     if spec.name != service.spec.name:
         raise Unimplemented("renaming services is not supported")
     spec = validate_service_spec(tx.state, spec, service.spec, must_start=must_start)
@@ -156,7 +158,8 @@ def roll_back_service(tx: Transaction, service_text: str, version: int) -> Accep
             taken a port of it.
         OutOfSequence: the service has changed since.
     """
-    before, service = tx.state, find_service(tx.state, service_text)
+    before = tx.state
+    service = find_service(tx.state, service_text)
     if service.previous_spec is None:
         raise FailedPrecondition(f"service {service.id} does not have a previous spec")
     check_references(tx.state, service.previous_spec)

@@ -107,7 +107,8 @@ def _tried(
     if token is not None:
         others = OtherStacks(tx.state, token)
         for change in tx.changes:
-            item, key = change.item, ("stack", name)
+            item = change.item
+            key = ("stack", name)
             if isinstance(item, Service | Network | Secret | Config):
                 key = (type(item).__name__.lower(), item.spec.name)
             with attempt(*key):

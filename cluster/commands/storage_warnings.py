@@ -102,7 +102,8 @@ def change_warnings(
 
 def anonymous_warnings(before: ClusterState, state: ClusterState, name: str) -> Iterator[str]:
     """Yield a sentence for each anonymous volume that a service of Docker's own clients loses."""
-    service, former = state.service_by_name(name), before.service_by_name(name)
+    service = state.service_by_name(name)
+    former = before.service_by_name(name)
     if service is None or (former and former.spec == service.spec):
         return
     if is_deployed_by_stack(state, name, service.spec.labels):
@@ -144,7 +145,8 @@ def _removed_services(state: ClusterState, stacks: Iterable[str]) -> dict[str, S
 
 def _replaced_storage(state: ClusterState, service: Service, old: Service) -> Iterator[str]:
     """Name storage that takes the place of other storage, at its target or instead of it."""
-    had, has = _by_target(old), _by_target(service)
+    had = _by_target(old)
+    has = _by_target(service)
     known = {use.storage for use in had.values()}
     kept = {use.storage for use in has.values()}
     left = {
@@ -227,7 +229,8 @@ def _other_writers(
     neighbours: Callable[[Storage, str], list[Service]],
 ) -> Iterator[str]:
     """Name the storage that a service begins to write to, beside one that it may not know of."""
-    name, stack = service.spec.name, stack_of(service.spec.labels)
+    name = service.spec.name
+    stack = stack_of(service.spec.labels)
     known = written_by(former) if former is not None else set()
     mounts = mounts_of(service.spec.task_template)
     is_scaled = former is not None and mounts_of(former.spec.task_template) == mounts
@@ -273,6 +276,7 @@ def _may_have_data(state: ClusterState, storage: Storage) -> bool:
 
 
 def _is_pinned(state: ClusterState, spec: ServiceSpec) -> bool:
-    placement, template = spec.task_template.placement, spec.task_template
+    placement = spec.task_template.placement
+    template = spec.task_template
     is_constrained = placement is not None and bool(placement.constraints)
     return is_constrained and sum(suits(template, node) for node in state.nodes) == 1

@@ -123,7 +123,8 @@ def _container_permissions(stack: str, container: ContainerSpec) -> _Needed:
         yield "capabilities", f"the capabilities {added}", f"{CONTAINER}.CapabilityAdd"
     if container.oom_score_adj < 0:
         yield "unconfined", f"the OOM score {container.oom_score_adj}", f"{CONTAINER}.OomScoreAdj"
-    privileges, place = container.privileges, f"{CONTAINER}.Privileges"
+    privileges = container.privileges
+    place = f"{CONTAINER}.Privileges"
     if privileges is None:
         return
     if privileges.credential_spec is not None or privileges.se_linux_context is not None:

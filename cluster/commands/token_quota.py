@@ -90,7 +90,8 @@ def encoded_bytes(value: object) -> int:
 
 def written_bytes(change: Change, before: ClusterState) -> int:
     """Return what a change writes to the log, with one copy of the tasks that it leads to."""
-    size, item = encoded_bytes(change), change.item
+    size = encoded_bytes(change)
+    item = change.item
     if isinstance(item, Service) and not isinstance(change, Deleted):
         old = before.service(item.id)
         if old is None or (old.spec, old.job_iteration) != (item.spec, item.job_iteration):
@@ -174,7 +175,8 @@ def _bytes_of_tasks(state: ClusterState, token: DeployToken, services: Iterable[
             free = _FREE_HISTORY_BYTES if task.status.state.is_terminal else 0
             found[task.service_id] += max(0, size - free)
     for service in services:
-        size, policy = _task_bytes(service), service.spec.task_template.restart_policy
+        size = _task_bytes(service)
+        policy = service.spec.task_template.restart_policy
         ended = max(DEFAULT_TASK_HISTORY - 1, (policy.max_attempts or 0) if policy else 0)
         size += ended * max(0, size - _FREE_HISTORY_BYTES)
         found[service.id] = max(found[service.id], _copies(state, service) * size)

@@ -176,7 +176,8 @@ def _check_owner(
     state: ClusterState, before: ClusterState, item: StoredObject, token: DeployToken
 ) -> None:
     if isinstance(item, Service | Network | Secret | Config):
-        kind, name = type(item).__name__.lower(), item.spec.name
+        kind = type(item).__name__.lower()
+        name = item.spec.name
         check_own(token, kind, name, item.spec.labels)
         if isinstance(item, Network) and (
             item.spec.ingress or item.spec.driver not in {"", "overlay"}
@@ -218,7 +219,8 @@ def _has_only_own_homes(former: Cluster, cluster: Cluster, token: DeployToken) -
 
 
 def _has_only_own_records(former: Cluster, cluster: Cluster, token: DeployToken) -> bool:
-    before, after = former.project_paths, cluster.project_paths
+    before = former.project_paths
+    after = cluster.project_paths
     written = {stack for stack, records in after.items() if records != before.get(stack)}
     dropped = before.keys() - after.keys()
     has_written_own = any(map(token.covers, written | dropped))

@@ -87,7 +87,8 @@ def create_token(
     _check_until(tx, until)
     if tx.state.tokens.find("name", name):
         raise AlreadyExists(f"deploy token {name} already exists: rotate it, or remove it first")
-    token_id, secret = TokenId(new_id()), new_id()
+    token_id = TokenId(new_id())
+    secret = new_id()
     token = DeployToken(
         id=token_id,
         meta=Meta(),

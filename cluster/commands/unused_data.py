@@ -95,7 +95,8 @@ def _has_data(volume: NodeVolume) -> bool:
 
 
 def _hidden(service: Service, volume: NodeVolume, mount: Mount) -> str:
-    name, target = service.spec.name, normal_path(volume.labels[TARGET_LABEL])
+    name = service.spec.name
+    target = normal_path(volume.labels[TARGET_LABEL])
     if normal_path(mount.target) != target:
         return (
             f"the new mount at {mount.target} hides what service {name} may have written there: it"

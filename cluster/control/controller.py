@@ -259,7 +259,8 @@ class Controller:
         """Return when a key is due."""
         while True:
             self._woken.clear()
-            before, now = self._looked_at, self._clock.now()
+            before = self._looked_at
+            now = self._clock.now()
             self._looked_at = now
             if now < before - SET_BACK_NS:  # the times in the queue may be years away now
                 self._wake_all(self._store.view())

@@ -190,7 +190,8 @@ def with_addresses(
     Raises:
         InvalidArgument: one cannot lead to this machine.
     """
-    host, is_translated = membership.advertise_addr, membership.is_translated
+    host = membership.advertise_addr
+    is_translated = membership.is_translated
     data_host = membership.data_addr
     if advertise_addr:
         is_certain = bool(data_path_addr or data_host)
@@ -259,7 +260,8 @@ def way_to(manager_addr: str, membership: Membership) -> str:
 
 
 def _split(addr: str, default_port: int) -> tuple[str, int]:
-    host, port = addr, str(default_port)
+    host = addr
+    port = str(default_port)
     if addr.startswith("["):
         host, _, rest = addr[1:].partition("]")
         port = rest.removeprefix(":") or port

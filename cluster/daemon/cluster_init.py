@@ -48,10 +48,12 @@ def init_cluster(
     Raises:
         InvalidArgument: an address pool or a number is invalid.
     """
-    spec, now = request.spec, clock.now()
+    spec = request.spec
+    now = clock.now()
     pools = address_pools(request.default_addr_pool, request.subnet_size, request.data_path_port)
     check_encryption_port(spec, pools.data_port)
-    cluster_id, node_id = ClusterId(new_id()), NodeId(new_id())
+    cluster_id = ClusterId(new_id())
+    node_id = NodeId(new_id())
     root = new_root_ca(now)
     cluster = Cluster(
         id=cluster_id,
@@ -184,7 +186,8 @@ def make_only_manager(tx: Transaction, node_id: NodeId, manager_addr: str, gener
             spec = replace(node.spec, role="worker")
             tx.update(replace(node, spec=spec, role="worker", manager_status=None))
             if tx.state.cluster is not None:
-                cluster, now = tx.state.cluster, tx.now
+                cluster = tx.state.cluster
+                now = tx.now
                 tx.update(revoke_manager_certificates(cluster, node, now, is_new_generation=True))
 
 

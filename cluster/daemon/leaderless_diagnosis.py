@@ -36,7 +36,9 @@ async def diagnose_managers(
     store: ReplicatedStore, connect: Callable[[str], NodeChannel]
 ) -> tuple[Finding, ...]:
     """Return which managers do not respond, and how many are missing for a quorum."""
-    nodes, own_id, voters = store.view().nodes, store.driver.raft_id, store.driver.conf.voters
+    nodes = store.view().nodes
+    own_id = store.driver.raft_id
+    voters = store.driver.conf.voters
     managers = {node.manager_status.raft_id: node for node in nodes if node.manager_status}
     own = managers.get(own_id)
     others = [raft_id for raft_id in managers if raft_id != own_id]
@@ -48,7 +50,8 @@ async def diagnose_managers(
         if (error := errors.get(raft_id))
     ]
     responding = {own_id, *(raft_id for raft_id, error in errors.items() if not error)}
-    count, needed = len(responding.intersection(voters)), majority(len(voters))
+    count = len(responding.intersection(voters))
+    needed = majority(len(voters))
     text = f"has no leader: {count} of {len(voters)} managers respond, {needed} are needed"
     remedy = (
         "start the missing managers; only if they are lost for good: "
@@ -98,7 +101,8 @@ async def check_majority_lost(
     Raises:
         FailedPrecondition: there is a leader, or a majority of the managers responds.
     """
-    own_id, voters = store.driver.raft_id, store.driver.conf.voters
+    own_id = store.driver.raft_id
+    voters = store.driver.conf.voters
     others = [voter for voter in voters if voter != own_id]
     if not others:
         return

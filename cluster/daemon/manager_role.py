@@ -97,7 +97,8 @@ class ManagerRole:
         Raises:
             FatalStorageError: the state is damaged or another process has it.
         """
-        new_id, state_dir = context.new_id, context.state_dir
+        new_id = context.new_id
+        state_dir = context.state_dir
         self._credentials = credentials
         self._host_clock = context.clock
         self.clock = clock = ClusterClock(context.clock, credentials.identity)
@@ -306,9 +307,11 @@ class ManagerRole:
         addr = self.leader_addr()
         if not addr or addr == self._own_addr:
             return None
-        channel, old = self._leader_channel, None
+        channel = self._leader_channel
+        old = None
         if channel is None or channel.addr != addr or self._is_channel_stale:
-            old, channel = channel, self.connect(addr)
+            old = channel
+            channel = self.connect(addr)
             self._leader_channel = channel
             self._is_channel_stale = False
         if old is not None:
@@ -482,7 +485,8 @@ class ManagerRole:
         self.clock.hear(caller, time)
 
     def _check_member(self, caller: NodeIdentity, chain_pem: str, method: Method[Any, Any]) -> None:
-        state, is_leader = self.store.view(), self.store.is_leader
+        state = self.store.view()
+        is_leader = self.store.is_leader
         check_membership(caller, chain_pem, method, state, is_leader=is_leader)
         if method is methods.SESSION:
             self.rivals.check_session(caller.node_id)

@@ -287,7 +287,9 @@ class Member:
         self._former.changed.set()
 
     async def _stop_managing(self) -> None:
-        managing, self._managing, self.manager = self._managing, None, None
+        managing = self._managing
+        self._managing = None
+        self.manager = None
         if managing is not None:
             managing.cancel()
             await asyncio.wait([managing])
@@ -365,7 +367,8 @@ class Member:
 
         By a wrong clock a new certificate is due at once, so all attempts in a row pause.
         """
-        attempts, retry_s = 0, 0.0
+        attempts = 0
+        retry_s = 0.0
         mine = self._credentials.identity
         due = renewal_time(mine, self._rng)
         while True:
@@ -374,7 +377,8 @@ class Member:
                 due = renewal_time(mine, self._rng)
             now = self._clock.now()
             if mine.not_before <= now < due:
-                attempts, retry_s = 0, 0.0
+                attempts = 0
+                retry_s = 0.0
                 await asyncio.sleep(pause_before(due, now))
             elif self._clock.monotonic_s() < retry_s:
                 await asyncio.sleep(LOOK_AT_CLOCK_S)

@@ -59,7 +59,8 @@ class NodeMetrics:
             page.add(of_nodes.CERTIFICATE_EXPIRY, expires_at / SECOND_NS, "api")
         if member is None:
             return
-        credentials, worker = member.worker.credentials, member.worker
+        credentials = member.worker.credentials
+        worker = member.worker
         identity = credentials.identity
         node_id = identity.node_id
         page.add(of_nodes.NODE_META, 1, node_id, self._hostname, node_id)
@@ -118,7 +119,8 @@ def add_networks(page: MetricsPage, counters: NodeCounters | None) -> None:
 
 
 def _add_manager(page: MetricsPage, manager: ManagerRole) -> None:
-    raft, store = manager.raft, manager.store
+    raft = manager.raft
+    store = manager.store
     page.add(of_managers.LEADER, store.is_leader)
     page.add(of_managers.RAFT_TERM, raft.soft.term)
     page.add(of_managers.RAFT_HAS_LEADER, bool(store.leader))
@@ -128,7 +130,9 @@ def _add_manager(page: MetricsPage, manager: ManagerRole) -> None:
     page.add_histogram(of_managers.COMMIT_TIME, store.commit_times)
     page.add_histogram(of_managers.SYNC_TIME, raft.sync_times)
     page.add_histogram(of_managers.SNAPSHOT_TIME, raft.snapshot_times)
-    state, counts, missing = store.view(), manager.counts, raft.missing_entries()
+    state = store.view()
+    counts = manager.counts
+    missing = raft.missing_entries()
     for node in state.nodes:
         if node.manager_status is not None and node.manager_status.raft_id in missing:
             lag = missing[node.manager_status.raft_id]

@@ -188,7 +188,8 @@ def parse_settings(arguments: Sequence[str]) -> Settings:
         click.UsageError: an option is unknown, or its value has another type.
     """
     context = _daemon.make_context("stackd install", list(arguments))
-    given, sources = {}, (ParameterSource.COMMANDLINE, ParameterSource.ENVIRONMENT)
+    given = {}
+    sources = (ParameterSource.COMMANDLINE, ParameterSource.ENVIRONMENT)
     for option in _daemon.params:
         assert option.name is not None
         value = context.params[option.name]

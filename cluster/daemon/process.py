@@ -317,7 +317,8 @@ class NodeProcess:
                 raise Unavailable(local_node.NOT_PART_OF_SWARM)
             if member.manager is not None and not force:
                 raise Unavailable(member.manager.leave_warning())
-            manager, is_last = member.manager, member.membership.role == "manager"
+            manager = member.manager
+            is_last = member.membership.role == "manager"
             if manager is None or not manager.is_alone:
                 try:
                     await member.request_demotion()
@@ -502,7 +503,8 @@ class NodeProcess:
         return Member(membership, context)
 
     async def _end_roles(self) -> None:
-        running, self._running = self._running, None
+        running = self._running
+        self._running = None
         self._member = self._locked = None
         if running is not None:
             running.cancel()

@@ -54,7 +54,8 @@ class Rivals:
 
         `pem` is the certificate that it has called with.
         """
-        cluster, now_s = self._view().cluster, self._clock.monotonic_s()
+        cluster = self._view().cluster
+        now_s = self._clock.monotonic_s()
         fork = None if cluster is None else fork_of(cluster)
         if fork is None or self._has_stepped_down(caller, pem):
             return error
@@ -98,19 +99,22 @@ class Rivals:
 
     def findings(self) -> list[Finding]:
         """Return the same for the doctor."""
-        name, text = self._name(self._own), f"has found that {self._problem}"
+        name = self._name(self._own)
+        text = f"has found that {self._problem}"
         return [manager_error(self._own, name, text, self._remedy)] if self._is_split() else []
 
     def _has_stepped_down(self, caller: NodeId, pem: str) -> bool:
         """Return whether this generation has replaced the revoked certificate `pem`."""
-        node, cluster = self._view().node(caller), self._view().cluster
+        node = self._view().node(caller)
+        cluster = self._view().cluster
         if node is None or cluster is None or not is_revoked(digest_of(pem), cluster):
             return False
         return not is_revoked(node.certificates[0].digest, cluster)
 
     def _is_away(self, caller: NodeId) -> bool:
         """Return whether a node is down, and has neither joined nor served this generation."""
-        node, cluster = self._view().node(caller), self._view().cluster
+        node = self._view().node(caller)
+        cluster = self._view().cluster
         if node is None or cluster is None or node.status.state != "down" or caller == self._own:
             return False
         is_new = node.meta.created_at // SECOND_NS > cluster.generation

@@ -72,7 +72,8 @@ class StateArchiver:
 
     def complete(self) -> None:
         """Move log and snapshots to what `keep` has copied, if it was called."""
-        place, self._filled = self._filled, None
+        place = self._filled
+        self._filled = None
         if place is not None:
             self._former.complete(place)
             log.warning("archived the state of the former manager", directory=str(place))

@@ -96,7 +96,8 @@ class WorkerRole:
 
         `beat_without_rpc` is that of the `session`.
         """
-        config, clock = context.config, context.clock
+        config = context.config
+        clock = context.clock
         self._tasks_dir = tasks_dir = context.state_dir.tasks
         self._clock = clock
         self._membership = membership
@@ -273,7 +274,8 @@ class WorkerRole:
     async def describe(self) -> NodeDescription:
         self._description_changed.clear()
         description = await self._executor.describe()
-        resources, engine = description.resources, description.engine
+        resources = description.resources
+        engine = description.engine
         plugins = {plugin for plugin in engine.plugins if plugin != NETWORK_PLUGIN}
         self._had_networks = self.networks.is_available()
         if self._had_networks:
@@ -314,7 +316,8 @@ class WorkerRole:
                 log.error("a disk is nearly full, this node gets no new tasks", disk=str(disk))
             elif disk not in full and disk.directory in before:
                 log.info("a disk has room again", directory=disk.directory)
-        mounted, self._network_mounts = self._network_mounts, read_network_mounts()
+        mounted = self._network_mounts
+        self._network_mounts = read_network_mounts()
         return (self._full_disks, self._network_mounts) != (before, mounted)
 
     def _on_message(self, message: SessionMessage) -> None:

@@ -87,8 +87,10 @@ class Assignments:
         secrets = self._fitting(secrets, removed_secrets)
         configs, removed_configs = self._configs.changes(state)
         logins, removed_logins = self._logins.changes(state)
-        sent_view, self._view = self._view, view
-        sent_drained, known = self.drained, self._tasks
+        sent_view = self._view
+        self._view = view
+        sent_drained = self.drained
+        known = self._tasks
         self.drained = frozenset(i for i in drained if i in known and not known[i].is_serving)
         message = AssignmentsMessage(
             sequence=self._sequence,
@@ -115,7 +117,8 @@ class Assignments:
         self._unsent.update((secret.id, secret) for secret in new)
         for secret_id in removed:
             self._unsent.pop(secret_id, None)
-        fitting, size = [], 0
+        fitting = []
+        size = 0
         for secret in list(self._unsent.values()):
             is_archive = ARCHIVE_LABEL in (secret.spec.labels or ())
             if not is_archive or size < _ARCHIVE_BYTES:
@@ -125,9 +128,11 @@ class Assignments:
 
     def _task_changes(self, state: ClusterState) -> tuple[tuple[Task, ...], tuple[TaskId, ...]]:
         """Return the tasks to send, and those to remove."""
-        tasks, removed = [], []
+        tasks = []
+        removed = []
         for task_id in sorted(self._changed):
-            sent, task = self._tasks.pop(task_id, None), state.task(task_id)
+            sent = self._tasks.pop(task_id, None)
+            task = state.task(task_id)
             if task and task.node_id == self._node_id and task.status.state >= TaskState.ASSIGNED:
                 self._tasks[task_id] = task
                 if _has_changed(sent, task):
@@ -158,7 +163,9 @@ class _Needed(Generic[K, V]):
         find: Callable[[ClusterState, K], V | None],
         is_same: Callable[[V, V], bool],
     ) -> None:
-        self._keys_of, self._find, self._is_same = keys_of, find, is_same
+        self._keys_of = keys_of
+        self._find = find
+        self._is_same = is_same
         self._users: dict[K, int] = {}
         self._sent: dict[K, V] = {}
         self._changed: set[K] = set()
@@ -173,7 +180,8 @@ class _Needed(Generic[K, V]):
 
     def changes(self, state: ClusterState) -> tuple[tuple[V, ...], tuple[K, ...]]:
         """Return what to send, and what to remove."""
-        new, removed = [], []
+        new = []
+        removed = []
         for key in sorted(self._changed):
             sent = self._sent.pop(key, None)
             item = self._find(state, key) if key in self._users else None

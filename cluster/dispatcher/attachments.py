@@ -124,7 +124,8 @@ def _ipv6_address(
     state: ClusterState, network: Network, node_id: NodeId, named: str, ipv4: str
 ) -> str:
     """Check that a new container can have its IPv6 address; return it if it is named."""
-    ipv6, node = ipv6_subnet(network), state.node(node_id)
+    ipv6 = ipv6_subnet(network)
+    node = state.node(node_id)
     if ipv6 is not None and node is not None and node.description and not node.supports(FEATURE):
         raise FailedPrecondition(
             f"network {network.spec.name} has IPv6, which stackd on {node.shown_name} does not"
@@ -137,7 +138,8 @@ def _ipv6_address(
 
 def _checked(state: ClusterState, network_id: NetworkId, endpoint: PlainEndpoint) -> PlainEndpoint:
     """Return a reported endpoint, without an IPv6 address that is not the node's to give."""
-    network, known = state.network(network_id), state.attachments.get(endpoint.id)
+    network = state.network(network_id)
+    known = state.attachments.get(endpoint.id)
     if not endpoint.address6 or (known is not None and known.endpoint == endpoint):
         return endpoint
     address = ""

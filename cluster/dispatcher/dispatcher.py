@@ -229,7 +229,8 @@ class Dispatcher:
             while True:
                 session.tasks_changed.clear()
                 session.check()
-                view, revision = term.views.view_of(caller.node_id), term.views.state.revision
+                view = term.views.view_of(caller.node_id)
+                revision = term.views.state.revision
                 message = stream.next_message(self.store.view(), view, session.drained, revision)
                 session.drained = stream.drained
                 session.note_sent(revision, stream.view_revision)
@@ -515,7 +516,8 @@ class _Term:
         counts as silence, so a slower manager waits longer, and every round gets nearer to the end.
         """
         while True:
-            now_s, period_s = self._clock.monotonic_s(), self._beat_period_s()
+            now_s = self._clock.monotonic_s()
+            period_s = self._beat_period_s()
             poll_s = now_s + min(_POLL_INTERVAL_S, period_s)
             wake_s = max(now_s, min(poll_s, self._heartbeats.next_deadline_s() or poll_s))
             await asyncio.sleep(wake_s - now_s)
@@ -599,7 +601,8 @@ class _Term:
         return node is None or node.status.state == "down"
 
     def _apply(self, committed: Committed) -> None:
-        before, state = self.views.state, committed.state
+        before = self.views.state
+        state = committed.state
         affected = self.views.apply(committed.changes, committed.state)
         for node_id in (
             self._sessions if affected.is_all else filter(self.has_session, affected.nodes)

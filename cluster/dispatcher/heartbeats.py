@@ -134,7 +134,8 @@ class Heartbeats:
         If many have been silent for half of their time, each late one gets the full time once more.
         While many return, the others may be waiting at another manager, and keep their time too.
         """
-        returned, self._returned = len(self._returned), set()
+        returned = len(self._returned)
+        self._returned = set()
         if returned >= MANY_AT_ONCE:
             for watched in self._nodes.values():
                 if not watched.session_id:

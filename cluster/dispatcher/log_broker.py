@@ -118,7 +118,8 @@ class LogReader:
             await self._room.wait()
 
     def _take(self) -> list[tuple[Task, Sequence[LogLine]]]:
-        taken, self._unread = self._unread, []
+        taken = self._unread
+        self._unread = []
         self._unread_lines = self._unread_bytes = 0
         self._room.set()
         return taken

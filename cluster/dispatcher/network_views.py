@@ -108,7 +108,8 @@ class NetworkViews:
             changes: in their order.
             state: the one after them.
         """
-        before, self.state = self.state, state
+        before = self.state
+        self.state = state
         networks: set[NetworkId] = set()
         nodes: set[NodeId] = set()
         tasks: dict[TaskId, NodeId] = {}
@@ -123,7 +124,8 @@ class NetworkViews:
                     nodes.add(attachment.node_id)
                     self._known.clear()
                 case Service() as service:
-                    old, new = before.service(service.id), state.service(service.id)
+                    old = before.service(service.id)
+                    new = state.service(service.id)
                     networks |= self._update_service(old, new)
                 case Network() as network:
                     networks.add(network.id)
@@ -254,7 +256,8 @@ class NetworkViews:
 
     def _update_service(self, old: Service | None, new: Service | None) -> set[NetworkId]:
         """Record a service's change, and return the networks that it is in or has left."""
-        joined, networks = _networks_of(new), set[NetworkId]()
+        joined = _networks_of(new)
+        networks = set[NetworkId]()
         for service in filter(None, (old, new)):
             if service.endpoint.ports:
                 self._ports = None
@@ -273,7 +276,8 @@ class NetworkViews:
         """
         networks: set[NetworkId] = set()
         for task in {t.service_id: t for t in tasks if t and (t.stay or t.one_off)}.values():
-            labels, stay = task.service_labels, task.stay or Stay()
+            labels = task.service_labels
+            stay = task.stay or Stay()
             name = task.name if task.one_off else task.service_name
             spec = ServiceSpec(name=name, labels=labels, task_template=task.spec)
             gone = Service(id=task.service_id, meta=task.meta, spec=spec, spec_version=0)
@@ -329,7 +333,8 @@ class NetworkViews:
             return None
         if not self._published() and not state.tasks.count("network", network.id):
             return None
-        proxy, own = proxy_service(state), state.tasks.each("load", carried_key(node.id))
+        proxy = proxy_service(state)
+        own = state.tasks.each("load", carried_key(node.id))
         entry = proxy.id if proxy and any(task.service_id == proxy.id for task in own) else ""
         if entry and self._behind is None:
             routes = (
@@ -424,7 +429,8 @@ def _with_ipv6(
     state: ClusterState, task: Task, network_id: NetworkId, endpoint: TaskEndpoint | None
 ) -> TaskEndpoint | None:
     """Give a task an IPv6 address in the ingress network, if its service asks for IPv6."""
-    network, node = state.network(network_id), state.node(task.node_id)
+    network = state.network(network_id)
+    node = state.node(task.node_id)
     if not (endpoint and network and network.spec.ingress and node and node.supports(PORTS)):
         return endpoint
     if 0 < mtu_of(network) < MIN_IPV6_MTU:
@@ -475,7 +481,8 @@ def _plain_endpoints(state: ClusterState, network_id: NetworkId) -> Iterator[Tas
     The ID starts with the node's, so that a node cannot name a task or a container of another one.
     """
     for attachment in state.attachments.find("network", network_id):
-        index, said = _index_of(state, attachment.node_id), attachment.endpoint
+        index = _index_of(state, attachment.node_id)
+        said = attachment.endpoint
         if not index:
             continue
         yield TaskEndpoint(

@@ -62,7 +62,8 @@ class Session:
 
     def note_sent(self, state_revision: int, view_revision: int) -> None:
         """Record that the node was sent its view of a revision of the state."""
-        self._sent_state, self._sent_view = state_revision, view_revision
+        self._sent_state = state_revision
+        self._sent_view = view_revision
 
     def note_applied(self, view_revision: int, failed: Iterable[NetworkId] = ()) -> None:
         """Record that the node has applied a view; ignore one that was not sent in this session.
@@ -106,7 +107,8 @@ def session_message(
     Raises:
         NotFound: the node or the cluster is not in the store.
     """
-    node, cluster = state.node(session.node_id), state.cluster
+    node = state.node(session.node_id)
+    cluster = state.cluster
     if node is None or cluster is None:
         raise NotFound(f"node {session.node_id} is not in the store")
     managers = tuple(

@@ -119,7 +119,8 @@ class StatusWriter:
                 break
             size += len(updates)
             count += 1
-        batch, self._waiting = self._waiting[:count], self._waiting[count:]
+        batch = self._waiting[:count]
+        self._waiting = self._waiting[count:]
         if not self._waiting:
             self._wake.clear()
         return batch
@@ -151,7 +152,8 @@ def _is_allowed(task: Task, update: TaskStatusUpdate) -> bool:
 
     Reports that arrive late, or after the task was orphaned, are left out.
     """
-    old, new = task.status.state, update.status.state
+    old = task.status.state
+    new = update.status.state
     return old == new or may_move(Writer.AGENT, old, new)
 
 

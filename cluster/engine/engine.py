@@ -181,7 +181,8 @@ class Engine:
         output = b""
         headers = {"Content-Type": "application/json"}
         body = msgspec.json.encode({"Detach": False, "Tty": False})
-        start, rest = ("POST", f"{path}/start"), b""
+        start = ("POST", f"{path}/start")
+        rest = b""
         async with AsyncExitStack() as stack:
             if stdin is None:
                 opening = self._client.chunks(*start, headers=headers, body=body)
@@ -211,7 +212,8 @@ class Engine:
     async def read_file(self, container: str, path: str) -> tuple[tarfile.TarInfo, bytes] | None:
         """Return the header and the beginning of what a container has at a path, after links."""
         for _ in range(_MOST_LINKS):
-            url, data = f"/containers/{container}/archive?{urlencode({'path': path})}", b""
+            url = f"/containers/{container}/archive?{urlencode({'path': path})}"
+            data = b""
             try:
                 async with self._client.chunks("GET", url) as chunks:
                     async for chunk in chunks:

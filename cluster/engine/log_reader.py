@@ -60,7 +60,8 @@ class LogReader:
             size += _STEP_BYTES
             if lines and size + len(lines) * _LINE_OBJECT_BYTES >= BATCH_BYTES:
                 yield lines
-                lines, size = [], 0
+                lines = []
+                size = 0
         if lines:
             yield lines
 
@@ -84,7 +85,8 @@ class LogReader:
         if len(self._rest) > MAX_LINE_BYTES:
             *parts, self._rest = self._parts(self._rest)
             if not parts:
-                parts, self._rest = [self._rest], b""
+                parts = [self._rest]
+                self._rest = b""
             for part in parts:
                 yield self._line(STDOUT, part)
 
@@ -106,7 +108,9 @@ class LogReader:
         # Most lines begin as the one before: in the same second, with nine digits, without details.
         end = b"Z  " if self._has_details else b"Z "
         text_at = _FRACTION_END + len(end)
-        task_id, second, second_ns = self._task_id, b"", 0
+        task_id = self._task_id
+        second = b""
+        second_ns = 0
         for stream, content in frames:
             if (
                 content[:_FRACTION_AT] == second
@@ -127,7 +131,8 @@ class LogReader:
         return iter(lines)
 
     def _line(self, stream: int, content: bytes) -> LogLine:
-        match, details = _TIMESTAMP.match(content), ""
+        match = _TIMESTAMP.match(content)
+        details = ""
         if match is not None:
             second, fraction = match.groups()
             nanos = int(fraction.ljust(9, b"0")) if fraction else 0

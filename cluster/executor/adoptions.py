@@ -90,7 +90,8 @@ class Adoptions:
                 await to_end(slot_files.record, tops[target], image, points, like=fresh[target])
 
     async def _adopt(self, task: Task, target: str, volume: Json) -> None:
-        name, top = volume["Name"], data_directory(volume)
+        name = volume["Name"]
+        top = data_directory(volume)
         if await is_written(top):
             await self._engine.create_volume(name, slot_labels(task, task.slot, target))
             await SlotDirectory(self._engine, await self._engine.volume(name)).keep(top)

@@ -239,7 +239,8 @@ class ContainerController:
         if pull_policy == "always":
             payload["Image"] = await self._node.images.pull(image, self._login())
         elif not pull_policy:
-            user, version = image_user(self.task), self.task.spec_version
+            user = image_user(self.task)
+            version = self.task.spec_version
             await self._node.images.refresh(image, self._login(), user, version)
         try:
             container_id = await self._create(payload, api_version)

@@ -215,7 +215,8 @@ class ContainerMonitor:
             await self._inspection_due.wait()
             await asyncio.sleep(SETTLE_S)
             self._inspection_due.clear()
-            started, self._started = self._started, {}
+            started = self._started
+            self._started = {}
             for task_id, container_id in started.items():
                 container = self._containers.get(task_id)
                 if (

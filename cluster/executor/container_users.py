@@ -55,7 +55,8 @@ class ContainerUsers:
 
         For a container of root, who is `root` on the host, that is the owner in the image.
         """
-        user, variables = container["Config"].get("User"), container["Config"].get("Env") or ()
+        user = container["Config"].get("User")
+        variables = container["Config"].get("Env") or ()
         told = user_of("", variables, b"", b"")
         key = container["Image"], user, told, targets, root
         async with self._reading:

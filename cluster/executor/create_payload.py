@@ -118,7 +118,8 @@ def _refuse_unsupported(task: Task, spec: ContainerSpec, api_version: ApiVersion
 
 def _needs_newer_api(spec: ContainerSpec, filled: set[str]) -> Iterable[tuple[str, ApiVersion]]:
     for mount in spec.mounts:
-        bind, volume = mount.bind_options, mount.volume_options
+        bind = mount.bind_options
+        volume = mount.volume_options
         if bind is not None and bind.create_mountpoint:
             yield "BindOptions.CreateMountpoint", ApiVersion(1, 42)
         if bind is not None and (bind.read_only_non_recursive or bind.read_only_force_recursive):
@@ -258,12 +259,15 @@ def _healthcheck(task: Task, check: HealthCheck | None, api_version: ApiVersion)
 
 def _mount(mount: Mount, templates: TemplateContext) -> Json:
     target = templates.fill(mount.target, _MOUNT_TARGET)
-    bind, volume, tmpfs = mount.bind_options, mount.volume_options, mount.tmpfs_options
+    bind = mount.bind_options
+    volume = mount.volume_options
+    tmpfs = mount.tmpfs_options
     options: Json = {}
     if mount.type == "bind" and bind is not None:
         options["BindOptions"] = to_builtins(bind)
     if mount.type == "volume" and volume is not None:
-        driver, place = volume.driver_config or Driver(), f"ContainerSpec.Mounts {target}"
+        driver = volume.driver_config or Driver()
+        place = f"ContainerSpec.Mounts {target}"
         options["VolumeOptions"] = kept(
             NoCopy=volume.no_copy,
             Labels=_filled(without_policy(volume.labels), templates, f"{place} label"),

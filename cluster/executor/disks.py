@@ -78,7 +78,8 @@ def measure(directories: Iterable[str]) -> list[Disk]:
             disk, device = os.statvfs(directory), Path(directory).stat().st_dev
         except OSError:  # it is not on this host, as in a container
             continue
-        free, total = disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize
+        free = disk.f_bavail * disk.f_frsize
+        total = disk.f_blocks * disk.f_frsize
         if total:  # some file systems do not say
             found.setdefault(device, Disk(directory, free, reserve_bytes(total)))
     return list(found.values())

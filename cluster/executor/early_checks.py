@@ -41,7 +41,9 @@ async def passes_early(engine: Engine, container: str, fixed_pause_s: float) -> 
     if is_by_engine or await asyncio.to_thread(has_empty_storage, inspected):
         return False
     version = (await engine.running()).newest
-    began_s, took_s, pause_s = time.monotonic(), 0.0, fixed_pause_s or _FIRST_PAUSE_S
+    began_s = time.monotonic()
+    took_s = 0.0
+    pause_s = fixed_pause_s or _FIRST_PAUSE_S
     while pause_s + 2 * _GAP_S < _seconds(check, "Interval"):
         await asyncio.sleep(pause_s)
         inspected = await engine.inspect(container)
@@ -58,7 +60,8 @@ async def passes_early(engine: Engine, container: str, fixed_pause_s: float) -> 
 
 def next_check_s(inspected: Json, version: ApiVersion) -> float:
     """Return the earliest Unix time of the engine's next check; it is past while that runs."""
-    state, check = inspected["State"], inspected["Config"]["Healthcheck"]
+    state = inspected["State"]
+    check = inspected["Config"]["Healthcheck"]
     last = (state["Health"]["Log"] or [{}])[-1].get("End", started := state["StartedAt"])
     started_s, last_s = (datetime.fromisoformat(one).timestamp() for one in (started, last))
     pause_s = _seconds(check, "Interval")
@@ -81,7 +84,8 @@ def _seconds(check: Json, name: str) -> float:
 
 async def _passes(engine: Engine, inspected: Json, limit_s: float) -> bool:
     """Run the check once, to its end; it is killed after `limit_s`, or when this is cancelled."""
-    container, created = inspected["Id"], list[str]()
+    container = inspected["Id"]
+    created = list[str]()
 
     async def kill() -> None:  # the engine has no request for that
         with contextlib.suppress(ClusterError, OSError):

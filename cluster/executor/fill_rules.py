@@ -158,7 +158,8 @@ class _Planner:
         for path in wanted.keys() & set().union(*map(directories_above, tracked)):
             wanted[path] = wanted[path]._replace(origin="tracked")
         for path in wanted.keys() & self._record.files.keys():
-            last, access = self._record.files[path].access, wanted[path].access
+            last = self._record.files[path].access
+            access = wanted[path].access
             if last.is_private and last.owner is None and access.goes_to_user:
                 # It came without an owner, so a container's user has got it, and still needs it.
                 wanted[path] = wanted[path]._replace(access=Access(access.mode))
@@ -181,7 +182,8 @@ class _Planner:
         forced = self._plan.forced = set(self._forced_paths())
         changes: Changes = {}
         for path in sorted(forced):
-            wanted, last = self._wanted.get(path), self._files.get(path)
+            wanted = self._wanted.get(path)
+            last = self._files.get(path)
             if wanted is None and (not path or path in self._record.mounted):
                 continue
             is_equal = wanted is not None and self._volume.has(path, wanted)
@@ -329,7 +331,8 @@ class _Planner:
         return self._is_new_content(path, wanted) or not writes.is_theirs(path, wanted.origin)
 
     def _in_the_way(self, path: str, changes: Changes, writes: ContainerWrites) -> list[str]:
-        wanted, kind = changes[path], self._volume.kind(path)
+        wanted = changes[path]
+        kind = self._volume.kind(path)
         if wanted is None and kind != "file":
             return []
         if wanted is not None and kind == "directory":
@@ -348,7 +351,8 @@ class _Planner:
 
     def _is_newly_tracked(self, path: str) -> bool:
         """Whether git has got a file together with a change, as when local data is committed."""
-        last, wanted = self._record.files.get(path), self._wanted[path]
+        last = self._record.files.get(path)
+        wanted = self._wanted[path]
         was_untracked = last is not None and last.origin == "untracked"
         return was_untracked and wanted.origin == "tracked" and self._is_new_content(path, wanted)
 
@@ -397,7 +401,8 @@ class _Planner:
 
     def _new_stamps(self) -> dict[str, Stamp]:
         """Stamp the parts if they change; a task that only repeats them overtakes no other."""
-        stamps, stamp = self._record.stamps, self._delivery.stamp
+        stamps = self._record.stamps
+        stamp = self._delivery.stamp
         is_first = bool(self._entries) and not all(lies_in(part, stamps) for part in self._parts)
         if stamp is None or not (is_first or self._plan.changes or self._plan.changed):
             return stamps
@@ -406,7 +411,8 @@ class _Planner:
         return {part: stamps[part] for part in kept} | dict.fromkeys(parts, stamp)
 
     def _new_obeyed(self) -> set[Obeyed]:
-        order, now = self._order, self._delivery.now
+        order = self._order
+        now = self._delivery.now
         if order is None:
             return self._record.obeyed
         current = {one for one in self._record.obeyed if now <= one.until}

@@ -79,7 +79,8 @@ async def _taken_over(engine: Engine, volumes: list[str]) -> list[str]:
 
 def _keeps_data(container: dict[str, Any], path: str) -> bool:
     """Whether a compose project's container may write to a path in or beside that project."""
-    labels, mounts = container["Labels"], container.get("Mounts") or ()
+    labels = container["Labels"]
+    mounts = container.get("Mounts") or ()
     project = labels.get(_DIRECTORY_LABEL)
     if not project or CLUSTER_LABEL in labels:
         return False
@@ -91,7 +92,8 @@ def _keeps_data(container: dict[str, Any], path: str) -> bool:
 
 async def _may_be_shared(engine: Engine, task: Task, volume: str) -> bool:
     """Whether a volume is shared by its driver, made by the task's stack, or used by it before."""
-    stack, found = stack_of(task.service_labels), await engine.volume(volume)
+    stack = stack_of(task.service_labels)
+    found = await engine.volume(volume)
     if not is_own(found["Driver"], found.get("Options")):
         return True
     if stack and stack_of(found.get("Labels") or {}) == stack:

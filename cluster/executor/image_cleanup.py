@@ -97,7 +97,8 @@ async def clean_up(
     spare = {key for one in unused_but({*order.used} - {*order.spare}) for key in one.keys}
     directories = engine_directories(info)
     before = await asyncio.to_thread(measure, directories)
-    removed, problem = [], ""
+    removed = []
+    problem = ""
     for image in unused if order.prune else ():
         try:
             for container in (one for one in ended if one.get("ImageID") == image.id):

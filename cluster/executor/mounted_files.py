@@ -68,7 +68,8 @@ def mounted_files(task: Task, node: NodeDescription, source: TaskSource) -> tupl
         ClusterError: the files cannot be made; the message says why, without their content.
     """
     spec = task.spec.container
-    data, functions = TemplateContext(task, node).data, _functions(spec, source)
+    data = TemplateContext(task, node).data
+    functions = _functions(spec, source)
 
     def content(file: SecretSpec | ConfigSpec, place: str) -> bytes:
         if file.templating is None or not file.templating.name:
@@ -96,7 +97,8 @@ def _file(target: FileTarget | None, name: str, directory: str, content: bytes) 
     if target is None:
         raise InvalidArgument(f"the reference to {name} has no File")
     path = target.name if target.name.startswith("/") else f"{directory}{target.name}"
-    uid, gid = owner_number(target.uid), owner_number(target.gid)
+    uid = owner_number(target.uid)
+    gid = owner_number(target.gid)
     if uid is None or gid is None:
         member, text = ("UID", target.uid) if uid is None else ("GID", target.gid)
         place = f"File.{member} of {name}"

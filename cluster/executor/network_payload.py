@@ -49,11 +49,13 @@ def endpoint_settings(joined: JoinedNetwork) -> Json:
     options = {**joined.options, network_view.ADDRESS_OPTION: joined.attachment.address}
     if joined.is_ingress:
         options[network_view.GATEWAY_OPTION] = "1"
-        own, subnet = joined.attachment.address.partition("/")[0], joined.network.ipv6
+        own = joined.attachment.address.partition("/")[0]
+        subnet = joined.network.ipv6
         if subnet and any(task.address == own and task.address6 for task in joined.network.tasks):
             options[network_view.ADDRESS6_OPTION] = subnet.with_length(subnet.address_of(own))
     else:
-        ipv6, ipv4 = joined.network.ipv6, joined.attachment.address
+        ipv6 = joined.network.ipv6
+        ipv4 = joined.attachment.address
         options |= ipv6_options(ipv6, ipv4, joined.address6, joined.api_version)
     return {"DriverOpts": options}
 

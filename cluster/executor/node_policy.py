@@ -171,7 +171,8 @@ def _reach_of(mount: Json) -> str:
     if driver.get("Name", "") not in {"", "local"}:
         return f"the volume driver {driver['Name']}"
     options = driver.get("Options") or {}
-    kind, device = options.get("type") or "none", options.get("device") or "no device"
+    kind = options.get("type") or "none"
+    device = options.get("device") or "no device"
     if options and kind not in _FILE_SYSTEMS:
         return f"a volume of type {kind} over {device}"
     for word in options.get("o", "").split(","):

@@ -118,7 +118,8 @@ class NodeVolumes:
         self, events: AsyncIterator[dict[str, Any]], writing: dict[str, _Writer]
     ) -> AsyncIterator[str]:
         async for event in events:
-            actor, action = event.get("Actor") or {}, event.get("Action")
+            actor = event.get("Actor") or {}
+            action = event.get("Action")
             name = str(actor.get("ID", ""))
             if event.get("Type") != "container":
                 if action in {"mount", "unmount"}:
@@ -132,7 +133,8 @@ class NodeVolumes:
             is_plain = CLUSTER_LABEL not in (actor.get("Attributes") or {})
             if not is_plain or (action != "start" and name not in writing):
                 continue
-            before, now = writing.get(name), await self._inspect_writer(name)
+            before = writing.get(name)
+            now = await self._inspect_writer(name)
             if now is None or action in {"die", "destroy"}:
                 writing.pop(name, None)
             else:
@@ -175,7 +177,8 @@ class NodeVolumes:
 
 def fair_share(volumes: Iterable[NodeVolume]) -> tuple[NodeVolume, ...]:
     """Return at most `MAX_VOLUMES`, sorted by name; the stacks with the most lose some."""
-    counts, turns = Counter[str](), []
+    counts = Counter[str]()
+    turns = []
     for volume in sorted(volumes, key=lambda one: one.name):
         stack = volume.labels.get(_STACK_LABEL, "")
         counts[stack] += 1
@@ -232,7 +235,8 @@ async def check_volumes(
         FailedPrecondition: a volume has other options, or its directory is gone.
     """
     for mount in payload["HostConfig"].get("Mounts") or ():
-        name, asks = mount.get("Source"), _asked_by(mount)
+        name = mount.get("Source")
+        asks = _asked_by(mount)
         if mount["Type"] != "volume" or not name or not any(asks):
             continue
         try:

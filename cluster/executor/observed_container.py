@@ -30,7 +30,8 @@ def inspected_container(response: dict[str, Any]) -> ObservedContainer:
     state = response["State"]
     phase = _PHASES[state["Status"]]
     health = _health(response)
-    config, mounts = response.get("Config", {}), response.get("Mounts") or ()
+    config = response.get("Config", {})
+    mounts = response.get("Mounts") or ()
     has_ended = phase == "ended"
     exit_code = int(state.get("ExitCode") or 0)
     cause = OUT_OF_MEMORY if state.get("OOMKilled") else str(state.get("Error") or "")
@@ -68,7 +69,8 @@ def failed_check(response: dict[str, Any]) -> str:
     failed = [check for check in checks if check.get("ExitCode")]
     if not failed:
         return ""
-    output, code = str(failed[-1].get("Output") or "").lstrip(), failed[-1]["ExitCode"]
+    output = str(failed[-1].get("Output") or "").lstrip()
+    code = failed[-1]["ExitCode"]
     if not output:
         return f"the check exited with {code}, without output"
     return f"the check exited with {code}: {output}" if code in _CANNOT_RUN else output

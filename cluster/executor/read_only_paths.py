@@ -48,7 +48,8 @@ async def give_private_files(
 ) -> None:
     """Give a created container's user the private files that are mounted by themselves."""
     if private := files.private_mounts(task.id):
-        container, root = await engine.inspect(container_id), files.rules.root_of(task)
+        container = await engine.inspect(container_id)
+        root = files.rules.root_of(task)
         for target, user in (await users.at(container, tuple(private), root)).items():
             if user.of_keys != root:  # root reads them anyway, and may become their owner
                 files.give(task.id, private[target], user.of_keys)

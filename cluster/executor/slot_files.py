@@ -120,7 +120,8 @@ def trade(top: Path, other: Path) -> None:
     """Exchange the files of a volume with those of another directory, each with its record."""
     with _locked(top, fcntl.LOCK_EX):
         _exchange(top, other)
-        own, others = top.with_name(_RECORD), other.with_name(_RECORD)
+        own = top.with_name(_RECORD)
+        others = other.with_name(_RECORD)
         if own.exists() and others.exists():
             _exchange(own, others)
         elif own.exists():

@@ -217,7 +217,8 @@ class SlotVolumes:
                 await asyncio.sleep(RETRY_PAUSE_S)
 
     async def _tidy(self) -> None:
-        changed, self._changed = self._changed, set()
+        changed = self._changed
+        self._changed = set()
         try:
             for task in [one for one in self._inherited.values() if one.id in changed]:
                 await self.release(task)
@@ -227,7 +228,8 @@ class SlotVolumes:
         kept = list(filter(is_slot_volume, await self._engine.list_volumes()))
         unused = await self._engine.unused_volumes() if kept else ()
         for volume in kept:
-            one, labels = SlotDirectory(self._engine, volume), volume["Labels"]
+            one = SlotDirectory(self._engine, volume)
+            labels = volume["Labels"]
             async with self._lock(labels[SERVICE_LABEL], labels.get(SLOT_LABEL, "")):
                 await one.settle()
                 if one.name in unused and await to_end(slot_files.is_spare, one.top):

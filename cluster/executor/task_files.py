@@ -252,7 +252,8 @@ def _private_mounts(files: Sequence[Mounted]) -> dict[str, str]:
 def _write_tree(top: Path, tree: MountedTree, root: Owner) -> None:
     """Write entries with their access; those without an owner of their own are root's."""
     for entry in tree.entries:
-        path, access = top / entry.path, access_of(entry)
+        path = top / entry.path
+        access = access_of(entry)
         owner = (access.owner or Owner()).on_host(root)
         if entry.kind == "file":
             with tree.open_content(entry) as content:

@@ -190,7 +190,8 @@ class VolumeFills:
         return opened_archives(task, source, targets, self.blobs, WRITABLE_OF_TASK)
 
     async def _volume(self, task: Task, name: str, fill: VolumeFill) -> PathVolume:
-        volume, rules = await self._engine.volume(name), self._files.rules
+        volume = await self._engine.volume(name)
+        rules = self._files.rules
         if not is_own(volume["Driver"], volume.get("Options")):
             raise FailedPrecondition(
                 f"volume {name} uses a custom driver or device on this node, so it cannot hold the "

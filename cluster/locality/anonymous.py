@@ -72,7 +72,8 @@ def has_written(state: ClusterState, task: Task) -> bool:
 
     That is also known for those that are no storage, such as the ones of a global service.
     """
-    node, own = state.node(task.node_id), (task.service_name, str(task.slot))
+    node = state.node(task.node_id)
+    own = (task.service_name, str(task.slot))
     return any(
         (one.labels.get(SERVICE_LABEL), one.labels.get(SLOT_LABEL)) == own
         for one in (node.volumes or () if node is not None else ())

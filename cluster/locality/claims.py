@@ -82,7 +82,8 @@ def observe(tx: Transaction, task: Task, status: TaskStatus) -> None:
     """Store the status that a node reports of a task, and confirm or take back its claims."""
     observed = task.observed(status)
     tx.update(observed)
-    state, cluster = tx.state, tx.state.cluster
+    state = tx.state
+    cluster = tx.state.cluster
     if cluster is None or has_run(task) or not (has_run(observed) or status.state.is_terminal):
         return
     mounted = [storage for storage, _ in mounted_by(task)]
@@ -95,7 +96,8 @@ def observe(tx: Transaction, task: Task, status: TaskStatus) -> None:
             homes |= {name: replace(homes[name], may_create=False) for name in names}
         kept = [replace(h, is_used=True) if h in paths else h for h in cluster.path_homes]
     else:
-        own, there = state.tasks_of_service(task.service_id), state.tasks_of_node(task.node_id)
+        own = state.tasks_of_service(task.service_id)
+        there = state.tasks_of_node(task.node_id)
         unused = [storage for storage in mounted if not any(has_used(one, storage) for one in own)]
         for volume in unused:
             if volume.name in names and not any(has_used(one, volume) for one in there):
@@ -149,7 +151,8 @@ def _with_paths(state: ClusterState, needs: _Needs) -> Cluster | None:
             and not is_on_network(state, task.node_id, path)
             and all(one.path != path.name for one in homes_of_path(state, path, task.service_name))
         ):
-            node, last = state.node(task.node_id), last_run_with(state, path, task)
+            node = state.node(task.node_id)
+            last = last_run_with(state, path, task)
             new[task.service_name, path] = PathHome(
                 stack=path.stack,
                 service=task.service_name,

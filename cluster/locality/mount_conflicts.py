@@ -35,7 +35,8 @@ class OtherOptions(NamedTuple):
 def other_options(state: ClusterState, spec: ServiceSpec) -> Iterator[OtherOptions]:
     """Yield the volumes with other options on the nodes that suit a service's constraints."""
     for mount, node, volume in _volumes_of(state, spec):
-        has, asks = VolumeSettings(volume.driver, volume.options, volume.labels), asked_by(mount)
+        has = VolumeSettings(volume.driver, volume.options, volume.labels)
+        asks = asked_by(mount)
         if any("{{" in value for value in asks.options.values()):
             continue
         if text := difference(has.redacted(), asks.redacted()):

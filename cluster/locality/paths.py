@@ -95,7 +95,8 @@ def nodes_of_path(state: ClusterState, path: Storage, task: Task) -> dict[NodeId
 
 def are_apart(state: ClusterState, one: Service, other: Service) -> bool:
     """Whether no node meets the constraints of both services."""
-    first, second = one.spec.task_template, other.spec.task_template
+    first = one.spec.task_template
+    second = other.spec.task_template
     return not any(suits(first, node) and suits(second, node) for node in state.nodes)
 
 
@@ -150,7 +151,8 @@ def _last_runs(storages: StorageMap, tasks: Table[Task], path: Storage) -> list[
 
 def _is_of_another(state: ClusterState, name: str, node_id: NodeId, service: Service) -> bool:
     """Whether the service `name` has a path on a node for itself, as it is apart from `service`."""
-    other, node = state.service_by_name(name), state.node(node_id)
+    other = state.service_by_name(name)
+    node = state.node(node_id)
     if other is None or node is None or suits(service.spec.task_template, node):
         return False
     return suits(other.spec.task_template, node) and are_apart(state, other, service)

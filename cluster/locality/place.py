@@ -31,7 +31,8 @@ class Place(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
 def common_place(places: Iterable[Place], way_out: str) -> Place:
     """Return what several places have in common; `way_out` is the advice if that is nothing."""
-    allowed, reasons = ANYWHERE, []
+    allowed = ANYWHERE
+    reasons = []
     for place in places:
         if place.refusal:
             return place

@@ -78,7 +78,8 @@ def is_dispensable(state: ClusterState, name: str) -> bool:
 
 def policies_for(state: ClusterState, name: str) -> Iterator[BackupPolicy]:
     """Yield the policies with which services ask for backups of a volume."""
-    storages, volume = storage_map(state), Storage("volume", name)
+    storages = storage_map(state)
+    volume = Storage("volume", name)
     anonymous = state.cluster.anonymous_volumes.get(name) if state.cluster else None
     for service in storages.group_of(volume).services:
         for use in uses_of(service, anonymous.slot if anonymous else 1):

@@ -107,10 +107,12 @@ def check_no_choice(state: ClusterState, node: Node) -> None:
 
 def settle_homes(tx: Transaction) -> None:
     """Follow the reports: stop tasks whose volume has a rival, and end doubts."""
-    state, cluster = tx.state, tx.state.cluster
+    state = tx.state
+    cluster = tx.state.cluster
     if cluster is None:
         return
-    homes, is_complete = dict(cluster.volume_homes), not unreported_nodes(state)
+    homes = dict(cluster.volume_homes)
+    is_complete = not unreported_nodes(state)
     for name, home in cluster.volume_homes.items():
         if (doubt := home.doubt) is None:
             continue
@@ -125,7 +127,8 @@ def settle_homes(tx: Transaction) -> None:
 def await_reports(tx: Transaction, names: Sequence[str]) -> None:
     """Let tasks use volumes that a user has restored, but doubt them if a late node has one."""
     if (cluster := tx.state.cluster) is not None and unreported_nodes(tx.state):
-        doubt, homes = HomeDoubt(is_fetched=True), cluster.volume_homes
+        doubt = HomeDoubt(is_fetched=True)
+        homes = cluster.volume_homes
         changed = {name: replace(homes[name], doubt=doubt) for name in names if name in homes}
         tx.update(replace(cluster, volume_homes={**homes, **changed}))
 
@@ -164,7 +167,8 @@ def _nodes_with(state: ClusterState, name: str, home: VolumeHome | None) -> list
 
 def _users_at_home(state: ClusterState, name: str, home: VolumeHome) -> list[Task]:
     """Return the tasks that run at the home of a volume, and need it."""
-    volume, needs_of = Storage("volume", name), storage_map(state).needs_of_task
+    volume = Storage("volume", name)
+    needs_of = storage_map(state).needs_of_task
     return [
         task
         for task in (state.tasks_of_node(home.node_id) if home.node_id else ())

@@ -113,7 +113,8 @@ class StorageGroup(NamedTuple):
 
 def uses_of(service: Service, slot: int = 1, spec: TaskSpec | None = None) -> Iterator[Use]:
     """Yield the storage that a slot of a service mounts, with its present spec or with a task's."""
-    spec, labels = spec or service.spec.task_template, service.spec.labels
+    spec = spec or service.spec.task_template
+    labels = service.spec.labels
     own = mounts_of(spec)
     has_one_task = is_single(service.spec)
     shares_paths = service.shares_paths and not has_one_task
@@ -289,7 +290,8 @@ class StorageMap:
                 users[storage].append(key)
         groups: dict[Storage, StorageGroup] = {}
         for first in (one for one in users if one not in groups):
-            joined, waiting = {first}, [first]
+            joined = {first}
+            waiting = [first]
             for storage in waiting:  # grows
                 more = {other for key in users[storage] for other in needs[key]} - joined
                 joined |= more

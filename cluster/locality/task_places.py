@@ -61,7 +61,8 @@ class TaskPlaces:
 
     def needs_of(self, task: Task) -> list[Storage]:
         """Return the storage that must be on the node of a task, sorted."""
-        state, service = self._state, self._state.service_of(task)
+        state = self._state
+        service = self._state.service_of(task)
         if service is None or not (service.anonymous_targets or all_mounts(task.spec)):
             return []
         needs = self.storages.needs_of_task(task, service)

@@ -67,7 +67,8 @@ def parse(text: str) -> Constraint:
             f'constraint expected one operator from ==, !=: "{text}" has none; '
             "write it like node.labels.zone==a"
         )
-    key, value = text[: found.start()].strip(), text[found.end() :].strip()
+    key = text[: found.start()].strip()
+    value = text[found.end() :].strip()
     if not _KEY.fullmatch(key):
         raise InvalidArgument(
             f'constraint key "{key}" of "{text}" is invalid: it must begin with a letter or "_", '

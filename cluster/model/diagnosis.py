@@ -141,11 +141,14 @@ def finding(
 
     It needs a `topic` if more than the numbers in its `headline` can change while it lasts.
     """
-    node_id, name = NodeId(""), ""
+    node_id = NodeId("")
+    name = ""
     if isinstance(node, Node):
-        node_id, name = node.id, node.shown_name
+        node_id = node.id
+        name = node.shown_name
     elif node is not None:
-        node_id, name = node.node_id, node.node_name
+        node_id = node.node_id
+        name = node.node_name
     topic = topic or re.sub(r" [\d.]+ ", " ", headline(text))[:200]
     return Finding(severity, check, node_id, name, text, remedy, f"{node_id}/{check}/{topic}")
 

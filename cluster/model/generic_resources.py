@@ -56,7 +56,8 @@ class GenericPool:
     def copy(self) -> GenericPool:
         """Return a copy."""
         other = GenericPool()
-        other._declared, other._indexes = self._declared, self._indexes
+        other._declared = self._declared
+        other._indexes = self._indexes
         other.numbers = self.numbers.copy()
         other.names = self.names.copy()
         return other
@@ -195,7 +196,8 @@ def with_names(
         kept = [name for name in request.device_ids if name in assigned.get(kind_of(request), ())]
         number = request.count or len(request.device_ids) - len(kept)
         if 0 < number <= len(names):
-            chosen, names[:] = names[:number], names[number:]
+            chosen = names[:number]
+            names[:] = names[number:]
             found.append(replace(request, count=0, device_ids=(*kept, *chosen)))
         else:
             found.append(request)

@@ -48,7 +48,8 @@ def difference(old: NodeView | None, new: NodeView) -> ViewChange:
     """Return the difference from `old` to `new`."""
     before = {network.id: network for network in old.networks} if old else {}
     nodes, removed_nodes = _nodes_difference(old.nodes if old else (), new.nodes)
-    were, are = _addresses(old), _addresses(new)
+    were = _addresses(old)
+    are = _addresses(new)
     ingress = None
     if new.ingress is not None:
         was = old.ingress.network if old is not None and old.ingress is not None else None
@@ -175,7 +176,8 @@ def _unshared(old: tuple[T, ...], new: tuple[T, ...]) -> tuple[tuple[T, ...], tu
     """
     for _ in ("start", "end"):
         shared = next(compress(count(), map(is_not, old, new)), min(len(old), len(new)))
-        old, new = old[shared:][::-1], new[shared:][::-1]
+        old = old[shared:][::-1]
+        new = new[shared:][::-1]
     return old, new
 
 

@@ -72,7 +72,8 @@ class PushedImage(ObjectStruct, frozen=True, kw_only=True, gc=False):
         Earlier releases took any text as a name. Nobody finds such an image by it any more, but
         services may run the image.
         """
-        name, platforms = self.name, self.platforms
+        name = self.name
+        platforms = self.platforms
         if not is_image_name(name):
             name = f"invalid-name:{self.digest[7:19]}"
         if len(platforms) > _MOST_PLATFORMS or not all(map(_is_platform, platforms)):

@@ -21,7 +21,8 @@ class Balancer:
     """The balancing of one IP version of a network, for the network thread only."""
 
     def __init__(self, namespace: str, family: str) -> None:
-        self._namespace, self._family = namespace, family
+        self._namespace = namespace
+        self._family = family
         self._nftables = Nftables(namespace)
         with namespaces.inside(namespace):
             self._conntrack = Conntrack(socket.AF_INET6 if family == "ip6" else socket.AF_INET)

@@ -133,14 +133,16 @@ def change_chains(have: Chains, wanted: Chains, turn: str, family: str = "ip") -
     changed = sorted(n for n in have.keys() | wanted.keys() if have.get(n) != wanted.get(n))
     lines: list[str] = []
     for name in changed:  # first, as another chain may get the same entry
-        before, after = have.get(name), wanted.get(name)
+        before = have.get(name)
+        after = wanted.get(name)
         if before and (after is None or after.entries != before.entries):
             lines += [element("delete", into, key, family) for into, key in before.entries]
         if after is None:
             lines += [f"{verb} {family} {TABLE} {name}" for verb in ("flush chain", "delete chain")]
             lines.append(f"delete counter {family} {TABLE} {name}")
     for name in changed:
-        before, after = have.get(name), wanted.get(name)
+        before = have.get(name)
+        after = wanted.get(name)
         if after is None:
             continue
         if before is None:

@@ -30,14 +30,26 @@ SUBSYSTEM = 1 << 8
 GET, DELETE, GET_STATISTICS = (SUBSYSTEM | n for n in (1, 2, 5))
 HEADER = netfilter_header()
 
-TUPLE_ORIG, TUPLE_REPLY, STATUS, PROTOCOL_INFO, ID, ZONE, STATUS_MASK = 1, 2, 3, 4, 12, 18, 26
+TUPLE_ORIG = 1
+TUPLE_REPLY = 2
+STATUS = 3
+PROTOCOL_INFO = 4
+ID = 12
+ZONE = 18
+STATUS_MASK = 26
 ASSURED = struct.pack(">I", 4)
-INFO_TCP, TCP_STATE = 1, 1
-SYN_SENT, SYN_RECEIVED, TIME_WAIT = 1, 2, 7
+INFO_TCP = 1
+TCP_STATE = 1
+SYN_SENT = 1
+SYN_RECEIVED = 2
+TIME_WAIT = 7
 STATISTICS_ENTRIES = 1
-TUPLE_IP, TUPLE_PROTO = 1, 2
+TUPLE_IP = 1
+TUPLE_PROTO = 2
 SOURCE_AND_DESTINATION = {socket.AF_INET: (1, 2), socket.AF_INET6: (3, 4)}
-PROTO_NUM, PROTO_SRC_PORT, PROTO_DST_PORT = 1, 2, 3
+PROTO_NUM = 1
+PROTO_SRC_PORT = 2
+PROTO_DST_PORT = 3
 
 HALF_CLOSED_TIMEOUT_S = 3600
 
@@ -130,11 +142,14 @@ class Conntrack:
 
 def _connection(body: bytes, family: socket.AddressFamily) -> Connection | None:
     top = attributes(body, len(HEADER))
-    original, reply = top.get(TUPLE_ORIG), top.get(TUPLE_REPLY)
+    original = top.get(TUPLE_ORIG)
+    reply = top.get(TUPLE_REPLY)
     if original is None or reply is None:
         return None
-    parts, back = attributes(original), attributes(reply)
-    ips, reply_source = attributes(parts[TUPLE_IP]), attributes(back[TUPLE_IP])
+    parts = attributes(original)
+    back = attributes(reply)
+    ips = attributes(parts[TUPLE_IP])
+    reply_source = attributes(back[TUPLE_IP])
     protocol = attributes(parts[TUPLE_PROTO])
     source, destination = SOURCE_AND_DESTINATION[family]
     if destination not in ips or source not in reply_source:

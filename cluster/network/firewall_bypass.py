@@ -37,7 +37,8 @@ def bypassed_firewalls(order: DiagnosisOrder) -> tuple[BypassedFirewall, ...]:
     if not order.ports:
         return ()
     with closing(Netlink()) as host, closing(Nftables()) as rules:
-        devices, ruleset = host.devices_by_address(), rules.ruleset()
+        devices = host.devices_by_address()
+        ruleset = rules.ruleset()
         sources = {family: host.source_address_to(one) for family, one in FAR_AWAY.items()}
     found: list[BypassedFirewall] = []
     for family, source in sources.items():
@@ -87,7 +88,8 @@ def bypassed(
         ends = (v for one in chains if one.hook == "prerouting" for v in verdicts(one, arriving))
         target = next((one.partition(" ")[2] for one in ends if one.startswith(DNAT)), "")
     elif family == "IPv4":
-        target, way = f"{UPLINK_INSIDE_ADDRESS}:{port.port}", {"oif": (UPLINK_HOST,)}
+        target = f"{UPLINK_INSIDE_ADDRESS}:{port.port}"
+        way = {"oif": (UPLINK_HOST,)}
     else:
         target = ""
     host, _, number = target.rpartition(":")

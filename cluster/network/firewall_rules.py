@@ -12,7 +12,12 @@ from typing import Any, Final, NamedTuple
 
 from cluster.network.device_names import TABLE
 
-ACCEPT, DROP, RETURN, JUMP, GOTO, DNAT = "accept", "drop", "return", "jump", "goto", "dnat"
+ACCEPT = "accept"
+DROP = "drop"
+RETURN = "return"
+JUMP = "jump"
+GOTO = "goto"
+DNAT = "dnat"
 
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
@@ -221,7 +226,8 @@ def _nftables_rules(statements: Sequence[Any], *conditions: Condition) -> Iterat
 
 def _matching(left: Any, right: Any, *, is_negated: bool = False) -> tuple[Condition, ...]:
     """Return the conditions of a comparison: "tcp dport 80" has two."""
-    field, implied = "", Condition("family", ("*",))
+    field = ""
+    implied = Condition("family", ("*",))
     match left:
         case {"payload": {"protocol": protocol, "field": name}}:
             field = _PAYLOAD.get(name, name if name.endswith(("addr", "port")) else "")

@@ -42,7 +42,8 @@ class HalfOpenConnections:
         Returns:
             Whether there may be connections to tasks that ended or were withdrawn.
         """
-        before, self.tasks = self.tasks, {task.address: task for task in tasks}
+        before = self.tasks
+        self.tasks = {task.address: task for task in tasks}
         ids = {address: task.task_id for address, task in self.tasks.items()}
         ended = {address for address, task in before.items() if ids.get(address) != task.task_id}
         self._replaced = ended & ids.keys()
@@ -80,7 +81,8 @@ class HalfOpenConnections:
         # After the timeout an unanswered SYN counts as lost, however few polls there were: on a
         # busy machine the network thread may be late.
         overdue = {a for a, until in self._withdrawn.items() if until <= now}
-        before, self._unanswered = self._unanswered, set()
+        before = self._unanswered
+        self._unanswered = set()
         if not self._withdrawn or not self._conntrack.count():
             self._withdrawn = {}
             return frozenset()

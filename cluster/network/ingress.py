@@ -87,7 +87,8 @@ class Ingress:
 
     def ensure_uplink(self) -> None:
         """Create the uplink between the host and the namespace, unless it exists."""
-        inside, name = self._overlay.netlink, self._overlay.name
+        inside = self._overlay.netlink
+        name = self._overlay.name
         if self._host.index(UPLINK_HOST) is None or inside.index(UPLINK_INSIDE) is None:
             self._host.delete_link(UPLINK_HOST)
             inside.delete_link(UPLINK_INSIDE)
@@ -162,7 +163,8 @@ class Ingress:
             self._applied = None
         if self._applied6 and not self._rules.has_table("ip6", TABLE):
             self._applied = self._applied6 = None
-        before, self._bridges = self._bridges, engine_bridges()
+        before = self._bridges
+        self._bridges = engine_bridges()
         if before != self._bridges or not self._host_rules.has_table("ip", TABLE):
             self._applied_host = None
         self.firewall.verify()
@@ -259,7 +261,8 @@ class Ingress:
         if before is None:  # ports that an earlier process published
             known = self._host_conntrack.connections() if self._host_conntrack.count() else []
             before = {_port_of(connection) for connection in known if is_to_uplink(connection)}
-        removed, self._published = before - published, published
+        removed = before - published
+        self._published = published
         self._retired = (self._retired | removed) - published
         if not self._retired or not (removed or has_ended):
             return

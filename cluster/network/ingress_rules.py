@@ -174,7 +174,8 @@ def plan_rules(ingress: IngressView, view: NodeView, ports: Mapping[str, PortRul
 
 def render_ingress(wanted: IngressRules, turn: str) -> str:
     """Return the commands that replace the table of the ingress namespace in one transaction."""
-    from_host, from_node = f'iifname "{UPLINK_INSIDE}"', f'iifname "{TUNNEL}"'
+    from_host = f'iifname "{UPLINK_INSIDE}"'
+    from_node = f'iifname "{TUNNEL}"'
     from_task = f'iifname != {{ "{TUNNEL}", "{UPLINK_INSIDE}" }}'
     to_task = f'oifname != "{UPLINK_INSIDE}"'
     entry = f"ct mark & {INDEX_MASK:#x}"
@@ -232,7 +233,8 @@ def render_ingress6(peers: Iterable[int]) -> str:
     of IPv4 do, and nothing else passes.
     """
     entries = ", ".join(f"{tunnel_mac(i)} : {i}" for i in peers)
-    from_node, from_task = f'iifname "{TUNNEL}"', f'iifname != {{ "{TUNNEL}", "lo" }}'
+    from_node = f'iifname "{TUNNEL}"'
+    from_task = f'iifname != {{ "{TUNNEL}", "lo" }}'
     return new_table(
         "ip6",
         "  chain zones {",
@@ -358,7 +360,8 @@ def render_tunnel_filter(view: NodeView) -> str:
     addresses = sorted(n.address for n in view.nodes if n.index != view.own_index)
     v4 = _elements(a for a in addresses if ":" not in a)
     v6 = _elements(a for a in addresses if ":" in a)
-    port, drop = f"udp dport {view.data_port}", f'counter name "{REFUSED}" drop'
+    port = f"udp dport {view.data_port}"
+    drop = f'counter name "{REFUSED}" drop'
     return new_table(
         "inet",
         f"  set nodes {{ type ipv4_addr;{v4} }}",

@@ -44,23 +44,62 @@ RULE_PRIORITY: Final = 10_000
 PROTOCOL: Final = 200
 """The RTA_PROTOCOL of our routes; lower values are the kernel's and known routing daemons'."""
 
-RTM_LINK, RTM_ADDR, RTM_ROUTE, RTM_NEIGH, RTM_RULE = 16, 20, 24, 28, 32
+RTM_LINK = 16
+RTM_ADDR = 20
+RTM_ROUTE = 24
+RTM_NEIGH = 28
+RTM_RULE = 32
 NEW, DEL, GET, SET = range(4)  # added to one of these
-IFLA_ADDRESS, IFLA_IFNAME, IFLA_MTU, IFLA_LINKINFO, IFLA_NET_NS_FD = 1, 3, 4, 18, 28
-IFLA_INFO_KIND, IFLA_INFO_DATA, VETH_INFO_PEER, IFF_UP = 1, 2, 1, 1
-VXLAN_ID, VXLAN_LOCAL, VXLAN_LEARNING, VXLAN_PORT, VXLAN_LOCAL6 = 1, 4, 7, 15, 17
-IFA_ADDRESS, IFA_LOCAL, IFA_FLAGS, IFA_F_NODAD, IFA_F_NOPREFIXROUTE = 1, 2, 8, 0x2, 0x200
-RTA_DST, RTA_OIF, RTA_GATEWAY, RTA_PREFSRC, RTA_TABLE = 1, 4, 5, 7, 15
-RTN_UNICAST, RTN_LOCAL, RTN_UNREACHABLE, RT_SCOPE_LINK, RTNH_F_ONLINK = 1, 2, 7, 253, 4
-NDA_DST, NDA_LLADDR, NUD_NOARP, NUD_PERMANENT, NTF_SELF = 1, 2, 0x40, 0x80, 2
-FRA_PRIORITY, FRA_FWMARK, FRA_TABLE, FR_ACT_TO_TBL = 6, 10, 15, 1
+IFLA_ADDRESS = 1
+IFLA_IFNAME = 3
+IFLA_MTU = 4
+IFLA_LINKINFO = 18
+IFLA_NET_NS_FD = 28
+IFLA_INFO_KIND = 1
+IFLA_INFO_DATA = 2
+VETH_INFO_PEER = 1
+IFF_UP = 1
+VXLAN_ID = 1
+VXLAN_LOCAL = 4
+VXLAN_LEARNING = 7
+VXLAN_PORT = 15
+VXLAN_LOCAL6 = 17
+IFA_ADDRESS = 1
+IFA_LOCAL = 2
+IFA_FLAGS = 8
+IFA_F_NODAD = 0x2
+IFA_F_NOPREFIXROUTE = 0x200
+RTA_DST = 1
+RTA_OIF = 4
+RTA_GATEWAY = 5
+RTA_PREFSRC = 7
+RTA_TABLE = 15
+RTN_UNICAST = 1
+RTN_LOCAL = 2
+RTN_UNREACHABLE = 7
+RT_SCOPE_LINK = 253
+RTNH_F_ONLINK = 4
+NDA_DST = 1
+NDA_LLADDR = 2
+NUD_NOARP = 0x40
+NUD_PERMANENT = 0x80
+NTF_SELF = 2
+FRA_PRIORITY = 6
+FRA_FWMARK = 10
+FRA_TABLE = 15
+FR_ACT_TO_TBL = 1
 
 IFINFOMSG: Final = struct.Struct("=4xiII")  # index, flags, which of them to change
 IFADDRMSG: Final = struct.Struct("=BB2xi")  # family, prefix, index
 RTMSG: Final = struct.Struct("=BB3xBBBI")  # family, prefix, protocol, scope, type or action, flags
 NDMSG: Final = struct.Struct("=B3xiHBx")  # family, index, state, flags
 
-_LINK, _NEIGHBOUR, _IPV4_ADDRESS, _IPV4_ROUTE, _IPV4_RULE, _IPV4_SETTING = 1, 3, 5, 7, 8, 24
+_LINK = 1
+_NEIGHBOUR = 3
+_IPV4_ADDRESS = 5
+_IPV4_ROUTE = 7
+_IPV4_RULE = 8
+_IPV4_SETTING = 24
 _IPV4_GROUPS: Final = (_IPV4_ADDRESS, _IPV4_ROUTE, _IPV4_RULE, _IPV4_SETTING)
 _IPV6_GROUPS: Final = (9, 11, 19, 25)  # the same four
 _GROUPS: Final = sum(1 << (n - 1) for n in (_LINK, _NEIGHBOUR, *_IPV4_GROUPS, *_IPV6_GROUPS))
@@ -251,7 +290,8 @@ class Netlink:
 
     def _read_devices(self, names: dict[int, str], family: int) -> Iterator[Setting]:
         for (_, _, index), has in self._dump(RTM_ADDR, IFADDRMSG, family):
-            name, address = names.get(index), _local(has)
+            name = names.get(index)
+            address = _local(has)
             if name in {"lo", TUNNEL} and address not in {"127.0.0.1", "::1"}:
                 yield Address(name, address)
         for (_, index, state, _), has in self._dump(RTM_NEIGH, NDMSG, family):
@@ -278,7 +318,8 @@ class Netlink:
 
     def _read_rules(self, family: int) -> Iterator[ReturnRule]:
         for _, has in self._dump(RTM_RULE, RTMSG, family):
-            mark, table = _number(has, FRA_FWMARK), _number(has, FRA_TABLE)
+            mark = _number(has, FRA_FWMARK)
+            table = _number(has, FRA_TABLE)
             if mark and table >= RETURN_TABLE_BASE:
                 yield ReturnRule(mark, table, is_ipv6=family == AF_INET6)
 
@@ -353,7 +394,8 @@ def _encoded(setting: Setting, index_of: Callable[[str], int]) -> tuple[int, byt
             kind, flags = (RTN_UNICAST, RTNH_F_ONLINK) if gateway else (RTN_UNREACHABLE, 0)
             way = _ip(RTA_GATEWAY, gateway) + _u32(RTA_OIF, index_of(device)) if gateway else b""
             if device and not gateway:
-                kind, way = RTN_LOCAL, _u32(RTA_OIF, index_of(device))
+                kind = RTN_LOCAL
+                way = _u32(RTA_OIF, index_of(device))
             route = RTMSG.pack(_family(address), int(prefix), PROTOCOL, 0, kind, flags)
             return RTM_ROUTE, route + _ip(RTA_DST, address) + _u32(RTA_TABLE, table) + way
         case ReturnRule(mark, table, is_ipv6):

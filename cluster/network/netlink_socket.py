@@ -10,11 +10,16 @@ from collections.abc import Iterator
 from typing import Final
 
 NETLINK_NETFILTER: Final = 12
-REQUEST, ACK, DUMP = 0x1, 0x4, 0x300
-REPLACE, EXCLUSIVE, CREATE = 0x100, 0x200, 0x400
+REQUEST = 0x1
+ACK = 0x4
+DUMP = 0x300
+REPLACE = 0x100
+EXCLUSIVE = 0x200
+CREATE = 0x400
 NESTED: Final = 0x8000
 
-_ERROR, _DONE = 2, 3
+_ERROR = 2
+_DONE = 3
 _INTERRUPTED: Final = 0x10
 _TYPE_MASK: Final = 0x3FFF
 _RECEIVE_BYTES: Final = 1 << 16  # the kernel sends at most half of that at once

@@ -27,7 +27,8 @@ from cluster.network.netlink_socket import (
 
 # of linux/netfilter/nf_tables.h
 CHANGES_GROUP: Final = 1 << 6  # NFNLGRP_NFTABLES as a mask
-_GET_TABLE, _TABLE_NAME = 10 << 8 | 1, 1
+_GET_TABLE = 10 << 8 | 1
+_TABLE_NAME = 1
 _JSON, _TERSE = 1 << 4, 1 << 11  # output flags of nftables/libnftables.h
 _FAMILIES: Final = {"inet": 1, "ip": 2, "ip6": 10}
 _FD_SETSIZE: Final = 1024
@@ -177,7 +178,8 @@ def _load() -> Any:
         raise FailedPrecondition(
             "libnftables.so.1 is not installed on this machine: install the package libnftables1"
         ) from error
-    pointer, text = ctypes.c_void_p, ctypes.c_char_p
+    pointer = ctypes.c_void_p
+    text = ctypes.c_char_p
     library.nft_ctx_new.restype = pointer
     library.nft_ctx_new.argtypes = [ctypes.c_uint32]
     for name in ("nft_ctx_buffer_error", "nft_ctx_buffer_output", "nft_ctx_free"):

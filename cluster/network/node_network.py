@@ -483,7 +483,8 @@ class NodeNetwork:
             self.reconcile()
 
     def _remove_unused(self) -> None:
-        view, used = self.state.view, self._used_networks()
+        view = self.state.view
+        used = self._used_networks()
         unused = set(self.state.retained) - used
         if view is None or not unused:
             return
@@ -505,7 +506,8 @@ class NodeNetwork:
         return overlay is not None and overlay.netlink.index(router_link(endpoint_id)) is not None
 
     def _network_status(self, network_id: str) -> dict[str, Any]:
-        network, overlay = self._network(network_id), self._overlays[network_id]
+        network = self._network(network_id)
+        overlay = self._overlays[network_id]
         links = overlay.netlink.links()
         tunnel = links.get(TUNNEL)
         mine = {k: e for k, e in self.state.endpoints.items() if e.network_id == network_id}

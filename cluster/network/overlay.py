@@ -38,9 +38,11 @@ def tunnel_end(host: Netlink, address: str, wanted_mtu: int = 0) -> tuple[str, i
     Other nodes send to `address`; with 1:1 NAT it is on another machine. A link of more than 1500
     bytes counts only as far as `wanted_mtu` needs it: the path to other nodes may carry less.
     """
-    source, size = address, host.mtu_at(address) if address else None
+    source = address
+    size = host.mtu_at(address) if address else None
     if address and size is None and (own := host.source_address_to(address)):
-        source, size = own, host.mtu_at(own)
+        source = own
+        size = host.mtu_at(own)
     overhead = (
         device_names.VXLAN_OVERHEAD_V6_BYTES
         if ":" in source
@@ -161,7 +163,8 @@ class Overlay:
         """
         if not self.mtu or (address6 and self._ipv6 is None):
             raise Unavailable(f"network {self.name} could not be created on this node yet")
-        name, peer = device_names.container_link(endpoint_id), device_names.router_link(endpoint_id)
+        name = device_names.container_link(endpoint_id)
+        peer = device_names.router_link(endpoint_id)
         self._host.delete_link(name)
         self.netlink.delete_link(peer)
         self._host.add_veth_pair(name, peer, self.name, self.mtu, peer_mac=device_names.ROUTER_MAC)

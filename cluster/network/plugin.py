@@ -32,7 +32,8 @@ from cluster.network.stored_state import EngineEndpoint, EnginePort
 CONTENT_TYPE: Final = "application/vnd.docker.plugins.v1.2+json"
 GENERIC: Final = "com.docker.network.generic"
 PORT_MAP: Final = "com.docker.network.portmap"
-NEXT_HOP, CONNECTED = 0, 1
+NEXT_HOP = 0
+CONNECTED = 1
 PROTOCOL_NAMES: Final = {6: "tcp", 17: "udp", 132: "sctp"}
 _Interface = ipaddress.IPv4Interface | ipaddress.IPv6Interface
 
@@ -94,7 +95,8 @@ class Plugin:
         self._networks.add_engine_network(call["NetworkID"], network_id)
 
     def _create_endpoint(self, call: dict[str, Any]) -> dict[str, Any]:
-        options, given = call.get("Options") or {}, call.get("Interface") or {}
+        options = call.get("Options") or {}
+        given = call.get("Interface") or {}
         text = options.get(ADDRESS_OPTION) or given.get("Address")
         if not text:
             raise InvalidArgument(
@@ -102,7 +104,8 @@ class Plugin:
                 " connect containers through the cluster's socket"
             )
         interface = _interface(ipaddress.IPv4Interface, ADDRESS_OPTION, text, "10.0.1.5/24")
-        address, address6 = str(interface.ip), ""
+        address = str(interface.ip)
+        address6 = ""
         if text := options.get(ADDRESS6_OPTION):
             address6 = str(_interface(ipaddress.IPv6Interface, ADDRESS6_OPTION, text, "fd00::5/64"))
         self._networks.add_endpoint(

@@ -133,7 +133,8 @@ class PortRelay:
 
     async def _serve(self, targets: Mapping[socket.socket, Target], tasks: frozenset[str]) -> None:
         await _cancel({self._listeners.pop(s) for s in self._listeners.keys() - targets.keys()})
-        self._targets, self._tasks = targets, tasks
+        self._targets = targets
+        self._tasks = tasks
         for inner in [inner for inner, task in self._direct.items() if task not in tasks]:
             # It fails within seconds, and what the task has sent can still be read.
             for option in (socket.TCP_KEEPINTVL, socket.TCP_KEEPIDLE, socket.TCP_USER_TIMEOUT):
@@ -406,7 +407,9 @@ def _towards(
 
 
 async def _ready(watched: socket.socket, *, to_write: bool = False) -> None:
-    loop, is_ready, descriptor = asyncio.get_running_loop(), asyncio.Event(), watched.fileno()
+    loop = asyncio.get_running_loop()
+    is_ready = asyncio.Event()
+    descriptor = watched.fileno()
     (loop.add_writer if to_write else loop.add_reader)(descriptor, is_ready.set)
     try:
         await is_ready.wait()

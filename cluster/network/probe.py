@@ -34,7 +34,8 @@ SMALLER_BYTES: Final = range(1450, 1100, -10)
 
 MTU_DISCOVER: Final = 10
 DO_NOT_FRAGMENT: Final = 2
-REQUEST, REPLY = b"?", b"!"
+REQUEST = b"?"
+REPLY = b"!"
 
 
 def probe_address(index: int) -> str:

@@ -71,7 +71,8 @@ class Underlay:
         else:
             make_directory(self._path.parent)
             write_atomically(self._path, [msgspec.json.encode(key)])
-        self._key, self._applied = key, None
+        self._key = key
+        self._applied = None
 
     def open(self) -> Netlink:
         """Return the namespace, and create it if it does not exist."""
@@ -122,7 +123,8 @@ class Underlay:
         received = wireguard.open_device(NAMESPACE).peers()
         if in_use := set(filter(received.get, before.next_keys)):
             self._in_use |= in_use
-            plan, self._applied = with_keys_in_use(before, in_use), None
+            plan = with_keys_in_use(before, in_use)
+            self._applied = None
             self._configure(self._key, before, plan)
             self._applied = plan
         return _CLOSE_POLL_S if time.monotonic() < self._watched_until_s else _SLOW_POLL_S
@@ -143,7 +145,8 @@ class Underlay:
     def _configure(self, key: NodeKey, before: UnderlayPlan | None, plan: UnderlayPlan) -> None:
         device = wireguard.open_device(NAMESPACE)
         known = before.peers if before is not None else dict.fromkeys(device.peers())
-        now_s, addresses = time.monotonic(), {peer.inner_address for peer in plan.peers.values()}
+        now_s = time.monotonic()
+        addresses = {peer.inner_address for peer in plan.peers.values()}
         expected = set(before.next_keys if before is not None else ())
         unwanted = {*known, *expected, *self._former} - {*plan.peers, *plan.next_keys}
         for public in unwanted:

@@ -86,7 +86,8 @@ def plan_underlay(view: NodeView, mtu: int) -> UnderlayPlan:
 
 def with_keys_in_use(plan: UnderlayPlan, in_use: Container[bytes]) -> UnderlayPlan:
     """Return the plan in which those of the next keys that are in use have replaced the former."""
-    peers, next_keys = dict(plan.peers), dict(plan.next_keys)
+    peers = dict(plan.peers)
+    next_keys = dict(plan.next_keys)
     for key in filter(in_use.__contains__, plan.next_keys):
         # the first keepalive begins the handshake that the peer's packets wait for
         peers[key] = replace(peers.pop(next_keys.pop(key)), keepalive_s=KEEPALIVE_S)

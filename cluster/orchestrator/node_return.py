@@ -60,7 +60,8 @@ def _must_go(state: ClusterState, service: Service, task: Task, places: TaskPlac
     node = state.node(task.node_id)
     assert node is not None
     placement = service.spec.task_template.placement or Placement()
-    update, volumes = service.update_status, places.volumes
+    update = service.update_status
+    volumes = places.volumes
     is_updated = update is not None and update.state in {"completed", "rollback_completed"}
     return (
         task.is_restarted

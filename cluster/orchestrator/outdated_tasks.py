@@ -83,7 +83,8 @@ _Difference = Literal["none", "placement", "material"]
 
 
 def _difference(task: Task, service: Service) -> _Difference:
-    old, new = task.spec, service.spec.task_template
+    old = task.spec
+    new = service.spec.task_template
     if not _is_same(_of_tasks(task.endpoint_spec), _of_tasks(service.spec.endpoint_spec)):
         return "material"
     if _is_same(old, new):

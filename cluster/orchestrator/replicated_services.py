@@ -69,7 +69,8 @@ class ReplicatedServices(SlotKeys):
         without: Collection[TaskId] = (),
     ) -> Plan:
         tasks = [t for t in state.tasks_of_service(stored.id) if t.id not in without]
-        service, removed = stored, list[Slot]()
+        service = stored
+        removed = list[Slot]()
         reconciler = SlotReconciler(state, service, now, new_id)
         updates = is_in_progress(stored.update_status) or fails_completed_update(stored, tasks)
         settled = set[int]() if updates else reconciler.settled_slots(tasks)

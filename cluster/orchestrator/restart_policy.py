@@ -62,7 +62,8 @@ def restart_after_end(
     is_done = policy.condition == "on-failure" and task.status.state is TaskState.COMPLETE
     if is_done or policy.condition == "none" or _attempts_are_used_up(task, slot_tasks, policy):
         return None
-    failures, wait_ns = 0, DEFAULT_RESTART_DELAY_NS if policy.delay is None else policy.delay
+    failures = 0
+    wait_ns = DEFAULT_RESTART_DELAY_NS if policy.delay is None else policy.delay
     is_short = _ran_for_ns(task, task.status.timestamp) < STABLE_NS
     if task.status.state is not TaskState.COMPLETE and is_short:
         wait_ns = backoff_ns(wait_ns, task.restarts)

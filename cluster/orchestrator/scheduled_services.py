@@ -50,7 +50,8 @@ def has_swarm_cronjob(state: ClusterState, spec: ServiceSpec) -> bool:
     """
     for other in state.services.find("swarm-cronjob", ""):
         if other.spec.replicas:
-            stack, container = stack_of(other.spec.labels), other.spec.task_template.container_spec
+            stack = stack_of(other.spec.labels)
+            container = other.spec.task_template.container_spec
             if (
                 stack == stack_of(spec.labels)
                 or (container is not None and any(m.type == "bind" for m in container.mounts))

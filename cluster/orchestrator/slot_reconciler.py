@@ -63,7 +63,9 @@ class SlotReconciler:
     only_prepares: bool = field(default=False, kw_only=True)  # tasks are made, but do not run yet
 
     def __post_init__(self) -> None:
-        state, service, now = self.state, self.service, self.now
+        state = self.state
+        service = self.service
+        now = self.now
         self.wake_times: list[Timestamp] = []
         self.is_outdated = OutdatedCheck(state, service)
         self._places = TaskPlaces(state, now)

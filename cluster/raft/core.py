@@ -379,7 +379,8 @@ class RaftCore:
         state = self._state
         log = state.log
         append.send_due(state)
-        soft, hard = state.soft, state.hard
+        soft = state.soft
+        hard = state.hard
         entries = log.unstable()
         committed = log.to_apply()
         if entries and state.role is Role.LEADER:
@@ -387,7 +388,8 @@ class RaftCore:
             state.send(
                 AppendReply(sender=state.id, to=state.id, term=state.term, index=entries[-1].index)
             )
-        last_soft, last_hard = self._last_soft, self._last_hard
+        last_soft = self._last_soft
+        last_hard = self._last_hard
         ready = Ready(
             soft=soft if soft != last_soft else None,
             hard=hard if hard != last_hard else None,
@@ -401,8 +403,11 @@ class RaftCore:
             or log.unstable_snapshot is not None
             or (hard.term, hard.vote) != (last_hard.term, last_hard.vote),
         )
-        state.messages, state.messages_after_persist, state.read_states = [], [], []
-        self._last_soft, self._last_hard = soft, hard
+        state.messages = []
+        state.messages_after_persist = []
+        state.read_states = []
+        self._last_soft = soft
+        self._last_hard = hard
         if committed:
             log.handed_out = committed[-1].index
             size = sum(len(entry.data) for entry in committed)
@@ -432,7 +437,8 @@ class RaftCore:
             is_heartbeat = isinstance(message, Heartbeat | HeartbeatReply)
             (urgent if is_heartbeat or state.transferee else others).append(message)
         state.messages = others
-        reads, state.read_states = tuple(state.read_states), []
+        reads = tuple(state.read_states)
+        state.read_states = []
         return Ready(soft=soft, messages=tuple(urgent), read_states=reads)
 
     def advance(self) -> None:

@@ -218,7 +218,8 @@ class RaftLog:
         term = self.term_at(new_base)
         assert term is not None
         del self._entries[: new_base - self._base_index]
-        self._base_index, self._base_term = new_base, term
+        self._base_index = new_base
+        self._base_term = term
 
     def _truncate(self, index: int) -> None:
         """Remove the entries from `index` on; committed ones must stay (Raft paper, figure 3)."""

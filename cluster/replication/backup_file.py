@@ -34,7 +34,9 @@ _MAX_HEADER_BYTES: Final = 4096
 _MAX_STATE_BYTES: Final = 4 << 30
 _COST: Final = 1 << 16
 _MAX_COST: Final = 1 << 20
-_CHECK, _MORE, _LAST = b"check", b"more", b"last"
+_CHECK = b"check"
+_MORE = b"more"
+_LAST = b"last"
 
 
 class BackupHeader(ObjectStruct, frozen=True, kw_only=True):

@@ -87,11 +87,13 @@ def restart_alone(
     with _opened(directory, lock) as opened:
         recovered = opened.recovered
         state = decode_snapshot(recovered.data)
-        last_index, last_term = recovered.snapshot.index, recovered.snapshot.term
+        last_index = recovered.snapshot.index
+        last_term = recovered.snapshot.term
         for entry in recovered.entries:
             if entry.data and not entry.changes_members:
                 state = state.apply(decode_entry(entry.data))
-            last_index, last_term = entry.index, entry.term
+            last_index = entry.index
+            last_term = entry.term
         tx = Transaction(state, clock.now())
         work(tx, (last_term, last_index))
         # Above all earlier terms, so that no other member has led it.

@@ -47,7 +47,8 @@ class LogContent:
             raise CorruptData(f"entry {entry.index} follows entry {self.last_index}")
         if not self.base_index < entry.index <= self.last_index + 1:
             # The previous entry was in a removed segment, so a snapshot contains it.
-            self.base_index, self.base_term = entry.index - 1, None
+            self.base_index = entry.index - 1
+            self.base_term = None
         del self.entries[entry.index - self.base_index - 1 :]
         self.entries.append(entry)
 
@@ -55,7 +56,8 @@ class LogContent:
         """Record a snapshot; if its term differs from the log's, it replaces all entries."""
         self.snapshot = snapshot
         if snapshot.index > self.base_index and self.term_at(snapshot.index) != snapshot.term:
-            self.base_index, self.base_term = snapshot.index, snapshot.term
+            self.base_index = snapshot.index
+            self.base_term = snapshot.term
             self.entries.clear()
 
     def after(self, snapshot: Snapshot) -> list[Entry] | None:

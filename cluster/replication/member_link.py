@@ -216,7 +216,8 @@ class MemberLink:
 
     async def _send_small(self, batch: tuple[Message, ...]) -> None:
         timeout_s = SLOW_CALL_TIMEOUT_S if self._failures % 2 else CALL_TIMEOUT_S
-        began_s, is_typical = asyncio.get_running_loop().time(), not self._is_busy
+        began_s = asyncio.get_running_loop().time()
+        is_typical = not self._is_busy
         if await self._call(batch, timeout_s + 2 * self._silence_s) and is_typical:
             recent = self._round_trips_s
             recent.append(asyncio.get_running_loop().time() - began_s)
@@ -251,9 +252,11 @@ class MemberLink:
                         await channel.reach()
                         self._is_busy = self._failures > 0  # unless it has replied meanwhile
             return False
-        self._last_reply_s, self._overdue_at_s = asyncio.get_running_loop().time(), math.inf
+        self._last_reply_s = asyncio.get_running_loop().time()
+        self._overdue_at_s = math.inf
         if self._failures:
-            self._failures, self._is_busy = 0, False
+            self._failures = 0
+            self._is_busy = False
             log.info("raft member reached", member=self._raft_id)
         if self._is_sending_whole:
             self._member.tracker.record_progress()
@@ -322,7 +325,8 @@ class MemberLink:
     async def _send_in_chunks(self, channel: NodeChannel, batch: tuple[Message, ...]) -> None:
         loop = asyncio.get_running_loop()
         body = msgspec.msgpack.encode(RaftBatch(messages=batch, sender_addr=self._own_addr))
-        number, offset = next(self._numbers), 0
+        number = next(self._numbers)
+        offset = 0
         while offset < len(body):
             chunk = BatchChunk(
                 sender=self._own_id,
@@ -333,7 +337,8 @@ class MemberLink:
                 data=body[offset : offset + self.chunk_sizer.size_bytes],
                 sender_addr=self._own_addr,
             )
-            began_s, size_bytes = loop.time(), len(chunk.data)
+            began_s = loop.time()
+            size_bytes = len(chunk.data)
             response = await channel.call(
                 methods.RAFT_BATCH_CHUNK, chunk, timeout_s=call_timeout_s(size_bytes)
             )

@@ -47,7 +47,8 @@ class MemberTracker:
 
     def update(self) -> None:
         """Check the progress of all members; to be called once a tick."""
-        core, now_s = self._core, _now_s()
+        core = self._core
+        now_s = _now_s()
         if core.soft.role is not Role.LEADER:
             self._targets.clear()
             return
@@ -63,7 +64,9 @@ class MemberTracker:
             if target is None:
                 self._targets[member] = _Target(commit, now_s)
             elif known.match >= target.index:
-                target.index, target.set_at_s, target.was_reached = commit, now_s, True
+                target.index = commit
+                target.set_at_s = now_s
+                target.was_reached = True
         indexes = (commit, *(known.match for known in progress.values()))
         if indexes != self._last_indexes:
             self._last_indexes = indexes
@@ -100,7 +103,9 @@ class MemberTracker:
 
     def lagging(self) -> tuple[ManagerLag, ...]:
         """Return the members that have lacked a committed entry for `MAX_LAG_S`."""
-        progress, commit, now_s = self._core.progress, self._core.log.commit, _now_s()
+        progress = self._core.progress
+        commit = self._core.log.commit
+        now_s = _now_s()
         return tuple(
             self._lag(member, commit, now_s - target.set_at_s)
             for member, target in self._targets.items()
@@ -111,7 +116,8 @@ class MemberTracker:
 
     def without_newest_entry(self) -> tuple[ManagerLag, ...]:
         """Return the members that lack the newest entry, committed or not."""
-        last, stalled_s = self._core.log.last_index, self.stalled_s()
+        last = self._core.log.last_index
+        stalled_s = self.stalled_s()
         return tuple(
             self._lag(member, last, stalled_s)
             for member, known in self._core.progress.items()
@@ -123,7 +129,8 @@ class MemberTracker:
         return _now_s() - self._last_progress_s
 
     def _lag(self, member: int, last: int, seconds: float) -> ManagerLag:
-        log, match = self._core.log, self._core.progress[member].match
+        log = self._core.log
+        match = self._core.progress[member].match
         missing = log.between(max(match, log.first_index - 1), last)
         size_bytes = sum(len(entry.data) for entry in missing)
         return ManagerLag(

@@ -235,7 +235,8 @@ class RaftPeers:
                 data=data[offset : offset + chunk_sizer.size_bytes],
                 sender_addr=self._own_addr,
             )
-            size_bytes, began_s = len(chunk.data), loop.time()
+            size_bytes = len(chunk.data)
+            began_s = loop.time()
             timeout_s = call_timeout_s(size_bytes, INSTALL_TIMEOUT_S)
             response = await channel.call(methods.RAFT_SNAPSHOT, chunk, timeout_s=timeout_s)
             self._member.tracker.record_progress()
@@ -324,7 +325,8 @@ class RaftPeers:
         )
 
     def _check(self, caller: NodeIdentity, sender: int, to: int, sender_addr: str) -> None:
-        theirs, mine = generation_of(sender), generation_of(self._raft_id)
+        theirs = generation_of(sender)
+        mine = generation_of(self._raft_id)
         if theirs < mine:
             raise Superseded(f"raft member {sender} is not in the newest generation of the cluster")
         if theirs > mine:

@@ -119,7 +119,8 @@ class Feed:
         step = self._place.next
         while step is not None:
             changes.extend(step.committed.changes)
-            self._place, step = step, step.next
+            self._place = step
+            step = step.next
         return tuple(changes)
 
 
@@ -292,7 +293,9 @@ class ReplicatedStore:
         self._leading_term = term
         self._may_write.clear()
         self._may_not_write.set()
-        lost, self._proposed, self._proposed_bytes = self._proposed, deque(), 0
+        lost = self._proposed
+        self._proposed = deque()
+        self._proposed_bytes = 0
         self._head = self._committed
         why = (
             "this manager lost leadership before the change was committed; it may still take "

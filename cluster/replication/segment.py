@@ -108,13 +108,16 @@ class SegmentReader:
 
     def _records(self) -> Iterator[tuple[int, Kind, bool, bytes]]:
         """Yield (offset, kind, ends the batch, payload) up to the first invalid record."""
-        offset, batch, starts_batch = HEADER.size, 1, False
+        offset = HEADER.size
+        batch = 1
+        starts_batch = False
         while (record := self._record_at(offset)) is not None:
             number, kind, ends_batch, payload = record
             if number != batch + starts_batch:
                 return
             yield offset, kind, ends_batch, payload
-            batch, starts_batch = number, ends_batch
+            batch = number
+            starts_batch = ends_batch
             offset += size_on_disk(payload)
 
     def _lacks_sector(self, offset: int) -> bool:

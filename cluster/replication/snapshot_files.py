@@ -30,7 +30,9 @@ _MAGIC: Final = b"SYSNAP01"
 _HEADER: Final = struct.Struct("<8s16s8s")  # magic, salt, key ID
 _FRAME: Final = struct.Struct("<II")  # length, CRC-32 of the encrypted chunk
 _CHUNK_BYTES: Final = 1 << 20
-_DESCRIPTION, _MORE, _LAST = b"description", b"more", b"last"
+_DESCRIPTION = b"description"
+_MORE = b"more"
+_LAST = b"last"
 
 _describe = msgspec.msgpack.Encoder().encode
 _read_description = msgspec.msgpack.Decoder(Snapshot).decode

@@ -82,7 +82,8 @@ def check_membership(
 
 def is_manager(caller: NodeIdentity, chain_pem: str, state: ClusterState) -> bool:
     """Return whether both the state and a certificate that is not revoked name it a manager."""
-    node, cluster = state.node(caller.node_id), state.cluster
+    node = state.node(caller.node_id)
+    cluster = state.cluster
     if node is None or cluster is None or not caller.role == node.role == "manager":
         return False
     return not is_revoked(digest_of(chain_pem), cluster)

@@ -44,7 +44,8 @@ class BoundedStream(Generic[T]):
     def end(self, error: ClusterError | None = None) -> None:
         """Add no more items; the reader gets `error` after the last one. The first end counts."""
         if not self._is_ended:
-            self._is_ended, self._error = True, error
+            self._is_ended = True
+            self._error = error
             self._changed.set()
 
     def __aiter__(self) -> BoundedStream[T]:

@@ -82,5 +82,6 @@ class CallQueue(grpc.GenericRpcHandler):
         crashes the process. So each configuration is returned once.
         """
         newest = self._configuration()
-        former, self._fetched = self._fetched, newest
+        former = self._fetched
+        self._fetched = newest
         return None if newest is former else newest

@@ -73,7 +73,8 @@ class ClusterClock:
 
     def hear(self, caller: NodeIdentity, its_time: Timestamp) -> None:
         """Note the wall clock of a member that is calling."""
-        before, origin_ns = self._callers.get(caller.node_id), self._origin_of(its_time)
+        before = self._callers.get(caller.node_id)
+        origin_ns = self._origin_of(its_time)
         self._callers[caller.node_id] = _Caller(caller, origin_ns, self.monotonic_s())
         if self.is_doubtful and caller.node_id != self.own.node_id:
             self.is_doubtful = False
@@ -95,7 +96,8 @@ class ClusterClock:
 
     def ahead_s(self, node_id: NodeId) -> float:
         """Return the same of a node's clock at its last call; 0 without one."""
-        caller, origin_ns = self._callers.get(node_id), self._origin_of(self.now())
+        caller = self._callers.get(node_id)
+        origin_ns = self._origin_of(self.now())
         if caller is None or _agree(caller.origin_ns, origin_ns):
             return 0.0
         return (caller.origin_ns - origin_ns) / SECOND_NS
@@ -107,14 +109,17 @@ class ClusterClock:
         """
         if self.monotonic_s() < self._set_by_s:
             return True
-        caller, now = self._callers.get(node_id), self._host.now()
+        caller = self._callers.get(node_id)
+        now = self._host.now()
         identity = self.own if caller is None else caller.identity
         return bool(self._error_ns(now)) and not _is_valid(identity, now)
 
     def _error_ns(self, host_now: Timestamp) -> int:
-        host_ns, now_s = self._origin_of(host_now), self.monotonic_s()
+        host_ns = self._origin_of(host_now)
+        now_s = self.monotonic_s()
         if now_s - self._decided_s >= _DECIDE_EVERY_S or not _agree(host_ns, self._host_origin_ns):
-            self._decided_s, self._host_origin_ns = now_s, host_ns
+            self._decided_s = now_s
+            self._host_origin_ns = host_ns
             self._origin_ns = self._elect(host_ns, since_s=now_s - VOTE_S)
         return 0 if self._origin_ns == self._host_origin_ns else host_ns - self._origin_ns
 

@@ -164,7 +164,8 @@ class UnauthenticatedClient:
         timeout_s = SERVER_TIMEOUT_S if self._has_message else CLIENT_TIMEOUT_S
         left_s = self._since_s + timeout_s - self._loop.time()
         if left_s < -_STALL_S:
-            self._since_s, left_s = self._loop.time(), timeout_s
+            self._since_s = self._loop.time()
+            left_s = timeout_s
         if left_s > 0:
             self._timer = self._loop.call_later(left_s, self._check_timeout)
         else:

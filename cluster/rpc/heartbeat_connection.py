@@ -69,7 +69,8 @@ class HeartbeatServer:
         ) as tls:
             await _shake_hands(tls)
             client.responded()
-            loop, ended = asyncio.get_running_loop(), asyncio.Event()
+            loop = asyncio.get_running_loop()
+            ended = asyncio.Event()
             # a callback takes half the CPU time of a task that waits for each heartbeat
             loop.add_reader(tls, self._respond, tls, bytearray(), client, ended)
             try:
@@ -212,7 +213,8 @@ async def _response(tls: ssl.SSLSocket, deadline_s: float) -> int:
 
 async def wait_readable(connection: socket.socket, limit_s: float | None = None) -> None:
     """Return when there is something to read, or the time is over."""
-    loop, descriptor = asyncio.get_running_loop(), connection.fileno()
+    loop = asyncio.get_running_loop()
+    descriptor = connection.fileno()
     readable = asyncio.Event()
     loop.add_reader(descriptor, readable.set)
     try:

@@ -39,8 +39,10 @@ async def relay_to_unix(
     # Only the first data, with the ServerHello, counts as a response. What gRPC sends later must
     # not start the client's timeout again: gRPC may be slow to handle the client's first call.
     responded_once = functools.cache(client.responded)
-    client_side, server_side = _Side(client.received), _Side(responded_once)
-    client_side.other, server_side.other = server_side, client_side
+    client_side = _Side(client.received)
+    server_side = _Side(responded_once)
+    client_side.other = server_side
+    server_side.other = client_side
     loop = asyncio.get_running_loop()
     try:
         inner = await _connected(unix_path, name)

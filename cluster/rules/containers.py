@@ -232,7 +232,8 @@ def resource_problems(requirements: ResourceRequirements | None) -> Iterator[Pro
     if requirements is None:
         return
     place = "TaskTemplate.Resources"
-    limits, reservations = requirements.limits, requirements.reservations
+    limits = requirements.limits
+    reservations = requirements.reservations
     if limits is not None:
         yield from _of_memory_and_cpus(f"{place}.Limits", limits)
     if reservations is not None:
@@ -244,7 +245,8 @@ def resource_problems(requirements: ResourceRequirements | None) -> Iterator[Pro
 
 
 def _of_memory_and_cpus(place: str, resources: Limits | Resources) -> Iterator[Problem]:
-    memory, cpus = resources.memory_bytes, resources.nano_cpus
+    memory = resources.memory_bytes
+    cpus = resources.nano_cpus
     is_limit = isinstance(resources, Limits)  # then `engine_limits` asks for more
     if memory and memory < _MIN_MEMORY_BYTES:
         text = f"invalid memory value {memory}: Must be at least 4MiB"
@@ -257,7 +259,8 @@ def _of_memory_and_cpus(place: str, resources: Limits | Resources) -> Iterator[P
 
 
 def _of_generic(place: str, resource: GenericResource) -> Iterator[Problem]:
-    named, discrete = resource.named_resource_spec, resource.discrete_resource_spec
+    named = resource.named_resource_spec
+    discrete = resource.discrete_resource_spec
     if (named is None) == (discrete is None):
         yield Problem(place, "give either NamedResourceSpec or DiscreteResourceSpec")
     if named is not None and not (named.kind and named.value):

@@ -113,7 +113,8 @@ def _of_capabilities(container: ContainerSpec) -> _Found:
 
 def _of_ulimits(limits: tuple[Ulimit, ...]) -> _Found:
     for number, limit in enumerate(limits):
-        place, name = f"{CONTAINER}.Ulimits[{number}]", limit.name.lower()
+        place = f"{CONTAINER}.Ulimits[{number}]"
+        name = limit.name.lower()
         if name not in _ULIMITS:
             yield place, f"{shown(limit.name)} is not a ulimit; {suggestion(name, _ULIMITS)}"
         elif limit.hard >= 0 and not 0 <= limit.soft <= limit.hard:  # below 0 is no limit
@@ -134,7 +135,8 @@ def _of_sysctls(
 
 
 def _of_memory(limits: Limits, settings: ContainerExtensions) -> _Found:
-    memory, with_swap = limits.memory_bytes, settings.memswap_limit
+    memory = limits.memory_bytes
+    with_swap = settings.memswap_limit
     if 0 < memory < 6 * _MIB:
         yield f"{_LIMITS}.MemoryBytes", f"{memory} bytes: engines need a limit of at least 6MiB"
     if with_swap > 0 and not 0 < memory <= with_swap:
@@ -143,7 +145,8 @@ def _of_memory(limits: Limits, settings: ContainerExtensions) -> _Found:
 
 
 def _of_cpus(limits: Limits, settings: ContainerExtensions) -> _Found:
-    period, quota = settings.cpu_period, settings.cpu_quota
+    period = settings.cpu_period
+    quota = settings.cpu_quota
     if 0 < limits.nano_cpus < 10_000_000:
         text = f"{limits.nano_cpus / 1e9:g}: engines need a limit of at least 0.01 CPUs"
         yield f"{_LIMITS}.NanoCPUs", text
@@ -193,13 +196,15 @@ def _of_mounts(mounts: tuple[Mount, ...]) -> _Found:
 def _of_volume(place: str, mount: Mount) -> _Found:
     if mount.volume_options is None:
         return
-    subpath, driver = mount.volume_options.subpath, mount.volume_options.driver_config or Driver()
+    subpath = mount.volume_options.subpath
+    driver = mount.volume_options.driver_config or Driver()
     if subpath.startswith(("/", "../")) or subpath == "..":
         text = f"{shown(subpath)} is not within the volume: write a relative path"
         yield f"{place}.VolumeOptions.Subpath", text
     if driver.name not in {"", "local"}:
         return
-    place, options = f"{place}.VolumeOptions.DriverConfig.Options", driver.options or {}
+    place = f"{place}.VolumeOptions.DriverConfig.Options"
+    options = driver.options or {}
     unknown = [name for name in options if name not in _VOLUME_OPTIONS]
     for name in unknown:
         text = f"the driver local has no option {shown(name)}; {suggestion(name, _VOLUME_OPTIONS)}"

@@ -55,7 +55,8 @@ def member_problems(tree: Any, kind: Any, place: str) -> Iterator[str]:
     """
     if typing.get_origin(kind) in {typing.Union, types.UnionType}:
         kind = next(part for part in typing.get_args(kind) if part is not types.NoneType)
-    origin, arguments = typing.get_origin(kind), typing.get_args(kind)
+    origin = typing.get_origin(kind)
+    arguments = typing.get_args(kind)
     if isinstance(kind, type) and issubclass(kind, msgspec.Struct) and isinstance(tree, dict):
         known = {member.encode_name: member.type for member in members_of(kind)}
         for name, value in tree.items():

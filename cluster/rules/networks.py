@@ -73,7 +73,8 @@ def _of_ipv6(configs: Sequence[IpamConfig]) -> Iterator[Problem]:
         yield Problem(f"IPAM.Config[{numbers[1]}].Subnet", text, "limit")
     if not numbers:
         return
-    config, place = configs[numbers[0]], f"IPAM.Config[{numbers[0]}]"
+    config = configs[numbers[0]]
+    place = f"IPAM.Config[{numbers[0]}]"
     ipv4 = next((one.subnet for one in configs if one.subnet and ":" not in one.subnet), "")
     try:
         subnet = ipaddress.IPv6Network(config.subnet, strict=False)

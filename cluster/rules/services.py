@@ -263,9 +263,11 @@ def _of_routing_mesh_port(place: str, port: PortConfig) -> Iterator[Problem]:
 def _of_networks(template: TaskSpec, endpoint: EndpointSpec) -> Iterator[Problem]:
     """Check networks that exclude others, and those that exclude ports in mode ingress."""
     published = next((port for port in endpoint.ports if port.publish_mode != "host"), None)
-    targets, named = {one.target for one in template.networks}, set()
+    targets = {one.target for one in template.networks}
+    named = set()
     for number, attachment in enumerate(template.networks):
-        place, target = f"TaskTemplate.Networks[{number}]", attachment.target
+        place = f"TaskTemplate.Networks[{number}]"
+        target = attachment.target
         if not target:
             yield Problem(f"{place}.Target", "it is required")
         elif target in named:

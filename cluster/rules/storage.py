@@ -39,7 +39,8 @@ def project_problems(settings: ContainerExtensions, container: ContainerSpec) ->
     lacks = f"is not the target of a secret below {TARGETS}: deploy the stack from its files"
     targets = {normal_path(mount.target) for mount in container.mounts}
     for number, file in enumerate(settings.project_files):
-        place, target = f"container.project_files[{number}]", normal_path(file.target)
+        place = f"container.project_files[{number}]"
+        target = normal_path(file.target)
         if file.archive not in archives or not file.archive.startswith(TARGETS):
             yield Problem(f"{place}.archive", f"{shown(file.archive)} {lacks}")
         if not file.target.startswith("/") or target == "/":
@@ -71,7 +72,8 @@ def _against_sharing(spec: ServiceSpec, mount: Mount) -> str:
             f"service {spec.name} is global, and a shared volume is on one node: run it with"
             " replicas, or give it a volume that is not shared"
         )
-    placement, tasks = spec.task_template.placement, 1 if spec.is_job else spec.replicas
+    placement = spec.task_template.placement
+    tasks = 1 if spec.is_job else spec.replicas
     text = f"all {tasks} tasks of service {spec.name} run on the node of this volume, but"
     if placement is not None and 0 < placement.max_replicas < tasks:
         return f"{text} max_replicas_per_node allows {placement.max_replicas}: remove that limit"
@@ -92,7 +94,8 @@ def backup_problems(spec: ServiceSpec) -> Iterator[Problem]:
 def _of_mount(spec: ServiceSpec, mount: Mount) -> Iterator[tuple[str, str]]:
     """Yield each problem with its key, such as ".every", or "" if it is about the whole policy."""
     assert mount.volume_options is not None
-    labels, driver = mount.volume_options.labels or {}, mount.volume_options.driver_config
+    labels = mount.volume_options.labels or {}
+    driver = mount.volume_options.driver_config
     try:
         policy = policy_in(labels)
         yield from ((f".{key}", text) for key, text in policy.problems())

@@ -113,7 +113,8 @@ def _has_devices(load: NodeLoad, requirements: Requirements, allowance: Allowanc
 )
 def _has_resources(load: NodeLoad, requirements: Requirements, allowance: Allowance) -> bool:
     """The reservations fit."""
-    cpu_nano, memory_bytes = requirements.cpu_nano, requirements.memory_bytes
+    cpu_nano = requirements.cpu_nano
+    memory_bytes = requirements.memory_bytes
     if cpu_nano and cpu_nano > load.cpu_nano + allowance.cpu_nano:
         return False
     if memory_bytes and memory_bytes > load.memory_bytes + allowance.memory_bytes:

@@ -51,13 +51,17 @@ class LoadCache:
         """Return the loads of all nodes or `only` of some, until the next call."""
         if only or state.nodes is not self._nodes:
             self._adopt(filter(None, map(state.node, only)) if only else state.nodes)
-        index, tasks, loads = state.tasks.index("load"), state.tasks, self._loads
+        index = state.tasks.index("load")
+        tasks = state.tasks
+        loads = self._loads
         for node_id, known in self._known.items():
-            carried, wanted = index.get(known.carried_key), index.get(known.wanted_key)
+            carried = index.get(known.carried_key)
+            wanted = index.get(known.wanted_key)
             if known.load and known.carried is carried and known.wanted is wanted:
                 continue
             load = loads[node_id] = known.load = NodeLoad(known.node)
-            known.carried, known.wanted = carried, wanted
+            known.carried = carried
+            known.wanted = wanted
             for task_id in carried or ():
                 task = tasks.get(task_id)
                 assert task is not None
@@ -79,7 +83,8 @@ class LoadCache:
 
     def _adopt(self, nodes: Iterable[Node]) -> None:
         """Keep what is known of unchanged nodes."""
-        before, self._known = self._known, {}
+        before = self._known
+        self._known = {}
         for node in nodes:
             known = before.get(node.id)
             self._known[node.id] = known if known and known.node is node else _KnownLoad(node)

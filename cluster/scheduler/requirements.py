@@ -72,7 +72,8 @@ def requirements_of(task: Task, state: ClusterState) -> Requirements:
     reserved = reservations_of(task)
     claims = tuple(generic_resources.claims_of(task.spec))
     networks = [found for one in task.networks if (found := state.network(one.network_id))]
-    proxy, feature = proxy_service(state), FEATURE if is_older(task.spec) else FILES_FEATURE
+    proxy = proxy_service(state)
+    feature = FEATURE if is_older(task.spec) else FILES_FEATURE
     return Requirements(
         service_id=task.service_id,
         spec_version=task.spec_version,

@@ -187,7 +187,8 @@ class _Pass:
     _offers: Sequence[FindOffer]
 
     def __post_init__(self) -> None:
-        state, now = self._state, self._now
+        state = self._state
+        now = self._now
         self._places = TaskPlaces(state, now)
         self._renewed: Cluster | None = None  # once volumes were made anew
         self._updated: list[Task] = []
@@ -403,7 +404,8 @@ class _Pass:
 
     def _note(self, placed: Task) -> None:
         """Let the following decisions count on the node of a task, and on what it makes anew."""
-        cluster, node = self._state.cluster, self._state.node(placed.node_id)
+        cluster = self._state.cluster
+        node = self._state.node(placed.node_id)
         names = self._places.renewal_for(placed).volumes
         if not names or cluster is None or node is None:
             self._places.note(placed)

@@ -218,13 +218,15 @@ def _stack_of(change: Change) -> str:
 
 def _changes_of(change: Change, before: ClusterState) -> Iterator[AuditedChange]:
     """Yield the part of a change that a user has requested; nothing for changes by the cluster."""
-    item, deed = change.item, _DEEDS[type(change)]
+    item = change.item
+    deed = _DEEDS[type(change)]
     former: Any = before.table_of(item).get(item.id)
     match item:
         case Service(timetable=Timetable(last_started=Run(is_manual=True) as run)) if (
             former is not None and former.job_iteration != item.job_iteration
         ):
-            name, note = printable(item.spec.name), f"run {run.number}"
+            name = printable(item.spec.name)
+            note = f"run {run.number}"
             yield AuditedChange(deed="updated", kind="service", name=name, note=note)
         case Service() | Network() | Secret() | Config() | Node() if (
             deed == "updated" and item.spec == former.spec
@@ -244,7 +246,8 @@ def _changes_of(change: Change, before: ClusterState) -> Iterator[AuditedChange]
         case Cluster():
             yield from _of_cluster(deed, item, former)
         case Stack():
-            lease, was_broken = item.lease, former and former.lease and former.lease.broken_by
+            lease = item.lease
+            was_broken = former and former.lease and former.lease.broken_by
             if deed == "updated" and lease is not None and lease.broken_by and not was_broken:
                 note = printable(f"of {lease.holder}")
                 yield AuditedChange(deed="removed", kind="lease", name=item.name, note=note)
@@ -277,7 +280,8 @@ def _image(service: Service) -> str:
 
 def _of_node(deed: Deed, node: Node, former: Node | None) -> AuditedChange:
     notes = []
-    spec, before = node.spec, former.spec if former is not None else None
+    spec = node.spec
+    before = former.spec if former is not None else None
     if deed != "removed" and (before is None or before.role != spec.role):
         notes.append(f"role {spec.role}")
     if deed == "updated" and before is not None:

@@ -65,7 +65,8 @@ class Map(Mapping[K, V]):
     def _copy_for(self, key: K) -> tuple[Map[K, V], dict[K, V]]:
         """Return a copy, and the one dictionary that it does not share: that of `key`."""
         copy: Map[K, V] = object.__new__(Map)
-        copy._parts, copy._size = self._parts.copy(), self._size
+        copy._parts = self._parts.copy()
+        copy._size = self._size
         number = hash(key) % len(self._parts)
         part = copy._parts[number] = self._parts[number].copy()
         return copy, part

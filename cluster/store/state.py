@@ -301,7 +301,8 @@ class ClusterState(ObjectStruct, frozen=True, kw_only=True, gc=False, eq=False):
         """Return the state with `changes` and a given revision."""
         tables: dict[str, Table[Any]] = {}
         for change in changes:
-            name, item = _TABLES[type(change.item)], change.item
+            name = _TABLES[type(change.item)]
+            item = change.item
             table = tables[name] if name in tables else self.table_of(item)
             tables[name] = table.remove(item.id) if isinstance(change, Deleted) else table.put(item)
         return replace(self, revision=revision, **tables)

@@ -113,7 +113,9 @@ class _At(NamedTuple):
         """The node at keys and indexes; None if there is none."""
         if not steps:
             return self
-        node, step, path = self.node, steps[0], self.place.path
+        node = self.node
+        step = steps[0]
+        path = self.place.path
         if isinstance(step, int) and isinstance(node, Sequence) and step < len(node.items):
             found = _At(node.items[step], Place(f"{path}[{step}]", node.items[step].mark))
         elif isinstance(step, str) and isinstance(node, Mapping) and step in node.entries:
@@ -217,10 +219,13 @@ def _of_item(top: _At, service: _At, request: Json, member: str) -> _At | None:
                 return joined.nearest(f".{rest}")
     if (index := _INDEX.search(member)) is None:
         return None
-    start, number, rest = member[: index.start()], int(index[1]), member[index.end() :]
+    start = member[: index.start()]
+    number = int(index[1])
+    rest = member[index.end() :]
     items: Any = request
     if start.startswith(_LABEL):
-        items, start = json.loads(request["Labels"][EXTENSION_LABEL]), start[len(_LABEL) + 1 :]
+        items = json.loads(request["Labels"][EXTENSION_LABEL])
+        start = start[len(_LABEL) + 1 :]
     for name in start.split("."):
         items = items.get(name) or {}
     if number >= len(items):
@@ -293,11 +298,13 @@ def _has(port: Node, target: int, published: int, protocol: str) -> bool:
 def _of_mount(top: _At, service: _At, items: list[Any], rest: str) -> _At | None:
     """Find a member of the last of some mounts; name, labels and options are at the volume."""
     unmatched = dict(enumerate(service.node.items_at("volumes")))  # not all become mounts
-    further, mount = -1, None
+    further = -1
+    mount = None
     for item in items:
         fitting = (n for n, one in unmatched.items() if one.text_at("target") == item.get("Target"))
         if (number := next(fitting, None)) is None:
-            further, mount = further + 1, None
+            further = further + 1
+            mount = None
         else:
             mount = service.below("volumes", number)
             del unmatched[number]

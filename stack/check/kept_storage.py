@@ -134,7 +134,8 @@ def _of_group(group: StorageGroup, parts: Mapping[str, ServicePart]) -> Finding:
     for one, other in combinations(group.services, 2):
         for own, others in product(_constraints(one), _constraints(other)):
             if _exclude(own, others):
-                first, second = parts[one.id], parts[other.id]
+                first = parts[one.id]
+                second = parts[other.id]
                 text = f"{named} share storage, but no node suits both {own} of {first.name}"
                 text += f" and {others} of {second.name}"
                 place = second.deploy.below("placement").at("constraints")

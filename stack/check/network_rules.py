@@ -38,7 +38,8 @@ def _port_taken(project: Project) -> Found:
 )
 def _port_range(service: ServicePart) -> FoundInService:
     for port in service.items("ports"):
-        published, target = port.text("published"), port.text("target")
+        published = port.text("published")
+        target = port.text("target")
         if "-" in published and port.text("mode") != "host":
             ports = f"all ports of {published} are published for {target}"
             yield port.place, f"{ports}; on one machine, only one is"

@@ -112,7 +112,8 @@ def _proxy_port(project: Project) -> Found:
 )
 def _proxy_network(project: Project) -> Found:
     for service, proxy in _served(project):
-        own, labels = _networks(service), service.deploy.below("labels")
+        own = _networks(service)
+        labels = service.deploy.below("labels")
         runs = [one for one in project.services if proxy_of(one) is proxy]
         reached = {network for one in runs for network in _networks(one)}
         is_named = labels.has("traefik.swarm.network") or labels.has("traefik.docker.network")

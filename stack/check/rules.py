@@ -101,9 +101,11 @@ def placed(finding: Finding, root: Mapping) -> Finding:
     for index, key in _STEP.findall(finding.path):
         match node:
             case Mapping(entries=entries) if key in entries:
-                mark, node = entries[key].key_mark, entries[key].value
+                mark = entries[key].key_mark
+                node = entries[key].value
             case Sequence(items=items) if index and int(index) < len(items):
-                mark, node = items[int(index)].mark, items[int(index)]
+                mark = items[int(index)].mark
+                node = items[int(index)]
             case _:
                 break
     return msgspec.structs.replace(finding, mark=mark)

@@ -124,7 +124,8 @@ class _Specification:
         patterns = set(schema.get("patternProperties", ()))
         for part in schema.get("allOf", ()):
             more = self._keys(self._schema["$defs"][part["$ref"].removeprefix("#/$defs/")])
-            names, patterns = names | more[0], patterns | more[1]
+            names = names | more[0]
+            patterns = patterns | more[1]
         return names, patterns
 
 
@@ -141,7 +142,8 @@ def _row(steps: Iterable[str | int]) -> Key:
 
 
 def _located(root: tree.Node, steps: Iterable[str | int]) -> tuple[Place, tree.Node]:
-    node, path = root, ""
+    node = root
+    path = ""
     for step in steps:
         if isinstance(node, tree.Mapping):
             node = node.entries[str(step)].value

@@ -62,7 +62,8 @@ def _bind_absolute(project: Project) -> Found:
             yield mount.place, text
     for service, _, source in _mounts(project, "volume"):
         options = project.root.below("volumes").below(source).below("driver_opts")
-        device, place = options.text("device"), options.at("device")
+        device = options.text("device")
+        place = options.at("device")
         is_path = device.startswith("/") and not _is_of_project(options, "device")
         is_bind = not {"bind", "rbind"}.isdisjoint(options.text("o").split(","))
         if is_path and is_bind and not service.is_pinned and not _is_known(device):

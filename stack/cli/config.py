@@ -162,7 +162,8 @@ def _first_deployed(loaded: Loaded) -> tuple[StackSpec, list[str]]:
 
 
 def _text(resolved: Resolved, options: _Options) -> str:
-    lists, hashed = options.lists, options.hashed
+    lists = options.lists
+    hashed = options.hashed
     if lists == "profiles":
         return "\n".join(resolved.all_profiles)
     if options.no_interpolate:

@@ -47,7 +47,8 @@ class Session(NamedTuple):
 
         `early` is output that has arrived already. The stream is closed in the end.
         """
-        keys, stdin = DetachKeys(self.detach_keys or DEFAULT_KEYS), sys.stdin.fileno()
+        keys = DetachKeys(self.detach_keys or DEFAULT_KEYS)
+        stdin = sys.stdin.fileno()
         is_raw = self.has_input and self.has_terminal and sys.stdin.isatty()
         with closing(stream), ExitStack() as undo:
             resized = self._take_over(undo, is_raw=is_raw)

@@ -42,7 +42,8 @@ def cp(
     One of SOURCE and DESTINATION is TASK:PATH, where a service means its first running task, and
     the other a local path, or '-' for a tar archive on standard input or output.
     """
-    far_source, far_destination = _place(source), _place(destination)
+    far_source = _place(source)
+    far_destination = _place(destination)
     place = far_source or far_destination
     if place is None or (far_source and far_destination):
         raise UsageError("give one path as TASK:PATH and the other as a local path")

@@ -85,7 +85,8 @@ def exec_(
     For a SERVICE, its first running task is used. The command gets a terminal if you run it from
     one. 'stack exec' exits with the command's exit code.
     """
-    found, containers = find_target(client, target), client.containers
+    found = find_target(client, target)
+    containers = client.containers
     request: Json = {
         "Cmd": command,
         "Env": process.variables,
@@ -143,12 +144,14 @@ def attach(
     the same exit code.
     """
     found = find_target(client, target)
-    container, containers = found.container, client.containers
+    container = found.container
+    containers = client.containers
     with reaching(client, found):
         config = containers.inspect(container)["Config"]
     has_terminal = bool(config["Tty"])
     has_input = bool(config["OpenStdin"]) and not no_stdin
-    place, passes_signals = f"containers/{container}", sig_proxy and not has_terminal
+    place = f"containers/{container}"
+    passes_signals = sig_proxy and not has_terminal
     session = Session(containers, place, has_terminal, has_input, passes_signals, detach_keys)
     if not session.converse(*containers.attach(container, detach_keys, has_input=has_input)):
         say("\nthe task keeps running in the background", err=True)

@@ -163,7 +163,8 @@ def wait(client: EngineClient, stack: str, *, waiting: WaitOptions, output: Outp
     with output.showing_errors(client):
         rollout = last_rollout(client, stack)
         if rollout.get("State", "held") != "held":
-            revision, poller = rollout["Revision"], output.poller()
+            revision = rollout["Revision"]
+            poller = output.poller()
             follow_rollout(
                 client, stack, revision, (), output.show, poller, timeout_s=waiting.timeout_s
             )

@@ -137,7 +137,8 @@ def _print(client: EngineClient, log: Iterable[list[LogLine]], shown: _Format) -
     unfinished: tuple[str, bool] | None = None  # whose line goes on: long ones come in parts
     for lines in log:
         for source, some in groupby(lines, key=attrgetter("task_id", "is_error")):
-            parts, is_whole = [], unfinished != source
+            parts = []
+            is_whole = unfinished != source
             for line in some:
                 if is_whole:
                     if not shown.raw and line.task_id not in names:

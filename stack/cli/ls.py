@@ -64,10 +64,12 @@ def _trouble(service: Service) -> str:
     if is_scheduled(service):
         trouble = service["Schedule"]["Trouble"]
         return f"last run {trouble['Outcome']}" if trouble else ""
-    status, mode = service.get("ServiceStatus"), service["Spec"].get("Mode") or {}
+    status = service.get("ServiceStatus")
+    mode = service["Spec"].get("Mode") or {}
     if not status:
         return "unknown"
-    running, wanted = status["RunningTasks"], status["DesiredTasks"]
+    running = status["RunningTasks"]
+    wanted = status["DesiredTasks"]
     completed = status.get("CompletedTasks", 0)
     if "ReplicatedJob" in mode:
         total = (mode["ReplicatedJob"] or {}).get("TotalCompletions", 1)

@@ -57,8 +57,10 @@ def _notes_of(nodes: Iterable[Node]) -> Iterator[str]:
     """Why nodes are not ready, notes about those that are, and differing releases of stackd."""
     versions: dict[str, list[str]] = {}
     for one in sorted(nodes, key=node_name):
-        status, name = one.get("Status") or {}, node_name(one)
-        state, message = status.get("State"), status.get("Message")
+        status = one.get("Status") or {}
+        name = node_name(one)
+        state = status.get("State")
+        message = status.get("Message")
         if state == "ready":
             versions.setdefault(_stackd_version(one), []).append(name)
         if message and state != "ready":
@@ -85,7 +87,8 @@ def _swarm_of(client: EngineClient) -> Json:
 
 
 def _row(one: Node, swarm: Json) -> dict[str, object]:
-    spec, description = one.get("Spec") or {}, one.get("Description") or {}
+    spec = one.get("Spec") or {}
+    description = one.get("Description") or {}
     return {
         "ID": one["ID"],
         "Hostname": node_name(one),
@@ -102,7 +105,8 @@ def _row(one: Node, swarm: Json) -> dict[str, object]:
 
 def _manager_status(one: Node) -> str:
     """The state of a manager; for one that is ready but unreachable, also the lag."""
-    manager, status = one.get("ManagerStatus") or {}, one.get("Status") or {}
+    manager = one.get("ManagerStatus") or {}
+    status = one.get("Status") or {}
     if manager.get("Leader"):
         return "Leader"
     shown = str(manager.get("Reachability", "")).capitalize()
@@ -264,7 +268,8 @@ def _data_on(client: EngineClient, nodes: Iterable[Node]) -> tuple[list[Json], l
 
 def _held_services(volumes: Iterable[Json], paths: Iterable[Json]) -> Iterator[str]:
     for one in (*paths, *(volume for volume in volumes if not volume.get("IsIdle"))):
-        name, services = one["Name"], ", ".join(one["Services"])
+        name = one["Name"]
+        services = ", ".join(one["Services"])
         if one.get("IsRenewable"):
             continue
         if one.get("IsDispensable"):

@@ -161,7 +161,8 @@ def _with_address(text: str) -> tuple[Destination, str]:
 
 def _cluster(ctx: click.Context) -> EngineClient | None:
     """Connect to the cluster that commands go to; None if they go to a Docker Engine by default."""
-    client, followed = api_client(ctx), context_of(ctx)
+    client = api_client(ctx)
+    followed = context_of(ctx)
     is_named = (
         given_host(ctx) or os.environ.get("DOCKER_HOST") or (followed and not followed.is_current)
     )
@@ -260,7 +261,8 @@ def upgrade(  # noqa: PLR0913
         raise UsageError(f"--backup {backup}: file exists: name another")
     if not client.is_stackd():
         raise StackError(f"{client.endpoint.url} is not stackd: name a manager with -H")
-    nodes, skipped = client.nodes(), {client.node(name)["ID"] for name in skip}
+    nodes = client.nodes()
+    skipped = {client.node(name)["ID"] for name in skip}
     with Packages(packages) as brought, open_fleet() as fleet:
         _check_release(client, nodes, brought, is_named=bool(packages))
         run = Upgrade(client, fleet, brought, batch=batch, timeout_s=timeout_s)

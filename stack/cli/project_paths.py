@@ -167,7 +167,8 @@ def _warn_of_bind_mounts(loaded: Loaded) -> None:
 
 def _facts(client: EngineClient, stack: str) -> Facts:
     label = stack_label(stack)
-    services, volumes = client.services({"label": label}), client.volumes()
+    services = client.services({"label": label})
+    volumes = client.volumes()
     facts = facts_of(stack, services, volumes)
     unheld = {one.source for one in facts.binds if not one.held_on} - facts.homes.keys()
     if any(map(may_hold_data, unheld)):  # an older client may have sent a laptop's paths

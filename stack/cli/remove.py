@@ -67,7 +67,8 @@ def down(
     if not volumes:
         remove_stacks(client, (stack,), yes=True, timeout_s=timeout_s, wait_s=wait_s)
         return
-    declared, anonymous = _own_volumes(client, stack), _anonymous_volumes(client, stack)
+    declared = _own_volumes(client, stack)
+    anonymous = _anonymous_volumes(client, stack)
     _check_allowed(declared)
     check_reachable(anonymous)
     if with_data := [*declared, *filter(has_data, anonymous)]:

@@ -70,7 +70,8 @@ def run(
     The container uses the deployed service's settings. With -c, -v or --build, or if SERVICE is not
     deployed, it uses the compose file instead. 'stack run' exits with the command's exit code.
     """
-    labels, request = pairs("--label", label), run_request(client, **choice)
+    labels = pairs("--label", label)
+    request = run_request(client, **choice)
     container = request["Services"][0]["Spec"]["TaskTemplate"]["ContainerSpec"]
     has_own_command = not command and entrypoint is None
     if entrypoint is not None:
@@ -84,7 +85,9 @@ def run(
     with if_unsupported(StackError("the server cannot run this: see 'stack cluster upgrade'")):
         query = {"detach": int(process.detach), "own-command": int(has_own_command)}
         made = client.request("POST", _RUNS, query, request)
-    path, is_over, stays = f"{_RUNS}/{made['ID']}", threading.Event(), False
+    path = f"{_RUNS}/{made['ID']}"
+    is_over = threading.Event()
+    stays = False
     threading.Thread(target=_renew, args=(client.another(), path, is_over), daemon=True).start()
     try:
         if has_own_command and not made.get("IsGuarded"):
@@ -117,7 +120,8 @@ def _refuse_second_server(client: EngineClient, name: str, container: Json) -> N
 
 def _attend(client: EngineClient, path: str, task: Json, *, has_terminal: bool) -> int:
     """Attach before the start, so that no output is lost, and return the exit code."""
-    container, containers = task["Status"]["ContainerStatus"]["ContainerID"], client.containers
+    container = task["Status"]["ContainerStatus"]["ContainerID"]
+    containers = client.containers
     attached = containers.attach(container, has_input=True)
     _wait(client, path, "running")
     session = Session(containers, f"containers/{container}", has_terminal, passes_signals=True)
@@ -133,10 +137,13 @@ def _attend(client: EngineClient, path: str, task: Json, *, has_terminal: bool) 
 
 def _wait(client: EngineClient, path: str, until: str) -> Json:
     """Return the task once it has reached a state or exited, and say what it waits for."""
-    earlier, said = _LIFE[: (*_LIFE, "complete").index(until)], ""
+    earlier = _LIFE[: (*_LIFE, "complete").index(until)]
+    said = ""
     while True:
         task = _ask(client, path, until)
-        name, state, error = task["Name"], task["Status"]["State"], task["Status"].get("Err", "")
+        name = task["Name"]
+        state = task["Status"]["State"]
+        error = task["Status"].get("Err", "")
         if error.startswith("no suitable node"):
             raise Unschedulable(f"{name} cannot run: {error}")
         if state in (*_LIFE[len(earlier) :], "complete") or error.startswith("task: non-zero"):
@@ -168,7 +175,9 @@ def run_request(
     client: EngineClient, service: str, project: ProjectOptions, *, no_deps: bool, **more: Any
 ) -> Json:
     """Return a deployment of one service; any option in `more` asks for the files' settings."""
-    services, found, stack = client.services(), None, ""
+    services = client.services()
+    found = None
+    stack = ""
     with suppress(UsageError):
         stack = stack_here()
     specs = {one["Spec"]["Name"]: one["Spec"] for one in services}
@@ -214,7 +223,8 @@ def _of_files(
 
     mounts = json.dumps({"services": {service: {"volumes": volume}}}) if volume else ""
     alone = replace(project, services=(service,), no_deps=True, mounts=mounts.replace("$", "$$"))
-    images, loaded = ImageOptions("always", with_login), load_project(alone, "")
+    images = ImageOptions("always", with_login)
+    loaded = load_project(alone, "")
     if build:
         wanted = built_stack(client, alone, "", images, is_dry=False, judge=lambda *_: None)
     else:

@@ -111,7 +111,8 @@ def _local_volumes(template: Json) -> Iterator[str]:
     Those of a project's paths are left to the managers, which know whether replicas share them.
     """
     for mount in (template.get("ContainerSpec") or {}).get("Mounts") or ():
-        name, options = mount.get("Source", ""), mount.get("VolumeOptions") or {}
+        name = mount.get("Source", "")
+        options = mount.get("VolumeOptions") or {}
         if PATH_LABEL in (options.get("Labels") or {}):
             continue
         driver = options.get("DriverConfig") or {}

@@ -289,7 +289,8 @@ def _apply(
     """Update a service, or roll it back if there is no `new_spec`, and wait."""
 
     def send(service: Service) -> list[str]:
-        service_id, version = service["ID"], service["Version"]["Index"]
+        service_id = service["ID"]
+        version = service["Version"]["Index"]
         if new_spec is None:
             return client.update_service(service_id, version, service["Spec"], rollback="previous")
         return client.update_service(service_id, version, *new_spec(service))

@@ -61,7 +61,8 @@ def _tunnel(port: int) -> str:
     if connection := os.environ.get("SSH_CONNECTION"):
         when, host = "this is an SSH session:", connection.split()[2]  # the address the user knows
     elif user:  # sudo drops the variables of SSH
-        when, host = "if this is an SSH session:", socket.gethostname()
+        when = "if this is an SSH session:"
+        host = socket.gethostname()
     else:
         return ""
     return (

@@ -89,7 +89,8 @@ _BUILD = ROOT.child("services").child("").child("build")
 def _read(root: Mapping, name: str, environment: AbstractMapping[str, str], warn: Warn) -> Build:
     services = root.below("services")
     service = services.below(name)
-    build, platform = service.below("build"), service.text_at("platform")
+    build = service.below("build")
+    platform = service.text_at("platform")
     bases = {
         key: services.below(place.removeprefix(_SERVICE)).text_at("image")
         for key, entry in build.entries_at("additional_contexts").items()
@@ -125,7 +126,8 @@ def _secrets(
     for index, item in enumerate(build.items_at("secrets")):
         source = item.text_at("source")
         secret = root.below("secrets").below(source)
-        variable, file = secret.text_at("environment"), secret.text_at("file")
+        variable = secret.text_at("environment")
+        file = secret.text_at("file")
         if secret.text_at("external") == "true" or not (variable or file):
             problem = (
                 f"a build cannot read secret '{source}' from the cluster or a driver: "

@@ -108,7 +108,8 @@ def _check_references(root: Mapping, service: Mapping, path: str) -> None:
                 problem = f"undefined {kind[:-1]} '{name}': declare it under {kind}:"
                 raise fail(entry.key_mark, f"{path}.{kind}.{name}", problem)
     for index, mount in enumerate(service.items_at("volumes")):
-        kind, name = mount.text_at("type"), mount.text_at("source")
+        kind = mount.text_at("type")
+        name = mount.text_at("source")
         is_volume = kind == "volume" or (kind == "cluster" and not name.startswith("group:"))
         if is_volume and name and name not in root.entries_at("volumes"):
             problem = f"undefined volume '{name}': declare it under volumes:"
@@ -188,8 +189,10 @@ def _check_values(service: Mapping, path: str) -> None:
         raise _error(health, f"{path}.healthcheck", "test", problem)
     deploy = service.below("deploy")
     resources = deploy.below("resources")
-    limits, reserved = resources.below("limits"), resources.below("reservations")
-    replicas, scale = deploy.text_at("replicas"), service.text_at("scale")
+    limits = resources.below("limits")
+    reserved = resources.below("reservations")
+    replicas = deploy.text_at("replicas")
+    scale = service.text_at("scale")
     for key, other, below, parse in (
         ("scale", "deploy.replicas", deploy, int),
         ("mem_limit", "deploy.resources.limits.memory", limits, size_bytes),
@@ -197,7 +200,8 @@ def _check_values(service: Mapping, path: str) -> None:
         ("cpus", "deploy.resources.limits.cpus", limits, nano_cpus),
         ("pids_limit", "deploy.resources.limits.pids", limits, int),
     ):
-        one, two = service.text_at(key), below.text_at(other.rpartition(".")[2])
+        one = service.text_at(key)
+        two = below.text_at(other.rpartition(".")[2])
         if one and two and _parsed(parse, one) != _parsed(parse, two):
             raise _error(service, path, key, f"{one} conflicts with {other}: {two}")
         if one and not two and below is not EMPTY and key != "scale":

@@ -86,7 +86,8 @@ def read_env_text(
     position = 0
     while start := _START.search(text, position):
         position = _assignment(text, start.start(1), file, lookup, values, doubts)
-    line, counted = 1, 0
+    line = 1
+    counted = 0
     for use, doubt in doubts:
         line += text.count("\n", counted, use)
         counted = use
@@ -130,7 +131,8 @@ def _assignment(
     match = _KEY.match(text, position, end)
     if not match:
         raise fail("expected KEY=value")
-    key, after = match["key"], match.end()
+    key = match["key"]
+    after = match.end()
     if not match["sign"]:
         rest = text[after:end].strip()
         if rest and not rest.startswith("#"):

@@ -87,7 +87,8 @@ class Extender(NamedTuple):
         if len(chain) >= _MAX_CHAIN:
             raise fail(extends.mark, path, f"more than {_MAX_CHAIN} services extend each other")
         chain = (*chain, (file, name))
-        wanted, other = extends.text_at("service"), extends.text_at("file")
+        wanted = extends.text_at("service")
+        other = extends.text_at("file")
         if not wanted:
             raise fail(extends.mark, path, "missing key 'service'")
         other_directory = directory

@@ -17,7 +17,8 @@ def read_http(service: Reader, notice: Callable[[Notice], None]) -> tuple[HttpRo
     Raises:
         ComposeError: one has the wrong form, or its port is not clear.
     """
-    node, path = service.below("x-stack").get("http"), f"{service.path}.x-stack.http"
+    node = service.below("x-stack").get("http")
+    path = f"{service.path}.x-stack.http"
     items = {path: node} if node else {}
     if isinstance(node, Sequence):
         items = {f"{path}[{n}]": item for n, item in enumerate(node.items)}
@@ -43,7 +44,8 @@ def _routes(node: Node, path: str, service: Reader) -> Iterator[tuple[HttpRoute,
     redirect = re.sub(f"^{_SCHEME}", "", reader.string("redirect").lower()).rstrip("./")
     if reader.has("redirect") and not redirect:
         raise reader.fail("redirect", "needs one domain, such as example.com")
-    protocol, password = reader.string("protocol"), reader.string("password")
+    protocol = reader.string("protocol")
+    password = reader.string("password")
     if reader.has("password") and not password:
         raise reader.fail("password", "needs the name of a secret")
     files = {one.string("source"): one.string("target") for _, one in service.maps("secrets")}
@@ -74,5 +76,6 @@ def _routes(node: Node, path: str, service: Reader) -> Iterator[tuple[HttpRoute,
             doubt = (
                 "the proxy sends plain HTTP to port 443: add protocol: https, or use another port"
             )
-        name, below = parts[1].lower().removesuffix("."), (parts[3] or "").rstrip("/")
+        name = parts[1].lower().removesuffix(".")
+        below = (parts[3] or "").rstrip("/")
         yield HttpRoute(name=name, path=below, port=port or 0, **more), doubt

@@ -126,7 +126,8 @@ class _Template:
         return "".join(self._parts(start, end, depth))
 
     def _parts(self, start: int, end: int, depth: int) -> Iterator[str]:
-        text, position = self._text, start
+        text = self._text
+        position = start
         while found := _DOLLAR.search(text, position, end):
             dollar = found.start()
             yield text[position:dollar]
@@ -147,7 +148,9 @@ class _Template:
         found = _IN_BRACES.match(self._text, start, end)
         if not found:
             raise _malformed(self._text[start - 2 : end + 1])
-        name, operator, argument = found["name"], found["operator"], found.end()
+        name = found["name"]
+        operator = found["operator"]
+        argument = found.end()
         if not operator:
             return self._value(name)
         value = self._lookup(name)

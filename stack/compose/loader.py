@@ -184,13 +184,15 @@ def _project(root: Mapping, name: str, context: LoadContext) -> Compose:
 def _network(key: str, reader: Reader, project: str, context: LoadContext) -> Network:
     ipam = reader.below("ipam")
     ranges = tuple(item.read(IpamConfig) for _, item in ipam.maps("config"))
-    name, driver = _own_name(key, reader, project), cluster_driver(reader, context.notice)
+    name = _own_name(key, reader, project)
+    driver = cluster_driver(reader, context.notice)
     addresses = ipam.read(Ipam, config=ranges)
     return reader.read(Network, key=key, name=name, driver=driver, ipam=addresses)
 
 
 def _volume(key: str, reader: Reader, project: str, context: LoadContext) -> Volume:
-    name, (role, policy) = _own_name(key, reader, project), volume_keys(reader)
+    name = _own_name(key, reader, project)
+    (role, policy) = volume_keys(reader)
     for notice in volume_notices(reader):
         context.notice(notice)
     path = None if name or reader.boolean("external") else device_path(reader, context.directory)

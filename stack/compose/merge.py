@@ -115,7 +115,8 @@ def without_ineffective_nulls(node: Node, base: Node | None, key: Key) -> Node:
         return node
     entries: dict[str, Entry] = {}
     for name, entry in node.entries.items():
-        below, row = base.get(name), key.child(name)
+        below = base.get(name)
+        row = key.child(name)
         keeps = row.merge == "replace" or key.form == "key_values"
         if is_null(entry.value) and not entry.value.tag and not is_null(below) and not keeps:
             continue
@@ -180,7 +181,8 @@ def _identity(item: Node, unique: Unique) -> object:
     if isinstance(item, Scalar):
         text = item.text.partition("=")[0] if unique == "name" else item.text
         return f"={text}" if unique in ("name", "text") else None  # the text may be empty
-    source, target = item.text_at("source"), item.text_at("target")
+    source = item.text_at("source")
+    target = item.text_at("target")
     match unique:
         case "port":
             address = item.text_at("host_ip") or "0.0.0.0"  # noqa: S104 (a name)

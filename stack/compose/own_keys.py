@@ -80,7 +80,8 @@ def _letters(name: str) -> str:
 def _is_near(one: str, other: str) -> bool:
     """Whether at most one letter is missing, added, changed, or swapped with the next."""
     while one and one[:1] == other[:1]:
-        one, other = one[1:], other[1:]
+        one = one[1:]
+        other = other[1:]
     is_swapped = one[:2] == other[1::-1] and one[2:] == other[2:]
     return is_swapped or one[1:] in (other, other[1:]) or one == other[1:]
 

@@ -197,7 +197,8 @@ class Reader:
 
         Variables that neither the file nor the environment gives a value are left out.
         """
-        reader, row = self.below(key), self.row.child(key)
+        reader = self.below(key)
+        row = self.row.child(key)
         keeps_nulls = not row.nullable or row.value != "text_map"
         names = reader.node.entries
         return {name: reader.string(name) for name in names if keeps_nulls or reader.has(name)}
@@ -206,7 +207,8 @@ class Reader:
         """This reader, of a mapping of our own, if it has no other keys and no empty ones."""
         for name in self.node.entries:
             if name not in known:
-                near, own = near_key(name, known), near_key(name)
+                near = near_key(name, known)
+                own = near_key(name)
                 hint = f" (did you mean {near or usage(own)}?)" if near or own else ""
                 listed = ", ".join(key for key in known if key not in FORMER_KEYS.values())
                 raise self.fail(name, f"unknown; there are {listed}{hint}")

@@ -62,7 +62,8 @@ def _written(node: Node, key: Key, path: str) -> Plain:
     if isinstance(node, Scalar):
         return str(node.value) if isinstance(node.value, str) else node.value
     if isinstance(node, Sequence):
-        row, items = key.items or ANY, node.items
+        row = key.items or ANY
+        items = node.items
         if key.unique == "path":  # the later one has won, and would lose within one file
             items = tuple({one.text_at("path"): one for one in items[::-1]}.values())[::-1]
         return [_written(item, row, f"{path}[{index}]") for index, item in enumerate(items)]

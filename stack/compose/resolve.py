@@ -88,7 +88,8 @@ def resolve(source: Source, options: Options = Options()) -> Resolved:  # noqa: 
     whole = normalise(loader.load(documents, _Scope(source.directory, environment)), name)
     # Without any profile the one named "" is enabled; files use that for "by default".
     listed = source.environment.get("COMPOSE_PROFILES", "").split(",")
-    profiles, known = [*(options.profiles or map(str.strip, listed))], whole.entries_at("services")
+    profiles = [*(options.profiles or map(str.strip, listed))]
+    known = whole.entries_at("services")
     for service in options.services:
         if service not in known:
             raise StackError(f"no such service: {service}; the project has {', '.join(known)}")
@@ -354,7 +355,8 @@ class _ProjectLoader:
                 if not files:
                     continue
                 raise fail(item.mark, f"{path}.env_file", f"file not found: {file}")
-            text, known = decode_text(content, file), {**values, **outer}
+            text = decode_text(content, file)
+            known = {**values, **outer}
             values.update(read_env_text(text, file, known, warn=self.warn))
         return values
 

@@ -69,7 +69,8 @@ def read_service(name: str, reader: Reader, context: LoadContext) -> Service:
         raise reader.fail("network_mode", problem)
     hosts = (text.partition("=") for text in reader.strings("extra_hosts"))
     links = (text.partition(":") for text in reader.strings("links"))
-    credentials, logging = reader.below("credential_spec"), reader.below("logging")
+    credentials = reader.below("credential_spec")
+    logging = reader.below("logging")
     # Our own part of a service; Docker's clients know nothing of it.
     own = reader.below("x-stack").only(*SERVICE_KEYS)
     if doubt := schedule_doubt(schedule := own.schedule("schedule").strip()):
@@ -130,7 +131,8 @@ def _healthcheck(reader: Reader, context: LoadContext) -> Healthcheck | None:
     if not reader.boolean("disable"):
         return reader.read(Healthcheck)
     if reader.strings("test")[:1] not in ((), ("NONE",)):
-        test, disable = reader.mark("test"), reader.mark("disable")
+        test = reader.mark("test")
+        disable = reader.mark("disable")
         if test.file == reader.node.mark.file != disable.file:  # the test is of a later file
             problem = f"not applied, as {disable} disables the check: add disable: false"
             context.notice(Notice(test, f"{reader.path}.test: {problem}"))
@@ -194,7 +196,8 @@ def read_mounts(name: str, reader: Reader, context: LoadContext) -> Service:
 
 
 def _mount(mark: Mark, reader: Reader, context: LoadContext) -> Mount:
-    kind, source = reader.string("type"), reader.string("source")
+    kind = reader.string("type")
+    source = reader.string("source")
     if not reader.string("target"):
         raise fail(mark, reader.path, "a mount needs a target")
     if kind == "bind" and not source:
@@ -214,7 +217,9 @@ def _mount(mark: Mark, reader: Reader, context: LoadContext) -> Mount:
 def _tmpfs_mounts(reader: Reader) -> Iterator[Mount]:
     for text in reader.strings("tmpfs"):
         target, _, rest = text.partition(":")
-        size, mode, options = 0, 0, []
+        size = 0
+        mode = 0
+        options = []
         for option in rest.split(",") if rest else ():
             name, _, value = option.partition("=")
             try:
@@ -261,7 +266,8 @@ def _ulimits(reader: Reader) -> tuple[Ulimit, ...]:
             soft = hard = reader.integer(name, -1)
         else:
             below = reader.below(name)
-            soft, hard = below.integer("soft", -1), below.integer("hard", -1)
+            soft = below.integer("soft", -1)
+            hard = below.integer("hard", -1)
         limits.append(Ulimit(name=name, soft=soft or 0, hard=hard or 0))
     return tuple(limits)
 

@@ -262,6 +262,7 @@ def _environment(
         content = read_from_disk(name)
         if content is None:
             raise ComposeError(f"{name}: environment file not found")
-        text, known = decode_text(content, name), {**values, **given}
+        text = decode_text(content, name)
+        known = {**values, **given}
         values.update(read_env_text(text, name, known, warn=warn))
     return {**values, **given}

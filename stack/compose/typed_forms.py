@@ -36,7 +36,8 @@ def usual_schedule(text: str) -> str:
     fields = text.split()
     zone = []
     if fields and (named := re.fullmatch("(cron_tz=|tz=)(.*)", fields[0], re.IGNORECASE)):
-        zone, fields = [named[1].upper() + named[2]], fields[1:]
+        zone = [named[1].upper() + named[2]]
+        fields = fields[1:]
     word = "".join(fields[:1]).lower().removeprefix("@")
     if word == "every":
         interval = usual_duration(" ".join(fields[1:]))

@@ -58,7 +58,8 @@ def _check(node: Node, key: Key, path: str) -> Iterator[Notice]:
 
 
 def _check_key(row: Key, entry: Entry, path: str) -> Iterator[Notice]:
-    value, mark = entry.value, entry.key_mark
+    value = entry.value
+    mark = entry.key_mark
     if row.status == "silent" or is_null(value):
         return
     if row.status == "rejected":

@@ -113,7 +113,9 @@ def mounted_path(mark: Mark, mount: Reader, directory: str) -> ProjectPath | Non
     Raises:
         ComposeError: a key of ``x-stack`` means nothing at this mount.
     """
-    keys, kind, source = mount.below("x-stack"), mount.string("type"), mount.get("source")
+    keys = mount.below("x-stack")
+    kind = mount.string("type")
+    source = mount.get("source")
     is_relative = isinstance(source, Scalar) and source.is_relative
     path = normal_path(mount.string("source"))
     is_own = kind == "bind" and (is_relative or (directory != "/" and is_within(path, directory)))

@@ -56,7 +56,8 @@ def syntax_error(error: YAMLError, file: str, text: str) -> ComposeError:
         for number, line in enumerate(lines[: mark.line + 1], 1)
         if line.lstrip(" \t")[:1] not in ("", "#") and not line.startswith(("---", "%"))
     ]
-    before, after = lines[mark.line][: mark.column], lines[mark.line][mark.column :]
+    before = lines[mark.line][: mark.column]
+    after = lines[mark.line][mark.column :]
     found = _foreign_line(read, lines) or _wrong_line(read, problem, before)
     if found:
         return fail(Mark(file, found[0]), "", found[1])

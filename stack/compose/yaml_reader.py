@@ -170,7 +170,8 @@ class _TreeBuilder:
         if source.tag not in _KNOWN_TAGS:
             return Scalar(source.value, mark, is_cut=True)
         if source.tag == _PLAIN and mark.line <= len(self._lines):
-            line, start = self._lines[mark.line - 1], mark.column - 1
+            line = self._lines[mark.line - 1]
+            start = mark.column - 1
             if line.startswith("!", start):  # the parser does not tell of a lone one
                 return Scalar(source.value, mark, is_cut=True)
             if not source.value and _LOST_WORD.match(line, start):

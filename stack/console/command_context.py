@@ -54,7 +54,8 @@ def new_client(ctx: click.Context) -> EngineClient:
 
     file = ctx.find_root().params.get("token_file")
     token = (read_text(file).strip() or "-") if file else ""
-    host, context = given_host(ctx), given_context(ctx)
+    host = given_host(ctx)
+    context = given_context(ctx)
     client = EngineClient.at(host, token, context)
     ctx.meta[_IS_REMOTE] = bool(client.endpoint.managers)
     follows = ctx.meta[_IS_REMOTE] or remembered_host(host, os.environ, context)

@@ -125,7 +125,8 @@ class StackPinning:
             image_digests.buildable_images(wanted),
         )
         if resolved.unbuilt and self._supply is not None and not resolved.refused:
-            self._supplied, self._supply = self._supply(resolved.unbuilt), None
+            self._supplied = self._supply(resolved.unbuilt)
+            self._supply = None
             return self.pinned(wanted, observed)
         if choice.is_preview and choice.may_build:
             self._announce(resolved.unbuilt)
@@ -138,7 +139,8 @@ class StackPinning:
                 say(line, err=True)
                 self._printed.add(line)
         number = len(wanted.services)
-        services, steps = resolved.services[:number], resolved.services[number:]
+        services = resolved.services[:number]
+        steps = resolved.services[number:]
         return msgspec.structs.replace(
             wanted, services=tuple(with_step_images(spec, steps) for spec in services)
         )

@@ -38,7 +38,8 @@ def option_group(name: str, kind: Function, *options: Decorator) -> Decorator:
 
 def choice_option(flag: str, choices: Collection[str], text: str, name: str = "") -> Decorator:
     """Return an option whose default is the first of its choices."""
-    kind, first = click.Choice(choices), next(iter(choices))
+    kind = click.Choice(choices)
+    first = next(iter(choices))
     return click.option(flag, *name.split(), type=kind, default=first, show_default=True, help=text)
 
 

@@ -32,7 +32,8 @@ def chosen_source(
         shell["COMPOSE_PROJECT_NAME"] = name
     if profiles := root_option("profile"):
         shell["COMPOSE_PROFILES"] = ",".join(profiles)
-    files, env_files = root_option("file") + files, root_option("env_file") + env_files
+    files = root_option("file") + files
+    env_files = root_option("env_file") + env_files
     return read_source(files, shell=shell, env_files=env_files, directory=directory)
 
 

@@ -54,7 +54,8 @@ class FollowingClient(EngineClient):
         others = [replace(first, address=host) for host in first.managers]
         others += [find_address(url, os.environ) for url in self._known[1].values() if url]
         timeout_s = _CONNECT_TIMEOUT_S if len(others) > 1 or first.managers else 0
-        failures, answering = [], []
+        failures = []
+        answering = []
         for url, found in {one.url: one for one in (first, *others)}.items():
             self.endpoint = replace(found, token=first.token, connect_timeout_s=timeout_s)
             try:
@@ -84,7 +85,8 @@ class FollowingClient(EngineClient):
         super()._version()
         if self.endpoint.managers:
             return True  # its key proves the cluster, and it accepts a token only with a leader
-        url, known = self.endpoint.url, self._known[1]
+        url = self.endpoint.url
+        known = self._known[1]
         try:
             nodes = super().request("GET", "/nodes", {"filters": {"role": ["manager"]}})
             ids = {node["ID"] for node in nodes}
@@ -114,10 +116,12 @@ def follow_restore(client: EngineClient, nodes: list[Node]) -> None:
 
     One that still manages stays, as the restore may be a rehearsal.
     """
-    former, url = remembered_host(None, os.environ), client.endpoint.url
+    former = remembered_host(None, os.environ)
+    url = client.endpoint.url
     if not former or client.endpoint.scheme != "ssh":
         return
-    known, restored = known_managers(os.environ)[1], _logins(nodes, client.endpoint)
+    known = known_managers(os.environ)[1]
+    restored = _logins(nodes, client.endpoint)
     is_same = {former, *known, *known.values()} - {""} & {url, *restored, *restored.values()}
     if is_same and (former := find_manager()) in ("", url):
         use_manager(client)

@@ -7,7 +7,11 @@ from unicodedata import combining, east_asian_width
 
 _MAX_COLUMNS = 10_000
 
-BOLD, DIM, RED, GREEN, YELLOW = "1", "2", "31", "32", "33"
+BOLD = "1"
+DIM = "2"
+RED = "31"
+GREEN = "32"
+YELLOW = "33"
 _STYLES = ("0", BOLD, DIM, RED, GREEN, YELLOW)
 
 _ESCAPES = {

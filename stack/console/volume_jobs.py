@@ -12,7 +12,8 @@ def follow_job(client: EngineClient, name: str, job_id: str, path: str = "") -> 
     Raises:
         StackError: it failed.
     """
-    poller, shown = Poller(), 0
+    poller = Poller()
+    shown = 0
     while True:
         job = client.request("GET", f"{path}/{job_id}") if path else client.volume_job(job_id)
         for step in job["Steps"][shown:]:

@@ -103,7 +103,8 @@ def _notify_of(
         event = msgspec.structs.replace(event, restarts_with=followers[step.name])
     notify(event)
     if step.action == "update" and step.kind == "service":
-        former, wanted = _replicas(step.current["Spec"]), _replicas(step.request)
+        former = _replicas(step.current["Spec"])
+        wanted = _replicas(step.request)
         if former is not None and wanted is not None and former != wanted:
             notify(ScaleEvent(name=step.name, former=former, wanted=wanted))  # perhaps set by hand
 
@@ -220,7 +221,8 @@ def _send_login(client: EngineClient, step: Step, login: str) -> None:
 def _update(
     client: EngineClient, step: Step, ids: FileIds, login: str, *, exact: bool
 ) -> list[str]:
-    version, spec = step.current["Version"]["Index"], step.request
+    version = step.current["Version"]["Index"]
+    spec = step.request
     try:
         return client.update_service(step.object_id, version, with_file_ids(spec, ids), login)
     except OutOfSequence:

@@ -60,7 +60,8 @@ def converge(
         Unschedulable: a task found no node for some seconds.
         TimedOut: `timeout_s` has passed.
     """
-    watch, timeout_s = _Watch(notify, waiting.stable_s), waiting.timeout_s
+    watch = _Watch(notify, waiting.stable_s)
+    timeout_s = waiting.timeout_s
 
     def look() -> bool:
         services = read_progress(client, stack, seen, service_ids)
@@ -183,7 +184,8 @@ class _Watch:
         facts = [service.facts for service in services]
         failed = [task.id for service in facts for task in service.failed]
         if self._steady_since is None or failed != self._failed:
-            self._steady_since, self._failed = now, failed
+            self._steady_since = now
+            self._failed = failed
         if now - self._steady_since < rollout_rules.required_steady_s(self._stable_s, facts):
             return False
         since = [service.running_since for service in services if service.facts.has_failed_before]

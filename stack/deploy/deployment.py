@@ -279,7 +279,9 @@ class Deployment:
         """Take directories over and copy large paths, once nothing refuses the deployment."""
         from stack.deploy.first_fills import check_fills, send_fill  # few deployments need it
 
-        client, wanted, prune = self.client, self.described, self._prunes
+        client = self.client
+        wanted = self.described
+        prune = self._prunes
         steps = [*found.steps, *found.removals]
         self._check_accepted(found)
         check_take_overs(client, wanted)
@@ -315,7 +317,8 @@ class Deployment:
         return applied, found
 
     def _apply_each(self, found: Comparison, *, exact: bool) -> Applied:
-        steps, logins = found.steps, self._logins()
+        steps = found.steps
+        logins = self._logins()
         return apply(self.client, steps, found.observed, self.notify, logins=logins, exact=exact)
 
     def _apply_at_once(self, lease: StackLease, found: Comparison) -> Applied:
@@ -335,7 +338,8 @@ class Deployment:
             **named_services(self._wanted, prune=self._prunes),
             **({"Outgoing": sorted(outgoing)} if outgoing else {}),
         }
-        name, logins = self._wanted.name, self._logins()
+        name = self._wanted.name
+        logins = self._logins()
         applied = apply_at_once(self.client, name, found.steps, self.notify, logins, about)
         if ends_lease:
             lease.is_held = False  # the server has released it with the deployment
@@ -378,7 +382,8 @@ class Deployment:
         self, applied: Applied, seen: Collection[str], *, revision: int, is_new: bool
     ) -> None:
         """Wait for services, or for the revision that the managers watch, if there is one."""
-        waiting, name = self._waiting, self._wanted.name
+        waiting = self._waiting
+        name = self._wanted.name
         if waiting is None:
             return
         if revision:

@@ -116,7 +116,8 @@ def pending_rollout(client: EngineClient, stack: str) -> int:
 def describe_rollout(state: Json) -> str:
     """Describe a watched deployment that has not succeeded; "" if it has."""
     rollout = state.get("Rollout") or {}
-    revision, state = rollout.get("Revision", 0), rollout.get("State", "held")
+    revision = rollout.get("Revision", 0)
+    state = rollout.get("State", "held")
     failed = f"revision {revision} failed ({rollout.get('Reason', '')})"
     former = rollout.get("Former", 0)
     match state:

@@ -73,7 +73,8 @@ def changes_of(
     `prune` removals are shown as not carried out.
     """
     tasks = list(tasks)
-    names, steps = observed.names, list(steps)
+    names = observed.names
+    steps = list(steps)
     archives = [item["Spec"] for item in observed.secrets.values()]
     archives += (step.request for step in steps if step.request and step.paths)
     versions = {one["Name"]: path_versions(one["Name"], one.get("Labels")) for one in archives}
@@ -86,7 +87,8 @@ def changes_of(
         fields: tuple[FieldChange, ...] = ()
         because: tuple[str, ...] = ()
         if step.action == "update" and step.kind == "service":
-            before, after = _readable(step.current["Spec"], names), _readable(step.request, names)
+            before = _readable(step.current["Spec"], names)
+            after = _readable(step.request, names)
             paths = tuple(_path_changes(before, after, versions))
             fields = (*paths, *_fields(before, after))
             changed = (field.path for field in fields if field.path.startswith(_OF_THE_TASK))
@@ -136,7 +138,8 @@ def _file_lines(field: FieldChange) -> Iterator[str]:
         for files in (field.before, field.after)
     )
     for target in sorted({*before, *after}):
-        old, new = before.get(target), after.get(target)
+        old = before.get(target)
+        new = after.get(target)
         if old is None or new is None:
             sign = "+" if old is None else "-"
             yield f"    {sign} {field.path}[{target}]: {(old or new or {}).get(_FILES[field.path])}"
@@ -155,7 +158,8 @@ def _path_changes(
 
     `versions` are the `path_versions` by the name of the archive.
     """
-    old, new = _take_paths(before), _take_paths(after)
+    old = _take_paths(before)
+    new = _take_paths(after)
     found = []
     for path in sorted({*old, *new}):
         (was, former), (now, archive) = (one.get(path, (None, "")) for one in (old, new))

@@ -88,7 +88,8 @@ def send_fill(
     Raises:
         StackError: there is no such volume afterwards.
     """
-    fill, size = ready.fill, ready.query["size"]
+    fill = ready.fill
+    size = ready.query["size"]
     with _explained(fill):
         job = client.request("POST", _route(fill), ready.query, ready.body | {"Lease": lease_token})
         if not job:
@@ -96,7 +97,8 @@ def send_fill(
         about = {"volume": fill.volume, "path": fill.path, "node": job["Node"], "size_bytes": size}
 
         def chunks() -> Iterator[bytes]:
-            sent, shown = 0, 0
+            sent = 0
+            shown = 0
             for data in archive_chunks(ready.files, _files_of(fill)):
                 while shown <= min(99, 100 * sent // (size + 768 * len(ready.files))):
                     notify(FillEvent(**about, percent=shown))

@@ -96,7 +96,8 @@ def other_modes(wanted: Iterable[Json], services: Iterable[Service]) -> Iterator
     """Yield a sentence for each service that has another mode than in the file."""
     present = {one["Spec"]["Name"]: _mode(one["Spec"]) for one in services}
     for spec in wanted:
-        name, mode = spec["Name"], _mode(spec)
+        name = spec["Name"]
+        mode = _mode(spec)
         if present.get(name, mode) != mode:
             yield (
                 f"service {name} is {present[name]} and cannot become {mode}: give it another "

@@ -27,12 +27,14 @@ def refuse_second_stack(
         return
     existing = {volume["Name"] for volume in volumes}
     used = {source for spec in wanted.services for source in _sources(spec).values()}
-    kind, left = "volume", _renamed(used - existing, wanted, former) & existing
+    kind = "volume"
+    left = _renamed(used - existing, wanted, former) & existing
     with contextlib.suppress(EngineError):  # a deploy token sees its own stacks only
         services = client.services({"label": stack_label(former.name)})
         running = {service["Spec"]["Name"] for service in services}
         if same := _renamed([spec["Name"] for spec in wanted.services], wanted, former) & running:
-            kind, left = "service", same
+            kind = "service"
+            left = same
     if left:
         raise UsageError(
             f"the stack would be named {wanted.name}, but {kind} {min(left)} exists: earlier "

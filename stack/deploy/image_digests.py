@@ -129,14 +129,16 @@ def resolve_images(
             spec = with_digest(spec, result)  # noqa: PLW2901 - the same service
         elif result is not None:
             known = _known(spec, observed, local)
-            image, has_login = image_of(spec), spec["Name"] in logins
+            image = image_of(spec)
+            has_login = spec["Name"] in logins
             found = warnings if known.is_enough else refused
             may_push = build is not None and _may_push(image, build, result)
             text = f"image {image}: its registry gave no digest ({result})"
             if build is not None and may_push and not known.is_enough:
                 why = f", and its registry gave no digest ({result})" if "/" in image else ""
                 text = f"{build.place}: image {image} is not in the cluster{why}"
-                found, unbuilt[full_image(image)] = [], Unbuilt("missing", text)
+                found = []
+                unbuilt[full_image(image)] = Unbuilt("missing", text)
             elif not known.is_enough:
                 advice = login_advice(str(result), is_sent=has_login)
                 text += f": {advice}" if advice else known.text
@@ -163,7 +165,8 @@ def buildable_images(wanted: StackSpec) -> dict[str, Buildable]:
     tree = wanted.tree if wanted.built_images else None
     for key, entry in tree.entries_at("services").items() if tree else ():
         if isinstance(entry.value, Tree) and entry.value.map_at("build") is not None:
-            image, policy = entry.value.text_at("image"), entry.value.text_at("pull_policy")
+            image = entry.value.text_at("image")
+            policy = entry.value.text_at("pull_policy")
             if policy != "build" and image == f"{wanted.name}-{key}".lower():
                 policy = "never"
             place = f"{entry.value.entries['build'].key_mark}: services.{key}.build"
@@ -234,12 +237,14 @@ def new_origins(
     `pinned` are the `wanted` specs with digests; those that name one themselves are passed over.
     """
     for described, spec in zip(wanted, pinned, strict=True):
-        image, digest = image_of(described), image_of(spec).partition("@")[2]
+        image = image_of(described)
+        digest = image_of(spec).partition("@")[2]
         current = observed.services.get(spec["Name"])
         former = image_of(current["Spec"]).partition("@")[2] if current else ""
         if "@" in image or digest in {"", former}:
             continue
-        now, before = who(digest), who(former) if former else ""
+        now = who(digest)
+        before = who(former) if former else ""
         if now == before:
             continue
         origin = f"pushed by {now}" if now else f"from its registry, no longer pushed by {before}"

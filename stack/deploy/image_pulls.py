@@ -26,7 +26,8 @@ def pull_new_images(
     """Have all nodes pull at once, and not each in its turn of an update; tasks report errors."""
 
     def is_pending(step: Step) -> bool:
-        path, image = f"/stackyard/services/{step.object_id}/pull", image_of(step.request)
+        path = f"/stackyard/services/{step.object_id}/pull"
+        image = image_of(step.request)
         if "@" not in image or image == image_of(step.current["Spec"]):
             return False
         headers = {REGISTRY_AUTH_HEADER: logins.get(step.name, "")}
@@ -49,7 +50,8 @@ def pull_job_images(client: EngineClient, stack: str, waiting: WaitOptions, noti
     """Have the images of cron jobs pulled now: their login may expire before the first run."""
     until_s = time.monotonic() + (0 if waiting.is_detached else waiting.timeout_s)
     for job in filter(is_scheduled, client.services({"label": stack_label(stack)})):
-        path, name = f"/stackyard/services/{job['ID']}/pull", job["Spec"]["Name"]
+        path = f"/stackyard/services/{job['ID']}/pull"
+        name = job["Spec"]["Name"]
         try:
             while (said := client.request("POST", path))["Pending"] and time.monotonic() < until_s:
                 time.sleep(INTERVAL_S)

@@ -113,7 +113,8 @@ def base_of(observed: ObservedStack) -> Base:
 
 def _differences(before: Base, after: Base) -> Iterator[str]:
     for kind in ("services", "networks", "secrets", "configs"):
-        old, new = getattr(before, kind), getattr(after, kind)
+        old = getattr(before, kind)
+        new = getattr(after, kind)
         for name in sorted({*old, *new}):
             if old.get(name) == new.get(name):
                 continue

@@ -305,7 +305,8 @@ def _recent_failures(facts: ServiceFacts) -> list[TaskFacts]:
 
 
 def _has_failed_soon(task: Task) -> bool:
-    created, ended = task.get("CreatedAt"), task["Status"].get("Timestamp")
+    created = task.get("CreatedAt")
+    ended = task["Status"].get("Timestamp")
     if not created or not ended:
         return False
     policy = (task.get("Spec") or {}).get("RestartPolicy") or {}

@@ -87,7 +87,8 @@ def wait_until_balanced(
         progress = client.cluster().get("StackyardRebalancing") or {}
         if progress.get("Request") != request:
             return False
-        count, message = counted(progress.get("Moved", 0), "task"), progress.get("Message", "")
+        count = counted(progress.get("Moved", 0), "task")
+        message = progress.get("Message", "")
         if progress["State"] == "stopped":
             raise NotConverged(f"stopped after {count}: {message}")
         is_done = bool(progress["State"] == "done")

@@ -99,7 +99,8 @@ def _culprits(client: EngineClient, rollout: Json) -> tuple[FailedTask, ...]:
 
 
 def _ended(rollout: Json) -> NotConverged:
-    former, reason = rollout["Former"], rollout["Reason"]
+    former = rollout["Former"]
+    reason = rollout["Reason"]
     if rollout["State"] == "stuck":
         return NotConverged(reason)
     if former:

@@ -32,7 +32,8 @@ def with_secret_values(wanted: StackSpec, loaded: Loaded) -> StackSpec:
             raise fail(value.mark, path, f"is still encrypted by SOPS: {way_out}")
     requests = {one["Name"]: dict(one) for one in wanted.secrets}
     for key, secret in Reader(loaded.root, "", ROOT).below("secrets").children():
-        read, request = loaded.compose.secrets.get(key), requests.get(secret.string("name"))
+        read = loaded.compose.secrets.get(key)
+        request = requests.get(secret.string("name"))
         if read is None or request is None:
             continue
         if _SOPS.encode() in (read.content or b""):
@@ -51,8 +52,10 @@ def _output(command: Sequence[str], loaded: Loaded) -> bytes:
     """Return what a command prints, without one final line break. It may prompt on a terminal."""
     from subprocess import DEVNULL, PIPE, Popen  # slow to import, and few projects need it
 
-    output, deadline_s = b"", time.monotonic() + TIMEOUT_S
-    stdin, env = None if os.isatty(0) else DEVNULL, loaded.environment
+    output = b""
+    deadline_s = time.monotonic() + TIMEOUT_S
+    stdin = None if os.isatty(0) else DEVNULL
+    env = loaded.environment
     with Popen(command, 0, stdin=stdin, stdout=PIPE, cwd=loaded.directory, env=env) as process:
         assert process.stdout is not None
         try:

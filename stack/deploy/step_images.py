@@ -44,7 +44,8 @@ def with_running_images(spec: Json, running: Json) -> Json:
     known = dict(enumerate(map(_image_of, _steps(running))))
     kept = {}
     for number, step in enumerate(_steps(spec)):
-        image, digest = _image_of(step), known.get(number, "").partition("@")[2]
+        image = _image_of(step)
+        digest = known.get(number, "").partition("@")[2]
         if image and digest and "@" not in image:
             pinned = pinned_image(image, digest)
             kept[number] = pinned if full_image(known[number]) == full_image(pinned) else ""

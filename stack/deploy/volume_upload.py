@@ -89,7 +89,8 @@ def archive_chunks(files: list[LocalFile], again: Iterator[LocalFile]) -> Iterat
         FileChanged: they are not.
         OSError: one cannot be read.
     """
-    written, chunk = ArchiveWriter(), bytearray()
+    written = ArchiveWriter()
+    chunk = bytearray()
     try:
         for data in _tar(files):
             written.add(data)
@@ -129,8 +130,10 @@ def _tar(files: list[LocalFile]) -> Iterator[bytes]:
 def _header(one: LocalFile) -> tarfile.TarInfo:
     header = tarfile.TarInfo(one.name)
     header.type, header.mode = _KINDS[stat.S_IFMT(one.mode)], stat.S_IMODE(one.mode)
-    header.size, header.mtime = one.size_bytes, one.modified_ns // 10**9
-    header.uid, header.gid = one.uid, one.gid
+    header.size = one.size_bytes
+    header.mtime = one.modified_ns // 10**9
+    header.uid = one.uid
+    header.gid = one.gid
     return header
 
 

@@ -96,7 +96,8 @@ def _before_failures(history: Sequence[Json]) -> int:
     """Return the newest revision not known to fail, given that the first has failed; or 0."""
     failed = {history[0]["Number"]}
     for revision in history:
-        number, note = revision["Number"], revision["Message"]
+        number = revision["Number"]
+        note = revision["Message"]
         if number not in failed:
             return int(number)
         if note in (AFTER_FAILURE.format(number - 1), AS_ROLLED_BACK):

@@ -166,7 +166,8 @@ class Connection:
             EngineError: the server returned an error; see `stack.errors` for the subclasses.
             EngineUnreachable: there was no response, or it was interrupted.
         """
-        version, target = self._version(), path + _query_string(query)
+        version = self._version()
+        target = path + _query_string(query)
         all_headers, _ = self._encoded(method, None, headers)
         try:
             with open_socket(self.endpoint) as opened:
@@ -294,7 +295,8 @@ class Connection:
         return response, data
 
     def _unreachable(self, error: Exception) -> EngineUnreachable:
-        endpoint, reason = self.endpoint, reason_of(error)
+        endpoint = self.endpoint
+        reason = reason_of(error)
         self._prefix = ""  # another server may answer next
         if endpoint.scheme == "ssh" or endpoint.managers:
             return EngineUnreachable(f"cannot connect to {endpoint.url}: {reason}")

@@ -64,7 +64,8 @@ class Containers:
 
     def attach(self, container: str, keys: str = "", *, has_input: bool) -> tuple[RawStream, bytes]:
         """Attach to a container; returns its input and output, and what has arrived already."""
-        path, output = _path(container, "attach"), {"stream": 1, "stdout": 1, "stderr": 1}
+        path = _path(container, "attach")
+        output = {"stream": 1, "stdout": 1, "stderr": 1}
         query = {**output, "stdin": int(has_input), "detachKeys": keys or None}
         response, stream = self._connection.begin("POST", path, query, upgrade="tcp")
         return stream, response.early_data()

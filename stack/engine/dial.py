@@ -30,7 +30,8 @@ def become_root() -> None:
     import shutil
     import subprocess
 
-    sudo, command = shutil.which("sudo"), [shutil.which("stack") or "stack", "system", "dial-stdio"]
+    sudo = shutil.which("sudo")
+    command = [shutil.which("stack") or "stack", "system", "dial-stdio"]
     if sudo is None or os.geteuid() == 0:
         return
     asked = [sudo, "-n", "-l", *command]

@@ -64,7 +64,8 @@ def log_lines(
 def _ids(details: bytes) -> tuple[str, str, str]:
     """Return the IDs of the node, the service and the task."""
     found = dict(parse_qsl(details.decode(errors="replace"), separator=","))
-    node, service = found.get(NODE_ID_LABEL, ""), found.get(SERVICE_ID_LABEL, "")
+    node = found.get(NODE_ID_LABEL, "")
+    service = found.get(SERVICE_ID_LABEL, "")
     return node, service, found.get(TASK_ID_LABEL, "")
 
 
@@ -102,7 +103,8 @@ def in_order_of_time(batches: Iterable[list[LogLine]]) -> Iterator[list[LogLine]
             if size > _RUN_BYTES:
                 run.sort(key=_TIME_AND_TASK)
                 runs.append(_stored(run, files.enter_context(tempfile.TemporaryFile())))
-                run, size = [], 0
+                run = []
+                size = 0
         run.sort(key=_TIME_AND_TASK)
         merged = heapq.merge(*runs, run, key=_TIME_AND_TASK)
         while some := [line for _, _, line in islice(merged, _BATCH_LINES)]:

@@ -36,7 +36,8 @@ def own_node(client: EngineClient, paths: Iterable[str]) -> OwnNode | None:
         namespace = Path("/proc/self/ns/net").stat().st_ino
     except OSError:  # nodes run Linux
         return None
-    nearest, identities = {}, {}
+    nearest = {}
+    identities = {}
     for path in paths:
         for place in (Path(path), *Path(path).parents):
             try:

@@ -91,8 +91,10 @@ class TlsStream(RawStream):
             OSError: that failed.
         """
         super().__init__(opened)
-        self._incoming, self._sealed = ssl.MemoryBIO(), ssl.MemoryBIO()
-        context, host = tls_context(endpoint), endpoint.address
+        self._incoming = ssl.MemoryBIO()
+        self._sealed = ssl.MemoryBIO()
+        context = tls_context(endpoint)
+        host = endpoint.address
         self._tls = context.wrap_bio(self._incoming, self._sealed, server_hostname=host)
         while True:
             try:

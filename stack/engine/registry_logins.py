@@ -121,7 +121,8 @@ class RegistryLogins:
             raise StackError(f"{self._path}: cannot read the file: {error}") from None
 
     def _from_entry(self, entry: _Login, registry: str) -> dict[str, str]:
-        user, password = entry.username or "", entry.password or ""
+        user = entry.username or ""
+        password = entry.password or ""
         if entry.auth:
             try:
                 user, decoded = _user_and_password(entry.auth)

@@ -78,7 +78,8 @@ def tls_context(endpoint: Endpoint) -> ssl.SSLContext:
     import ssl
 
     directory = Path(endpoint.certificates or "/nonexistent")  # "" must not be the current one
-    authority, certificate = directory / "ca.pem", directory / "cert.pem"
+    authority = directory / "ca.pem"
+    certificate = directory / "cert.pem"
     try:
         context = ssl.create_default_context(cafile=str(authority) if authority.exists() else None)
         # Python 3.13 and later reject the certificates of Docker's documentation otherwise.

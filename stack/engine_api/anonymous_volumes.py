@@ -58,5 +58,6 @@ def is_anonymous(name: str, labels: Mapping[str, str] | None) -> bool:
     """Whether a volume is such a one; a compose file can give the labels to any other, too."""
     if not labels or SERVICE_LABEL not in labels:
         return False
-    slot, target = labels.get(SLOT_LABEL, ""), labels.get(TARGET_LABEL, "")
+    slot = labels.get(SLOT_LABEL, "")
+    target = labels.get(TARGET_LABEL, "")
     return name == anonymous_name(labels[SERVICE_LABEL], slot, target)

@@ -266,7 +266,8 @@ def _written(part: ExtensionStruct) -> dict[str, Any]:
 
     `published` is always among them: it is one of the numbers by which a port is found.
     """
-    fields, defaults = part.__struct_fields__, part.__struct_defaults__
+    fields = part.__struct_fields__
+    defaults = part.__struct_defaults__
     default_of = dict(zip(reversed(fields), reversed(defaults), strict=False))
     members = {name: _plain(getattr(part, name)) for name in fields}
     return {

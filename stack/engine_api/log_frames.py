@@ -22,7 +22,8 @@ def encode_frame(stream: int, content: bytes) -> bytes:
 def split_frames(data: bytes) -> tuple[list[tuple[int, bytes]], bytes]:
     """Return the streams and contents of all complete frames, and the bytes after the last."""
     frames = []
-    begin, size = 0, len(data)
+    begin = 0
+    size = len(data)
     while (start := begin + _HEADER_BYTES) <= size:
         stream, length = _HEADER.unpack_from(data, begin)
         if size < start + length:

@@ -157,7 +157,8 @@ def unpack_archive(data: bytes, most_entries: int = MOST_ENTRIES) -> Archive:
     """
     if not data.startswith((_HEADER, _HEADER_2)):
         raise ValueError("it is no archive of project files that this release knows")
-    body, is_format_1 = data[len(_HEADER) :], data.startswith(_HEADER)
+    body = data[len(_HEADER) :]
+    is_format_1 = data.startswith(_HEADER)
     decode = msgspec.msgpack.decode
     try:
         rows = (
@@ -193,7 +194,8 @@ def archived_paths(labels: Mapping[str, str] | None) -> tuple[str, ...]:
 
 def path_versions(name: str, labels: Mapping[str, str] | None) -> dict[str, str]:
     """Return for each path in the secret `name` a text that differs when its content does."""
-    paths, digests = archived_paths(labels), (labels or {}).get(PATH_DIGESTS_LABEL, "").split()
+    paths = archived_paths(labels)
+    digests = (labels or {}).get(PATH_DIGESTS_LABEL, "").split()
     return dict.fromkeys(paths, name) | dict(zip(paths, digests, strict=False))
 
 

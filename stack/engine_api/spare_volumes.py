@@ -39,6 +39,7 @@ def _is_there(home: Listed) -> bool:
 
 def _is_data_of_stack(one: Listed) -> bool:
     """Whether a stack has made a volume for its data; a restored cluster may not know the stack."""
-    labels, is_local = one.get("Labels", {}), one.get("Driver") == "local"
+    labels = one.get("Labels", {})
+    is_local = one.get("Driver") == "local"
     is_own = is_local and not one.get("Options", {}).get("device")
     return is_own and NAMESPACE_LABEL in labels and labels.get(VOLUME_LABEL) != SCRATCH

@@ -81,7 +81,9 @@ def split_archives(chunks: Iterable[bytes], count: int) -> Iterator[tuple[int, b
     Raises:
         DamagedArchive: they are not all whole; that may be known only after the last chunk.
     """
-    number, written, rest = 0, ArchiveWriter(), b""
+    number = 0
+    written = ArchiveWriter()
+    rest = b""
     for chunk in chunks:
         data = rest + chunk
         whole = len(data) - len(data) % TRAILER_BYTES
@@ -95,7 +97,8 @@ def split_archives(chunks: Iterable[bytes], count: int) -> Iterator[tuple[int, b
             if data.startswith(written.trailer(), found):  # not that of an archive in the volume
                 start += TRAILER_BYTES
                 yield number, data[found:start]
-                number, written = number + 1, ArchiveWriter()
+                number = number + 1
+                written = ArchiveWriter()
         written.add(data[start:])
         if number < count:
             yield number, data[start:]

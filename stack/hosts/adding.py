@@ -44,7 +44,10 @@ class Addition:
     def __init__(
         self, fleet: Fleet, packages: Packages, request: Request, warn: Callable[[str], None]
     ) -> None:
-        self._fleet, self._packages, self._request, self._warn = fleet, packages, request, warn
+        self._fleet = fleet
+        self._packages = packages
+        self._request = request
+        self._warn = warn
         self.hosts: list[Host] = []
         self._managers: Sequence[Destination] = ()  # the named hosts that get this role
         self._peers: dict[Host, Peer] = {}
@@ -100,7 +103,9 @@ class Addition:
 
     def _connect(self, client: EngineClient | None) -> None:
         """Choose the managers and log in; a host's role decides which password it gets."""
-        fleet, named, cluster = self._fleet, [*self._request.addresses], None
+        fleet = self._fleet
+        named = [*self._request.addresses]
+        cluster = None
         if client:
             fleet.locate(client, client.nodes())
             cluster = client.cluster()
@@ -152,7 +157,8 @@ class Addition:
         hosts = self._fleet.connect(destinations[peer.node_id] for peer in reached)
         for peer, host in zip(reached, hosts, strict=True):
             if host not in self.hosts:  # else it was set up anew, and its node is not down yet
-                peer.host, self._peers[host] = host, peer
+                peer.host = host
+                self._peers[host] = peer
 
     def _try_ports(self, *, is_founding: bool) -> None:
         fleet = self._fleet
@@ -238,7 +244,8 @@ class Addition:
                     step(host, "close_firewall", *addresses)
 
     def _join_all(self, client: EngineClient) -> None:
-        tokens, before = client.cluster()["JoinTokens"], client.nodes()
+        tokens = client.cluster()["JoinTokens"]
+        before = client.nodes()
         managers = [n["ManagerStatus"]["Addr"] for n in before if n.get("ManagerStatus")]
 
         def join(host: Host) -> None:

@@ -88,7 +88,8 @@ class Fleet:
         found = {node["ID"]: one for node in nodes if (one := remembered_destination(node))}
         self.managers |= {remembered_destination(one) for one in nodes if one.get("ManagerStatus")}
         client.is_pinned = True
-        endpoint, own = client.endpoint, (client.info().get("Swarm") or {}).get("NodeID", "")
+        endpoint = client.endpoint
+        own = (client.info().get("Swarm") or {}).get("NodeID", "")
         if endpoint.scheme == "unix" and endpoint.address == STACKD_SOCKET:
             found[own] = THIS_HOST
         elif endpoint.scheme == "ssh" and not endpoint.path:

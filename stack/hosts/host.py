@@ -137,7 +137,8 @@ class Host:
         Raises:
             HostError: sudo refuses.
         """
-        self._sudo, self._password = f"{_SUDO} -S -p ''", password
+        self._sudo = f"{_SUDO} -S -p ''"
+        self._password = password
         code, _, said = self._shell(f"{self._sudo} true", f"{password}\n".encode())
         if code and re.search(r"(Sorry|Authentication failed), try again", said):
             raise HostError(

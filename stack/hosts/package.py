@@ -137,7 +137,8 @@ class Packages:
 
 
 def _own() -> list[Path]:
-    root, version = Path(sys.prefix).parent, package_version()
+    root = Path(sys.prefix).parent
+    version = package_version()
     if (root / "release.json").exists():
         return [root]
     if _BUILDER.exists():
@@ -160,10 +161,12 @@ def _read(path: Path) -> Package:
             files = {name: (path / name).read_bytes() for name in names}
             size_bytes = sum(one.lstat().st_size for one in path.rglob("*"))
         else:
-            files, size_bytes = {}, 0
+            files = {}
+            size_bytes = 0
             with tarfile.open(path, "r|gz") as archive:
                 for member in archive:
-                    name, size_bytes = member.name.partition("/")[2], size_bytes + member.size
+                    name = member.name.partition("/")[2]
+                    size_bytes = size_bytes + member.size
                     if name in names and (file := archive.extractfile(member)):
                         files[name] = file.read()
         release = json.loads(files["release.json"])

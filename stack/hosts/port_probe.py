@@ -49,7 +49,8 @@ class Probe:
         ports = [port for port in self._order["ports"] if "udp" in port or port not in self._busy]
         awaited = {f"{sender} {port}" for sender in self._order["senders"] for port in ports}
         calls = {target for target in self._order["targets"] if "tcp" in target}
-        rounds_left, end = _LAST_ROUNDS, time.monotonic() + self._order["seconds"]
+        rounds_left = _LAST_ROUNDS
+        end = time.monotonic() + self._order["seconds"]
         while rounds_left and time.monotonic() < end:
             rounds_left -= awaited <= self._heard and calls <= self._connected
             for target in set(self._order["targets"]) - self._connected - {*self._calls.values()}:
@@ -88,7 +89,8 @@ class Probe:
 
     def _send(self, target: str) -> None:
         address, port = target.split()
-        sender, to = self._socket(port), (address, int(port[:-4]))
+        sender = self._socket(port)
+        to = (address, int(port[:-4]))
         if "tcp" in port:
             sender.connect_ex(to)
             self._calls[sender] = target

@@ -35,7 +35,9 @@ class Removal:
         Raises:
             StackError: the other nodes would have no manager, or none that can be reached.
         """
-        self._fleet, self._client, self._timeout_s = fleet, client, timeout_s
+        self._fleet = fleet
+        self._client = client
+        self._timeout_s = timeout_s
         nodes = client.nodes() if client else []
         self._destinations = fleet.locate(client, nodes) if client else {}
         self.hosts = fleet.connect(self._destination(name, nodes) for name in names)
@@ -106,7 +108,8 @@ class Removal:
             move: moves the volume of a name away from the node of an ID.
             on_other_manager: is told where commands have to go from now on; None for nowhere.
         """
-        fleet, client = self._fleet, self._client
+        fleet = self._fleet
+        client = self._client
         if client and (leaving := fleet.working(self._nodes)):
             others = [self._destinations.get(node["ID"]) for node in self._staying]
             staying = fleet.connect(filter(None, others))  # it may have a question

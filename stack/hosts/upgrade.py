@@ -181,7 +181,8 @@ class Upgrade:
 
     def _restart(self, one: Member) -> None:
         """Install the package on a node, and wait until it is steadily well."""
-        installed, version = self._hosts[one.id], self._packages.version
+        installed = self._hosts[one.id]
+        version = self._packages.version
         installed.replace_by(self._directories[one.id])
         well_since: dict[str, float] = {}  # by what `processes` returns
 

@@ -24,7 +24,8 @@ class Member(NamedTuple):
 
 def member_of(node: Node) -> Member:
     """Read a node of the API."""
-    description, status = node.get("Description") or {}, node.get("Status") or {}
+    description = node.get("Description") or {}
+    status = node.get("Status") or {}
     manager = node.get("ManagerStatus") or {}
     plugins = (description.get("Engine") or {}).get("Plugins") or ()
     why = f": {status['Message']}" if status.get("Message") else ""

@@ -62,7 +62,8 @@ def decide(layout: Layout) -> None:
 
 def _is_of_project(layout: Layout, use: Use) -> bool:
     """Whether a mount stands for a path of the project; some spellings do so by what exists."""
-    facts, compose = layout.facts, layout.compose
+    facts = layout.facts
+    compose = layout.compose
     if use.mount.type == "volume":  # with the path as its device
         name = full_name(compose.name, compose.volumes[use.mount.source])
         return name not in facts.volumes and name not in facts.mounted
@@ -145,7 +146,8 @@ def _is_the_clusters(layout: Layout, local: str) -> bool:
 
 def _check_lack(layout: Layout, use: Use, *, had_files: bool) -> None:
     """Refuse a missing path that has to exist; warn of an empty one that takes files away."""
-    local, shown = use.local, layout.shown(use.local)
+    local = use.local
+    shown = layout.shown(use.local)
     must_exist = any(one.path.must_exist and is_within(one.local, local) for one in layout.uses)
     if layout.disk.kind(local) == "missing" and (had_files or must_exist):
         why = "the running service has files there" if had_files else "create_host_path is false"
@@ -184,7 +186,8 @@ def _send(layout: Layout, use: Use) -> None:
 
 def _send_large(layout: Layout, local: str) -> None:
     """Let each node have a copy of a large path; one that is too large for that is one volume."""
-    path, is_file = layout.relative(local), layout.disk.kind(local) == "file"
+    path = layout.relative(local)
+    is_file = layout.disk.kind(local) == "file"
     if layout.facts.archive_format >= 2 and not layout.read(local, LARGE_READ_ONLY).is_large:
         layout.data[local] = layout.copy_for(path, is_file=is_file)
     else:
@@ -220,7 +223,8 @@ def _check_choices(layout: Layout) -> None:
 
 def _check_bind(layout: Layout, use: Use, held: OnHost) -> None:
     """Refuse keys that a bind mount cannot follow, and have a new directory in it created."""
-    local, holder = use.local, layout.holder_of(use.local)
+    local = use.local
+    holder = layout.holder_of(use.local)
     text = f"{layout.shown(holder)} is a bind mount of {layout.place_of(held.name)}"
     if use.path.is_on_hosts is False:
         layout.say("error", use, f"{text}, as another mount says", "keep one of the two keys")

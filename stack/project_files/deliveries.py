@@ -99,7 +99,8 @@ class _Plan:
 
     def _has_foreign_data(self) -> bool:
         """Whether the files here are data that the volume has or had, or that was rejected."""
-        layout, held = self._layout, self._held
+        layout = self._layout
+        held = self._held
         if held.taken is not None:
             return not held.is_file
         if held.has_node_data:
@@ -125,7 +126,8 @@ class _Plan:
         return True
 
     def _deliverable(self) -> Content:
-        layout, content = self._layout, self._whole()
+        layout = self._layout
+        content = self._whole()
         is_copied_once = content.is_large or content.is_database
         if self._held.is_copy or (self._overwrite and not content.is_large):
             is_copied_once = False
@@ -168,7 +170,8 @@ class _Plan:
 
     def _copy_once(self) -> None:
         """Have a database, or what is too large for the managers, copied if the volume is new."""
-        layout, use = self._layout, self._use
+        layout = self._layout
+        use = self._use
         without = tuple(posixpath.relpath(one, self._local) for one in layout.below(self._local))
         fill = FirstFill(
             volume=self._held.name,
@@ -206,7 +209,8 @@ class _Plan:
         own = [one for one in self._fills if one.service in services]
         running = own or [one for one in self._fills if one.archive == key]
         if Content(entries=entries).is_empty and overwrite is None:
-            kept, new = running, None if running else self._directories(key, archive)
+            kept = running
+            new = None if running else self._directories(key, archive)
         else:
             kept, new = self._kept_or_new(key, archive, running)
         for service in services:
@@ -313,7 +317,8 @@ class _Plan:
 
     def say(self) -> None:
         """Say what the path is, and which files do not arrive, are removed or are overwritten."""
-        layout, use = self._layout, self._use
+        layout = self._layout
+        use = self._use
         if self._held.taken is None:
             layout.say("note", use, self._what(), news=self._held.name not in layout.facts.mounted)
         found = self._comparisons
@@ -333,7 +338,8 @@ class _Plan:
             self._say_withheld(untracked, why, harmless=True)
 
     def _what(self) -> str:
-        shown, name = self._layout.shown(self._local), self._held.name
+        shown = self._layout.shown(self._local)
+        name = self._held.name
         if self._held.is_copy:
             return f"{shown} is large, so each node that needs it has a copy in the volume {name}"
         text = f"{shown} is kept in the volume {name}"

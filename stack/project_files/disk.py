@@ -223,7 +223,8 @@ class _Walk(msgspec.Struct):
             return replace(entry, stored=Stored(digest, file.tell()))
 
     def _add_link(self, path: str, place: str, parents: tuple[str, ...]) -> None:
-        real, written = os.path.realpath(place), os.readlink(place)
+        real = os.path.realpath(place)
+        written = os.readlink(place)
         here = os.path.dirname(os.path.join(self.real, path))
         named = os.path.normpath(os.path.join(os.path.dirname(path), written))
         if is_within(real, self.real):

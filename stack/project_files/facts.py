@@ -157,7 +157,8 @@ def _importance(volume: Json) -> tuple[bool, bool, bool]:
 
 def _never_had(tasks: Iterable[Task]) -> set[tuple[str, str]]:
     """Return the services' IDs with those sources that every task was rejected with."""
-    rejected, had = set(), set()
+    rejected = set()
+    had = set()
     for task in (one for one in tasks if one["Status"]["State"] not in _STARTING):
         status = task["Status"]
         for mount in task["Spec"].get("ContainerSpec", {}).get("Mounts") or ():

@@ -205,7 +205,8 @@ class Layout:
         """Read a path without those below it that have data of their own."""
         key = local, tuple(self.below(local)), limits
         if key not in self._contents:
-            content, top = self.disk.read(*key), self.relative(local)
+            content = self.disk.read(*key)
+            top = self.relative(local)
             entries = tuple(msgspec.structs.replace(one, top=top) for one in content.entries)
             self._contents[key] = msgspec.structs.replace(content, entries=entries)
         return self._contents[key]
@@ -214,7 +215,8 @@ class Layout:
         """Return the entries of a path, with an empty one for each path with data in it."""
         found = {one.path: one for one in entries}
         for inner in self.below(local) if found else ():
-            held, names = self.data[inner], posixpath.relpath(inner, local).split("/")
+            held = self.data[inner]
+            names = posixpath.relpath(inner, local).split("/")
             is_file = (
                 held.is_file if isinstance(held, InVolume) else self.disk.kind(inner) == "file"
             )

@@ -22,7 +22,8 @@ from stack.project_files.uses import Use, containers_of, has_replicas
 
 def mounted(layout: Layout) -> Compose:
     """Return the project as it is deployed; too many files add an error to the layout."""
-    compose, archives = layout.compose, _Archives(layout)
+    compose = layout.compose
+    archives = _Archives(layout)
     services = tuple(_Mounts(layout, archives, one).service() for one in compose.services)
     held = (one for _, one in layout.volumes())
     sizes = {key: len(one.content or b"") for key, one in archives.secrets.items()}
@@ -80,7 +81,9 @@ class _Mounts:
     """The mounts of one service and of its steps, which share its secrets."""
 
     def __init__(self, layout: Layout, archives: _Archives, service: Service) -> None:
-        self._layout, self._archives, self._service = layout, archives, service
+        self._layout = layout
+        self._archives = archives
+        self._service = service
         self._uses = {id(one.mount): one for one in layout.uses if one.service is service}
         self._secrets: dict[str, FileReference] = {}  # by target
         self._held: dict[str, str] = {}
@@ -112,14 +115,16 @@ class _Mounts:
                 paths = self._files if use.local in self._files else [use.local]
                 if paths[0] not in archives:
                     archives[paths[0]] = self._target(self._archives.of_sent(use, paths))
-                archive, path = archives[paths[0]], layout.relative(use.local)
+                archive = archives[paths[0]]
+                path = layout.relative(use.local)
                 files.append(ProjectFile(archive=archive, path=path, target=mount.target))
             elif use is None or not layout.holder_of(use.local):
                 mounts.append(mount)
             for local, target in self._data_in(use, container) if use else ():
                 assert use is not None
                 holder = layout.holder_of(local)
-                held, below = layout.data[holder], local.removeprefix(holder).lstrip("/")
+                held = layout.data[holder]
+                below = local.removeprefix(holder).lstrip("/")
                 if isinstance(held, OnHost):
                     mounts.append(self._bind(use, held, below, target))
                     continue
@@ -154,7 +159,8 @@ class _Mounts:
 
     def _data_in(self, use: Use, container: Service) -> Iterator[tuple[str, str]]:
         """Yield the paths with data that a mount shows, each with its target."""
-        layout, outer = self._layout, normal_path(use.mount.target)
+        layout = self._layout
+        outer = normal_path(use.mount.target)
         if layout.holder_of(use.local):
             yield use.local, use.mount.target
         targets = [normal_path(one.target) for one in container.mounts]
@@ -163,7 +169,8 @@ class _Mounts:
             target = posixpath.join(outer, posixpath.relpath(inner, use.local))
             above = layout.holder_of(posixpath.dirname(inner))
             kept = None if self._is_sent(use) else OnHost(use.local)
-            around, held = layout.data.get(above, kept), layout.data[inner]
+            around = layout.data.get(above, kept)
+            held = layout.data[inner]
             there = around.name + inner.removeprefix(above or use.local) if around else ""
             is_there = isinstance(held, OnHost) and held.name == there
             if not is_there and not any(is_within(target, one) for one in covering):

@@ -48,7 +48,8 @@ def without_data(layout: Layout, local: str, held: InVolume) -> InVolume:
     is_chosen = two_places.is_named(layout, local, (*choices.use_directory, *choices.use_volume))
     if is_chosen and layout.known(held) is not None:  # its node may have seen a write meanwhile
         return two_places.chosen(layout, local, held, node, local)
-    use, shown = layout.uses_of(local)[0], layout.shown(local)
+    use = layout.uses_of(local)[0]
+    shown = layout.shown(local)
     if held.is_file and _is_text(layout.read(local, WRITABLE)):
         return _copied(layout, local, held, node)
     if why_not := _why_not_here(layout, local, held, node):
@@ -118,7 +119,8 @@ def _say_copied(layout: Layout, local: str, held: InVolume, why_not: str) -> Non
 
 def _why_not_here(layout: Layout, local: str, held: InVolume | None, node: Node) -> str:
     """Return why the services of a path cannot all run on a node; "" if they can."""
-    compose, facts = layout.compose, layout.facts
+    compose = layout.compose
+    facts = layout.facts
     group = joined_with(compose, layout.uses, layout.uses_of(local))
     constraints = [text for one in group for text in one.deploy.placement.constraints]
     if why_not := layout.cluster.why_not_on(node, constraints):

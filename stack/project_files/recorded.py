@@ -41,7 +41,8 @@ def _say_if_replaced(layout: Layout, local: str, record: PathRecord) -> None:
     existing = {one.service for one in layout.facts.fills if one.volume == record.volume}
     for use in (one for one in layout.uses if one.is_enabled and one.is_written):
         if ":".join(use.place) in record.mounts and use.service.name not in existing:
-            former, volume = layout.shown(local), layout.place_of(record.volume)
+            former = layout.shown(local)
+            volume = layout.place_of(record.volume)
             text = f"{use.mount.target} was {former}, and the data stays in {volume}"
             layout.say("warning", use, text, f"to keep using it, mount {former} there")
 
@@ -54,8 +55,10 @@ def _has_data_on_host(layout: Layout, record: PathRecord) -> bool:
 
 
 def _keep_bind(layout: Layout, local: str, record: PathRecord) -> None:
-    facts, uses = layout.facts, layout.uses_of(local)
-    directory, holder = record.directory, layout.holder_of(local)
+    facts = layout.facts
+    uses = layout.uses_of(local)
+    directory = record.directory
+    holder = layout.holder_of(local)
     around = layout.data.get(holder)
     below = local.removeprefix(holder)
     if isinstance(around, OnHost) and (around.is_declared or around.name + below == directory):
@@ -114,7 +117,8 @@ def _has_moved(layout: Layout, local: str, node: Node, directory: str) -> bool:
 
 
 def _convert(layout: Layout, local: str, held: InVolume, node: Node, directory: str) -> None:
-    use, shown = layout.uses_of(local)[0], layout.shown(local)
+    use = layout.uses_of(local)[0]
+    shown = layout.shown(local)
     if not node.id:
         text = f"{shown} is {directory} on whichever node a task runs, so it cannot be one volume"
         layout.say("error", use, text, "add x-stack: {host_path: true} to keep the bind mount")
@@ -126,7 +130,8 @@ def _convert(layout: Layout, local: str, held: InVolume, node: Node, directory: 
 
 
 def _keep_volume(layout: Layout, local: str, record: PathRecord) -> None:
-    uses, known = layout.uses_of(local), layout.facts.volumes[record.volume]
+    uses = layout.uses_of(local)
+    known = layout.facts.volumes[record.volume]
     is_mounted = record.volume in layout.facts.mounted
     around = layout.data.get(layout.holder_of(local))
     is_on_host = isinstance(around, OnHost) and (local in layout.data or not is_mounted)

@@ -18,8 +18,10 @@ FOR_EVER: Final = 2**62
 
 def chosen(layout: Layout, local: str, held: InVolume, node: Node, directory: str) -> InVolume:
     """Return the volume of a path for which a directory on a node has data too."""
-    use, shown = layout.uses_of(local)[0], layout.shown(local)
-    there, volume = f"{directory} on {node.name}", layout.place_of(held.name)
+    use = layout.uses_of(local)[0]
+    shown = layout.shown(local)
+    there = f"{directory} on {node.name}"
+    volume = layout.place_of(held.name)
     if is_named(layout, local, layout.choices.use_directory):
         layout.say("note", use, f"{shown} takes over {there}, and what {volume} has is set aside")
         if held.is_file:  # it is copied, and what it has now is no second place afterwards

@@ -88,7 +88,8 @@ def has_replicas(service: Service) -> bool:
 
 def fits_one_node(service: Service) -> bool:
     """Whether all tasks of a service can run on the same node."""
-    most, tasks = service.deploy.placement.max_replicas_per_node, service.deploy.replicas or 1
+    most = service.deploy.placement.max_replicas_per_node
+    tasks = service.deploy.replicas or 1
     has_port = any(port.mode == "host" and port.published for port in service.ports)
     is_limited = 0 < most < tasks or (has_port and tasks > 1)
     return not service.deploy.mode.startswith("global") and not is_limited

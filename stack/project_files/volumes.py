@@ -10,7 +10,9 @@ from stack.translate.object_names import full_name
 
 def with_keys(layout: Layout, local: str, held: InVolume) -> InVolume:
     """Give a volume the keys of its mounts, and let replicas share it as on one machine."""
-    uses, volume, shown = layout.uses_of(local), held.volume, layout.shown(local)
+    uses = layout.uses_of(local)
+    volume = held.volume
+    shown = layout.shown(local)
     keyed = [one for one in uses if one.wants_volume and layout.holder_of(one.local) == local]
     for use in keyed:
         volume = replace(volume, role=use.path.role, policy=use.path.policy)

@@ -107,7 +107,8 @@ def port_settings(service: Service) -> tuple[PortExtensions, ...]:
         by_port.setdefault((port.target, port.published, port.protocol), []).append(port)
     settings = []
     for (target, published, protocol), ports in sorted(by_port.items()):
-        addresses, allow = _addresses([port.host_ip for port in ports]), ports[0].allow
+        addresses = _addresses([port.host_ip for port in ports])
+        allow = ports[0].allow
         if any(set(port.allow) != set(allow) for port in ports):
             raise ComposeError(
                 f"services.{service.name}.ports: {published}:{target}/{protocol} is listed with "

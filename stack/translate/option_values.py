@@ -181,7 +181,8 @@ def file_reference(text: str) -> Json:
     if not name:
         raise ValueError(f"{text!r} has no source=NAME")
     mode = _octal(text, fields["mode"]) if "mode" in fields else _MODE
-    uid, gid = fields.get("uid", "0"), fields.get("gid", "0")
+    uid = fields.get("uid", "0")
+    gid = fields.get("gid", "0")
     file = {"Name": fields.get("target", name), "UID": uid, "GID": gid, "Mode": mode}
     return {"name": name, "File": file}
 
@@ -196,7 +197,9 @@ def network(text: str) -> Json:
     return {"Target": target, "Aliases": _repeated(text, "alias"), **options}
 
 
-duration, size, cpus = duration_ns, size_bytes, nano_cpus
+duration = duration_ns
+size = size_bytes
+cpus = nano_cpus
 
 
 def _fields(text: str, names: Sequence[str]) -> dict[str, str]:

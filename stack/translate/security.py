@@ -71,7 +71,8 @@ def effective(add: Iterable[str], drop: Iterable[str]) -> tuple[list[str], list[
 
     ``ALL`` swallows all others of its list, and adding wins over dropping.
     """
-    added, dropped = _canonical(add), _canonical(drop)
+    added = _canonical(add)
+    dropped = _canonical(drop)
     return sorted(added), sorted(dropped - added)
 
 
@@ -83,7 +84,8 @@ def updated(
     Adding takes a drop back, and dropping an addition; only what there was not is added or dropped
     anew.  ``RESET`` forgets the list before.
     """
-    adding, dropping = _canonical(add), _canonical(drop)
+    adding = _canonical(add)
+    dropping = _canonical(drop)
     added = set() if _resets(add) else _canonical(present[0])
     dropped = set() if _resets(drop) else _canonical(present[1])
     return effective(

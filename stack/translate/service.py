@@ -118,7 +118,8 @@ _OF_THE_SERVICE: Final = ("Configs", "Env", "Healthcheck", "Secrets")
 def _step(compose: Compose, service: Service, step: PreStart) -> extensions.PreStartStep:
     """Return a step as the difference to the container of its service."""
     container = step.container
-    own, other = container_spec(compose, container), container_spec(compose, service)
+    own = container_spec(compose, container)
+    other = container_spec(compose, service)
     template = {
         "ContainerSpec": {
             name: own.get(name)

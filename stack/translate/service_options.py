@@ -93,7 +93,8 @@ def _names_of_host(line: str) -> Sequence[str]:
 
 
 def _policy(which: str) -> tuple[Setting, ...]:
-    path, name = f"{which.capitalize()}Config", which
+    path = f"{which.capitalize()}Config"
+    name = which
     actions = ("pause", "continue", "rollback") if which == "update" else ("pause", "continue")
     return (
         Setting(f"{name}-parallelism", f"{path}.Parallelism", v.whole, "N",
@@ -263,7 +264,8 @@ def _begin_anew(spec: Json, changes: Changes) -> None:
 
 def _change_capabilities(spec: Json, changes: Changes) -> None:
     """Change both lists as one; what is removed of either is left to the caller."""
-    add, drop = changes.added.get("cap-add", ()), changes.added.get("cap-drop", ())
+    add = changes.added.get("cap-add", ())
+    drop = changes.added.get("cap-drop", ())
     if add or drop:
         present = (member_at(spec, _ADDED) or (), member_at(spec, _DROPPED) or ())
         for path, names in zip((_ADDED, _DROPPED), updated(present, add, drop), strict=True):

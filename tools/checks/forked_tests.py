@@ -110,7 +110,8 @@ def follow(session: pytest.Session, pipes: Sequence[int]) -> None:
 
 def pass_on(session: pytest.Session, event: dict[str, Any] | pytest.TestReport) -> None:
     """Give a report to pytest as if the test had run here."""
-    hook, config = session.config.hook, session.config
+    hook = session.config.hook
+    config = session.config
     if isinstance(event, dict):
         event = hook.pytest_report_from_serializable(config=config, data=event)
     hook.pytest_runtest_logreport(report=event)

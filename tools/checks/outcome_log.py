@@ -91,7 +91,8 @@ class OutcomeLog:
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         """Note how a phase ended."""
         measured = list(report.user_properties) if report.when == "teardown" else []
-        before, self._cpu_seconds = self._cpu_seconds, self._used()
+        before = self._cpu_seconds
+        self._cpu_seconds = self._used()
         self._write(
             {
                 "test": report.nodeid,

@@ -47,7 +47,8 @@ class Pytest:
     def run(self, result: PartResult, what: Sequence[str]) -> None:
         """Run tests with hosts and engines as their part has them, and add the run to its result."""
         name = f"{result.part.name}-{len(result.runs) + 1}"
-        log, outcomes = RESULTS / f"{name}.log", RESULTS / f"{name}.jsonl"
+        log = RESULTS / f"{name}.log"
+        outcomes = RESULTS / f"{name}.jsonl"
         command = [sys.executable, "-m", "pytest", "-q", "-m", "integration or e2e"]
         command += ["-p", "tools.checks.outcome_log", "--outcomes", str(outcomes), *what]
         environment = {

@@ -27,7 +27,8 @@ _CONTAINERD_STORE = (
 
 def keep_images(host: Host, release: str) -> None:
     """Take the images of a host's engine, which has ended, for hosts to come."""
-    store, data = _store(release), host.directory / "data"
+    store = _store(release)
+    data = host.directory / "data"
     shutil.rmtree(store, ignore_errors=True)
     for name in _OWN_STORE if (data / "overlay2").exists() else _CONTAINERD_STORE:
         (store / name).parent.mkdir(parents=True, exist_ok=True)
@@ -37,7 +38,8 @@ def keep_images(host: Host, release: str) -> None:
 
 def give_images(host: Host, release: str) -> None:
     """Give a new host what was kept of its release, if there is any."""
-    store, data = _store(release), host.directory / "data"
+    store = _store(release)
+    data = host.directory / "data"
     if not (store / _RECORD).exists():
         return
     for name in (*_OWN_STORE, *_CONTAINERD_STORE):

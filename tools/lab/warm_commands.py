@@ -96,7 +96,9 @@ def _text(output: bytearray) -> str:
 
 def _read_to_the_end(received: Mapping[int, bytearray], timeout_s: float) -> bool:
     """Add what pipes give to their buffers; return whether all ended in time."""
-    deadline, poll, left = time.monotonic() + timeout_s, select.poll(), len(received)
+    deadline = time.monotonic() + timeout_s
+    poll = select.poll()
+    left = len(received)
     for reader in received:
         poll.register(reader, select.POLLIN)
     while left and (left_s := deadline - time.monotonic()) > 0:

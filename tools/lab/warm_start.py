@@ -157,7 +157,8 @@ def _enter(init: int, group: Path) -> None:
 
 def _dress(request: dict[str, object]) -> None:
     """Take the standard streams, variables, arguments and name of the daemon."""
-    command, variables = request["command"], request["variables"]
+    command = request["command"]
+    variables = request["variables"]
     assert isinstance(command, list)
     assert isinstance(variables, dict)
     os.setsid()

@@ -29,7 +29,8 @@ def main() -> None:
 
 
 def _trial(cluster: Cluster, client: ClientHost, ntfy: str) -> None:
-    url, lab = f"http://{client.address}", cluster.lab
+    url = f"http://{client.address}"
+    lab = cluster.lab
 
     def messages(topic: str = "ops") -> list[str]:
         lines = client.run(ntfy, "subscribe", "--poll", f"{url}/{topic}").stdout.splitlines()

@@ -40,7 +40,9 @@ class BackupSoak:
     """The stack `kept` in a cluster."""
 
     def __init__(self, cluster: Cluster, program: str = _WRITER) -> None:
-        self.cluster, self.lab, self.program = cluster, cluster.lab, program
+        self.cluster = cluster
+        self.lab = cluster.lab
+        self.program = program
         self.source = self.target = 0
         self._docker_dirs: dict[int, str] = {}
 

@@ -33,7 +33,8 @@ def main() -> int:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--file-system", choices=FILE_SYSTEMS, default="ext4")
     options = parser.parse_args()
-    rng, faults = random.Random(options.seed), [*FAULTS, *DISK_FAULTS] * options.rounds
+    rng = random.Random(options.seed)
+    faults = [*FAULTS, *DISK_FAULTS] * options.rounds
     rng.shuffle(faults)
     with Lab("soak-backups") as lab, tempfile.TemporaryDirectory(prefix="sy-backups-") as directory:
         lab.down()  # what a run that was killed has left

@@ -124,7 +124,8 @@ class Schedule:
         number = 0
         while not self._over.is_set():
             time.sleep(rng.uniform(0, 2 * PAUSE_S))
-            host, key = rng.choice(MANAGERS), rng.choice(keys)
+            host = rng.choice(MANAGERS)
+            key = rng.choice(keys)
             if key not in known or rng.random() < 0.4:
                 found = self._read(name, host, key)
                 if found:

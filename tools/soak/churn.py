@@ -130,9 +130,11 @@ class Churn:
     # ---- what happens
 
     def _happen(self) -> tuple[str, float]:
-        lab, rng = self.cluster.lab, self._rng
+        lab = self.cluster.lab
+        rng = self._rng
         kind = rng.choice(KINDS)
-        name, host = rng.choice(SERVICES), rng.choice(WORKERS)
+        name = rng.choice(SERVICES)
+        host = rng.choice(WORKERS)
         what = f"{kind} h{host}"
         match kind:
             case "scale":
@@ -331,7 +333,8 @@ def summary(steps: Sequence[Step]) -> str:
     healed, lags = (sorted(getattr(s, f) for s in steps) for f in ("healed_s", "lag_s"))
 
     def of(values: list[float]) -> str:
-        middle, most = values[len(values) // 2], values[-1]
+        middle = values[len(values) // 2]
+        most = values[-1]
         late = sum(1 for value in values if value > PROMPT_S)
         return f"median {middle:.2f} s, most {most:.2f} s, {late} above {PROMPT_S:.0f} s"
 

@@ -75,7 +75,8 @@ def main() -> int:
     """
     parser = argparse.ArgumentParser(prog="scripts/soak initdb", description=__doc__)
     parser.add_argument("--runs", type=int, default=20)
-    options, failed = parser.parse_args(), 0
+    options = parser.parse_args()
+    failed = 0
     with three_hosts("initdb", "10.84.9.0/24", "28,20.10") as cluster:
         cluster.restore()
         for host in (1, 2):
@@ -88,7 +89,8 @@ def main() -> int:
             try:
                 first_start(cluster, host, f"run{number}", storage, interval_s)
             except AssertionError as error:
-                result, failed = str(error), failed + 1
+                result = str(error)
+                failed = failed + 1
             case = f"Docker {cluster.lab.release(host)}, {storage}, interval {interval_s} s"
             print(f"{number}: {case}: {result}", flush=True)
     print(f"{failed} of {options.runs} runs failed")

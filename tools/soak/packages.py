@@ -91,7 +91,8 @@ def main() -> int:
             try:
                 said = f"passed: {TESTS[name](wanted.packages.resolve(), Path(directory))}"
             except (LabError, OSError, subprocess.TimeoutExpired) as error:
-                code, said = 1, f"FAILED: {error}"
+                code = 1
+                said = f"FAILED: {error}"
         print(f"{name} ({time.monotonic() - started:.0f} s) {said}", flush=True)
     return code
 
@@ -153,7 +154,8 @@ def debian(suite: str, packages: Path, directory: Path) -> str:
 
 def emulated(packages: Path, directory: Path) -> str:
     (other,) = set(DEBIAN_NAMES) - {platform.machine()}
-    archive, root = built(packages, f"*-linux-{other}.tar.gz"), directory / "root"
+    archive = built(packages, f"*-linux-{other}.tar.gz")
+    root = directory / "root"
     # only unpacked: to install it would register the emulator with this machine's kernel
     run("apt-get", "download", "qemu-user-static", cwd=directory)
     run("dpkg-deb", "--extract", built(directory, "*.deb"), directory / "qemu")

@@ -27,7 +27,8 @@ def main() -> int:
         help="try the checks themselves instead, with this Docker Compose on one host",
     )
     arguments = parser.parse_args()
-    known, kinds = projects(), arguments.machines.split(",")
+    known = projects()
+    kinds = arguments.machines.split(",")
     if unknown := {*arguments.names} - {*known} | {*kinds} - {*MACHINES}:
         parser.error(f"no such project or machine: {', '.join(sorted(unknown))}")
     chosen = [known[name] for name in arguments.names or known]

@@ -118,7 +118,8 @@ def run_soak(
             )
             step("added and removed a name", "rm", "--yes", "new")
 
-        opened, edition = counts()["connections"], 1
+        opened = counts()["connections"]
+        edition = 1
         change(edition)
         while counts()["answered"] < requests / 2:
             change(edition := edition + 1)
@@ -177,7 +178,8 @@ def main() -> int:
     if options.prepare:
         print("stack proxy up", *_prepared(Lab(), options.prepare).options)
         return 0
-    lab, began = Lab("proxy", subnet="10.84.0.0/24"), time.monotonic()
+    lab = Lab("proxy", subnet="10.84.0.0/24")
+    began = time.monotonic()
     try:
         with tempfile.TemporaryDirectory(prefix="sy-proxy-") as directory:
             lab.up(len(HOSTS), stackd=True)

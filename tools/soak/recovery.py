@@ -57,7 +57,8 @@ class RecoverySoak:
         say: Callable[[str], None] = print,
     ) -> None:
         """Take a cluster of three hosts without services, with the images of the guest book."""
-        self._cluster, self._lab = cluster, cluster.lab
+        self._cluster = cluster
+        self._lab = cluster.lab
         self._clients = {f"{STACK}_{one.workload.volumes[0]}": one for one in clients}
         self._rng = random.Random(seed)
         self._say = say
@@ -107,7 +108,8 @@ class RecoverySoak:
         return all(self._seen.get(volume, 0) > since for volume in self._clients)
 
     def _lose(self, host: int, every_s: int, *, is_typed: bool) -> None:
-        lost_at, wall_s = time.monotonic(), _now_s() - time.monotonic()
+        lost_at = time.monotonic()
+        wall_s = _now_s() - time.monotonic()
         self._lab.poweroff(host)
         off_at = time.monotonic()
         self._cluster.wait_for_node(host, "down")
@@ -131,7 +133,8 @@ class RecoverySoak:
             assert first_at > taken[volume] - wall_s, f"{volume} lacks {lost[0][0]}, from before"
             holes = [n for n, at in acknowledged if (first_at <= at <= off_at + 1) == (n in stored)]
             assert not lost or not holes, f"{volume} is not of one moment: {holes[:9]}"
-            loss_s, took_s = max(0, lost_at - first_at), self._took_s[volume]
+            loss_s = max(0, lost_at - first_at)
+            took_s = self._took_s[volume]
             promised_s = max(every_s, took_s) + took_s + SLACK_S
             self._say(
                 f"  {volume}: {len(acknowledged) - len(lost)} writes are there, the last"
@@ -148,7 +151,8 @@ class RecoverySoak:
 
     def _replace(self, host: int) -> None:
         """Let a host without data, state and containers join in place of one that is off."""
-        lab, directory = self._lab, self._lab.host(host).directory
+        lab = self._lab
+        directory = self._lab.host(host).directory
         self._cluster.api("DELETE", f"/nodes/{self._cluster.node(host)['ID']}?force=1")
         lab.boot(host)
         remove = 'rm -rf "$0"/data/stackyard-copies; find "$0"/stackd/ -mindepth 1 -delete'
@@ -228,7 +232,8 @@ def _hosts(options: argparse.Namespace) -> Iterator[Cluster]:
 
 def main() -> int:
     """Run the soak test; the logs of the hosts are kept in `.lab/results/`."""
-    options, began = command_line().parse_args(), time.monotonic()
+    options = command_line().parse_args()
+    began = time.monotonic()
     loads = workloads(options.files, options.large_mb * 10**6)
     try:
         with _hosts(options) as cluster, ClientHost(cluster.lab).plugged_in() as machine:

@@ -149,7 +149,8 @@ class Client:
 
     @contextlib.contextmanager
     def _connected(self, limit_s: float) -> Iterator[Callable[[str], str]]:
-        address, port = next(self._addresses), self.workload.port
+        address = next(self._addresses)
+        port = self.workload.port
         command = ["busybox", "nc", address, str(port)]
         if self.workload is DB:
             target = f"host={address} port={port} user=postgres"

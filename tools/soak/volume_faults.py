@@ -101,8 +101,10 @@ class FaultSoak:
     ) -> None:
         """Take a cluster of `hosts_with_disks_and_clocks`, and a machine for the clients."""
         self.violations: list[str] = []
-        self._cluster, self._lab = cluster, cluster.lab
-        self._seed, self._say = seed, say
+        self._cluster = cluster
+        self._lab = cluster.lab
+        self._seed = seed
+        self._say = say
         self._rng = random.Random(seed)
         self._clients = [Client(cluster, machine, workload) for workload in WORKLOADS]
         self._runs = Runs(cluster.lab)
@@ -127,7 +129,8 @@ class FaultSoak:
             # Nobody syncs the images that engines load, or the settings of a new database.
             for host in self._lab.hosts():
                 self._lab.enter(host.index, "sync", "--file-system", str(host.directory / "data"))
-            order, ahead = random.Random(self._seed), list[str]()
+            order = random.Random(self._seed)
+            ahead = list[str]()
             deadline = time.monotonic() + minutes * 60
             can_go_on = self._play("", lambda: None)
             while can_go_on and time.monotonic() < deadline:
@@ -200,7 +203,8 @@ class FaultSoak:
 
     def _hurt(self, host: int, fault: str) -> None:
         """Let a fault of a host begin, last and end."""
-        lab, duration_s = self._lab, self._rng.choice(DURATIONS_S)
+        lab = self._lab
+        duration_s = self._rng.choice(DURATIONS_S)
         offset_s = self._rng.choice(CLOCK_OFFSETS_S)
         sig = self._rng.choice((signal.SIGTERM, signal.SIGKILL))
         on = partial(partial, which=host)
@@ -231,7 +235,8 @@ class FaultSoak:
 
     def _move(self, *, is_broken: bool) -> None:
         together = self._rng.choice(TOGETHER)
-        volume, source = self._rng.choice(together), self._places()[together[0]]
+        volume = self._rng.choice(together)
+        source = self._places()[together[0]]
         target = self._rng.choice([host for host in HOSTS if host != source])
         self._excuse(together, "its move")
         self._say(f"{volume} is on h{source}")
@@ -417,16 +422,19 @@ class FaultSoak:
     def _recovers(self) -> bool:
         """Wait until nodes are ready, services take writes and no container comes or goes."""
         deadline = time.monotonic() + RECOVERY_LIMIT_S
-        calm_since, before = time.monotonic(), None
+        calm_since = time.monotonic()
+        before = None
         while True:
             try:
                 self._start_daemons()
                 trouble = self._trouble()
             except (OSError, LabError) as error:
                 trouble = str(error)
-            now, alive = time.monotonic(), [str(r) for r in self._runs.look() if not r.has_ended]
+            now = time.monotonic()
+            alive = [str(r) for r in self._runs.look() if not r.has_ended]
             if trouble or alive != before:
-                calm_since, before = now, alive
+                calm_since = now
+                before = alive
             elif now - calm_since > CALM_S:
                 return True
             if now > deadline:
@@ -508,7 +516,8 @@ class FaultSoak:
         with tempfile.TemporaryDirectory(dir=self._lab.state) as directory:
             run("tar", "-xf", archive, "-C", directory)
             for client, numbers in acknowledged.items():
-                name, root = client.workload.name, Path(directory)
+                name = client.workload.name
+                root = Path(directory)
                 store = Objects(root) if client.workload is STORE else Journal(name, root)
                 try:
                     store.recover()

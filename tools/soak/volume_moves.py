@@ -172,7 +172,8 @@ class MoveSoak:
 
     def kill_a_move(self, number: int) -> None:
         """Begin a move, kill something at a random moment, and run the command again."""
-        source, target = self.place(), self._another_host()
+        source = self.place()
+        target = self._another_host()
         if not self._victims:  # each of them in turn, in any order
             self._victims = self._rng.sample(VICTIMS, len(VICTIMS))
         victim = self._victims.pop()

@@ -60,7 +60,8 @@ class Objects:
 
     def put(self, number: int) -> None:
         """Write the key's next version into a new directory, and put that in place of the old one."""
-        key, shelf = f"key-{number % KEYS}", self._root / SHELVES[number % len(SHELVES)]
+        key = f"key-{number % KEYS}"
+        shelf = self._root / SHELVES[number % len(SHELVES)]
         place = next(self._root.glob(f"?/{key}"), shelf / key)
         content = b"%s %d" % (self._content(place) if place.exists() else b"", number)
         made = self._root / "tmp" / str(number)
@@ -141,7 +142,8 @@ class Files:
     """Each number goes into one of many small files, which have checksums."""
 
     def __init__(self, root: Path, count: int) -> None:
-        self._root, self._count = root, count
+        self._root = root
+        self._count = count
 
     def recover(self) -> None:
         """Make the records, unless that has been done."""
@@ -183,7 +185,8 @@ class Files:
 
     def _store(self, index: int, record: bytes) -> Path:
         """Write a record; return what must be synced."""
-        directory, new = self._root / str(index // 1000), self._root / "new"
+        directory = self._root / str(index // 1000)
+        new = self._root / "new"
         directory.mkdir(exist_ok=True)
         new.write_bytes(record)
         return new.rename(directory / str(index))

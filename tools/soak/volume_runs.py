@@ -87,7 +87,8 @@ class Runs:
         listed = call(socket, "GET", "/containers/json?all=1", timeout_s=5)
         alive = set()
         for found in listed:
-            container, service = found["Id"], found["Labels"].get(_SERVICE)
+            container = found["Id"]
+            service = found["Labels"].get(_SERVICE)
             is_alive = found["State"] in {"running", "paused"}
             if not service or (not is_alive and self._states.get(container) == found["State"]):
                 continue

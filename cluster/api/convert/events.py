@@ -110,9 +110,11 @@ def _name(item: Any) -> str:
 def _differences(before: StoredObject | None, item: StoredObject) -> dict[str, str]:
     match before, item:
         case Service(), Service():
-            old, new = _service_facts(before), _service_facts(item)
+            old = _service_facts(before)
+            new = _service_facts(item)
         case Node(), Node():
-            old, new = _node_facts(before), _node_facts(item)
+            old = _node_facts(before)
+            new = _node_facts(item)
         case _:
             return {}
     return {

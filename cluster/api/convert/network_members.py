@@ -34,7 +34,8 @@ def verbose_network_json(network: Network, state: ClusterState) -> dict[str, Any
         }
     for task in state.tasks.find("network", network.id):
         if task.status.state is TaskState.RUNNING and task.service_name in members:
-            addresses, node = _of_task(task, network), state.node(task.node_id)
+            addresses = _of_task(task, network)
+            node = state.node(task.node_id)
             shown = _endpoint(task.container_name, task.id, addresses, node)
             members[task.service_name]["Tasks"].append(shown)
     if plain := _plain(network, state):

@@ -25,7 +25,8 @@ VNI_OPTION = "com.docker.network.driver.overlay.vxlanid_list"
 
 def network_json(network: Network, version: ApiVersion) -> dict[str, Any]:
     """Return a cluster network as that version shows it; the same in lists and alone."""
-    spec, ipv6 = network.spec, ipv6_subnet(network)
+    spec = network.spec
+    ipv6 = ipv6_subnet(network)
     shown: dict[str, Any] = {
         "Name": spec.name,
         "Id": network.id,
@@ -131,7 +132,8 @@ def _options(network: Network) -> dict[str, str]:
 
 def _subnets(network: Network) -> dict[str, str]:
     """Return the subnets in which members have addresses, with their gateways."""
-    given, ipv6 = network.allocation, ipv6_subnet(network)
+    given = network.allocation
+    ipv6 = ipv6_subnet(network)
     subnets = {given.subnet: given.gateway} if given and not (ipv6 and ipv6.is_alone) else {}
     return subnets | ({ipv6.subnet: ipv6.gateway} if ipv6 else {})
 

@@ -174,7 +174,8 @@ def _show_privileges(template: dict[str, Any]) -> None:
 
 
 def _endpoint(service: Service, state: ClusterState) -> dict[str, Any]:
-    spec, given = service.spec.endpoint_spec, service.endpoint
+    spec = service.spec.endpoint_spec
+    given = service.endpoint
     shown: dict[str, Any] = {"Spec": {}}
     if given.ports or given.virtual_ips:
         shown["Spec"] = {"Mode": "vip"} | (msgspec.to_builtins(spec) if spec else {})

@@ -88,7 +88,8 @@ def compared_with_present(state: ClusterState, revision: StackRevision) -> dict[
 
 
 def _changes(before: Sequence[ServiceSpec], after: Sequence[ServiceSpec]) -> dict[str, Any]:
-    old, hidden = {spec.name: spec for spec in before}, {}
+    old = {spec.name: spec for spec in before}
+    hidden = {}
     for spec in after:
         if old.get(spec.name, spec) != spec:
             both = service_spec_json(old[spec.name]), service_spec_json(spec)

@@ -51,7 +51,8 @@ def service_overview_json(service: Service, state: ClusterState) -> dict[str, An
         target, _, protocol = numbers = numbers_of(given)
         if one := limits.get(numbers if numbers in named else (target, 0, protocol)):  # 0: any
             port.update(kept(HostIPs=one.addresses, Allow=one.allow))
-    stack, template = stack_of(service.spec.labels), service.spec.task_template
+    stack = stack_of(service.spec.labels)
+    template = service.spec.task_template
     container = template.container
     shown["Spec"] = {
         "Name": service.spec.name,

@@ -62,7 +62,8 @@ def attachment_task_json(place: Attachment, state: ClusterState) -> dict[str, An
 
     It is running while the container is. A stopped container keeps its attachment, which is ready.
     """
-    endpoint, network = place.endpoint, state.network(place.network_id)
+    endpoint = place.endpoint
+    network = state.network(place.network_id)
     wanted = attachment_desired_state(place)
     status = TaskStatus(state=wanted, message="started" if wanted is TaskState.RUNNING else "")
     if endpoint is None:

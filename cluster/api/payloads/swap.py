@@ -44,7 +44,8 @@ def with_swap_in_label(tree: Any) -> Any:
     """
     service = convert_tree(tree, _Service)
     wanted = service.task_template.resources
-    swap, swappiness = wanted.swap_bytes, wanted.memory_swappiness
+    swap = wanted.swap_bytes
+    swappiness = wanted.memory_swappiness
     if swap is None and swappiness is None:
         return tree
     before = decode_extensions(service.labels)

@@ -107,7 +107,8 @@ def _services(
     if before is not None and down_nodes(before.state) == down:
         if before.state.services is state.services and not (tasks.changed or tasks.removed):
             return before.services
-        recounted, old = tasks.services(), before.state.services
+        recounted = tasks.services()
+        old = before.state.services
         known = {
             service.id: before.services[service.id]
             for service in state.services

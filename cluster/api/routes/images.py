@@ -42,7 +42,8 @@ async def digest(api: RequestContext, request: ApiRequest) -> web.StreamResponse
         PermissionDenied: for a deploy token: the pushed image may belong to another stack, or the
             registry is an address of the node itself or of its link.
     """
-    image, token = request.parameters["image"], api.caller.token
+    image = request.parameters["image"]
+    token = api.caller.token
     if (pushed := _pushed(api, image, request.query.get("stack", ""))) is not None:
         descriptor = {"digest": pushed.digest, "size": pushed.size_bytes}
         platforms = [{"architecture": one.architecture, "os": one.os} for one in pushed.platforms]

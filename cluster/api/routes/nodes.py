@@ -119,7 +119,8 @@ def encoded_node(
     """Return a node's JSON as `show` makes it; a deploy token gets a summary."""
     if api.is_limited:
         return api.json_cache.encode(node, lambda: node_summary_json(node))
-    is_leader, lag = node.id == api.node.leader_id(), api.node.manager().lag_of(node)
+    is_leader = node.id == api.node.leader_id()
+    lag = api.node.manager().lag_of(node)
     if lag is not None:  # changes all the time, so it is not cached
         return msgspec.json.encode(show(node, is_leader=is_leader, lag=lag))
     variant = f"{variant} of the leader" if is_leader else variant

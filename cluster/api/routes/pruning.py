@@ -152,7 +152,8 @@ async def prune_volumes(api: RequestContext, request: ApiRequest) -> web.StreamR
     removes all of them, whatever the client has warned its user of, so there the volumes are
     removed one by one.
     """
-    engine, spoken = await api.engine.newest_version(), request.named_version
+    engine = await api.engine.newest_version()
+    spoken = request.named_version
     has_same_rules = engine is None or spoken is None or spoken < _ANONYMOUS_ONLY_SINCE
     if has_same_rules or (engine is not None and engine >= _ANONYMOUS_ONLY_SINCE):
         return await pass_through(api.engine, request)

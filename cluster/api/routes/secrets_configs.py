@@ -39,7 +39,8 @@ async def list_files(api: RequestContext, request: ApiRequest) -> web.StreamResp
     state = api.state
     filters = Filters.parse(request.query.get("filters"), _FILTERS)
     wants_checksums = lenient_flag(request.query, "checksums") and api.caller.sees_values
-    token, shown = api.caller.token, []
+    token = api.caller.token
+    shown = []
     for one in (one for one in files_of_kind(state, _kind(request)) if _fits(one, filters)):
         shown.append(file_json(one))
         if wants_checksums and archived_paths(one.spec.labels):
@@ -60,7 +61,8 @@ async def inspect_file(api: RequestContext, request: ApiRequest) -> web.StreamRe
 @ROUTES.add("POST", "/configs/create", audit="config create", tokens="stack")
 async def make_file(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Create a secret or config."""
-    store, kind = api.leased_store(request), _kind(request)
+    store = api.leased_store(request)
+    kind = _kind(request)
     spec = with_digest(file_spec_of(parse_body(await request.body()), _SPECS[kind]))
     check_templating(spec, request.version)
     api.check_own(kind, spec.name, spec.labels)
@@ -73,7 +75,9 @@ async def make_file(api: RequestContext, request: ApiRequest) -> web.StreamRespo
 @ROUTES.add("POST", "/configs/{id}/update", audit="config update", tokens="stack")
 async def change_file(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Update the labels of a secret or config, or the content of one that belongs to a stack."""
-    store, kind, text = api.leased_store(request), _kind(request), request.parameter("id")
+    store = api.leased_store(request)
+    kind = _kind(request)
+    text = request.parameter("id")
     version = object_version(request.query, kind)
     spec = file_spec_of(parse_body(await request.body()), _SPECS[kind])
     await store.update(lambda tx: update_file(tx, text, version, spec, api.new_id))
@@ -84,7 +88,8 @@ async def change_file(api: RequestContext, request: ApiRequest) -> web.StreamRes
 @ROUTES.add("DELETE", "/configs/{id}", audit="config rm", tokens="stack")
 async def delete_file(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Remove a secret or config."""
-    kind, text = _kind(request), request.parameter("id")
+    kind = _kind(request)
+    text = request.parameter("id")
     await api.leased_store(request).update(lambda tx: remove_file(tx, kind, text))
     return empty_response(204)
 

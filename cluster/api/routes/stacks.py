@@ -53,7 +53,8 @@ ROUTES = Routes()
 @ROUTES.add("GET", "/stacks", tokens="stack", dashboard="look")
 async def list_stacks(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """List all stacks, also those that other clients deployed."""
-    state, now = api.state, api.clock.now()
+    state = api.state
+    now = api.clock.now()
     services: dict[str, list[str]] = {}
     for service in state.services:
         if name := stack_of(service.spec.labels):
@@ -67,7 +68,8 @@ async def inspect_stack(api: RequestContext, request: ApiRequest) -> web.StreamR
 
     A client cannot just try, for the reason that `reserve_stack` gives.
     """
-    state, name = api.state, request.parameter("name")
+    state = api.state
+    name = request.parameter("name")
     if strict_flag(request.query, "try"):
         managers = (node for node in state.nodes if node.role == "manager")
         takes_files = all(node.supports(PROJECT_FILES) for node in managers if node.description)
@@ -90,7 +92,8 @@ async def stack_logs(api: RequestContext, request: ApiRequest) -> web.StreamResp
 @ROUTES.add("GET", "/stacks/{name}/revisions", tokens="stack", dashboard="look")
 async def stack_history(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """List the kept revisions of a stack, also of a removed one, the newest first."""
-    state, name = api.state, request.parameter("name")
+    state = api.state
+    name = request.parameter("name")
     revisions = known_revisions(state, name)
     if not revisions and not has_services(state, name):
         raise NotFound(f"stack {name} not found")
@@ -111,7 +114,8 @@ async def inspect_revision(api: RequestContext, request: ApiRequest) -> web.Stre
 @ROUTES.add("POST", "/stacks/{name}/deploy", audit="stack deploy", tokens="stack")
 async def make_revision(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Deploy a stack: create and update its objects in one transaction."""
-    store, name = api.store, request.parameter("name")
+    store = api.store
+    name = request.parameter("name")
     wanted = decode_deployment(await request.body(), request.version)
     wanted = replace(wanted, author=_author(api, wanted.author))
     for secret in wanted.secrets:
@@ -140,7 +144,9 @@ async def try_revision(api: RequestContext, request: ApiRequest) -> web.StreamRe
 
     With ``nodes`` it also lists the paths and devices that the nodes lack for its services.
     """
-    store, name, token = api.store, request.parameter("name"), api.caller.token
+    store = api.store
+    name = request.parameter("name")
+    token = api.caller.token
     wanted = decode_deployment(await request.body(), request.version)
     refusals = {}
     for network in wanted.networks:
@@ -186,7 +192,8 @@ async def check_network(api: RequestContext, network: NetworkSpec) -> None:
 
 
 def _with_pushed_images(api: RequestContext, state: ClusterState, wanted: Deployment) -> Deployment:
-    named, services = api.node.manager().pushed_images, []
+    named = api.node.manager().pushed_images
+    services = []
     for one in wanted.services:
         former = state.service(ServiceId(one.service_id))
         before = former.spec if former is not None else None
@@ -204,7 +211,8 @@ def _check_named(api: RequestContext, wanted: Deployment) -> None:
         if service.service_id:
             find_service(api.state, service.service_id)
     atomic = wanted.atomic or Watch()
-    services, networks = atomic.prune_services, atomic.prune_networks
+    services = atomic.prune_services
+    networks = atomic.prune_networks
     for place, texts in (
         ("Remove", wanted.giving_way),
         ("Outgoing", wanted.outgoing),
@@ -221,7 +229,8 @@ def _check_named(api: RequestContext, wanted: Deployment) -> None:
 )
 async def return_to_revision(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Roll a stack back to a revision in one transaction."""
-    store, name = api.store, request.parameter("name")
+    store = api.store
+    name = request.parameter("name")
     wanted = decode_body(await request.body(), RollbackRequest)
     logins = {image: decode_login(text) for image, text in wanted.registry_auth.items()}
 
@@ -241,7 +250,8 @@ def _removal_action(query: Mapping[str, str]) -> str:
 @ROUTES.add("POST", "/stacks/{name}/remove", audit=_removal_action, tokens="stack")
 async def remove_objects(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Remove objects of a stack in one transaction."""
-    store, name = api.leased_store(request), request.parameter("name")
+    store = api.leased_store(request)
+    name = request.parameter("name")
     wanted = decode_body(await request.body(), Removal)
     await store.update(lambda tx: remove_from_stack(tx, name, wanted))
     return empty_response(204)
@@ -256,7 +266,8 @@ async def reserve_stack(api: RequestContext, request: ApiRequest) -> web.StreamR
     that it knows the member ``Outgoing`` of a deployment, and ``CanKeepWritersApart`` that it knows
     ``Named`` and ``Prune``.
     """
-    store, name = api.store, request.parameter("name")
+    store = api.store
+    name = request.parameter("name")
     wanted = decode_body(await request.body(), LeaseRequest)
     lease = await store.update(
         lambda tx: take_lease(
@@ -275,7 +286,8 @@ async def reserve_stack(api: RequestContext, request: ApiRequest) -> web.StreamR
 @ROUTES.add("DELETE", "/stacks/{name}/lease", audit="stack unlock", tokens="stack")
 async def release_stack(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Release a stack's lease, or with ``force`` break that of another client."""
-    store, name = api.store, request.parameter("name")
+    store = api.store
+    name = request.parameter("name")
     token = request.query.get("token", "")
     if strict_flag(request.query, "force"):
         await store.update(lambda tx: break_lease(tx, name, api.caller.name))

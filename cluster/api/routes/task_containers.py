@@ -158,7 +158,8 @@ async def _target(api: RequestContext, request: ApiRequest) -> _Target | None:
         NotFound: the task has no container.
         PermissionDenied: the caller's deploy token does not cover it.
     """
-    state, text = _state(api), request.parameter("id")
+    state = _state(api)
+    text = request.parameter("id")
     found = None
     if state is not None:
         found = find_container(state, text) if api.is_limited else await _find(api, state, text)
@@ -366,7 +367,8 @@ async def _create_exec(
         headers = {"Content-Type": JSON}
         path = await api.engine.path_for(path)
         async with api.engine.stream("POST", path, headers=headers, body=body) as answer:
-            status, content = answer.status, await answer.read()
+            status = answer.status
+            content = await answer.read()
     else:
         sent = replace(_request(request, "exec", container_id=target.container_id), body=body)
         async with api.node.containers().open(target.node, sent) as remote:

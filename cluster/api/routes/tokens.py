@@ -96,7 +96,8 @@ async def make_token(api: RequestContext, request: ApiRequest) -> web.StreamResp
 @ROUTES.add("POST", "/stackyard/tokens/{id}/rotate", audit="token rotate")
 async def renew_token(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Replace the secret of a deploy token."""
-    store, text = api.store, request.parameter("id")
+    store = api.store
+    text = request.parameter("id")
     until_s = decode_body(await request.body() or b"{}", _RotationBody).until
     until = None if until_s is None else timestamp_of(until_s)
     made = await store.update(lambda tx: rotate_token(tx, text, api.new_id, until=until))

@@ -114,7 +114,8 @@ class HostFiles:
         return bool(found) and not is_ours and not self._is_there(file)
 
     def _write(self, file: HostFile) -> None:
-        path, name = self._at(file.path), str(file.path)
+        path = self._at(file.path)
+        name = str(file.path)
         self._make_directory(file.path.parent)
         known = tuple(digest for digest in self.record.files.get(name, ()) if digest != file.digest)
         self._note(name, (*known, file.digest))

@@ -30,7 +30,9 @@ class Alerter:
     """Compares the doctor's findings with what receivers know, for one term of a leader."""
 
     def __init__(self, store: ClusterStore, clock: Clock, monitor: Monitor) -> None:
-        self._store, self._clock, self._monitor = store, clock, monitor
+        self._store = store
+        self._clock = clock
+        self._monitor = monitor
         self._due_at_s: dict[str, dict[str, float]] = {}  # by receiver and subject
         self._repeat_at_s: dict[str, float] = {}
 
@@ -51,7 +53,8 @@ class Alerter:
                     group.create_task(self._serve(name, one, found))
 
     async def _serve(self, name: str, receiver: AlertReceiver, found: Sequence[Finding]) -> None:
-        now_s, known = self._clock.monotonic_s(), receiver.reported
+        now_s = self._clock.monotonic_s()
+        known = receiver.reported
         is_webhook = receiver.kind == "webhook"
         problems = rules.problems_for(name, receiver, found) if is_webhook else {}
         changes = {key: now_s + rules.FIRING_AFTER_S for key in problems if key not in known}

@@ -38,7 +38,8 @@ async def list_receivers(api: RequestContext, request: ApiRequest) -> web.Stream
 @ROUTES.add("POST", "/stackyard/alerts", audit="alert add")
 async def add_receiver(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Add a receiver once it has accepted a test message; it is named after its host."""
-    store, given = api.store, decode_body(await request.body(), AlertReceiver)
+    store = api.store
+    given = decode_body(await request.body(), AlertReceiver)
     if len(given.url) > 2000 or not (parts := _URL.fullmatch(given.url)):
         raise InvalidArgument("Url: is not http(s)://HOST/PATH with at most 2,000 characters")
     host = parts[1].strip("[]")
@@ -66,7 +67,8 @@ async def remove_receiver(api: RequestContext, request: ApiRequest) -> web.Strea
     """Remove a receiver."""
 
     def remove(tx: Transaction) -> None:
-        cluster, removed = the_cluster(tx.state), _named(tx.state, request)
+        cluster = the_cluster(tx.state)
+        removed = _named(tx.state, request)
         rest = {name: one for name, one in cluster.receivers.items() if one != removed}
         tx.update(replace(cluster, receivers=rest))
 

@@ -26,7 +26,8 @@ def problems_for(name: str, receiver: AlertReceiver, found: Sequence[Finding]) -
 
     Once it knows that a node is down, nothing else on that node begins or ends.
     """
-    known, counts = receiver.reported, Counter[str]()
+    known = receiver.reported
+    counts = Counter[str]()
     lost = {one.node_id for one in found if one.subject == f"{one.node_id}/nodes/down"}
     lost = {node_id for node_id in lost if f"{node_id}/nodes/down" in known}
     problems = {key: line for key, line in known.items() if key.partition("/")[0] in lost}

@@ -30,7 +30,8 @@ def backups_json(state: ClusterState, now: Timestamp) -> list[dict[str, Any]]:
     for one in healths(state):
         if one.name == one.group.names[0]:
             reasons |= reasons_of(state, one.group)
-        trouble, error = one.trouble(now), one.home.backup_error
+        trouble = one.trouble(now)
+        error = one.home.backup_error
         warning = shrink_warning(state, one.group, one.name) or lacked_room.get(one.name)
         if warning and not trouble:
             trouble, error = warning
@@ -48,7 +49,8 @@ def backups_json(state: ClusterState, now: Timestamp) -> list[dict[str, Any]]:
     seen = set()
     for node, backup in sorted(kept, key=lambda one: (-one[1].taken_at, one[0].shown_name)):
         key = node.id, backup.volume, backup.id
-        kind, why = (node.id, backup.volume, key in left), reasons.get(key, [])
+        kind = (node.id, backup.volume, key in left)
+        why = reasons.get(key, [])
         is_older = kind in seen or (why and "newest" not in why)
         seen.add(kind)
         found[backup.volume].setdefault("Older" if is_older else "Kept", []).append(

@@ -36,8 +36,11 @@ from cluster.store.state import ClusterState
 
 
 def _on_manager(manager: ManagerContext) -> None:
-    store, requests, clock = manager.store, manager.requests, manager.clock
-    volumes, images = manager.part(VolumeControl), manager.part(ImageStore)
+    store = manager.store
+    requests = manager.requests
+    clock = manager.clock
+    volumes = manager.part(VolumeControl)
+    images = manager.part(ImageStore)
     control = manager.add(BackupControl(store, requests, volumes, clock, manager.new_id))
     saver = OffsiteBackups(
         store, requests, volumes, control.runs, images, manager.directories, clock

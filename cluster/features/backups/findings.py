@@ -71,14 +71,16 @@ def backup_findings(
             reason = (
                 (delay or "wait for it, or raise x-stack.every") if there.reason == LATE else reason
             )
-            text, remedy = f"{what} {there.trouble}", reason or "wait until it has arrived"
+            text = f"{what} {there.trouble}"
+            remedy = reason or "wait until it has arrived"
             yield finding("error" if is_bad else "warning", "volumes", None, text, remedy, what)
     yield from _stale_findings(state, now)
 
 
 def _stale_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
     """Yield the stale backups; removing them is advised only if a good newer backup exists."""
-    backed_up, homes = backed_up_names(state), homes_of(state)
+    backed_up = backed_up_names(state)
+    homes = homes_of(state)
     stale: defaultdict[str, list[tuple[Node, VolumeBackup]]] = defaultdict(list)
     for node, backup in sorted(left_backups(state), key=lambda one: one[1].taken_at):
         stale[backup.volume].append((node, backup))

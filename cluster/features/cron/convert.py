@@ -15,7 +15,8 @@ from cluster.store.state import ClusterState
 
 def service_members(service: Service) -> dict[str, Any]:
     """Return the member ``Schedule`` of a service; it has ``Runs`` if the cluster follows it."""
-    schedule, table = schedule_of(service.spec.labels), service.timetable
+    schedule = schedule_of(service.spec.labels)
+    table = service.timetable
     if schedule is None:
         return {}
     if table is None:

@@ -21,7 +21,8 @@ def schedule_findings(state: ClusterState) -> Iterator[Finding]:
 
 
 def _of_service(state: ClusterState, service: Service) -> tuple[Severity, str, str] | None:
-    table, name = service.timetable, service.spec.name
+    table = service.timetable
+    name = service.spec.name
     if table is None:
         if schedule_of(service.spec.labels) is None or has_swarm_cronjob(state, service.spec):
             return None

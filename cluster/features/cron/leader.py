@@ -172,7 +172,8 @@ def _advance(
     state: ClusterState, service: Service, now: Timestamp, new_id: NewId
 ) -> tuple[Service, Plan]:
     """Plan the tasks of the last run, and record its end."""
-    table, job = _timetable(service), as_job(service)
+    table = _timetable(service)
+    job = as_job(service)
     tasks = state.tasks_of_service(service.id)
     number = table.last_started.number if table.last_started else None
     if not table.is_running and any(t.is_active and t.job_iteration == number for t in tasks):

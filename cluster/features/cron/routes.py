@@ -38,7 +38,8 @@ async def pull_images(api: RequestContext, request: ApiRequest) -> web.StreamRes
     """Have nodes pull a service's next `image`, or else those of a cron job that need its login."""
     state = api.store.view()  # only the leader reaches all nodes
     service = find_service(api.state, request.parameter("id"))
-    template, registry = service.spec.task_template, registry_host(service.spec.image)
+    template = service.spec.task_template
+    registry = registry_host(service.spec.image)
     images = tuple(one for one in images_of(template) if one and registry_host(one) == registry)
     nodes = {n.id: n.shown_name for n in fitting_nodes(state, service) if n.accepts_tasks}
     auth = service.registry_auth
@@ -47,7 +48,8 @@ async def pull_images(api: RequestContext, request: ApiRequest) -> web.StreamRes
             raise InvalidArgument(f"image: {image} has no digest: write NAME@sha256:DIGEST")
         if api.caller.token is not None:
             check_registry(api.caller.token, api.state, image)
-        images, auth = (image,), decode_login(request.http.headers.get(REGISTRY_AUTH_HEADER, ""))
+        images = (image,)
+        auth = decode_login(request.http.headers.get(REGISTRY_AUTH_HEADER, ""))
         used = {task.node_id for task in state.tasks_of_service(service.id) if task.is_active}
         if len(nodes) > 3 * len(used) or volumes_of_service(service):  # most will get no task
             nodes = {key: name for key, name in nodes.items() if key in used}

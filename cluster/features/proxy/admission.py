@@ -35,7 +35,8 @@ def check_domains(tx: Transaction, spec: ServiceSpec, leaving: Leaving) -> None:
         use_format(tx, 2 if is_older(spec.task_template) else 3, "the reverse proxy")
     if not (routes := routes_of(spec.labels)):
         return
-    domains, secrets = state.services.index("domain"), mounted_secrets(state, spec)
+    domains = state.services.index("domain")
+    secrets = mounted_secrets(state, spec)
     new = {route.name for route in routes if route.name not in domains}
     if new and len(domains) + len(new) > MAX_DOMAINS:
         raise FailedPrecondition(

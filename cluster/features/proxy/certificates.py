@@ -16,9 +16,12 @@ from cluster.store.state import ClusterState
 
 def statuses(state: ClusterState) -> dict[str, tuple[Json | None, str]]:
     """Return each domain's certificate as the API shows it, and why its last order has failed."""
-    pems, ca, found = storage.key_pairs(state), storage.authority_of(state), {}
+    pems = storage.key_pairs(state)
+    ca = storage.authority_of(state)
+    found = {}
     for name in state.services.index("domain"):
-        own, shown = own_certificate(state, name), None
+        own = own_certificate(state, name)
+        shown = None
         if one := own or read_site_certificate(pems.get(name, b"")):
             due_s = one.expires_s - (14 * 86_400 if own else one.lifetime_s // 4)
             shown = {"Issuer": one.issuer, "Expires": one.expires_s, "IsOwn": bool(own)}

@@ -27,18 +27,24 @@ class Issuer:
     """Orders one certificate at a time; `delivered` waits until all replicas have the state."""
 
     def __init__(self, manager: ManagerContext, delivered: Callable[[], Awaitable[None]]) -> None:
-        self._store, self._clock, self._new_id = manager.store, manager.clock, manager.new_id
-        self._delivered, self._ordering, self._probing = delivered, asyncio.Lock(), asyncio.Lock()
+        self._store = manager.store
+        self._clock = manager.clock
+        self._new_id = manager.new_id
+        self._delivered = delivered
+        self._ordering = asyncio.Lock()
+        self._probing = asyncio.Lock()
 
     async def renew(self, name: str) -> None:
         """Order a certificate for a domain if it needs one, unless its last attempt is recent."""
-        state, now_s = self._store.view(), self._clock.now() // SECOND_NS
+        state = self._store.view()
+        now_s = self._clock.now() // SECOND_NS
         ca = storage.authority_of(state)
         one = read_site_certificate(storage.read(state, ca.directory(name)).get(f"{name}.crt", b""))
         # An older proxy would renew by itself when a third is left.
         if (one and one.expires_s - now_s > 0.4 * one.lifetime_s) or own_certificate(state, name):
             return
-        last, files = storage.last_attempt(state, ca, name), {}
+        last = storage.last_attempt(state, ca, name)
+        files = {}
         async with self._probing if last.failures else self._ordering:  # new domains go first
             is_here = not ca.url or last.is_here or await self._points_here(name)
         if not ca.key or not (attempt := last.following(now_s, is_here=is_here)):
@@ -58,7 +64,8 @@ class Issuer:
         await self._save(ca.directory(name), attempt=encode(attempt), **files)
 
     async def _points_here(self, name: str) -> bool:
-        url, cluster = f"http://{name}{PROBE_PATH}", self._store.view().cluster
+        url = f"http://{name}{PROBE_PATH}"
+        cluster = self._store.view().cluster
         with suppress(aiohttp.ClientError, OSError, ValueError):
             async with asyncio.timeout(3), aiohttp.request("GET", url, allow_redirects=False) as r:
                 return cluster is not None and await r.content.read(100) == cluster.id.encode()
@@ -70,7 +77,8 @@ class Issuer:
             await self._save(ca.directory(name), attempt=encode(attempt))
             await self._delivered()
             # Let's Encrypt allows five failed checks an hour; other failures cost nothing.
-            attempt.at_s, attempt.pause_s = self._clock.now() // SECOND_NS, 32 * attempt.pause_s
+            attempt.at_s = self._clock.now() // SECOND_NS
+            attempt.pause_s = 32 * attempt.pause_s
             await self._save(ca.directory(name), attempt=encode(attempt))  # for the next leader
 
         if not (own := storage.read(self._store.view(), ca.account)):  # ACME uses only the key

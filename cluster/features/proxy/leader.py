@@ -23,7 +23,8 @@ class ProxyKeeper:
     """The work of one term of a leader."""
 
     def __init__(self, manager: ManagerContext) -> None:
-        self._manager, self._store = manager, manager.store
+        self._manager = manager
+        self._store = manager.store
         self._issuer = Issuer(manager, self._delivered)
         self._changed = asyncio.Event()  # replaced at each change of the state
         self._revisions: dict[str, int] = {}  # of the state whose files each task has
@@ -60,18 +61,21 @@ class ProxyKeeper:
             known, sent = None, None  # after a failure, everything is sent again
             with log.warning_on(ClusterError, ValueError, event="cannot reach proxy", task=task.id):
                 while True:
-                    state, changed = self._store.view(), self._changed
+                    state = self._store.view()
+                    changed = self._changed
                     if known != (state.services, state.secrets):
                         files = rules.proxy_files(state, is_older=is_older(task.spec))
                         if files != sent:
                             await self._send(task, files, sent or {})
-                        known, sent = (state.services, state.secrets), files
+                        known = (state.services, state.secrets)
+                        sent = files
                     self._revisions[task.id] = state.revision
                     await asyncio.sleep(0.1)
                     await changed.wait()
 
     async def _send(self, task: Task, files: dict[str, bytes], sent: dict[str, bytes]) -> None:
-        node, requests = self._store.view().node(task.node_id), self._manager.requests
+        node = self._store.view().node(task.node_id)
+        requests = self._manager.requests
         news = {path: None if sent.get(path) == data else data for path, data in files.items()}
         if node and not is_older(task.spec):
             await requests.exchange(node, WriteFiles(task_id=task.id), msgspec.msgpack.encode(news))
@@ -80,7 +84,9 @@ class ProxyKeeper:
 
     async def _delivered(self) -> None:
         """Wait until all tasks that get connections have the files of the present state."""
-        view, has, wanted = self._store.view, self._revisions, self._store.view().revision
+        view = self._store.view
+        has = self._revisions
+        wanted = self._store.view().revision
         async with unavailable_after(60, "the leader cannot reach all replicas of the proxy"):
             while any(t.is_serving and has.get(t.id, 0) < wanted for t in proxy_tasks(view())):  # noqa: ASYNC110
                 await asyncio.sleep(0.05)

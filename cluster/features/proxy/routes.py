@@ -16,8 +16,10 @@ ROUTES = Routes()
 @ROUTES.add("GET", "/stackyard/entry", tokens="stack", dashboard="look", is_plain=True)
 async def show_proxy(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Show whether the proxy runs, and the routes of the services that the caller may see."""
-    state, own = api.node.replica().view(), api.state.services
-    certificates, constraints = statuses(state), request.query.get("on", "").splitlines()[:20]
+    state = api.node.replica().view()
+    own = api.state.services
+    certificates = statuses(state)
+    constraints = request.query.get("on", "").splitlines()[:20]
     nodes = (state.node(task.node_id) for task in proxy_tasks(state) if task.is_serving)
     routes = [
         {

@@ -46,7 +46,8 @@ def proxy_files(state: ClusterState, *, is_older: bool) -> dict[str, bytes]:
                 target = "stopped" if service.spec.is_stopped else target + route.protocol
             path = route.path.replace("/", ",")
             files[f"routes/{route.name}/{path}={route.redirect or target}"] = b""
-    names, ca = state.services.index("domain"), storage.authority_of(state)
+    names = state.services.index("domain")
+    ca = storage.authority_of(state)
     for name in names:
         if challenge := storage.last_attempt(state, ca, name).challenge:
             files[f"storage/acme/{ca.key}/challenge_tokens/{name}.json"] = challenge.encode()

@@ -86,7 +86,8 @@ def all_files(state: ClusterState) -> dict[str, bytes]:
 
 def key_pairs(state: ClusterState) -> dict[str, bytes]:
     """Return the chain and key of each domain: of the present authority, or else the newest."""
-    files, present = all_files(state), authority_of(state).directory("")
+    files = all_files(state)
+    present = authority_of(state).directory("")
     stems = [path[:-4] for path in files if re.fullmatch(r"certificates/.*\.crt", path)]
     return {
         stem.rpartition("/")[2]: files[f"{stem}.crt"] + b"\n" + files.get(f"{stem}.key", b"")
@@ -108,7 +109,8 @@ def write(directory: str, files: dict[str, bytes], new_id: NewId, tx: Transactio
     if secret is not None:
         tx.update(msgspec.structs.replace(secret, spec=spec))
         return
-    stored, services = proxy.stored_directories(tx.state), tx.state.services
+    stored = proxy.stored_directories(tx.state)
+    services = tx.state.services
     for one in stored.values() if len(stored) >= _CROWDED else ():
         found = re.match("certificates/.+/(.+)/", min(proxy.files_in(one.spec.data), default=""))
         if found and not services.count("domain", found[1]) + services.count("secret", one.id):

@@ -37,7 +37,9 @@ class BlobSource(msgspec.Struct, frozen=True):
             NotFound: no manager has it.
             Unavailable: a manager that might have it does not respond.
         """
-        managers, without, unavailable = self.managers(), 0, None
+        managers = self.managers()
+        without = 0
+        unavailable = None
         for addr in managers:
             request = BlobRequest(digest=digest, offset=offset)
             try:

@@ -55,7 +55,8 @@ def _sources(node: NodeContext) -> Sequence[str]:
 
     Workers begin with different ones, as many may need the same image at the same time.
     """
-    found, first = [manager.addr for manager in node.agent.managers], 0
+    found = [manager.addr for manager in node.agent.managers]
+    first = 0
     if node.own_manager in found:
         first = found.index(node.own_manager)
     elif found:

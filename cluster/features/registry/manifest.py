@@ -57,9 +57,11 @@ def read_manifest(content: bytes, only: Collection[Platform] = ()) -> Manifest:
         read = msgspec.json.decode(content, type=_Content)
     if read.manifests is not None:
         parts = (m for m in read.manifests if not only or {*_known([m.platform])} <= {*only})
-        kind, found = "index.v1+json", tuple(parts)
+        kind = "index.v1+json"
+        found = tuple(parts)
     elif read.config is not None:
-        kind, found = "manifest.v1+json", (read.config, *read.layers)
+        kind = "manifest.v1+json"
+        found = (read.config, *read.layers)
     else:
         raise InvalidArgument("invalid image manifest: it has neither 'config' nor 'manifests'")
     return Manifest(

@@ -71,7 +71,8 @@ async def blob_state(api: RequestContext, request: ApiRequest) -> web.StreamResp
         InvalidArgument: it is no name of an image.
         PermissionDenied: the caller's deploy token does not cover the name, or has no room left.
     """
-    digest, images = request.parameter("digest"), api.node.part(ImageReplication)
+    digest = request.parameter("digest")
+    images = api.node.part(ImageReplication)
     pushed = [one for one in images.images if one.digest == digest and not one.is_stored]
     if (name := request.query.get("name", "")).endswith(f"@{digest}"):
         only = images.node_platforms()
@@ -125,7 +126,9 @@ async def push(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     else:
         _check_name(api, name)
     check_digest(wanted.digest)
-    who, token, before = api.caller.name, api.caller.token, images.images
+    who = api.caller.name
+    token = api.caller.token
+    before = images.images
     stacks = () if token is None else token.stacks
     result = await api.run_to_completion(images.push(name, wanted.digest, who, stacks))
     pushed = result.image
@@ -149,9 +152,12 @@ async def prune(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     unused, freed = await api.run_to_completion(images.remove_unused(_JUST_PUSHED_NS))
     removed = [one for one in unused if not one.is_packs]
     if removed:
-        names, author, action = [one.name for one in removed], api.author, api.action
+        names = [one.name for one in removed]
+        author = api.author
+        action = api.action
         await api.store.update(lambda tx: record_removed_images(tx, author, action, names))
-    queries, used = api.node.leading_part(NodeImages), used_images(api.store.view())
+    queries = api.node.leading_part(NodeImages)
+    used = used_images(api.store.view())
     counted = await queries.node_images(used.all, used.spare, prune=False) if used.spare else ()
     present = {image for node in counted for image in node.answer.spare}
     pullable = await _can_be_pulled(api, {i: used.spare[i] for i in present & used.spare.keys()})
@@ -207,7 +213,8 @@ async def _record(api: RequestContext, image: PushedImage, *, is_new: bool) -> N
 def _check_name(api: RequestContext, name: str) -> None:
     check_image_name(name)
     if api.caller.token is not None:
-        state, images = api.node.replica().view(), api.node.part(ImageReplication).images
+        state = api.node.replica().view()
+        images = api.node.part(ImageReplication).images
         check_push(api.caller.token, state, images, name)
 
 

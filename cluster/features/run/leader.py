@@ -26,7 +26,8 @@ class RunLeases:
         """Watch the tasks during one term."""
         self.renewed_s.clear()
         while True:
-            state, now_s = self._store.view(), self._clock.monotonic_s()
+            state = self._store.view()
+            now_s = self._clock.monotonic_s()
             tasks = state.tasks.find("one-off", "")
             self.renewed_s = {task.id: self.renewed_s.get(task.id, now_s) for task in tasks}
             if due := [t.id for t in tasks if is_due(state, t, now_s - self.renewed_s[t.id])]:

@@ -54,7 +54,8 @@ async def renew_run(api: RequestContext, request: ApiRequest) -> web.StreamRespo
 
     Waiting for ``running`` starts it.
     """
-    store, task_id = api.node.store(), _find(api, request).id
+    store = api.node.store()
+    task_id = _find(api, request).id
     until = TaskState.__members__.get(request.query.get("until", "new").upper())
     if until is None:
         raise InvalidArgument("until: expected the state of a task, such as ready or running")
@@ -75,7 +76,8 @@ async def renew_run(api: RequestContext, request: ApiRequest) -> web.StreamRespo
 @ROUTES.add("DELETE", "/stackyard/runs/{id}", audit=NOT_AUDITED, tokens="stack")
 async def delete_run(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Stop and remove a one-off task."""
-    store, task = api.node.store(), _find(api, request)
+    store = api.node.store()
+    task = _find(api, request)
     await store.update(lambda tx: end_runs(tx, [task.id]))
     return empty_response(204)
 

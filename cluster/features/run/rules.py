@@ -53,7 +53,8 @@ def create_run(
         FailedPrecondition: it has the command of a service that runs on the same data.
     """
     (sent,), task_id = wanted.services, new_id()
-    stack, origin = stack_of(sent.spec.labels), tx.state.service_by_name(sent.spec.name)
+    stack = stack_of(sent.spec.labels)
+    origin = tx.state.service_by_name(sent.spec.name)
     origin = origin if origin and stack_of(origin.spec.labels) == stack else None
     made = create_objects(tx, stack, wanted, new_id)
     spec = _for_one_run(with_file_ids(tx.state, sent.spec), origin.id if origin else task_id)
@@ -74,7 +75,8 @@ def create_run(
     task = new_task(service, 1, task_id, now=tx.now, desired_state=TaskState.READY)
     own = {use.storage for use in uses_of(service)}
     if origin and own and own <= {use.storage for use in uses_of(origin)}:
-        task, one_off = _beside(tx.state, task, origin), replace(one_off, mode=origin.spec.mode)
+        task = _beside(tx.state, task, origin)
+        one_off = replace(one_off, mode=origin.spec.mode)
     elif origin and origin.anonymous_targets and not own:  # another node may have an old copy
         task = _beside(tx.state, task, origin)
     if origin is not None:
@@ -96,7 +98,8 @@ def start_run(tx: Transaction, task_id: TaskId) -> None:
 def is_due(state: ClusterState, task: Task, silent_s: float) -> bool:
     """Whether a task must end, if its client has been silent for so long."""
     assert task.one_off is not None
-    node, has_started = state.node(task.node_id), task.desired_state is TaskState.RUNNING
+    node = state.node(task.node_id)
+    has_started = task.desired_state is TaskState.RUNNING
     return (
         (silent_s > LEASE_S and not (task.one_off.is_detached and has_started and task.is_active))
         or (task.one_off.ends_with_stack and not has_services(state, stack_of(task.service_labels)))
@@ -121,7 +124,8 @@ def end_runs(tx: Transaction, task_ids: Iterable[str]) -> None:
 
 def _for_one_run(spec: ServiceSpec, service_id: str) -> ServiceSpec:
     """Drop what attracts requests, what only one task can have, and what repeats or ends a task."""
-    template, extensions = spec.task_template, decode_extensions(spec.labels)
+    template = spec.task_template
+    extensions = decode_extensions(spec.labels)
     container = template.container
     labels = {k: v for k, v in (container.labels or {}).items() if not k.startswith(_PROXY_LABELS)}
     mounts = tuple(
@@ -152,7 +156,8 @@ def _is_sole_writer(spec: ServiceSpec, origin: Service | None, *, has_own_comman
     """Whether a run has the command of a service whose tasks do not write side by side."""
     if origin is None:
         return has_own_command
-    run, own = spec.task_template.container, origin.spec.task_template.container
+    run = spec.task_template.container
+    own = origin.spec.task_template.container
     if not has_own_command and (run.command, run.args) != (own.command, own.args):
         return False
     has_one_task = is_single(origin.spec) and origin.spec.replicas_when_started <= 1

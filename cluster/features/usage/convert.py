@@ -43,7 +43,8 @@ def _add_counter(
     page: MetricsPage, counters: HostCounters | TaskCounters, member: str, labels: tuple[str, ...]
 ) -> None:
     """Add a counter, by device if it has a label for that; the label is empty without any."""
-    metric, total = of_containers.COUNTERS[member], getattr(counters, member)
+    metric = of_containers.COUNTERS[member]
+    total = getattr(counters, member)
     if len(metric.labels) == len(labels):
         page.add(metric, total, *labels)
         return

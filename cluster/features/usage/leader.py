@@ -103,7 +103,8 @@ class UsageQueries:
         }
         now_s = self._clock.monotonic_s()
         self._silent = {node: until for node, until in self._silent.items() if until > now_s}
-        silent, others = able & self._silent.keys(), able - self._silent.keys()
+        silent = able & self._silent.keys()
+        others = able - self._silent.keys()
         reports: dict[NodeId, UsageReport] = {}
 
         async def query(some: Set[NodeId], timeout_s: float) -> None:

@@ -36,7 +36,8 @@ MAX_POINTS: Final = 1000
 @ROUTES.add("GET", "/stackyard/usage", tokens="stack", dashboard="look", is_plain=True)
 async def show_usage(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Show the newest sample of every node, or of what the query names."""
-    state, query = api.state, request.query
+    state = api.state
+    query = request.query
     stack = query.get("stack", "")
     service_id = find_service(state, query["service"]).id if query.get("service") else None
     node_id = find_node(state, query["node"]).id if query.get("node") else None

@@ -35,9 +35,11 @@ _ANY_SLOT: Final = 918273645  # stands for a slot's number in the name of a volu
 
 def volumes_json(state: ClusterState, now: Timestamp, sizes: Sizes) -> list[dict[str, Any]]:
     """Return one entry for each volume of each node, and for data on removed nodes."""
-    places, services = VolumePlaces(state, now), _services(state)
+    places = VolumePlaces(state, now)
+    services = _services(state)
     restorable = _restorable(state)
-    homes, storages = homes_of(state), storage_map(state)
+    homes = homes_of(state)
+    storages = storage_map(state)
     needed = {name for group in storages.groups for name in group.volumes}
     apart = {  # several tasks use these, each the one of its node
         name
@@ -50,7 +52,8 @@ def volumes_json(state: ClusterState, now: Timestamp, sizes: Sizes) -> list[dict
     for node in state.nodes:
         for volume in node.volumes or ():
             use: Use = "own"
-            home, is_apart = homes.get(volume.name), volume.name in apart
+            home = homes.get(volume.name)
+            is_apart = volume.name in apart
             having = places.nodes_in_use(volume.name) if home is None else {home.node_id}
             if node.id in having and (not is_apart or (home and volume.name in needed)):
                 use = "data"

@@ -85,7 +85,8 @@ def plan_first_fill(
         ClusterError: the deployment is refused, or its services cannot use one volume on one node.
     """
     check_homes(state)
-    name, tx = fill.volume, Transaction(state, fill.now)
+    name = fill.volume
+    tx = Transaction(state, fill.now)
     if (home := homes_of(state).get(name)) is not None and home.hold is not None:
         release_volume(tx, name, home.hold.id)
     for node in unfinished_on(state, name) or ():

@@ -30,7 +30,8 @@ class _Records(SpecStruct, frozen=True, kw_only=True, gc=False):
 @ROUTES.add("PUT", "/stackyard/project-paths/{name}", audit="stack deploy", tokens="stack")
 async def store_paths(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Replace the records of a stack's paths, unless a manager is too old to keep them."""
-    store, stack = api.store, request.parameter("name")
+    store = api.store
+    stack = request.parameter("name")
     records = decode_body(await request.body(), _Records).paths
     path_table.check_records(stack, records)
 
@@ -53,7 +54,8 @@ async def compare_files(api: RequestContext, request: ApiRequest) -> web.StreamR
     The body goes to the volume's node as it came: no manager unpacks it.
     """
     control = api.node.leading_part(VolumeControl)
-    name, path = request.parameter("name"), request.query.get("path", "")
+    name = request.parameter("name")
+    path = request.query.get("path", "")
     comparison = await control.compare(name, path, await request.body(is_json=False))
     return json_response(comparison)
 

@@ -63,7 +63,8 @@ def use_path(tx: Transaction, name: str, node: Node, stack: str | None = None) -
     Raises:
         ClusterError: no service has the path, the stack is in doubt, or a task writes to it.
     """
-    state, name = tx.state, normal_path(name)
+    state = tx.state
+    name = normal_path(name)
     needs = list(_needs(state, state.services))
     known = {path for _, _, path in needs} | set(map(path_of, path_homes(state)))
     paths = {one for one in known if overlap(one.name, name) and stack in (None, one.stack)}

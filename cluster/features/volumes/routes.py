@@ -78,8 +78,10 @@ async def delete_volume(api: RequestContext, request: ApiRequest) -> web.StreamR
     With ``spare`` no user has named the volume, so it is refused unless a prune may take it. A
     deploy token may remove only anonymous volumes.
     """
-    store, name = api.store, request.parameter("name")
-    home, node = homes_of(store.view()).get(name), home_node(store.view(), name)
+    store = api.store
+    name = request.parameter("name")
+    home = homes_of(store.view()).get(name)
+    node = home_node(store.view(), name)
     node_text = request.query.get("node", "")
     if lenient_flag(request.query, "spare"):
         listed = volumes_json(store.view(), api.clock.now(), {})
@@ -105,7 +107,8 @@ async def delete_volume(api: RequestContext, request: ApiRequest) -> web.StreamR
 @ROUTES.add("POST", "/stackyard/volumes/{name}/use", audit="volume use")
 async def choose_node(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Let tasks use a volume on another node, as it is there."""
-    name, node_text = request.parameter("name"), request.query.get("node", "")
+    name = request.parameter("name")
+    node_text = request.query.get("node", "")
 
     def work(tx: Transaction) -> Node:
         node = find_node(tx.state, node_text)
@@ -120,7 +123,8 @@ async def choose_node(api: RequestContext, request: ApiRequest) -> web.StreamRes
 @ROUTES.add("POST", "/stackyard/paths/use", audit="volume use")
 async def choose_node_of_path(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Let tasks use the ``path`` of a bind mount on another node, as it is there."""
-    path, stack = _path(request), request.query.get("stack")
+    path = _path(request)
+    stack = request.query.get("stack")
 
     def work(tx: Transaction) -> dict[str, Any]:
         node = find_node(tx.state, request.query.get("node", ""))
@@ -134,7 +138,8 @@ async def choose_node_of_path(api: RequestContext, request: ApiRequest) -> web.S
 @ROUTES.add("DELETE", "/stackyard/paths", audit="volume rm")
 async def delete_path(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Forget that the ``node`` with an ID has the data of a ``path``; the files stay."""
-    path, node_id = _path(request), request.query.get("node", "")
+    path = _path(request)
+    node_id = request.query.get("node", "")
     await api.store.update(
         lambda tx: forget_path(tx, path, node_id, request.query.get("stack", ""))
     )
@@ -148,7 +153,8 @@ async def move_volume(api: RequestContext, request: ApiRequest) -> web.StreamRes
 
     One that has left the node with the ID in ``from`` stays where it is.
     """
-    state, name = api.store.view(), request.parameter("name")
+    state = api.store.view()
+    name = request.parameter("name")
     target = named_node(state, request)
     if name not in homes_of(state) and not any(node.has_volume(name) for node in state.nodes):
         raise NotFound(f"volume {name} not found")
@@ -170,7 +176,8 @@ async def save_volume(api: RequestContext, request: ApiRequest) -> web.StreamRes
     when = request.query.get("while", "paused")
     if when not in _STATES:
         raise InvalidArgument(f"invalid while {when!r}: expected {', '.join(_STATES)}")
-    job_id, limit = request.query.get("job", ""), request.query.get("max-pause-ms", "0")
+    job_id = request.query.get("job", "")
+    limit = request.query.get("max-pause-ms", "0")
     if job_id and not (job_id.isascii() and job_id.isalnum() and len(job_id) <= _MOST_ID_LETTERS):
         raise InvalidArgument(f"invalid job: expected up to {_MOST_ID_LETTERS} letters and digits")
     limit_ms = read_number("max-pause-ms", limit, "milliseconds, up to a day", high=_DAY_MS)
@@ -203,7 +210,8 @@ async def save_volume(api: RequestContext, request: ApiRequest) -> web.StreamRes
 @ROUTES.add("POST", "/stackyard/volumes/{name}/load", audit="volume load")
 async def load_volume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Begin to replace the data of a volume; the data follows in chunks."""
-    state, name = api.store.view(), request.parameter("name")
+    state = api.store.view()
+    name = request.parameter("name")
     node = load_target(state, name, named_node(state, request))
     return await job_begun(api, api.node.leading_part(VolumeControl).load(name, node), [name], node)
 
@@ -220,9 +228,12 @@ async def fill_volume(api: RequestContext, request: ApiRequest) -> web.StreamRes
     The body is the deployment that is to follow. The response is empty if the volume exists, and
     with ``try`` it only names the node.
     """
-    control, query, now = api.node.leading_part(VolumeControl), request.query, api.clock.now()
+    control = api.node.leading_part(VolumeControl)
+    query = request.query
+    now = api.clock.now()
     wanted = decode_deployment(await request.body(), request.version)
-    stack, is_trial = query.get("stack", ""), lenient_flag(query, "try")
+    stack = query.get("stack", "")
+    is_trial = lenient_flag(query, "try")
     size = read_number("size", query.get("size", "0"), "a number of bytes")
     fill = FirstFill(request.parameter("name"), size, stack, wanted, now, _deploy_token(api))
     if fill.token is not None:
@@ -241,8 +252,10 @@ async def fill_volume(api: RequestContext, request: ApiRequest) -> web.StreamRes
 async def take_data(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Take a chunk of the data for a volume that is loaded."""
     offset = read_number("offset", request.query.get("offset", ""), "a number of bytes")
-    control, is_end = api.node.leading_part(VolumeControl), lenient_flag(request.query, "end")
-    job_id, data = request.parameter("id"), await request.body(is_json=False)
+    control = api.node.leading_part(VolumeControl)
+    is_end = lenient_flag(request.query, "end")
+    job_id = request.parameter("id")
+    data = await request.body(is_json=False)
     await control.write(job_id, offset, data, is_end=is_end, token=_deploy_token(api))
     return empty_response(204)
 
@@ -298,7 +311,8 @@ def _is_mirrored(request: ApiRequest) -> bool:
 
 async def record(api: RequestContext, name: str, deed: Deed, node: Node | None) -> None:
     """Record a request in the audit log."""
-    author, action = api.author, api.action
+    author = api.author
+    action = api.action
     await api.store.update(lambda tx: record_volume(tx, author, action, name, deed=deed, node=node))
 
 
@@ -324,7 +338,8 @@ def _part(api: RequestContext, state: ClusterState, token: DeployToken) -> dict[
     def is_own(one: dict[str, Any]) -> bool:
         return others.is_own_volume(one["Name"])
 
-    shown, answer = [], _answer(api, state, {}, is_own)
+    shown = []
+    answer = _answer(api, state, {}, is_own)
     for one in answer["Volumes"]:
         if is_own(one):
             stacks = [stack for stack in one.get("RestorableBy", ()) if token.covers(stack)]

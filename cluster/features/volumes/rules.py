@@ -195,7 +195,8 @@ def plan_moves(
         tasks = state.tasks_of_service(service.id)
         if any(task.node_id and not task.status.state.is_terminal for task in tasks):
             _check_restart(service)  # a job that has ended, or has not begun, loses nothing
-    moves, refusals = [], []
+    moves = []
+    refusals = []
     others = (node for node in state.nodes if node.id != parts[0].source.id)
     for node in others if target is None else [state.node(target.id) or target]:
         move = Move(node, tuple(part for part in parts if part.source.id != node.id))
@@ -275,7 +276,8 @@ def lack_of_room(needed_bytes: int, target: Measures) -> str:
     room_bytes = target.room_bytes + sum(target.sizes.values())
     if needed_bytes <= room_bytes:
         return ""
-    needed, room = format_size(needed_bytes), format_size(room_bytes)
+    needed = format_size(needed_bytes)
+    room = format_size(room_bytes)
     return f"{needed} are needed, and its disk has room for {room}"
 
 

@@ -76,7 +76,8 @@ class Forwarder:
                 self._servers = parse_resolv_conf(self._resolv_conf.read_text(errors="replace"))
                 self._read_at = changed_at
         except OSError:
-            self._servers, self._read_at = [], 0
+            self._servers = []
+            self._read_at = 0
         return self._servers
 
     async def _ask_in_order(self, query: bytes, *, over_tcp: bool) -> bytes | None:

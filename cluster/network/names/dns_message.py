@@ -10,9 +10,18 @@ from typing import Final
 
 import msgspec
 
-A, SOA, PTR, AAAA, OPT, ANY = 1, 6, 12, 28, 41, 255
+A = 1
+SOA = 6
+PTR = 12
+AAAA = 28
+OPT = 41
+ANY = 255
 IN: Final = 1
-NOERROR, FORMERR, SERVFAIL, NXDOMAIN, NOTIMP = 0, 1, 2, 3, 4
+NOERROR = 0
+FORMERR = 1
+SERVFAIL = 2
+NXDOMAIN = 3
+NOTIMP = 4
 
 HEADER_BYTES: Final = 12
 PLAIN_LIMIT_BYTES: Final = 512
@@ -21,13 +30,11 @@ TCP_LIMIT_BYTES: Final = 65535
 TTL_S: Final = 0
 """Responses must not be cached: tasks come and go."""
 
-RESPONSE, TRUNCATED, RECURSION_DESIRED, RECURSION_AVAILABLE, CHECKING_DISABLED = (
-    0x8000,
-    0x0200,
-    0x0100,
-    0x0080,
-    0x0010,
-)
+RESPONSE = 0x8000
+TRUNCATED = 0x0200
+RECURSION_DESIRED = 0x0100
+RECURSION_AVAILABLE = 0x0080
+CHECKING_DISABLED = 0x0010
 OPCODE_MASK: Final = 0x7800
 POINTER_TO_QUESTION: Final = b"\xc0\x0c"
 OWNER: Final = b"\x09stackyard\x00"
@@ -61,7 +68,8 @@ def parse_query(data: bytes) -> Query | None:
         identifier, flags, questions, answers, _, additional = struct.unpack_from("!6H", data)
         if flags & RESPONSE or questions != 1 or answers:
             return None
-        position, labels = HEADER_BYTES, []
+        position = HEADER_BYTES
+        labels = []
         while length := data[position]:
             if length > 63:
                 return None
@@ -71,7 +79,8 @@ def parse_query(data: bytes) -> Query | None:
         if end > len(data):
             return None
         (kind,) = struct.unpack_from("!H", data, position + 1)
-        has_edns, limit = False, PLAIN_LIMIT_BYTES
+        has_edns = False
+        limit = PLAIN_LIMIT_BYTES
         if additional and data[end : end + 3] == b"\x00\x00\x29":
             (size,) = struct.unpack_from("!H", data, end + 3)
             has_edns, limit = True, min(max(size, PLAIN_LIMIT_BYTES), EDNS_LIMIT_BYTES)

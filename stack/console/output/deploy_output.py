@@ -122,7 +122,8 @@ class LiveView(Output):
                 self._draw()
             case FillEvent() if event.percent < 100:  # before any service has a line
                 say(shortened(terminal.one_line(line_of(event)), max(terminal.size()[0] - 1, 20)))
-                self._drawn, self._drawn_at = 1, math.inf
+                self._drawn = 1
+                self._drawn_at = math.inf
             case AddressEvent() | FailureEvent() | EndEvent():
                 self._draw(is_last=True)
                 self._drawn = 0  # so that it is not erased

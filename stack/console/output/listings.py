@@ -39,7 +39,8 @@ def service_rows(services: Iterable[Service]) -> list[dict[str, str]]:
 def _service_row(service: Service) -> dict[str, str]:
     spec = service["Spec"]
     mode = spec.get("Mode") or {}
-    given, asked = service.get("Endpoint") or {}, spec.get("EndpointSpec") or {}
+    given = service.get("Endpoint") or {}
+    asked = spec.get("EndpointSpec") or {}
     return {
         "ID": short_id(service["ID"]),
         "Name": spec["Name"],
@@ -110,7 +111,8 @@ def _task_row(
     task: Task, services: Mapping[str, Service], nodes: Mapping[str, str], now_s: float
 ) -> dict[str, str]:
     status = task.get("Status") or {}
-    service_id, node_id = task.get("ServiceID", ""), task.get("NodeID", "")
+    service_id = task.get("ServiceID", "")
+    node_id = task.get("NodeID", "")
     service = services.get(service_id)
     name = service["Spec"]["Name"] if service else service_id
     state = status.get("State", "").capitalize()

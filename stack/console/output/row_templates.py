@@ -26,7 +26,8 @@ from stack.engine_api.go_template.values import (
 )
 from stack.errors import UsageError
 
-_MIN_WIDTH, _PADDING = 10, 3
+_MIN_WIDTH = 10
+_PADDING = 3
 
 
 def check_template(form: str) -> None:
@@ -115,7 +116,8 @@ def _json(value: Value) -> str:
 
 
 def _split(text: Value, separator: Value) -> list[str]:
-    text, separator = text_of(text), text_of(separator)
+    text = text_of(text)
+    separator = text_of(separator)
     return text.split(separator) if separator else list(text)
 
 

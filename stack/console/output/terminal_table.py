@@ -8,7 +8,8 @@ from collections.abc import Sequence
 
 from stack.console.terminal import BOLD, GREEN, RED, YELLOW, ellipsis, paint, text_width
 
-_GAP, _NARROW_GAP = 3, 2
+_GAP = 3
+_NARROW_GAP = 2
 _LEAST = {"ID": 99, "NAME": 13, "HOSTNAME": 13, "VOLUME NAME": 13, "ERROR": 12}
 _LEAST_OTHER = 7
 """The least widths of columns; IDs stay whole, since commands take them."""
@@ -39,7 +40,9 @@ def terminal_table(
     rows: Sequence[Sequence[str]], headings: Sequence[str], columns: int | None
 ) -> str:
     """Return a table whose cells are shortened to fit the terminal's `columns`, if given."""
-    widths, gap, shown_headings = _widths(headings, rows), _GAP, headings
+    widths = _widths(headings, rows)
+    gap = _GAP
+    shown_headings = headings
     if columns is not None and sum(widths) + gap * (len(widths) - 1) > columns:
         kept = [at for at in range(len(headings)) if not rows or any(row[at] for row in rows)]
         headings = [headings[at] for at in kept]

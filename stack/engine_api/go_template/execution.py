@@ -96,7 +96,8 @@ class Execution:
     @contextmanager
     def at(self, dot: Value) -> Iterator[None]:
         """Make another value the current one for a while."""
-        before, self.dot = self.dot, dot
+        before = self.dot
+        self.dot = dot
         try:
             yield
         finally:

@@ -61,7 +61,8 @@ def tokens(text: str) -> Iterator[Token]:
 
 
 def _tokens(text: str) -> Iterator[Token]:
-    at, is_cut = 0, False
+    at = 0
+    is_cut = False
     while opened := _OPEN.search(text, at):
         start = opened.start()
         plain = text[at:start]
@@ -69,7 +70,8 @@ def _tokens(text: str) -> Iterator[Token]:
         yield Token("plain", plain.rstrip(_SPACE) if opened["trims"] else plain, at)
         comment = _COMMENT.match(text, opened.end())
         if comment is not None and (opened["trims"] or text[opened.end()] == "/"):
-            at, is_cut = comment.end(), bool(comment["trims"])
+            at = comment.end()
+            is_cut = bool(comment["trims"])
             continue
         at = opened.end()
         while True:
@@ -104,7 +106,8 @@ def unquoted(token: Token) -> str:
     Raises:
         TemplateError: an escape that Go does not know.
     """
-    quote, inner = token.text[0], token.text[1:-1]
+    quote = token.text[0]
+    inner = token.text[1:-1]
     if quote == "`":
         return inner.replace("\r", "")
 

@@ -47,7 +47,8 @@ def printf(form: str, *values: Value) -> str:
     Raises:
         UnfitValue: the result would be too long.
     """
-    pieces, length = [], 0
+    pieces = []
+    length = 0
     for piece in _pieces(form, values):
         length += len(piece)
         if length > MAX_LENGTH:
@@ -57,12 +58,15 @@ def printf(form: str, *values: Value) -> str:
 
 
 def _pieces(form: str, values: Sequence[Value]) -> Iterator[str]:
-    end, used, is_reordered = 0, 0, False
+    end = 0
+    used = 0
+    is_reordered = False
     for found in _VERB.finditer(form):
         yield form[end : found.start()]
         end = found.end()
         if found["index"]:
-            used, is_reordered = int(found["index"]) - 1, True
+            used = int(found["index"]) - 1
+            is_reordered = True
         verb = found["verb"]
         if not verb:
             yield "%!(NOVERB)"

@@ -48,7 +48,8 @@ def ask_destination(
     client: EngineClient, method: str, path: str, query: Json | None = None, body: object = None
 ) -> Any:
     """Send a request for which the server waits for the destination, which may be slow."""
-    usual_s, client.timeout_s = client.timeout_s, _SLOW_S
+    usual_s = client.timeout_s
+    client.timeout_s = _SLOW_S
     try:
         return client.request(method, _PATH + path, query, body)
     finally:
@@ -204,7 +205,8 @@ def wait_for_volumes(client: EngineClient) -> None:
     Raises:
         StackError: some cannot be restored for now.
     """
-    poller, shown = Poller(), {""}
+    poller = Poller()
+    shown = {""}
     saved = client.request("GET", _PATH)["Saved"]
     if names := [one["Volume"] for one in saved if one["IsAwaited"]]:
         say(f"Restoring volume {', '.join(names)}; that goes on if this command is interrupted.")

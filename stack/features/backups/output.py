@@ -41,10 +41,13 @@ def show_backups(listing: Listing, answer: Json, now_s: float) -> None:
             state = "failing" if there["Error"] else good if there["TakenAt"] else "none yet"
             found.append(("off-site", there, state, ""))
         for location, backup, state, result in found[:1] if listing.quiet else found:
-            taken_at, size = backup.get("TakenAt", ""), backup.get("Size")
+            taken_at = backup.get("TakenAt", "")
+            size = backup.get("Size")
             if listing.form != "json":
-                taken_at, size = taken_at and age(taken_at, now_s), size_text(size)
-            backup_id, why = backup.get("ID", "")[:ID_CHARACTERS], backup.get("KeptAs", ())
+                taken_at = taken_at and age(taken_at, now_s)
+                size = size_text(size)
+            backup_id = backup.get("ID", "")[:ID_CHARACTERS]
+            why = backup.get("KeptAs", ())
             cells = (
                 one["Name"],
                 location,

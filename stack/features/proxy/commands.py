@@ -117,7 +117,8 @@ def _check(options: ProxyOptions) -> None:
         except ValueError:
             raise UsageError(f"--behind {text}: write it like 10.0.0.0/24") from None
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    path, wanted = options.ca_root, "a certificate"
+    path = options.ca_root
+    wanted = "a certificate"
     try:
         if path:
             context.load_verify_locations(path)

@@ -48,7 +48,8 @@ def problems_of(client: EngineClient, proxy: Json) -> list[list[str]]:
 
 def certificate_problem(route: Json, now_s: float) -> str:
     """Return what is wrong with the certificate of a route, "" if nothing."""
-    certificate, error = route["Certificate"], route.get("CertificateError", "")
+    certificate = route["Certificate"]
+    error = route.get("CertificateError", "")
     why = error and f": {error}"
     if certificate is None:
         return f"has no certificate yet{why}"
@@ -66,7 +67,8 @@ def expiry_of(route: Json) -> str:
 
 
 def _connection_problems(route: Json, cluster_id: str, nodes: set[str]) -> Iterator[str]:
-    name, service = route["Name"], route["Service"]
+    name = route["Name"]
+    service = route["Service"]
     try:
         addresses = {
             str(one[4][0]) for one in socket.getaddrinfo(name, 80, flags=socket.AI_ADDRCONFIG)

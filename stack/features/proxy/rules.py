@@ -145,7 +145,8 @@ def _named() -> Json:
         "".join(f",{{http.regexp.path.{number + 1}}}" for number in range(length))
         for length in range(MAX_PATH_PARTS, -1, -1)
     ]
-    found, address = "{http.matchers.file.relative}", "=([0-9.]+):([0-9]+)"
+    found = "{http.matchers.file.relative}"
+    address = "=([0-9.]+):([0-9]+)"
     stopped = _response(503, "This service is stopped. Try again later.\n", {"Retry-After": "60"})
     tls = {"server_name": _HOST, "insecure_skip_verify": True}  # the cluster has chosen the task
     follow = _then(

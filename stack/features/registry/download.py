@@ -29,9 +29,11 @@ class Repository:
         self._login = RegistryLogins(os.environ).login(host)
         path = short_name(image).removeprefix(f"{host}/")
         if host == DOCKER_HUB:
-            host, path = "registry-1.docker.io", path if "/" in path else f"library/{path}"
+            host = "registry-1.docker.io"
+            path = path if "/" in path else f"library/{path}"
         self._scheme = "http" if host in os.environ.get(INSECURE, "").split(",") else "https"
-        self._url, self._scope = f"{self._scheme}://{host}/v2/{path}", f"repository:{path}:pull"
+        self._url = f"{self._scheme}://{host}/v2/{path}"
+        self._scope = f"repository:{path}:pull"
         self._authorization = ""
 
     def open(self, path: str) -> HTTPResponse:
@@ -53,13 +55,15 @@ class Repository:
         if token := self._login.get("registrytoken"):
             return f"Bearer {token}"
         asked = dict(re.findall(r'(realm|service)="([^"]*)"', challenge))
-        url, form = asked.get("realm", ""), None
+        url = asked.get("realm", "")
+        form = None
         if url.partition(":")[0] not in {"https", self._scheme}:
             raise ValueError(f"it asks for the login at {url!r}, without TLS")
         query = {"service": asked.get("service", ""), "scope": self._scope}
         if token := self._login.get("identitytoken"):
             query |= {"grant_type": "refresh_token", "refresh_token": token, "client_id": "stack"}
-            basic, form = "", urlencode(query).encode()
+            basic = ""
+            form = urlencode(query).encode()
         else:
             url += f"{'&' if '?' in url else '?'}{urlencode(query)}"
         with _open(url, basic, form) as response:

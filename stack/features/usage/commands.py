@@ -30,7 +30,9 @@ _OPEN = "\x1b[?1049h\x1b[?25l"
 """Switches to the terminal's other screen and hides the cursor."""
 
 _CLOSE = "\x1b[?25h\x1b[?1049l"
-_HOME, _CLEAR_LINE, _CLEAR_BELOW = "\x1b[H", "\x1b[K", "\x1b[J"
+_HOME = "\x1b[H"
+_CLEAR_LINE = "\x1b[K"
+_CLEAR_BELOW = "\x1b[J"
 
 
 @click.command()
@@ -89,7 +91,8 @@ def _missing(usage: Json) -> list[str]:
 
 def _follow(client: EngineClient, usage: Json, view: _View) -> None:
     """Redraw until the user quits; what cannot be read for a while is shown as it was."""
-    problem, read_s = "", time.monotonic()
+    problem = ""
+    read_s = time.monotonic()
     with _full_screen() as has_keys:
         while True:
             _draw(usage, view, problem, has_keys=has_keys)
@@ -100,7 +103,8 @@ def _follow(client: EngineClient, usage: Json, view: _View) -> None:
                 view.press(key)
                 continue
             try:
-                usage, problem = client.usage(view.stack), ""
+                usage = client.usage(view.stack)
+                problem = ""
             except (EngineUnreachable, Unavailable) as error:
                 problem = f"retrying: {error}"
             read_s = time.monotonic()
@@ -126,7 +130,8 @@ def _draw(usage: Json, view: _View, problem: str, *, has_keys: bool) -> None:
 
 def _summary(usage: Json, view: _View) -> str:
     """The first line: the hosts together, or the tasks of one stack."""
-    tasks, nodes = usage["Tasks"], usage["Nodes"]
+    tasks = usage["Tasks"]
+    nodes = usage["Nodes"]
     clock = time.strftime("%H:%M:%S")
     if view.stack or not all("Cores" in node for node in nodes):
         cpu = sum(task["CpuCores"] for task in tasks)

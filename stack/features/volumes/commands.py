@@ -249,7 +249,8 @@ def remove_volumes(
     """Remove as many as possible, and fail if some are left."""
     left = []
     for one in found:
-        name, query = one["Name"], {"node": one["NodeID"], "spare": "1" if is_spare else None}
+        name = one["Name"]
+        query = {"node": one["NodeID"], "spare": "1" if is_spare else None}
         try:
             if is_path(name):
                 query |= {"path": name, "stack": one["Stack"]}

@@ -87,7 +87,8 @@ def move_volume(
     Without a `node`, the leader takes the one with the fewest tasks among those with room. A
     volume that has left the node with the ID `source` meanwhile stays where it is.
     """
-    poller, job_id = Poller(), ""
+    poller = Poller()
+    job_id = ""
     for attempt in range(1, _ATTEMPTS + 1):
         try:
             job_id = client.move_volume(name, node, source=source, no_mirror=no_mirror)
@@ -146,7 +147,8 @@ def save(
         raise UsageError("--stop and --live exclude each other")
     if max_pause_s > _DAY_S:
         raise UsageError(f"--max-pause {max_pause_s:g} is more than a day: allow less")
-    names, job_id = tuple(dict.fromkeys(names)), os.urandom(16).hex()
+    names = tuple(dict.fromkeys(names))
+    job_id = os.urandom(16).hex()
     shown = ", ".join(names)
     query = {
         "while": "stopped" if stop else "running" if live else "paused",
@@ -281,7 +283,8 @@ def plain_chunks(file: io.BufferedReader) -> Iterator[bytes]:
     source = gzip.GzipFile(fileobj=file) if file.peek(1).startswith(b"\x1f") else file
     root = tarfile.TarInfo(".")  # as of a new volume, unless the archive describes its root too
     root.type, root.mode, root.mtime = tarfile.DIRTYPE, 0o755, int(now_s())
-    written, end = ArchiveWriter(), b""
+    written = ArchiveWriter()
+    end = b""
     try:
         data = source.read(CHUNK_BYTES)
         tarfile.TarInfo.frombuf(data[: tarfile.BLOCKSIZE], "utf-8", "surrogateescape")

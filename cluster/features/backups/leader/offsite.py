@@ -113,7 +113,8 @@ class OffsiteBackups:
         before: object = None
         async with TaskGroup() as tasks:
             while True:
-                state, now = self._store.view(), self._clock.now()
+                state = self._store.view()
+                now = self._clock.now()
                 if before != (before := rules.circumstances(state)):
                     self._retries.clear()  # what has failed may work now
                 now_s = self._clock.monotonic_s()
@@ -137,7 +138,8 @@ class OffsiteBackups:
 
         Returns that with its hint, for a user who has asked for the job; "" if it has not failed.
         """
-        setting, names = rules.offsite_of(self._store.view()), job.names
+        setting = rules.offsite_of(self._store.view())
+        names = job.names
         retry = self._retries.pop(names[0], rules.Retry())
         try:
             match job:
@@ -170,10 +172,12 @@ class OffsiteBackups:
     async def prepare(self, destination: Destination, keep: Mapping[str, int]) -> Offsite:
         """Open or create the repository at a destination; return the setting to store."""
         await self._store.update(lambda tx: use_format(tx, 2, "off-site backups"))
-        state, restic = self._store.view(), self._restic(destination, CLUSTER)
+        state = self._store.view()
+        restic = self._restic(destination, CLUSTER)
         assert state.cluster is not None
         await restic.create()
-        found, former = await restic.snapshots(), rules.offsite_of(state)
+        found = await restic.snapshots()
+        former = rules.offsite_of(state)
         if any(one.cluster_id != state.cluster.id for one in found):
             raise FailedPrecondition(
                 f"{destination.url} has the backups of another cluster: choose another directory,"
@@ -186,7 +190,8 @@ class OffsiteBackups:
             return replace(
                 former, destination=destination, keep=keep, saved=saved, older_nodes=older
             )
-        key, line = secrets.token_hex(32), self._clock.now()
+        key = secrets.token_hex(32)
+        line = self._clock.now()
         return Offsite(destination=destination, key=key, line=line, keep=keep, older_nodes=older)
 
     async def check_nodes(self) -> list[str]:
@@ -245,7 +250,8 @@ class OffsiteBackups:
         self, chosen: Mapping[str, OffsiteSnapshot]
     ) -> dict[str, OffsiteSnapshot]:
         """Add the snapshots that the anonymous volumes of their services have of that moment."""
-        state, found = self._store.view(), dict(chosen)
+        state = self._store.view()
+        found = dict(chosen)
         for name, snapshot in chosen.items():
             for anonymous in anonymous_with(state, name).keys() - found.keys():
                 with suppress(NotFound):  # it was never saved
@@ -265,7 +271,9 @@ class OffsiteBackups:
         setting = rules.the_offsite(self._store.view(), writes=True)
         restic = self._restic(setting.destination, CLUSTER)
         await self._check_line(setting)
-        state, now, images = self._store.view(), self._clock.now(), self._state_dir.images
+        state = self._store.view()
+        now = self._clock.now()
+        images = self._state_dir.images
         assert state.cluster is not None
         backup = await asyncio.to_thread(encrypt_backup, state, setting.destination.password, now)
         lacking = await self._images.incomplete()
@@ -412,7 +420,8 @@ class OffsiteBackups:
         if not rules.needs_relay(self._store.view(), node):
             await self._requests.carry_out(node, step, timeout_s=TRANSFER_TIMEOUT_S)
             return
-        there, new = step.repository, step.snapshot if isinstance(step, steps.SaveOffsite) else None
+        there = step.repository
+        new = step.snapshot if isinstance(step, steps.SaveOffsite) else None
         if new is not None:
             await Restic(there, self._state_dir.tasks).unlock()
         step = replace(step, repository=replace(there, credentials={}), is_relayed=True)
@@ -438,7 +447,8 @@ def _node_for(state: ClusterState, names: Sequence[str]) -> Node:
 
     One that has their other volumes comes first, and one that was tried last: it may lack room.
     """
-    homes, ready = homes_of(state), [n for n in state.nodes if n.status.state == "ready"]
+    homes = homes_of(state)
+    ready = [n for n in state.nodes if n.status.state == "ready"]
     tried = {node_id for name in names if name in homes for node_id in homes[name].former_nodes}
     for name in names:
         having = (n for n in ready if n.has_volume(name))

@@ -69,13 +69,15 @@ class VolumeRecovery:
         try:
             await run_beside(self._fail_over(start), self._set_aside())
         finally:
-            self._down_s, self._tried_s = {}, {}
+            self._down_s = {}
+            self._tried_s = {}
 
     async def lease(self, caller: NodeIdentity, request: Lease) -> Lease:
         """Return those volumes with which the caller may go on."""
 
         def work(tx: Transaction) -> Lease:
-            node, homes = tx.state.node(caller.node_id), homes_of(tx.state)
+            node = tx.state.node(caller.node_id)
+            homes = homes_of(tx.state)
             if node is None or node.status.state == "down":
                 raise Unavailable("this node counts as down")
             others = {name for name, home in homes.items() if home.node_id != node.id}
@@ -87,7 +89,8 @@ class VolumeRecovery:
         self, name: str, node: Node | None, backup_id: str = ""
     ) -> tuple[BackupSet, list[str]]:
         """Return the backups that `recover` would take, and what a user must know; raises as it."""
-        state, now = self._store.view(), self._clock.now()
+        state = self._store.view()
+        now = self._clock.now()
         chosen = lost_volumes.choose_backups(state, name, node, now, backup_id)
         lost_volumes.check_lost(state, name, chosen.names, chosen.node)
         return chosen, _consequences(state, chosen, now)
@@ -123,7 +126,8 @@ class VolumeRecovery:
             return chosen
 
         async def fill(into: TransferStep) -> None:
-            volume, backup = into.volume, chosen.backups[chosen.names.index(into.volume)]
+            volume = into.volume
+            backup = chosen.backups[chosen.names.index(into.volume)]
             report(f"checking and cloning the backup of {volume} on {chosen.node.shown_name}")
             service = restoring_service(self._store.view(), volume)
             paths = failover.mounted_paths(self._store.view(), volume) if is_automatic else ()
@@ -161,7 +165,8 @@ class VolumeRecovery:
 
     async def _fail_over(self, start: Start) -> None:
         while True:
-            state, now_s = self._store.view(), self._clock.monotonic_s()
+            state = self._store.view()
+            now_s = self._clock.monotonic_s()
             self._down_s = failover.seen_down(state, self._down_s, now_s)
             for name in failover.due_volumes(state, self._down_s, now_s):
                 if self._may_try(lost_volumes.lost_with(state, name)):
@@ -207,8 +212,10 @@ class VolumeRecovery:
 
 def _consequences(state: ClusterState, chosen: BackupSet, now: Timestamp) -> list[str]:
     """Return what a user must know before backups are restored, a sentence each."""
-    name, there = chosen.names[0], chosen.node.shown_name
-    age, home = lost_volumes.age_of(chosen.taken_at, now).text, homes_of(state).get(name)
+    name = chosen.names[0]
+    there = chosen.node.shown_name
+    age = lost_volumes.age_of(chosen.taken_at, now).text
+    home = homes_of(state).get(name)
     at = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(chosen.taken_at // SECOND_NS))
     said = [
         f"The backup on {there} dates from {at}, {age} old. What was written since is not in it."
@@ -223,7 +230,8 @@ def _consequences(state: ClusterState, chosen: BackupSet, now: Timestamp) -> lis
             f"The service cannot start on {there}, as {reason}: move the volume to another node."
         )
     for storage in lacking_with(state, chosen):
-        shown, use = shown_name(state, storage), f"`stack volume use {quote(storage.name)} {there}`"
+        shown = shown_name(state, storage)
+        use = f"`stack volume use {quote(storage.name)} {there}`"
         way_out = f"load it, or start empty with {use}"
         if storage.kind == "path":
             way_out = f"put its files at {storage.name} on {there}, then run {use}"

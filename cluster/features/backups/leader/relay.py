@@ -118,7 +118,8 @@ class _Relay:
 
     async def _inspect(self, path: str, data: bytes, *command: str) -> bytes:
         """Return what restic prints about a repository that has only this file."""
-        top, copied = Path(self.local.url), {path: data}
+        top = Path(self.local.url)
+        copied = {path: data}
         if not (top / "config").exists():
             keys = (f"keys/{name}" for name in await self.files.sizes("keys"))
             for one in filter(_FILE.fullmatch, ("config", *keys)):

@@ -80,7 +80,8 @@ class RestoreTests:
         async with TaskGroup() as tasks:
             while True:
                 await asyncio.sleep(LOOK_EVERY_S)
-                now, now_s = self._clock.now(), self._clock.monotonic_s()
+                now = self._clock.now()
+                now_s = self._clock.monotonic_s()
                 for name in due_restore_tests(self._store.view(), ended_s, now, now_s):
                     ended_s[name] = math.inf
                     tasks.create_task(test(name), name="restore test")
@@ -151,7 +152,8 @@ class RestoreTests:
             )
         tests = []
         for service, slot in _slots(self._store.view(), group):
-            name, spec = service.spec.name, service.spec.task_template
+            name = service.spec.name
+            spec = service.spec.task_template
             able = (s for s in sets if s.node.accepts_tasks and suits(spec, s.node))
             able = (s for s in able if s.node.supports(FILES) or not has_project_files(spec))
             if (chosen := next(able, None)) is None:  # others must not get its secrets
@@ -174,7 +176,8 @@ class RestoreTests:
         return min(tests, key=lambda one: ("checksums", "started", "healthy").index(one.reached))
 
     async def _ask(self, node: Node, order: RestoreTestOrder, limit_s: float) -> RestoreTestResult:
-        data, step = msgspec.msgpack.encode(order), steps.RunRestoreTest()
+        data = msgspec.msgpack.encode(order)
+        step = steps.RunRestoreTest()
         try:
             async with asyncio.timeout(limit_s), self._requests.open(node, step) as request:
                 for start in range(0, len(data), _PART_BYTES):

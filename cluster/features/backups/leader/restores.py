@@ -51,7 +51,8 @@ class BackupRestores(msgspec.Struct, frozen=True):
         """
 
         async def fill(into: TransferStep) -> None:
-            volume, transfer_id = into.volume, into.transfer_id
+            volume = into.volume
+            transfer_id = into.transfer_id
             backup = chosen.backups[chosen.names.index(volume)]
             report(f"copying and checking the backup of {volume} from {chosen.node.shown_name}")
             service = groups.restoring_service(self.store.view(), volume)
@@ -88,7 +89,8 @@ class BackupRestores(msgspec.Struct, frozen=True):
         idle_looks = 0
         while idle_looks < _IDLE_LOOKS:
             state = self.store.view()
-            reader, users = groups.restoring_service(state, name), users_of(state, home, [name])
+            reader = groups.restoring_service(state, name)
+            users = users_of(state, home, [name])
             tasks = [one for one in users if one.id not in ended and one.service_name == reader]
             tasks = [one for one in tasks if not one.one_off]
             if any(task.running_since for task in tasks):
@@ -132,7 +134,8 @@ def plan_restore(
                 f"the backup of volume {one.volume} is a dump, and no service has a command that"
                 " reads it: deploy the volume with dump and restore in x-stack first"
             )
-    names, then = ", ".join(chosen.names), time_text(chosen.taken_at)
+    names = ", ".join(chosen.names)
+    then = time_text(chosen.taken_at)
     said = [
         f"The data of {names} on {home.shown_name} is replaced by that of {then}.",
         "The services that use it stop for a moment.",

@@ -97,7 +97,9 @@ class BackupRuns:
         self._last.clear()  # of an earlier term
         async with TaskGroup() as tasks:
             while True:
-                state, now, now_s = self._store.view(), self._clock.now(), self._clock.monotonic_s()
+                state = self._store.view()
+                now = self._clock.now()
+                now_s = self._clock.monotonic_s()
                 busy = {name for name, lock in self._locks.items() if lock.locked()}
                 for group in plans.due_groups(state, self._last, busy, now, now_s):
                     tasks.create_task(self._run_due(group), name="backup run")
@@ -151,8 +153,10 @@ class BackupRuns:
         policies = {name: desired.policy for name, desired in group.members.items()}
         if not any(policy.dump for policy in policies.values()):
             await take_turn()
-        state, names = self._store.view(), group.names
-        source, homes = common_source(state, names, self._clock.now()), homes_of(state)
+        state = self._store.view()
+        names = group.names
+        source = common_source(state, names, self._clock.now())
+        homes = homes_of(state)
         if not source.supports(BACKUPS_FEATURE):
             raise FailedPrecondition(f"node {source.shown_name} makes no backups: upgrade it")
         for name in names:
@@ -244,7 +248,8 @@ class BackupRuns:
         """Renew the backups of a group; return what has gone wrong."""
         errors: list[ClusterError] = []
         kept: dict[NodeId, list[VolumeBackup]] = {}
-        held, turn = AsyncExitStack(), self.turns.transfers.turn(group.names, report)
+        held = AsyncExitStack()
+        turn = self.turns.transfers.turn(group.names, report)
         try:
             state = self._store.view()
             source = common_source(state, group.names, self._clock.now())
@@ -314,7 +319,8 @@ class BackupRuns:
 
     async def _give_up(self, node: Node, backups: Sequence[VolumeBackup], report: Report) -> None:
         for backup in (one for one in backups if not self._is_under_test(node, one)):
-            name, there = backup.volume, node.shown_name
+            name = backup.volume
+            there = node.shown_name
             note = partial(record_volume, author=CLUSTER_ITSELF, action=retention.FULL_DISK_ACTION)
             await self._store.update(partial(note, name=name, deed="updated", node=node))
             await self._drop(node, backup)
@@ -329,7 +335,8 @@ class BackupRuns:
         """Give a node backups of all volumes, and return their records."""
         await self._store.update(lambda tx: plans.add_keeper(tx, group, node.id))
         made: list[steps.RenewBackup | steps.PublishBackup] = []
-        state, run_id = self._store.view(), frozen.run_id
+        state = self._store.view()
+        run_id = frozen.run_id
         node = state.node(node.id) or node
         expect = steps.ExpectBackups(volumes=group.names, transfer_id=run_id)
         async with self._requests.begun(node, expect):
@@ -348,7 +355,8 @@ class BackupRuns:
     async def _send(
         self, source: Node, node: Node, record: VolumeBackup, basis: tuple[str, ...]
     ) -> VolumeBackup:
-        name, run_id = record.volume, record.id
+        name = record.volume
+        run_id = record.id
         for attempt in range(ATTEMPTS if basis else 1):
             base = basis * (attempt < ATTEMPTS - 1)
             push = Push(volume=name, transfer_id=run_id, is_mirrored=True, attempt=attempt)
@@ -366,7 +374,8 @@ class BackupRuns:
         raise FailedPrecondition(f"the backup of {name} on {node.shown_name} differs")
 
     async def _pace(self, size_bytes: int) -> None:
-        cluster, now_s = self._store.view().cluster, self._clock.monotonic_s()
+        cluster = self._store.view().cluster
+        now_s = self._clock.monotonic_s()
         rate = rate_of(cluster.spec.labels if cluster is not None else {})
         self._sent_until_s = max(self._sent_until_s, now_s - 0.1) + size_bytes / rate
         await asyncio.sleep(max(0.0, self._sent_until_s - now_s))

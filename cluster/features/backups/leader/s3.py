@@ -29,10 +29,12 @@ class Bucket:
         """Send nothing yet; `find_region` comes first."""
         address = repository.url.removeprefix("s3:") + repository.below
         url = URL(address if "://" in address else f"https://{address}")
-        self._url, self._prefix = url.with_path(url.parts[1]), "/".join(url.parts[2:])
+        self._url = url.with_path(url.parts[1])
+        self._prefix = "/".join(url.parts[2:])
         if str(url.host).endswith(".aliyuncs.com"):  # it takes no bucket in the path
             self._url = url.origin().with_host(f"{url.parts[1]}.{url.host}")
-        self._given, self._session = repository.credentials, session
+        self._given = repository.credentials
+        self._session = session
         self._region = self._given.get("AWS_DEFAULT_REGION", "us-east-1")
         authority = self._given.get("CA_CERT", "").encode("ascii", "ignore").decode()
         self._tls = ssl.create_default_context(cadata=authority or None)
@@ -49,7 +51,8 @@ class Bucket:
 
     async def sizes(self, directory: str) -> dict[str, int]:
         """Return the sizes of the files in a directory, by name."""
-        query, found = {"list-type": "2", "prefix": f"{self._prefix}/{directory}/"}, {}
+        query = {"list-type": "2", "prefix": f"{self._prefix}/{directory}/"}
+        found = {}
         while True:
             page = _xml(await self._request("GET", "", query))
             for one in page.iterfind("{*}Contents"):
@@ -97,7 +100,8 @@ class Bucket:
             "x-amz-content-sha256": digest,
             "x-amz-date": now,
         }
-        names, scope = ";".join(headers), f"{now[:8]}/{self._region}/s3/aws4_request"
+        names = ";".join(headers)
+        scope = f"{now[:8]}/{self._region}/s3/aws4_request"
         lines = (verb, path, asked, *map(":".join, headers.items()), "", names, digest)
         summary = hashlib.sha256("\n".join(lines).encode()).hexdigest()
         signature = f"AWS4{self._given['AWS_SECRET_ACCESS_KEY']}".encode()

@@ -82,7 +82,8 @@ class Queue:
     @asynccontextmanager
     async def turn(self, names: Sequence[str], report: Report = silent) -> AsyncIterator[None]:
         """Hold a turn for work on some volumes; report who has the turns if it must wait."""
-        entry, timer = _Entry(owner_of(self._store.view(), names[0]), names), None
+        entry = _Entry(owner_of(self._store.view(), names[0]), names)
+        timer = None
         self._waiting.setdefault(entry.owner, []).append(entry)
         try:
             self._grant()
@@ -126,8 +127,10 @@ class Queue:
             entry.granted.set()
 
     def _describe(self, entry: _Entry) -> str:
-        who, holders = entry.owner, [e.names[0] for e in self._running if e.owner == entry.owner]
+        who = entry.owner
+        holders = [e.names[0] for e in self._running if e.owner == entry.owner]
         if len(holders) < self.share:
-            who, holders = "the cluster", [f"{e.names[0]} of {e.owner}" for e in self._counted]
+            who = "the cluster"
+            holders = [f"{e.names[0]} of {e.owner}" for e in self._counted]
         limit = f"{who} is limited to {counted(len(holders), self.work)} at a time"
         return f"{entry.names[0]} waits for {', '.join(holders)}, as {limit}"

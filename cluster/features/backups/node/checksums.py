@@ -45,7 +45,9 @@ def list_files(root: Path, known: Known, *, is_written: bool = False) -> Listing
     In a mirror, files are written in place: it `is_written`, and their change times tell. In
     backups a new content is a new file, and each new link sets the change time.
     """
-    files, sums, size_bytes = {}, dict[bytes, bytes](), 0
+    files = {}
+    sums = dict[bytes, bytes]()
+    size_bytes = 0
     with closed_directory(root) as directory:
         for name, path, status, facts in walk(os.fsencode(path_of(directory))):
             content = b""
@@ -74,14 +76,16 @@ def read_listing(path: Path) -> Listing:
 
 def damaged_files(root: Path, checksums: Path) -> list[str]:
     """Read all files below `root`, and return those that differ from the list, or are missing."""
-    had, has = read_listing(checksums).files, list_files(root, {}).files
+    had = read_listing(checksums).files
+    has = list_files(root, {}).files
     names = sorted(name for name in {*had, *has} if had.get(name) != has.get(name))
     return [name.removeprefix(b"./").decode(errors="replace") for name in names]
 
 
 def _content(path: bytes) -> bytes:
     """Return the checksum of a file's chunks that are not all zeros: holes may be terabytes."""
-    total, offset = hashlib.sha256(), 0
+    total = hashlib.sha256()
+    offset = 0
     with closing_descriptor(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NOATIME)) as file:
         while data := os.pread(file, _CHUNK_BYTES, offset):
             if not _ZEROS.startswith(data):

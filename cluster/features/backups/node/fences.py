@@ -67,7 +67,8 @@ class VolumeFences:
         """
         if not (limits := limits_of(task)):
             return
-        asked_s, volumes = _since_boot_s(), frozenset(limits)
+        asked_s = _since_boot_s()
+        volumes = frozenset(limits)
         try:
             if refused := volumes - (await self._ask(Lease(volumes=volumes))).volumes:
                 raise Unavailable(f"volume {min(refused)} is not on this node any more")
@@ -122,7 +123,8 @@ class VolumeFences:
                 self._has_any.clear()
 
     async def _renew(self) -> None:
-        asked_s, granted = _since_boot_s(), set[str]()
+        asked_s = _since_boot_s()
+        granted = set[str]()
         volumes = sorted({name for one in self._fenced.values() for name in one.volumes})
         for first in range(0, len(volumes), LEASE_VOLUMES):
             part = frozenset(volumes[first : first + LEASE_VOLUMES])

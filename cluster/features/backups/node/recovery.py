@@ -72,7 +72,8 @@ async def set_aside(
         volume = await engine.volume(name)
     except NotFound:
         return
-    root, stack = data_directory(volume), stack_of(volume.get("Labels"))
+    root = data_directory(volume)
+    stack = stack_of(volume.get("Labels"))
     owner = {NAMESPACE_LABEL: stack} if stack else {}
     await engine.create_volume(aside, {ASIDE_LABEL: name, **owner})
     await in_thread(_hand_over, root, data_directory(await engine.volume(aside)))

@@ -52,7 +52,9 @@ async def receive_body(received: Received, head: Head) -> bytes:
 @contextlib.asynccontextmanager
 async def relayed(received: Received, send: Send) -> AsyncIterator[str]:
     """Listen on the loopback; yield the address for restic, with a password against other users."""
-    login, turn, kept = f"restic:{secrets.token_hex()}", asyncio.Lock(), dict[str, bytes]()
+    login = f"restic:{secrets.token_hex()}"
+    turn = asyncio.Lock()
+    kept = dict[str, bytes]()
     expected = b"Basic " + b64encode(login.encode())
 
     async def ask(path: str, body: bytes) -> bytes:
@@ -71,12 +73,14 @@ async def relayed(received: Received, send: Send) -> AsyncIterator[str]:
         given = request.headers.get("Authorization", "").encode(errors="replace")
         if not secrets.compare_digest(given, expected):
             return web.Response(status=401)
-        path, body = request.path[1:], await request.content.read()
+        path = request.path[1:]
+        body = await request.content.read()
         if path.startswith("locks/"):  # the leader has one run at a time for each repository
             return web.Response(body=b"[]", content_type=_REST_V2)
         if request.method == "DELETE":
             return web.Response(status=403)
-        answer, status = await ask(path, body), 206 if "Range" in request.headers else 200
+        answer = await ask(path, body)
+        status = 206 if "Range" in request.headers else 200
         return web.Response(body=answer[request.http_range], status=status, content_type=_REST_V2)
 
     server = web.Server(handle, access_log=None)

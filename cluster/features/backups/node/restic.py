@@ -151,7 +151,8 @@ class Restic:
         check_mounts(directory)
         if not self._relay:
             await self.unlock()
-        time, tags = f"{_time_of(new):%F %T}", [f"--tag={tag}" for tag in _tags_of(new)]
+        time = f"{_time_of(new):%F %T}"
+        tags = [f"--tag={tag}" for tag in _tags_of(new)]
         try:
             await self._run(
                 "backup", "--quiet", "--cleanup-cache", "--host=stackyard", f"--time={time}",
@@ -252,7 +253,8 @@ class Restic:
 
     def _surroundings(self, files: Mapping[str, bytes]) -> tuple[Mapping[str, str], Extras]:
         """Return restic's environment, and what it sees of the host."""
-        url, given = self._repository.url, self._repository.credentials
+        url = self._repository.url
+        given = self._repository.credentials
         is_directory = url.startswith("/") and not self._relay
         place = ("/destination" if is_directory else url) + self._repository.below
         variables = {
@@ -290,11 +292,13 @@ class Restic:
     async def _watch(self, process: ChildProcess, errors: IO[bytes]) -> None:
         """Fail when restic stands still, or keeps repeating a request as for a full destination."""
         loop = asyncio.get_running_loop()
-        moved_before, since_s = 0, loop.time()
+        moved_before = 0
+        since_s = loop.time()
         while True:
             await asyncio.sleep(0.5)
             if (moved := process.moved_bytes()) is None or moved - moved_before > _STALL_BYTES:
-                moved_before, since_s = moved or 0, loop.time()
+                moved_before = moved or 0
+                since_s = loop.time()
             elif loop.time() - since_s >= STALL_S:
                 raise self.error(f"it has stopped responding: no progress for {STALL_S:.0f} s")
             retries = _RETRY.findall(messages_in(errors))

@@ -114,7 +114,8 @@ class RestoreTests:
     async def _try(
         self, order: RestoreTestOrder, controller: ContainerController
     ) -> RestoreTestResult:
-        name, directories = controller.task.container_name, self._directories
+        name = controller.task.container_name
+        directories = self._directories
         async with contextlib.AsyncExitStack() as opened:
             dumps = {}
             async with contextlib.AsyncExitStack() as locked:
@@ -154,7 +155,8 @@ class RestoreTests:
             one["Destination"].strip("/"): Path(one["Source"]) for one in made if one.get("Name")
         }
         for mount in mounts_of(task.spec):
-            name, target = fill(mount.source, "source"), fill(mount.target, "target")
+            name = fill(mount.source, "source")
+            target = fill(mount.target, "target")
             if mount.type != "volume" or not (name in sources or name in dumps):
                 continue
             whole = roots.get(whole_target(target).strip("/"))
@@ -206,7 +208,8 @@ class _OrderSource(NamedTuple):
 
 def _isolated(task: Task) -> Task:
     """Return a task that reaches neither a network, nor the node, nor data of its service."""
-    container, extensions = task.spec.container, extensions_of(task.spec)
+    container = task.spec.container
+    extensions = extensions_of(task.spec)
     filled = {one.volume for one in extensions.container.volume_fills}
     hostname = container.hostname or task.id
     own_names = {task.service_name, *(alias for one in task.spec.networks for alias in one.aliases)}

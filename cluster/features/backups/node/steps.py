@@ -157,7 +157,8 @@ class BackupSteps:
         return size
 
     async def _describe(self, step: steps.Describe) -> FrozenVolume:
-        mirror, name = self._volumes.mirror(step.transfer_id, step.volume), step.volume
+        mirror = self._volumes.mirror(step.transfer_id, step.volume)
+        name = step.volume
         is_lasting = mirror is self._lasting.get(name)
         known = self._known.get(name, {}) if is_lasting else {}
         await in_thread(mirror.tidy)
@@ -210,7 +211,8 @@ class BackupSteps:
         await run_beside(work, watch_room(incoming, step.volume))
 
     async def _sums(self, step: steps.SumBackup) -> str:
-        incoming, known = await self._incoming(step.volume, step.transfer_id), dict[bytes, bytes]()
+        incoming = await self._incoming(step.volume, step.transfer_id)
+        known = dict[bytes, bytes]()
         if step.record.is_dump:
             await in_thread(check_dump, incoming / FILES)
         for one in () if step.attempt else step.replaces:

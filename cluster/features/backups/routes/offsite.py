@@ -39,7 +39,8 @@ class _Setting(SpecStruct, frozen=True, kw_only=True, gc=False):
 async def show(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Show the destination without its secrets, and the newest snapshots there."""
     state = api.state
-    setting, homes = rules.the_offsite(state), homes_of(state)
+    setting = rules.the_offsite(state)
+    homes = homes_of(state)
     awaited = {name for name, home in homes.items() if home.is_awaited}
     saved = {one.name: one.saved for one in offsite_statuses(state, api.clock.now())}
     return json_response(
@@ -116,7 +117,8 @@ async def list_snapshots(api: RequestContext, request: ApiRequest) -> web.Stream
 @ROUTES.add("POST", "/stackyard/elsewhere/restore", audit="volume restore")
 async def restore(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Begin to replace the data of ``volumes`` by the snapshot ``generation``, or the newest."""
-    state, names = api.store.view(), _volumes(request)
+    state = api.store.view()
+    names = _volumes(request)
     if not names:
         raise InvalidArgument("volumes: name at least one")
     control = api.node.leading_part(OffsiteBackups)
@@ -143,7 +145,8 @@ async def restore_cluster(api: RequestContext, request: ApiRequest) -> web.Strea
     wanted = replace(decode_restore_from(await request.body()), author=api.author)
     assert wanted.source is not None
     job_id = hashlib.sha256(f"{wanted.source.url} {wanted.generation}".encode()).hexdigest()[:25]
-    is_job, is_member = "job" in request.query, api.node.info().local_state != "inactive"
+    is_job = "job" in request.query
+    is_member = api.node.info().local_state != "inactive"
     earlier = api.jobs.get(job_id) if is_job else None
     if earlier is not None and (not earlier.is_done or (is_member and not earlier.error)):
         return json_response({"ID": job_id, "IsNew": False})

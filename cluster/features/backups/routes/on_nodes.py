@@ -22,7 +22,8 @@ ROUTES = Routes()
 @ROUTES.add("DELETE", "/stackyard/volumes/{name}/backups/{id}", audit="backup rm")
 async def delete_backups(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Remove the backups of a volume on nodes, or one; with ``old`` those that are not renewed."""
-    name, only_old = request.parameter("name"), lenient_flag(request.query, "old")
+    name = request.parameter("name")
+    only_old = lenient_flag(request.query, "old")
     control = api.node.leading_part(BackupControl)
     try:
         nodes = await control.remove(name, only_left=only_old, backup_id=_backup_id(request))

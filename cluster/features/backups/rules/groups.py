@@ -199,7 +199,8 @@ def backup_sets(
 
     Nodes that are down are among them. Backups of former generations only count with `former`.
     """
-    homes, found = homes_of(state), []
+    homes = homes_of(state)
+    found = []
     for node in state.nodes.find("copy", names[0]) if names else ():
         kept = [
             backup
@@ -232,7 +233,8 @@ def with_anonymous(state: ClusterState, chosen: BackupSet) -> BackupSet:
 
     These need not get backups now: they are gone after ``stack down -v``, until a task writes.
     """
-    storages, homes = storage_map(state), homes_of(state)
+    storages = storage_map(state)
+    homes = homes_of(state)
     group = storages.group_of(Storage("volume", chosen.names[0]))
     services = {service.spec.name: service for service in group.services}
     nodes = {homes[name].node_id for name in chosen.names if name in homes}
@@ -308,7 +310,8 @@ def backed_up_names(state: ClusterState) -> set[str]:
 
 def left_backups(state: ClusterState) -> Iterator[tuple[Node, VolumeBackup]]:
     """Yield the backups that no run renews: of other data, or of volumes that ask for none."""
-    backed_up, homes = backed_up_names(state), homes_of(state)
+    backed_up = backed_up_names(state)
+    homes = homes_of(state)
     for node in state.nodes:
         for backup in node.backups:
             if not (backup.volume in backed_up and is_current(backup, homes.get(backup.volume))):
@@ -329,7 +332,8 @@ def with_backups(state: ClusterState, node: Node, reported: Sequence[VolumeBacku
         home = homes.get(backup.volume)
         return (backup.volume, backup.generation) in had or bool(home and node.id in home.keepers)
 
-    backups, counts = [], Counter[str]()
+    backups = []
+    counts = Counter[str]()
     for one in reversed(reported):  # of each volume the newest first
         counts[one.volume] += 1
         if counts[one.volume] <= MOST_OF_VOLUME and VOLUME_NAME.fullmatch(one.volume):

@@ -123,7 +123,8 @@ class OffsiteStatus(NamedTuple):
 
 def offsite_statuses(state: ClusterState, now: Timestamp) -> Iterator[OffsiteStatus]:
     """Yield the cluster's backup if there is a destination, and the volumes that ask for one."""
-    setting, homes = offsite.offsite_of(state), homes_of(state)
+    setting = offsite.offsite_of(state)
+    homes = homes_of(state)
     asked = {CLUSTER: (offsite.BACKUP_EVERY_NS, setting.line)} if setting else {}
     for group in offsite.groups_with(state, ()):
         asked |= {n: (group.every_ns, w.service.meta.updated_at) for n, w in group.members.items()}
@@ -132,17 +133,22 @@ def offsite_statuses(state: ClusterState, now: Timestamp) -> Iterator[OffsiteSta
         is_awaited = name in homes and homes[name].is_awaited
         if name and setting and not setting.line and not is_awaited:
             saved = replace(saved, error="")  # of fetching it, and a user has chosen other data
-        max_age_ns, trouble, reason = 2 * every_ns + GRACE_NS, "", saved.error
+        max_age_ns = 2 * every_ns + GRACE_NS
+        trouble = ""
+        reason = saved.error
         if setting is None:
-            trouble, reason = "is not backed up off-site", offsite.NOT_SET
+            trouble = "is not backed up off-site"
+            reason = offsite.NOT_SET
         elif is_awaited:
             trouble = "is not restored from its off-site backup yet"
         elif setting.is_paused:
-            trouble, reason = "is not backed up off-site", offsite.PAUSED
+            trouble = "is not backed up off-site"
+            reason = offsite.PAUSED
         elif saved.error:
             trouble = "was not backed up off-site last time"
         elif (name == CLUSTER or name in homes) and (
             now - (saved.at or max(asked_at, setting.line)) > max_age_ns
         ):
-            trouble, reason = "has no recent off-site backup", LATE
+            trouble = "has no recent off-site backup"
+            reason = LATE
         yield OffsiteStatus(name, saved, max_age_ns, trouble, reason)

@@ -89,7 +89,8 @@ def _notes(found: Sequence[Obstacle]) -> Iterator[Finding]:
 
 def _unbound_anonymous(state: ClusterState) -> Iterator[Finding]:
     """Yield one note for all services that would move away from their anonymous volumes."""
-    storages, places = storage_map(state), set[tuple[str, str]]()
+    storages = storage_map(state)
+    places = set[tuple[str, str]]()
     left = {(one.name, node.id) for one, node in left_volumes(state)}
     for service in (one for one in state.services if not one.spec.is_global):
         mounts = mounts_of(service.spec.task_template)

@@ -41,7 +41,8 @@ def limits_of(task: Task) -> dict[str, int]:
 
 def lost_with(state: ClusterState, name: str) -> tuple[str, ...]:
     """Return the volumes that are recovered together: those of a group that were on one node."""
-    group, homes = groups.group_of(state, name), homes_of(state)
+    group = groups.group_of(state, name)
+    homes = homes_of(state)
     nodes = {
         n: homes[n].node_id if n in homes else None for n in (group.names if group else [name])
     }
@@ -123,7 +124,8 @@ def stops_after_s(state: ClusterState, name: str) -> int:
         FailedPrecondition: its policy asks for that, but it is not safe, the node was switched off
             on purpose, or the service could not start on the backup.
     """
-    group, node = groups.group_of(state, name), home_node(state, name)
+    group = groups.group_of(state, name)
+    node = home_node(state, name)
     members = group.members if group is not None else {}
     if node is None or name not in members or not members[name].policy.failover_after_s:
         return 0
@@ -167,12 +169,14 @@ def offer_for(state: ClusterState, name: str, now: Timestamp) -> Offer | None:
         setting = state.cluster and state.cluster.offsite
         if not (saved := setting and setting.saved.get(name)) or not saved.at:
             return None
-        age, command = age_of(saved.at, now), f"stack backup restore --offsite {name} --node NODE"
+        age = age_of(saved.at, now)
+        command = f"stack backup restore --offsite {name} --node NODE"
         return Offer(
             f"the newest backup is {age.text} old, off-site: `{command}` restores it", age.until
         )
     newest = min(sets, key=lambda one: (-one.taken_at, bool(_obstacle(state, one))))
-    age, obstacle = age_of(newest.taken_at, now), _obstacle(state, newest)
+    age = age_of(newest.taken_at, now)
+    obstacle = _obstacle(state, newest)
     text = f"the newest backup is {age.text} old, on {newest.node.shown_name}"
     if obstacle:
         return Offer(f"{text}, {obstacle}: see `stack backup restore {name}`", age.until)
@@ -217,7 +221,8 @@ def _stopped(tasks: Sequence[Task]) -> list[Task]:
 
 def _obstacle(state: ClusterState, backups: groups.BackupSet) -> str:
     """Return why backups cannot be restored, as words that follow their node's name, if any."""
-    node, homes = backups.node, homes_of(state)
+    node = backups.node
+    homes = homes_of(state)
     if any(backup.is_damaged for backup in backups.backups):
         return "and is damaged"
     if node.status.state != "ready":

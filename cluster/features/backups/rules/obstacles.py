@@ -210,7 +210,8 @@ def adoption_advice(service: Service) -> str:
 
 
 def _where_to_add(state: ClusterState, group: StorageGroup, volume: Storage) -> str:
-    key, slots_of = backup_key(state), storage_map(state).slots_of
+    key = backup_key(state)
+    slots_of = storage_map(state).slots_of
     users = [
         (service, use)
         for service in group.services
@@ -222,7 +223,8 @@ def _where_to_add(state: ClusterState, group: StorageGroup, volume: Storage) -> 
     prefix = f"{stack_of(service.spec.labels)}_"
     or_scratch = "or `scratch: true` in its place if the data may be lost"
     if path := _project_path([service], volume.name):
-        name, shown = service.spec.name.removeprefix(prefix), shown_path(path)
+        name = service.spec.name.removeprefix(prefix)
+        shown = shown_path(path)
         mount = f"{{type: bind, source: {shown}, target: {use.mount.target}, {key}}}"
         return f"add `{key}` to its mount in services.{name}.volumes, as `{mount}`, {or_scratch}"
     is_named_by_key = use.mount.source.startswith(prefix) and not use.is_of_slot
@@ -299,7 +301,8 @@ def _of_placement(state: ClusterState, group: StorageGroup) -> Iterator[Obstacle
     reasons = [why_not_on(state, keeper, names) for keeper in keepers]
     if home is None or not keepers or not all(reasons):
         return
-    shown, there = shown_name(state, Storage("volume", names[0])), keepers[0].shown_name
+    shown = shown_name(state, Storage("volume", names[0]))
+    there = keepers[0].shown_name
     reason = f"the backup of {shown} is on {there}, where its services cannot start: {reasons[0]}"
     remedy = f"change that on {there}, or keep backups on more nodes with x-stack.backups"
     for owner in sorted(set(map(owner_name, group.services))):

@@ -99,7 +99,9 @@ def check_destination(destination: Destination, keep: Mapping[str, int]) -> None
     Raises:
         InvalidArgument: something is missing or invalid.
     """
-    url, password, given = destination.url, destination.password, destination.credentials
+    url = destination.url
+    password = destination.password
+    given = destination.credentials
     if len(url) > 500 or not (
         _DIRECTORY.fullmatch(url) or _S3.fullmatch(url) or _SFTP.fullmatch(url)
     ):
@@ -171,7 +173,8 @@ def needs_relay(state: ClusterState, node: Node) -> bool:
     Raises:
         FailedPrecondition: it would have to, and says that it cannot.
     """
-    setting, known = without_upgraded_nodes(state), state.node(node.id)
+    setting = without_upgraded_nodes(state)
+    known = state.node(node.id)
     is_manager = known is not None and known.role == known.spec.role == "manager"
     is_relayed = not (is_manager or (setting and node.id in (setting.older_nodes or ())))
     if not (known or node).supports(RELAY_FEATURE if is_relayed else FEATURE):
@@ -287,7 +290,8 @@ def groups_with(state: ClusterState, names: Sequence[str]) -> list[Group]:
 
 def due_groups(state: ClusterState, now: Timestamp) -> Iterator[Group]:
     """Yield the groups that are to be saved; those that no task has made yet are not."""
-    setting, homes = offsite_of(state), homes_of(state)
+    setting = offsite_of(state)
+    homes = homes_of(state)
     if setting is None or setting.is_paused:
         return
     for group in groups_with(state, ()):

@@ -56,7 +56,8 @@ def next_restore_test(
     state: ClusterState, name: str, desired: groups.DesiredBackup, now: Timestamp
 ) -> Timestamp:
     """Return when the backups of a volume are or were to be verified; 0 if it has had none."""
-    home, times = homes_of(state).get(name), desired.policy.verify_at
+    home = homes_of(state).get(name)
+    times = desired.policy.verify_at
     if home is None or not home.generation or not desired.policy.backups:
         return Timestamp(0)
     since = home.generation if home.restore_test is None else home.restore_test.at + LEAST_PAUSE_NS
@@ -95,14 +96,16 @@ def restore_test_findings(
 ) -> Iterator[Finding]:
     """Yield the volumes whose last restore test has failed, or whose next one is overdue."""
     for name, desired in groups.desired_backups(state).items():
-        home, due = homes_of(state).get(name), next_restore_test(state, name, desired, now)
+        home = homes_of(state).get(name)
+        due = next_restore_test(state, name, desired, now)
         severity: Severity = "error"
         if home is not None and home.restore_test is not None and home.restore_test.error:
             last = home.restore_test
             text = f"its restore test of {time_text(last.at)} failed: {last.error}"
             remedy = f"fix the cause, then: stack backup verify {name}"
         elif home is not None and 0 < due < now - LATE_NS:
-            severity, text = "warning", f"its restore test of {time_text(due)} has not taken place"
+            severity = "warning"
+            text = f"its restore test of {time_text(due)} has not taken place"
             remedy = delay_of(name) or f"see why: stack backup verify {name}"
         else:
             continue

@@ -70,7 +70,8 @@ def surplus(
     renewed = [one for node_id in made for one in had.get(node_id, ())]
     for node in state.nodes:
         if node.id in made or (len(made) >= group.backups and node.status.state == "ready"):
-            own, others = had[node.id], [] if node.id in made else renewed
+            own = had[node.id]
+            others = [] if node.id in made else renewed
             times = [
                 one.at
                 for one in kept_moments(state, group, own + others)
@@ -116,7 +117,8 @@ def kept_moments(
     found = [Moment(at, "newest") for at in days[:1]]
     found += (Moment(at, "daily", is_expendable=True) for at in days[1:])
     for name in group.names:
-        own, home = [one for one in backups if one.volume == name], homes_of(state).get(name)
+        own = [one for one in backups if one.volume == name]
+        home = homes_of(state).get(name)
         if not own or home is None:
             continue
         found.append(Moment(max(one.taken_at for one in own), "newest"))

@@ -372,7 +372,8 @@ def _of_pairs(
         reach = _reach(own, other.network_index)
         back = _reach(others, node.network_index)
         name = other.shown_name
-        family, other_family = family_of(node.status.addr), family_of(other.status.addr)
+        family = family_of(node.status.addr)
+        other_family = family_of(other.status.addr)
         if family != other_family:
             text = f"uses {family} and {name} {other_family}: their tasks cannot communicate"
             remedy = f"{ONE_FAMILY}: start stackd on one of them with another --advertise-addr"

@@ -160,7 +160,8 @@ def _node_with_data(state: ClusterState, storage: Storage, users: Sequence[_User
 
 def _gathering(state: ClusterState, storage: Storage, node: Node, services: dict[str, int]) -> str:
     """Return the commands that bring services, with their replicas, to the node of some storage."""
-    there, homes = quote(node.shown_name), homes_of(state)
+    there = quote(node.shown_name)
+    homes = homes_of(state)
     volumes = storage_map(state).group_of(storage).volumes
     away = [name for name in volumes if name in homes and homes[name].node_id != node.id]
     commands = [f"service scale {' '.join(f'{name}=0' for name in services)}"]

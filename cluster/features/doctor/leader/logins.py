@@ -51,7 +51,8 @@ class LoginChecks:
     def _logins(self, state: ClusterState) -> Iterator[tuple[str, tuple[str, str]]]:
         served = self._manager.served_digests()
         for service in state.services:
-            auth, container = service.registry_auth, service.spec.task_template.container_spec
+            auth = service.registry_auth
+            container = service.spec.task_template.container_spec
             if auth and container:
                 images = filter(None, images_of(service.spec.task_template))
                 needed = {registry_host(i) for i in images if i.partition("@")[2] not in served}

@@ -32,7 +32,8 @@ def summary(
     network: Network, members: list[Node], responses: Mapping[NodeId, Response[CountersReport]]
 ) -> dict[str, Any]:
     """Return the JSON of a network's counters on each node, and why those of others are missing."""
-    nodes, missing = [], []
+    nodes = []
+    missing = []
     for node in sorted(members, key=lambda node: (node.hostname, node.id)):
         answer = responses[node.id].content if node.id in responses else None
         named = {"NodeID": node.id, "Node": node.shown_name}

@@ -76,7 +76,8 @@ class Doctor:
     def _findings(
         self, responses: diagnosis.Responses | None, hosts: Mapping[NodeId, bool]
     ) -> tuple[Finding, ...]:
-        state, now = self._store.view(), self._clock.now()
+        state = self._store.view()
+        now = self._clock.now()
         further = [one for find in self._of_features for one in find(state, now)]
         return diagnosis.findings(state, responses, now, self._dispatcher.lagging(), hosts, further)
 
@@ -86,7 +87,8 @@ class Doctor:
         Raises:
             NotFound: there is no such network.
         """
-        queries, state = self._dispatcher.queries, self._store.view()
+        queries = self._dispatcher.queries
+        state = self._store.view()
         network = state.network(network_id)
         if network is None:
             raise NotFound(f"network {network_id} not found")

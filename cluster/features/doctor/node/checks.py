@@ -74,7 +74,8 @@ async def diagnose(
 
 async def check_engine(engine: Engine, state_dir: Path) -> tuple[str, dict[str, int]]:
     """Return why the engine does not respond, "" if it does, and disks that are nearly full."""
-    directories, problem = [str(state_dir)], ""
+    directories = [str(state_dir)]
+    problem = ""
     try:
         directories[:0] = engine_directories(await engine.info(ENGINE_TIMEOUT_S))
     except ClusterError as error:

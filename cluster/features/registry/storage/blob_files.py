@@ -128,7 +128,8 @@ class BlobFiles:
             place = place.parent
         disk = os.statvfs(place)
         used = self.used_bytes() if used_bytes is None else used_bytes
-        free, total = disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize
+        free = disk.f_bavail * disk.f_frsize
+        total = disk.f_blocks * disk.f_frsize
         return min((free + used) // 2, used + room_bytes(free_bytes=free, total_bytes=total))
 
     def check_space(self, more_bytes: int) -> None:

@@ -51,7 +51,8 @@ class PushQuota:
                 f"deploy token {token} has sent {len(others)} layers that belong to no image: "
                 "finish the interrupted pushes, or wait a day until these layers are removed"
             )
-        taken, most = sum(others) + self._named.get(token, 0), limit_bytes * 3 // 4
+        taken = sum(others) + self._named.get(token, 0)
+        most = limit_bytes * 3 // 4
         if taken + size_bytes > most:
             raise PermissionDenied(
                 f"deploy token {token} has {taken >> 20} MiB of images and may have {most >> 20} "

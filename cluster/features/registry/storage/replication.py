@@ -121,7 +121,8 @@ class ImageReplication:
 
     def served_digests(self) -> set[str]:
         """Return the digests of the images that no node needs a registry for."""
-        needed, kept = set(self.node_platforms()), kept_platforms(self.files.images)
+        needed = set(self.node_platforms())
+        kept = kept_platforms(self.files.images)
         return {digest for digest, only in kept.items() if not only or (needed and needed <= only)}
 
     async def push(
@@ -215,7 +216,8 @@ class ImageReplication:
     async def _fetch_missing(self) -> None:
         """Fetch the blobs that this manager lacks, as far as others have them."""
         async with self._fetching:
-            known, self._refused = self._refused, {}
+            known = self._refused
+            self._refused = {}
             for digest in await self.files.incomplete():
                 try:
                     await self._fetch_image(digest)
@@ -228,7 +230,8 @@ class ImageReplication:
 
     async def _fetch_image(self, digest: str) -> None:
         sizes = (one.size_bytes for one in self.files.images if one.digest == digest)
-        size, only = max(sizes, default=0), kept_platforms(self.files.images).get(digest, ())
+        size = max(sizes, default=0)
+        only = kept_platforms(self.files.images).get(digest, ())
         while (blobs := await self.files.blobs_of(digest, only)).missing:  # manifests name more
             lacking = size - sum(blobs.found.values())
             for blob in blobs.missing:

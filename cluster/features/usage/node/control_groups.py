@@ -98,8 +98,10 @@ def read_file(path: str) -> bytes:
 
 
 def _read_version_1(directories: Mapping[str, str]) -> Counters:
-    cpu, memory = directories.get("cpuacct", ""), directories.get("memory", "")
-    disk, processes = directories.get("blkio", ""), directories.get("pids", "")
+    cpu = directories.get("cpuacct", "")
+    memory = directories.get("memory", "")
+    disk = directories.get("blkio", "")
+    processes = directories.get("pids", "")
     usage = int(read_file(f"{cpu}/cpuacct.usage")) if cpu else 0
     times = _pairs(read_file(f"{cpu}/cpuacct.stat")) if cpu else {}
     used = int(read_file(f"{memory}/memory.usage_in_bytes")) if memory else 0

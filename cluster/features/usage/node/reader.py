@@ -202,7 +202,8 @@ def _disk_name(root: Path, number: str) -> str:
 
 def _mounted_device(mountinfo: str, directory: str) -> str:
     """Return the source of the mount that has a directory, as ``df`` shows it."""
-    path, found = Path(directory).resolve(), {"": ""}
+    path = Path(directory).resolve()
+    found = {"": ""}
     for line in read_file(mountinfo).decode(errors="replace").splitlines():
         place, _, system = line.partition(" - ")
         if path.is_relative_to(point := place.split()[4]):

@@ -71,7 +71,8 @@ class UsageSampler:
             else:
                 if before is not None and newest is not before:
                     self._history.record(self._node_id, self._usage(before, newest))
-                before, problem = newest, ""
+                before = newest
+                problem = ""
             await asyncio.sleep(STEP_S - self._clock.now() / SECOND_NS % STEP_S)
 
     async def counters(self) -> UsageCounters:

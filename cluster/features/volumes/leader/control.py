@@ -165,7 +165,8 @@ class VolumeControl:
         Raises:
             ClusterError: no node can take it, or one that is away may have it.
         """
-        name, measure = fill.volume, self.transfers.measure
+        name = fill.volume
+        measure = self.transfers.measure
         left = unfinished_on(self._store.view(), name) or []
         if any([(await measure(one, (name,))).sizes.get(name) for one in left]):
             return None

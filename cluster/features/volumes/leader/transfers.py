@@ -92,7 +92,8 @@ class VolumeTransfers:
         if not move.parts:
             report("is there already")
             return
-        there, transfer_id = move.target.shown_name, self._new_id()
+        there = move.target.shown_name
+        transfer_id = self._new_id()
         try:
             await self._store.update(lambda tx: _begin_move(tx, name, move, transfer_id))
             others = ", ".join(one for one in move.names if one != name)
@@ -472,7 +473,8 @@ def _begin_move(tx: Transaction, name: str, move: rules.Move, transfer_id: str) 
 
 def _check_whole(tx: Transaction, move: rules.Move) -> None:
     """Check that no service has come to need storage that would stay behind."""
-    places, names = VolumePlaces(tx.state, tx.now), rules.companions(tx.state, move.names[0])
+    places = VolumePlaces(tx.state, tx.now)
+    names = rules.companions(tx.state, move.names[0])
     homes = {places.home_of(name) for name in names if name not in move.names}
     if homes - {None, move.target.id} or rules.why_held(tx.state, names, move.target):
         raise Unavailable(_CHANGED, RUN_AGAIN)

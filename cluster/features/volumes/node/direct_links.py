@@ -82,8 +82,10 @@ class DirectLinks:
             link[1].transport.abort()
 
     async def _accept(self, send: Send) -> _Link:
-        credentials, ticket = self._credentials(), secrets.token_hex(32).encode()
-        loop, context = asyncio.get_running_loop(), server_context(credentials)
+        credentials = self._credentials()
+        ticket = secrets.token_hex(32).encode()
+        loop = asyncio.get_running_loop()
+        context = server_context(credentials)
         async with asyncio.timeout(LISTEN_TIMEOUT_S), self._listening:
             with listen(self._host(), LINK_PORT) as listener:
                 digest = digest_of(credentials.certificate_pem).encode()

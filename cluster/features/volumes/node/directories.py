@@ -106,7 +106,8 @@ def _check_source(
     volumes: list[dict[str, Any]],
 ) -> None:
     """Check that the directory or file exists, and belongs to no one else, whatever its links."""
-    source, real = Path(step.directory), os.path.realpath(step.directory)
+    source = Path(step.directory)
+    real = os.path.realpath(step.directory)
     if not (source.is_file() if step.file_name else source.is_dir()):
         kind = "regular file" if step.file_name else "directory"
         raise FailedPrecondition(f"{source} is missing, or is no {kind}")

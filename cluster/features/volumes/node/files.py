@@ -88,7 +88,8 @@ def walk(os_root: bytes) -> Iterator[tuple[bytes, bytes, os.stat_result, bytes]]
         status = os.lstat(path)
         if is_left_out(status):
             continue
-        is_directory, first = stat.S_ISDIR(status.st_mode), name
+        is_directory = stat.S_ISDIR(status.st_mode)
+        first = name
         if status.st_nlink > 1 and not is_directory:
             first = linked.setdefault((status.st_dev, status.st_ino), name)
         facts = (
@@ -117,7 +118,8 @@ def next_data(files: tuple[int, ...], offset: int) -> int:
 
 def disk_usage(root: Path) -> int:
     """Return the bytes that the files below `root` take on the disk; hard links count once."""
-    used, linked = 0, set()
+    used = 0
+    linked = set()
     for entry in _files(root, is_quiet=False):
         try:
             status = entry.stat(follow_symlinks=False)

@@ -112,7 +112,8 @@ class Mirror:
                 )
             if not os.path.samestat(before, self._root.stat()):
                 raise Unavailable("the volume was replaced meanwhile", RUN_AGAIN)
-            self._unchanged, self._changes = update.unchanged, update.changes
+            self._unchanged = update.unchanged
+            self._changes = update.changes
             self._renames = update.renames
 
     def tidy(self) -> None:
@@ -129,7 +130,8 @@ class Mirror:
             size += len(patch.name) + sum(len(data) for _, data in patch.blocks)
             if size >= _CHUNK_BYTES:
                 yield msgspec.msgpack.encode(batch)
-                batch, size = [], 0
+                batch = []
+                size = 0
         if batch:
             yield msgspec.msgpack.encode(batch)
 
@@ -147,7 +149,8 @@ class Mirror:
                 for offset, length in blocks:
                     if size + length > _CHUNK_BYTES:
                         yield Patch(*facts, part)
-                        part, size = [], 0
+                        part = []
+                        size = 0
                     part.append((offset, os.pread(file.fileno(), length, offset)))
                     size += length
                 yield Patch(*facts, part)
@@ -218,7 +221,9 @@ class _Update:
         self._is_quiet = self._notes_changes = self._can_clone = False
 
     def run(self, *, is_quiet: bool, notes_changes: bool, can_clone: bool) -> None:
-        self._is_quiet, self._notes_changes, self._can_clone = is_quiet, notes_changes, can_clone
+        self._is_quiet = is_quiet
+        self._notes_changes = notes_changes
+        self._can_clone = can_clone
         if is_quiet:  # the last update: no time is spent on the next one
             self._recent_ns = 0
         else:
@@ -290,7 +295,8 @@ class _Update:
             self._remove(name)
             return
         if status.st_nlink > 1 and status.st_ino in self._linked:
-            first, had = self._mirror + self._linked[status.st_ino], self._status(name)
+            first = self._mirror + self._linked[status.st_ino]
+            had = self._status(name)
             if had is None or not os.path.samestat(had, os.lstat(first)):
                 self._remove(name, is_replaced=True)
                 os.link(first, self._mirror + name, follow_symlinks=False)
@@ -306,7 +312,9 @@ class _Update:
 
     def _copy(self, name: bytes, status: os.stat_result) -> None:
         _check_wanted(self._is_removed)
-        source, target, had = self._volume + name, self._mirror + name, self._status(name)
+        source = self._volume + name
+        target = self._mirror + name
+        had = self._status(name)
         is_file = stat.S_ISREG(status.st_mode)
         is_new = had is None or not (is_file and stat.S_ISREG(had.st_mode) and had.st_nlink == 1)
         if is_new and had is not None:
@@ -366,12 +374,14 @@ class _Update:
             )
 
     def _set_attributes(self, name: bytes, status: os.stat_result) -> None:
-        source, target = self._volume + name, self._mirror + name
+        source = self._volume + name
+        target = self._mirror + name
         had = os.lstat(target)
         is_owned = (had.st_uid, had.st_gid) == (status.st_uid, status.st_gid)
         if not is_owned:  # first, as it removes capabilities and the set-user-ID bit
             os.lchown(target, status.st_uid, status.st_gid)
-        wanted, present = _extended_attributes(source), _extended_attributes(target)
+        wanted = _extended_attributes(source)
+        present = _extended_attributes(target)
         for key in present.keys() - wanted.keys():
             os.removexattr(target, key, follow_symlinks=False)
         for key, value in wanted.items() - present.items():
@@ -456,7 +466,8 @@ def _clone(original: int, copy: int) -> bool:
 def _write(file: int, data: memoryview, offset: int) -> None:
     while data:
         written = os.pwrite(file, data, offset)
-        data, offset = data[written:], offset + written
+        data = data[written:]
+        offset = offset + written
 
 
 def _extended_attributes(path: bytes) -> dict[str, bytes]:
