@@ -2,25 +2,29 @@
 
 from __future__ import annotations
 
-import os
-
 import pytest
-from hypothesis import HealthCheck, settings
+from hypothesis import HealthCheck, is_hypothesis_test, settings
+from hypothesis.internal.conjecture import providers
 
 from cluster.daemon.old_python import fix_timeouts
 from cluster.daemon.process_settings import raise_file_limit
-from tests.support.random_cases import cases
+from tests.support.random_cases import cases, first_seed
 
 fix_timeouts()
 raise_file_limit()  # as the daemons do, of which tests run parts; shells begin with 1024
 
-# A run that decides about a change gives the same answer each time; at a desk a few new cases are
-# tried in each run.
+# Hypothesis would mix the literals of all imported modules into its data. The cases of a test would
+# then depend on the tests that ran before it, and change with any edit of the source.
+NO_LITERALS = providers.Constants()
+assert hasattr(providers, "_get_local_constants")
+providers._get_local_constants = lambda: NO_LITERALS
+
 # A busy machine makes data slowly; that is no fault of the tests.
 BUSY = [HealthCheck.too_slow]
 settings.register_profile(
     "stackyard",
-    derandomize=bool(os.environ.get("CI")),
+    derandomize=first_seed() == 0,
+    database=None,  # examples of earlier runs would change the next one
     deadline=None,
     max_examples=cases(100),
     suppress_health_check=BUSY,
@@ -35,6 +39,22 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--seed", type=int, default=None, help="run the simulations with this one seed only"
     )
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "random: tries other cases in scripts/check --search")
+    if first_seed():
+        config.option.hypothesis_seed = str(first_seed())
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
+    """Mark the tests that `scripts/check --search` runs: those of Hypothesis, and those with seeds."""
+    for item in items:
+        takes_seeds = not {"seed", "only_seed"}.isdisjoint(item.fixturenames)
+        if takes_seeds or is_hypothesis_test(item.obj):
+            item.add_marker("random")
 
 
 @pytest.fixture

@@ -36,7 +36,7 @@ from tests.simulation.data_ledger import (
 )
 from tests.simulation.data_scenarios import Scenario, Step, scenario_of
 from tests.simulation.data_simulation import DataSimulation, failure_of, story_of
-from tests.support.random_cases import cases
+from tests.support.random_cases import cases, first_seed, seeds
 
 SEEDS = cases(1000)
 BUDGET = 200
@@ -71,7 +71,7 @@ MUST_HAPPEN = (
 
 def test_no_data_is_lost_in_silence(only_seed: int | None) -> None:
     seen: Counter[str] = Counter()
-    for seed in range(SEEDS) if only_seed is None else [only_seed]:
+    for seed in seeds(SEEDS, only_seed):
         simulation = DataSimulation(scenario_of(seed))
         try:
             simulation.play()
@@ -80,7 +80,8 @@ def test_no_data_is_lost_in_silence(only_seed: int | None) -> None:
             error.add_note(f"repeat it with: scripts/simulate --seeds {seed} --data")
             raise
         seen += simulation.seen
-    assert only_seed is not None or [name for name in MUST_HAPPEN if not seen[name]] == []
+    if only_seed is None and first_seed() == 0:  # other seeds may miss a rare event
+        assert [name for name in MUST_HAPPEN if not seen[name]] == []
 
 
 def test_a_restored_cluster_does_not_take_a_recovered_volume_for_the_old_copy() -> None:

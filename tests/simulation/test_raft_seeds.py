@@ -16,7 +16,7 @@ from cluster.raft.state import RaftState
 from tests.scenarios.raft.raft_world import RaftWorld
 from tests.simulation.raft_simulation import TICKS_IN_AN_HOUR, Simulation
 from tests.support.datadriven import run_file
-from tests.support.random_cases import cases
+from tests.support.random_cases import cases, seeds
 
 SEEDS = cases(150)
 STEPS = 1500
@@ -25,12 +25,12 @@ SCENARIOS = Path(__file__).parents[1] / "scenarios" / "raft"
 
 
 def test_every_seed_keeps_the_guarantees_of_raft(only_seed: int | None) -> None:
-    for seed in range(SEEDS) if only_seed is None else [only_seed]:
+    for seed in seeds(SEEDS, only_seed):
         run(seed)
 
 
 def test_every_seed_keeps_the_guarantees_while_members_change(only_seed: int | None) -> None:
-    for seed in range(SEEDS) if only_seed is None else [only_seed]:
+    for seed in seeds(SEEDS, only_seed):
         run(seed, changeable=True)
 
 
@@ -38,8 +38,9 @@ def test_every_seed_keeps_the_guarantees_while_members_change(only_seed: int | N
 def test_a_group_survives_periods_of_different_faults(
     changeable: bool, only_seed: int | None
 ) -> None:
-    simulation = run(only_seed or 0, changeable=changeable, ticks=TICKS_IN_AN_HOUR / 12)
-    if only_seed is None:  # others may bring neither
+    (seed,) = seeds(1, only_seed)
+    simulation = run(seed, changeable=changeable, ticks=TICKS_IN_AN_HOUR / 12)
+    if seed == 0:  # others may bring neither
         assert simulation.seen["periods"] > 0
         assert simulation.seen["crashes"] > 0
 

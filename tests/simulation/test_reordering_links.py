@@ -6,6 +6,7 @@ from collections import Counter
 from cluster.raft.messages import AppendEntries, Message
 from tests.simulation.raft_member import Node
 from tests.simulation.raft_simulation import Simulation
+from tests.support.random_cases import seeds
 
 BATCH = 20
 LARGEST_FACTOR = 5
@@ -36,7 +37,7 @@ class ReorderingLinks(Simulation):
 def test_a_leader_does_not_resend_its_window_over_reordering_links(
     only_seed: int | None,
 ) -> None:
-    for seed in range(3) if only_seed is None else [only_seed]:
+    for seed in seeds(3, only_seed):
         group = ReorderingLinks(seed)
         group.play(4000, heal=False)
         factor = group.sent.total() / len(group.sent)

@@ -24,7 +24,7 @@ from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import EXTENSION_LABEL
 from tests.support.builders import make_cluster, make_node, make_service
 from tests.support.cluster_model import Behaviour, ClusterModel
-from tests.support.random_cases import cases
+from tests.support.random_cases import cases, seeds
 
 ONCE = RestartPolicy(condition="none")
 BEHAVIOURS = {
@@ -103,9 +103,11 @@ KINDS: dict[str, tuple[Callable[[str], Service], int]] = {
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_leaders_lost_at_the_moment_of_a_run_start_it_neither_twice_nor_never(kind: str) -> None:
+def test_leaders_lost_at_the_moment_of_a_run_start_it_neither_twice_nor_never(
+    kind: str, only_seed: int | None
+) -> None:
     make, tasks = KINDS[kind]
-    for seed in range(cases(400)):
+    for seed in seeds(cases(400), only_seed):
         rng = random.Random(f"{kind} {seed}")
         model = Model(make("quick"))
         minutes = 8

@@ -23,7 +23,7 @@ from stack.engine_api.extensions import PreStartStep
 from stack.engine_api.well_known import EXTENSION_LABEL
 from tests.support.builders import counting_ids, make_cluster, make_node, make_service
 from tests.support.cluster_model import Behaviour, ClusterModel
-from tests.support.random_cases import cases
+from tests.support.random_cases import cases, seeds
 
 BEHAVIOURS = {
     "bad": Behaviour(crash_after_s=1),
@@ -33,7 +33,7 @@ BEHAVIOURS = {
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [*range(cases(200)), 223, 272, 423, 543, 546])
+@pytest.mark.parametrize("seed", [*seeds(cases(200)), 223, 272, 423, 543, 546])
 def test_slots_do_no_more_and_no_less_than_their_service(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

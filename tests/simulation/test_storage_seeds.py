@@ -11,14 +11,14 @@ from cluster.replication import storage, wal
 from cluster.replication.log_content import LogContent
 from cluster.replication.segment import SegmentReader
 from tests.simulation.storage_simulation import StorageSimulation
-from tests.support.random_cases import cases
+from tests.support.random_cases import cases, seeds
 
 SEEDS = cases(300)
 BUDGET = 400
 
 
 def test_no_written_data_is_lost_after_crashes(only_seed: int | None) -> None:
-    for seed in range(SEEDS) if only_seed is None else [only_seed]:
+    for seed in seeds(SEEDS, only_seed):
         try:
             StorageSimulation(seed).play()
         except (AssertionError, FatalStorageError) as error:

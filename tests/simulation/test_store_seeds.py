@@ -12,13 +12,13 @@ from cluster.raft.ready import SoftState
 from cluster.replication.driver import Driver
 from cluster.replication.replicated_store import ReplicatedStore
 from tests.simulation.store_simulation import SimulatedStorage, StoreSimulation
-from tests.support.random_cases import cases
+from tests.support.random_cases import cases, seeds
 
 SEEDS = cases(60)
 
 
 def test_every_history_is_linearizable(only_seed: int | None) -> None:
-    for seed in range(SEEDS) if only_seed is None else [only_seed]:
+    for seed in seeds(SEEDS, only_seed):
         run(seed)
 
 

@@ -1,13 +1,32 @@
-"""The number of random cases that tests try: all of them only with `scripts/check --all-cases`."""
+"""How many cases the random tests try, and with which seeds.
+
+By default they try a tenth of their cases, and the same ones in each run. `scripts/check --all-cases`
+asks for all of them, and `scripts/check --search` for other seeds.
+"""
 
 from __future__ import annotations
 
 import os
 
 ALL_CASES = "STACKYARD_ALL_CASES"
-"""The environment variable that asks for all."""
+"""The environment variable that asks for all cases."""
+
+FIRST_SEED = "STACKYARD_FIRST_SEED"
+"""The environment variable with the seed at which each random test begins."""
 
 
 def cases(count: int) -> int:
     """Return a tenth of `count`, but at least ten; all of it where all cases are asked for."""
     return count if os.environ.get(ALL_CASES) else min(count, max(10, count // 10))
+
+
+def first_seed() -> int:
+    """Return the seed at which each random test begins, which is 0 except in a search."""
+    return int(os.environ.get(FIRST_SEED) or 0)
+
+
+def seeds(count: int, only_seed: int | None = None) -> range:
+    """Return `count` seeds in a row, or only the one that `pytest --seed` has named."""
+    if only_seed is not None:
+        return range(only_seed, only_seed + 1)
+    return range(first_seed(), first_seed() + count)

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import random
-
 import pytest
 
-from tests.support.random_cases import cases
+from tests.support.random_cases import cases, seeds
 from tests.support.random_input import TARGETS, run
 
 
@@ -14,6 +12,6 @@ from tests.support.random_input import TARGETS, run
 def test_random_input_causes_no_crash_hang_or_wrong_result(
     name: str, only_seed: int | None
 ) -> None:
-    seed = random.randrange(10**6) if only_seed is None else only_seed
+    (seed,) = seeds(1, only_seed)
     print(f"--seed {seed}")
     run(TARGETS[name], seed, cases(300))

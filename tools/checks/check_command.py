@@ -19,10 +19,13 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tests.support.random_cases import ALL_CASES
+from tools.checks.seed_search import search
 
 ROOT = Path(__file__).parents[2]
 JAVASCRIPT = ("cluster", "tests")
 SHELL = (".ci", "cluster", "compose_examples", "packaging", "scripts", "stack", "tests", "tools")
+WAITING_WORKERS = 3
+"""Processes beyond one for each core, because some tests wait."""
 MOST_WORKERS = 16
 """Each comes to need 100 MB of its own."""
 
@@ -53,12 +56,34 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument(
         "--all-cases", action="store_true", help="try all random cases, not a tenth of them"
     )
-    if parser.parse_args(arguments).all_cases:
+    parser.add_argument(
+        "--search",
+        type=float,
+        metavar="MINUTES",
+        help="run only the random tests and simulations, with fresh seeds, for about so long",
+    )
+    parser.add_argument("--jobs", type=int, help="processes that share the tests")
+    parser.add_argument("places", metavar="PATH", nargs="*", help="search only in these tests")
+    options = parser.parse_args(arguments)
+    if options.places and options.search is None:
+        parser.error("paths need --search; to run some tests once, use .venv/bin/pytest PATH")
+    if options.jobs is not None and options.jobs < 1:
+        parser.error(f"--jobs: {options.jobs} is below 1")
+    if options.all_cases:
         os.environ[ALL_CASES] = "1"
     # A shell that started this in the background has SIGINT ignored, which the tests would inherit.
     signal.signal(signal.SIGINT, signal.default_int_handler)
+    cores = len(os.sched_getaffinity(0))
+    if options.search is not None:
+        return search(options.places, minutes=options.search, jobs=options.jobs or cores)
+    workers = options.jobs or min(cores + WAITING_WORKERS, MOST_WORKERS)
+    return check(static_parts(), tests_part(workers))
+
+
+def static_parts() -> list[Part]:
+    """Return the checks that read the source without running it."""
     programs = python_programs()
-    static = [
+    return [
         Part("format", ["ruff", "format", "--check", ".", *programs], "run scripts/format"),
         Part("lint", ["ruff", "check", "-q", ".", *programs], "scripts/format fixes a part of it"),
         Part("shell", ["shellcheck", *shell_scripts()], "fix what shellcheck names above"),
@@ -70,8 +95,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
             "docs/architecture.md says who may import whom",
         ),
     ]
-    workers = min(len(os.sched_getaffinity(0)) + 3, MOST_WORKERS)  # some tests wait
-    tests = Part(
+
+
+def tests_part(workers: int) -> Part:
+    """Return the run of the tests that need only Python, shared among so many processes."""
+    return Part(
         "tests",
         [
             *("pytest", "-q", "--tb=short", "--maxfail=20", "--durations=10"),
@@ -82,7 +110,6 @@ def main(arguments: Sequence[str] | None = None) -> int:
         ],
         "run those that failed again with .venv/bin/pytest --last-failed",
     )
-    return check(static, tests)
 
 
 def python_programs() -> list[str]:
@@ -113,6 +140,7 @@ def check(static: Sequence[Part], tests: Part) -> int:
     environment = dict(os.environ)
     environment["PATH"] = f"{ROOT / '.venv/bin'}:{environment['PATH']}"
     environment.pop("PYTHONDONTWRITEBYTECODE", None)  # the next run starts sooner with it
+    environment["PYTHONHASHSEED"] = "0"  # sets have the same order in each run
     beside = ThreadPoolExecutor(1)
     try:
         running = [beside.submit(run, part, environment) for part in static]

@@ -11,6 +11,7 @@ import time
 import pytest
 
 from tests.support.linearizability import Operation, Value, check
+from tests.support.random_cases import seeds
 
 
 def read(called: float, returned: float, value: Value) -> Operation:
@@ -93,13 +94,13 @@ def made(rng: random.Random, count: int, clients: int) -> list[Operation]:
     return history
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", seeds(30))
 def test_linearizable_histories_are_accepted(seed: int) -> None:
     rng = random.Random(seed)
     assert check(made(rng, rng.choice([5, 50, 300]), rng.choice([2, 5, 12]))) == ""
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", seeds(30))
 def test_the_result_equals_that_of_trying_every_order(seed: int) -> None:
     rng = random.Random(seed)
     verdicts = set()

@@ -10,7 +10,7 @@ from cluster.model.units import Timestamp
 from cluster.orchestrator.slot_reconciler import SlotReconciler
 from cluster.orchestrator.slots import group
 from tests.support.builders import make_node, make_service, make_state, make_task
-from tests.support.random_cases import cases
+from tests.support.random_cases import cases, seeds
 
 WEB = make_service("web", replicas=9, spec_version=2)
 NODES = (
@@ -43,9 +43,9 @@ def random_task(rng: random.Random, number: int) -> Task:
     return replace(task, is_moving=rng.random() < 0.1, is_restarted=rng.random() < 0.1)
 
 
-def test_nothing_is_done_for_a_settled_slot() -> None:
+def test_nothing_is_done_for_a_settled_slot(only_seed: int | None) -> None:
     found = 0
-    for seed in range(cases(20_000)):
+    for seed in seeds(cases(20_000), only_seed):
         rng = random.Random(seed)
         tasks = [random_task(rng, number) for number in range(rng.randint(1, 9))]
         reconciling = reconciler(*tasks)
@@ -57,7 +57,7 @@ def test_nothing_is_done_for_a_settled_slot() -> None:
                 assert changes == ([], [], []), f"seed {seed}"
                 assert not reconciling.is_all_outdated(slot), f"seed {seed}"
                 found += 1
-    assert found
+    assert found or only_seed is not None
 
 
 def test_running_and_starting_tasks_are_settled() -> None:

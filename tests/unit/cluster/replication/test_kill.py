@@ -12,6 +12,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.random_cases import seeds
+
 ROOT = Path(__file__).parents[4]
 WRITER = Path(__file__).with_name("acknowledging_writer.py")
 ROUNDS = 6
@@ -19,10 +21,9 @@ MOST_AWAITED = 101
 """Lines after which a writer is killed, and a little later."""
 
 
+@pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize("writers", [1, 16])
-def test_acknowledged_writes_outlive_kill_9(tmp_path: Path, writers: int) -> None:
-    seed = random.randrange(1 << 32)
-    print(f"seed {seed}")
+def test_acknowledged_writes_outlive_kill_9(tmp_path: Path, writers: int, seed: int) -> None:
     rng = random.Random(seed)
     acknowledged: set[str] = set()
     for number in range(ROUNDS):

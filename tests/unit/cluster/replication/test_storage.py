@@ -9,6 +9,7 @@ import pytest
 from cluster.errors import FatalStorageError
 from cluster.raft.entry import ConfState, Entry, HardState, Snapshot
 from cluster.replication.storage import RaftStorage, Recovered
+from tests.support.random_cases import seeds
 from tests.support.simulated_disk import Died, SimulatedDisk, simulated_disks
 
 CONF = ConfState((1,))
@@ -150,7 +151,7 @@ def test_a_log_that_begins_after_the_snapshot_is_rejected_with_a_fix(tmp_path: P
         reopen(tmp_path)
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", seeds(20))
 def test_a_batch_whose_sync_failed_is_written_again_before_it_counts(seed: int) -> None:
     """The kernel shows it after the restart, though a part of it never reached the disk."""
     rng = random.Random(seed)

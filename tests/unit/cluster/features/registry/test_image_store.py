@@ -17,6 +17,7 @@ from cluster.features.registry.storage.blob_files import BlobFiles
 from cluster.features.registry.storage.image_store import RECORDS_FILE, UNUSED_FOR_NS, ImageStore
 from cluster.model.pushed_image import PushedImage
 from tests.support.manual_clock import ManualClock
+from tests.support.random_cases import seeds
 from tests.unit.cluster.features.registry.images import digest_of, fill, image
 
 DATA = b"0123456789"
@@ -179,7 +180,7 @@ class OlderManager:
         return tuple(self.known.values())
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", seeds(40))
 async def test_merging_with_managers_of_older_releases_keeps_the_stacks_of_an_image(
     tmp_path: Path, clock: ManualClock, seed: int
 ) -> None:

@@ -18,6 +18,7 @@ from cluster.features.volumes.node import mirror as volume_mirror
 from cluster.features.volumes.node.confinement import closed_directory
 from cluster.features.volumes.node.files import disk_usage
 from cluster.features.volumes.node.mirror import Mirror, Patch, apply_patches, can_clone
+from tests.support.random_cases import seeds
 from tests.support.volume_trees import MIB, access_list, digest, fill
 from tests.unit.cluster.features.volumes.test_files import by_rsync
 
@@ -98,7 +99,7 @@ def test_a_mirror_has_all_kinds_of_files_and_attributes(root):
 
 
 @pytest.mark.usefixtures("trusting")
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", seeds(4))
 async def test_mirror_and_copy_follow_random_changes(root, seed):
     rng, mirror, far = random.Random(seed), mirror_of(root), root.with_name("far")
     far.mkdir()
