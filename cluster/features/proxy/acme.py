@@ -4,7 +4,7 @@ import asyncio
 import json
 from base64 import b64decode
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from typing import Final, NamedTuple
 
 import aiohttp
 
@@ -12,64 +12,117 @@ from cluster.ca.account_key import AccountKey, base64url
 from cluster.errors import Unavailable
 from cluster.model.spec_struct import Json
 
+_FIRST_POLL_S: Final = 0.2  # the pause doubles, as servers take from a moment to many seconds
+_LONGEST_POLL_S: Final = 5
+_MAX_RETRY_AFTER_S: Final = 86_400  # a server cannot postpone a domain for more than a day
+_NONCE_RETRIES: Final = 20  # a server may reject any nonce, and sends a new one (section 6.5)
 
-@dataclass(repr=False)
+
+class _Reply(NamedTuple):
+    """The body of a successful response, and its header Location."""
+
+    body: bytes
+    location: str
+
+
 class AcmeClient:
-    """An account at an ACME server; `publish` returns once a challenge can be answered."""
+    """An account at an ACME server.
 
-    session: aiohttp.ClientSession
-    key: AccountKey
-    publish: Callable[[Json], Awaitable[None]]
-    retry_after_s: int = 0  # of the last response
-    _account_url: str = ""
-    _nonce: str = ""
+    `publish` is given a challenge, and returns once the proxy can answer it. `retry_after_s` is the
+    pause that the server has asked for in its last response.
+    """
+
+    def __init__(
+        self,
+        session: aiohttp.ClientSession,
+        key: AccountKey,
+        publish: Callable[[Json], Awaitable[None]],
+    ) -> None:
+        self._session = session
+        self._key = key
+        self._publish = publish
+        self._account_url = ""
+        self._nonce = ""
+        self.retry_after_s = 0
 
     async def order(self, directory: str, email: str, name: str, csr: str, kind: str) -> bytes:
-        """Return a chain, after a challenge of the preferred `kind`; else raise `Unavailable`."""
-        async with self.session.get(directory, raise_for_status=True) as response:
+        """Return the chain for the domain `name` and its signing request `csr` (section 7.4).
+
+        `directory` is the server's URL, and `kind` is the type of challenge to prefer.
+
+        Raises:
+            Unavailable: the server refuses a request, or cannot validate the domain.
+        """
+        async with self._session.get(directory, raise_for_status=True) as response:
             urls = await response.json()
-        async with self.session.head(urls["newNonce"], raise_for_status=True) as response:
+        async with self._session.head(urls["newNonce"], raise_for_status=True) as response:
             self._nonce = response.headers["Replay-Nonce"]
-        account = {"termsOfServiceAgreed": True, "contact": [f"mailto:{email}"] if email else []}
-        _, self._account_url = await self._post(urls["newAccount"], account)  # or finds the key's
+        await self._log_in(urls["newAccount"], email)
+
         domain = {"type": "dns", "value": name}
-        body, order_url = await self._post(urls["newOrder"], {"identifiers": [domain]})
-        [url] = json.loads(body)["authorizations"]
-        if (authorization := await self._read(url))["status"] == "pending":  # else it is reused
-            offers = {one["type"]: one for one in authorization["challenges"]}
-            challenge = offers.get(kind) or offers["http-01"]
-            answer = f"{challenge['token']}.{self.key.thumbprint}"
-            await self.publish({**challenge, "identifier": domain, "keyAuthorization": answer})
-            await self._post(challenge["url"], {})
-            await self._read(url, after="pending")
-        order = await self._read(order_url, after="pending")
-        await self._post(order["finalize"], {"csr": base64url(b64decode(csr.split("-----")[2]))})
-        order = await self._read(order_url, after="processing")
-        return (await self._post(order["certificate"], None))[0]
+        created = await self._post(urls["newOrder"], {"identifiers": [domain]})
+        [authorization_url] = json.loads(created.body)["authorizations"]
+        await self._authorize(authorization_url, domain, kind)
 
-    async def _read(self, url: str, after: str = "") -> Json:
-        """Return an order or an authorization, once it has left the status `after`."""
-        pause_s = 0.1
-        while (found := json.loads((await self._post(url, None))[0]))["status"] == after:
-            pause_s = min(2 * pause_s, 5)
+        order = await self._read(created.location, wait_while="pending")
+        csr_der = b64decode(csr.split("-----")[2])  # what stands between PEM's BEGIN and END lines
+        await self._post(order["finalize"], {"csr": base64url(csr_der)})
+        order = await self._read(created.location, wait_while="processing")
+        return (await self._post(order["certificate"], None)).body
+
+    async def _log_in(self, url: str, email: str) -> None:
+        """Create an account for the key, or find the one that it has."""
+        contacts = [f"mailto:{email}"] if email else []
+        reply = await self._post(url, {"termsOfServiceAgreed": True, "contact": contacts})
+        self._account_url = reply.location
+
+    async def _authorize(self, url: str, domain: Json, kind: str) -> None:
+        """Have the server validate the domain, unless it reuses an earlier validation."""
+        authorization = await self._read(url)
+        if authorization["status"] != "pending":
+            return
+        offers = {offer["type"]: offer for offer in authorization["challenges"]}
+        challenge = offers.get(kind) or offers["http-01"]
+        answer = f"{challenge['token']}.{self._key.thumbprint}"
+        await self._publish({**challenge, "identifier": domain, "keyAuthorization": answer})
+        await self._post(challenge["url"], {})
+        await self._read(url, wait_while="pending")
+
+    async def _read(self, url: str, wait_while: str = "") -> Json:
+        """Return an order or an authorization, once it has left the status `wait_while`."""
+        pause_s = _FIRST_POLL_S
+        while True:
+            reply = await self._post(url, None)
+            resource = json.loads(reply.body)
+            if resource["status"] != wait_while:
+                break
             await asyncio.sleep(max(pause_s, self.retry_after_s))
-        if found["status"] == "invalid":
-            errors = filter(None, (x.get("error") for x in (found, *found.get("challenges", ()))))
-            raise Unavailable(next((one["detail"] for one in errors), "the order is invalid"))
-        return dict(found)
+            pause_s = min(2 * pause_s, _LONGEST_POLL_S)
+        if resource["status"] == "invalid":
+            raise Unavailable(_why_invalid(resource))
+        return dict(resource)
 
-    async def _post(self, url: str, payload: Json | None, retries: int = 20) -> tuple[bytes, str]:
-        """Return the body and location of the response to a signed request."""
-        signer = {"kid": self._account_url} if self._account_url else {"jwk": self.key.public}
-        signed = self.key.sign({"url": url, "nonce": self._nonce, **signer}, payload)
+    async def _post(self, url: str, payload: Json | None, retries: int = _NONCE_RETRIES) -> _Reply:
+        """Send a signed request, which only reads if it has no payload (section 6.3)."""
+        signer = {"kid": self._account_url} if self._account_url else {"jwk": self._key.public}
+        signed = self._key.sign({"url": url, "nonce": self._nonce, **signer}, payload)
         headers = {"Content-Type": "application/jose+json", "User-Agent": "stackyard"}
-        async with self.session.post(url, json=signed, headers=headers) as response:
-            self._nonce, body = response.headers.get("Replay-Nonce", ""), await response.read()
+        async with self._session.post(url, json=signed, headers=headers) as response:
+            body = await response.read()
+            self._nonce = response.headers.get("Replay-Nonce", "")
         wait = response.headers.get("Retry-After", "")
-        self.retry_after_s = min(int(wait), 86_400) if wait.isdecimal() else 0
+        self.retry_after_s = min(int(wait), _MAX_RETRY_AFTER_S) if wait.isdecimal() else 0
         if response.ok:
-            return body, response.headers.get("Location", "")
+            return _Reply(body=body, location=response.headers.get("Location", ""))
         if retries and b":badNonce" in body:
             return await self._post(url, payload, retries - 1)
         problem = json.loads(body) if response.content_type.endswith("json") else {}
         raise Unavailable(problem.get("detail", f"{url} responds with status {response.status}"))
+
+
+def _why_invalid(resource: Json) -> str:
+    """Return the error of an order or an authorization, or else that of one of its challenges."""
+    for part in (resource, *resource.get("challenges", ())):
+        if error := part.get("error"):
+            return str(error["detail"])
+    return "the order is invalid"

@@ -1,11 +1,10 @@
 """Refuses a service that claims a domain of another stack, or a path of another service."""
 
 from collections.abc import Iterator
-from itertools import islice
 from typing import Final
 
 from cluster.errors import AlreadyExists, FailedPrecondition
-from cluster.features.proxy.rules import credentials
+from cluster.features.proxy.rules import MAX_LOGIN_BYTES, MAX_LOGINS, credentials
 from cluster.model.ids import NetworkId
 from cluster.model.service import ServiceSpec
 from cluster.rules.extensions import PLACE
@@ -14,26 +13,33 @@ from cluster.store.formats import use_format
 from cluster.store.proxy import is_older, mounted_secrets, owner_of, proxy_service
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
-from stack.engine_api.extensions import port_settings_of, routes_of
+from stack.engine_api.extensions import HttpRoute, port_settings_of, routes_of
 from stack.engine_api.proxy import SERVICE, UP_AGAIN
 
 MAX_DOMAINS: Final = 1000
 """The leader reads the certificates of all domains at once."""
 
+# These stored formats keep out a leader of a release that would not serve the proxy correctly.
+_OLDER_PROXY_FORMAT: Final = 2
+_PROXY_FORMAT: Final = 3
+
 
 def check_domains(tx: Transaction, spec: ServiceSpec, leaving: Leaving) -> None:
-    """Check that no other service has a domain of this one; `state` has its present spec.
+    """Check the routes of a service that is about to get `spec`, and raise the format they need.
 
-    Services of its stack that are `leaving` do not count, by name; with None, none of them does.
+    `leaving` names the services of its stack that are about to give up their paths. If it is None,
+    only the domains of other stacks are checked.
 
     Raises:
-        AlreadyExists: one has.
+        AlreadyExists: another stack has one of the domains, or another service one of the paths.
         FailedPrecondition: the cluster has too many domains, or a password is invalid.
     """
     state = tx.state
-    if spec.name == SERVICE:  # an older leader would not serve it
-        use_format(tx, 2 if is_older(spec.task_template) else 3, "the reverse proxy")
-    if not (routes := routes_of(spec.labels)):
+    if spec.name == SERVICE:
+        needed = _OLDER_PROXY_FORMAT if is_older(spec.task_template) else _PROXY_FORMAT
+        use_format(tx, needed, "the reverse proxy")
+    routes = routes_of(spec.labels)
+    if not routes:
         return
     domains = state.services.index("domain")
     secrets = mounted_secrets(state, spec)
@@ -44,41 +50,60 @@ def check_domains(tx: Transaction, spec: ServiceSpec, leaving: Leaving) -> None:
         ).at(f"{PLACE}.http")
     for number, route in enumerate(routes):
         place = f"{PLACE}.http[{number}]"
-        if route.password or route.protocol:  # an older leader would ignore them
-            use_format(tx, 3, "passwords and protocols of domains")
+        if route.password or route.protocol:
+            use_format(tx, _PROXY_FORMAT, "passwords and protocols of domains")
         if route.password in secrets and not credentials(secrets[route.password]):
             raise FailedPrecondition(
-                f"the secret for the password of {route.name} must have 1 to 20 lines "
-                "USER:PASSWORD of up to 180 bytes, with the password itself and not its hash"
+                f"the secret for the password of {route.name} must have 1 to {MAX_LOGINS} lines "
+                f"USER:PASSWORD of up to {MAX_LOGIN_BYTES} bytes, with the password itself and not "
+                "its hash"
             ).at(place)
-        # All services with a domain have the same owner, so the first one speaks for them.
-        first = islice(_others(state, "domain", route.name, spec), 1)
-        taken = [(route.name, one) for one in first if owner_of(one) != owner_of(spec)]
-        if leaving is not None:
-            same = _others(state, "route", route.address, spec)
-            taken += ((route.address, one) for one in same if one.name not in leaving)
-        for address, other in taken:
+        for address, other in _conflicts(state, spec, route, leaving):
             way = "choose another domain, or remove it there first"
             raise AlreadyExists(f"{address} belongs to service {other.name}: {way}").at(place)
 
 
-def _others(state: ClusterState, index: str, key: str, spec: ServiceSpec) -> Iterator[ServiceSpec]:
-    found = map(state.services.get, state.services.index(index).get(key, ()))
-    return (one.spec for one in found if one and one.spec.name != spec.name)
-
-
 def domain_warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
-    """Yield what a service loses by joining the ingress network, where the proxy reaches it."""
-    if (proxy := proxy_service(state)) and is_older(proxy.spec.task_template):
-        for name in (one.name for one in routes_of(spec.labels) if one.password or one.protocol):
+    """Yield the routes that are not served, and the protections that routes take from a service."""
+    routes = routes_of(spec.labels)
+    proxy = proxy_service(state)
+    if proxy is not None and is_older(proxy.spec.task_template):
+        for name in (route.name for route in routes if route.password or route.protocol):
             yield f"{name} is not served, as the reverse proxy is too old for it: {UP_AGAIN}"
-    guarded = {p.target for p in port_settings_of(spec.labels) if p.allow and p.protocol == "tcp"}
-    for port in sorted(guarded & {route.port for route in routes_of(spec.labels)}):
+    ports = port_settings_of(spec.labels)
+    guarded = {port.target for port in ports if port.allow and port.protocol == "tcp"}
+    for port in sorted(guarded & {route.port for route in routes}):
         yield (
             f"service {spec.name}: port {port} is open to everyone through the reverse proxy, as "
             "x-allow limits only the published port: remove http if it must stay private"
         )
-    targets = spec.task_template.networks if routes_of(spec.labels) else ()
-    own = [network for one in targets if (network := state.network(NetworkId(one.target)))]
-    if own and all(network.spec.internal for network in own):
+    if routes and _has_only_internal_networks(state, spec):  # routes add the ingress network
         yield f"service {spec.name}: http gives it outbound access despite its internal networks"
+
+
+def _conflicts(
+    state: ClusterState, spec: ServiceSpec, route: HttpRoute, leaving: Leaving
+) -> Iterator[tuple[str, ServiceSpec]]:
+    """Yield the domain or address of a route if it is taken, with the service that has it."""
+    # All services with a domain have the same owner, so the first one speaks for them.
+    first = next(_others(state, "domain", route.name, spec), None)
+    if first is not None and owner_of(first) != owner_of(spec):
+        yield route.name, first
+    if leaving is not None:
+        for other in _others(state, "route", route.address, spec):
+            if other.name not in leaving:
+                yield route.address, other
+
+
+def _others(state: ClusterState, index: str, key: str, spec: ServiceSpec) -> Iterator[ServiceSpec]:
+    """Yield the specs of the other services that an index has under a key."""
+    for service_id in state.services.index(index).get(key, ()):
+        service = state.services.get(service_id)
+        if service is not None and service.spec.name != spec.name:
+            yield service.spec
+
+
+def _has_only_internal_networks(state: ClusterState, spec: ServiceSpec) -> bool:
+    found = (state.network(NetworkId(joined.target)) for joined in spec.task_template.networks)
+    networks = [network for network in found if network is not None]
+    return bool(networks) and all(network.spec.internal for network in networks)

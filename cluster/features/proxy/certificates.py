@@ -1,58 +1,78 @@
-"""Finds the certificate that each domain is served with, and reports those that will fail."""
+"""Finds the certificate that each domain is served with, for the API, metrics and `findings`."""
 
-from collections.abc import Iterator
+from typing import Final, NamedTuple
 
 from cluster.ca.identity import SiteCertificate, read_site_certificate
 from cluster.features.proxy import storage
 from cluster.metrics import of_managers
 from cluster.metrics.page import MetricsPage
-from cluster.model.cron import time_text
-from cluster.model.diagnosis import Finding, Severity, finding
-from cluster.model.spec_struct import Json
-from cluster.model.units import SECOND_NS, Timestamp
 from cluster.store.proxy import mounted_secrets, proxy_service
 from cluster.store.state import ClusterState
 
+_OWN_NOTICE_S: Final = 14 * 86_400
+"""A user's own certificate is overdue this long before its end, as a person must renew it."""
 
-def statuses(state: ClusterState) -> dict[str, tuple[Json | None, str]]:
-    """Return each domain's certificate as the API shows it, and why its last order has failed."""
+_OVERDUE_LIFETIME_DIVISOR: Final = 4
+"""An ordered certificate counts as overdue in its last quarter, long after its renewal was due."""
+
+
+class DomainStatus(NamedTuple):
+    """How a domain is served.
+
+    Attributes:
+        certificate: None if the domain has none yet.
+        is_own: whether the user has supplied the certificate.
+        renew_by_s: the Unix time from which the certificate is overdue; 0 without one.
+        error: why the last order has failed.
+    """
+
+    certificate: SiteCertificate | None
+    is_own: bool = False
+    renew_by_s: int = 0
+    error: str = ""
+
+
+def statuses(state: ClusterState) -> dict[str, DomainStatus]:
+    """Return the status of each domain that a service has."""
     pems = storage.key_pairs(state)
     ca = storage.authority_of(state)
     found = {}
     for name in state.services.index("domain"):
-        own = own_certificate(state, name)
-        shown = None
-        if one := own or read_site_certificate(pems.get(name, b"")):
-            due_s = one.expires_s - (14 * 86_400 if own else one.lifetime_s // 4)
-            shown = {"Issuer": one.issuer, "Expires": one.expires_s, "IsOwn": bool(own)}
-            shown["RenewBy"] = due_s
-        found[name] = shown, "" if own else storage.last_attempt(state, ca, name).error
+        if own := own_certificate(state, name):
+            found[name] = DomainStatus(own, is_own=True, renew_by_s=own.expires_s - _OWN_NOTICE_S)
+            continue
+        ordered = read_site_certificate(pems.get(name, b""))
+        renew_by_s = 0
+        if ordered is not None:
+            renew_by_s = ordered.expires_s - ordered.lifetime_s // _OVERDUE_LIFETIME_DIVISOR
+        error = storage.last_attempt(state, ca, name).error
+        found[name] = DomainStatus(ordered, renew_by_s=renew_by_s, error=error)
     return found
 
 
-def certificate_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
-    """Yield the domains whose certificate is missing, cannot be renewed, or ends soon."""
-    for name, (one, error) in statuses(state).items() if proxy_service(state) else ():
-        if one is None or error or one["RenewBy"] * SECOND_NS < now:
-            end = Timestamp(one["Expires"] * SECOND_NS if one else now)
-            what = (
-                f"a certificate valid only until {time_text(end)}" if one else "no certificate yet"
-            )
-            severity: Severity = "error" if end < now else "warning"
-            text = f"domain {name} has {what}{error and f': {error}'}"
-            yield finding(severity, "certificates", None, text, "see 'stack proxy status'", name)
-
-
 def add_metrics(page: MetricsPage, state: ClusterState) -> None:
-    """Add the metrics of all domains."""
-    for name, (one, error) in statuses(state).items() if proxy_service(state) else ():
-        page.add(of_managers.DOMAIN_EXPIRY, one["Expires"] if one else 0, name)
-        page.add(of_managers.DOMAIN_FAILING, bool(error), name)
+    """Add the metrics of all domains, if the proxy is deployed."""
+    if proxy_service(state) is None:
+        return
+    for name, status in statuses(state).items():
+        expires_s = status.certificate.expires_s if status.certificate else 0
+        page.add(of_managers.DOMAIN_EXPIRY, expires_s, name)
+        page.add(of_managers.DOMAIN_FAILING, bool(status.error), name)
 
 
 def own_certificate(state: ClusterState, name: str) -> SiteCertificate | None:
-    """Return the user's own certificate, which Caddy prefers; it may be a wildcard."""
-    files = mounted_secrets(state, proxy.spec) if (proxy := proxy_service(state)) else {}
+    """Return the user's own certificate for a domain, which Caddy prefers to an ordered one.
+
+    A certificate that names the domain comes before one with a wildcard.
+    """
+    proxy = proxy_service(state)
+    if proxy is None:
+        return None
+    files = mounted_secrets(state, proxy.spec)
     own = [read_site_certificate(pem) for file, pem in files.items() if file.startswith("own-")]
-    names = (name, f"*.{name.partition('.')[2]}")
-    return next((one for wanted in names for one in own if one and wanted in one.names), None)
+    wildcard = f"*.{name.partition('.')[2]}"
+    for wanted in (name, wildcard):
+        for certificate in own:
+            if certificate is not None and wanted in certificate.names:
+                return certificate
+    return None

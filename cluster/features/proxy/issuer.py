@@ -1,9 +1,15 @@
-"""Obtains and renews the certificates of domains on the leader, and keeps them in `storage`."""
+"""Obtains and renews the certificates of domains on the leader.
+
+`attempts` decides when to order, `acme` talks to the certificate authority, and `storage` keeps the
+certificates, the account and the last attempt for each domain in the cluster's state.
+"""
 
 import asyncio
 import ssl
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from functools import partial
+from typing import Final
 
 import aiohttp
 from msgspec.json import encode
@@ -13,18 +19,28 @@ from cluster.ca.authority import Authority, new_key_and_request, new_root_ca
 from cluster.ca.identity import read_site_certificate
 from cluster.errors import Unavailable
 from cluster.features.interface import ManagerContext
-from cluster.features.proxy import storage
+from cluster.features.proxy import attempts, storage
 from cluster.features.proxy.acme import AcmeClient
+from cluster.features.proxy.attempts import Attempt
 from cluster.features.proxy.certificates import own_certificate
 from cluster.log import log
 from cluster.model.cluster import RootCa
 from cluster.model.units import SECOND_NS
+from cluster.store.state import ClusterState
 from cluster.task_group import unavailable_after
 from stack.engine_api.proxy import PROBE_PATH
 
+_ORDER_TIMEOUT_S: Final = 120  # all other domains wait meanwhile
+_PROBE_TIMEOUT_S: Final = 3  # a proxy of this cluster responds at once
+_MAX_PROBE_BYTES: Final = 100  # enough for a cluster's ID, whichever server responds
+_MAX_ERROR_CHARS: Final = 1000  # the authority chooses the text, and the state stores it
+
 
 class Issuer:
-    """Orders one certificate at a time; `delivered` waits until all replicas have the state."""
+    """Orders one certificate at a time.
+
+    `delivered` waits until all replicas of the proxy have the files of the present state.
+    """
 
     def __init__(self, manager: ManagerContext, delivered: Callable[[], Awaitable[None]]) -> None:
         self._store = manager.store
@@ -39,64 +55,101 @@ class Issuer:
         state = self._store.view()
         now_s = self._clock.now() // SECOND_NS
         ca = storage.authority_of(state)
-        one = read_site_certificate(storage.read(state, ca.directory(name)).get(f"{name}.crt", b""))
-        # An older proxy would renew by itself when a third is left.
-        if (one and one.expires_s - now_s > 0.4 * one.lifetime_s) or own_certificate(state, name):
+        if not _needs_certificate(state, ca, name, now_s):
             return
         last = storage.last_attempt(state, ca, name)
-        files = {}
-        async with self._probing if last.failures else self._ordering:  # new domains go first
+        # Domains that have failed queue apart, so that their probes do not delay new domains.
+        queue = self._probing if last.failures else self._ordering
+        async with queue:
             is_here = not ca.url or last.is_here or await self._points_here(name)
-        if not ca.key or not (attempt := last.following(now_s, is_here=is_here)):
+        if not ca.key:  # the proxy names no authority
             return
-        try:
-            async with self._ordering, unavailable_after(120, f"{ca.url} took over two minutes"):
-                key, request = new_key_and_request(name)
-                chain = await self._order(ca, name, request, attempt)
-            if not (one := read_site_certificate(chain)):
-                raise Unavailable(f"{ca.url} has sent no certificate")
-            files = {f"{name}.crt": chain, f"{name}.key": key.encode(), f"{name}.json": b"{}"}
-            attempt = storage.Attempt(now_s, one.lifetime_s // 10)  # a wrong clock finds it due
-            log.info("certificate obtained", domain=name)
-        except Exception as error:  # noqa: BLE001 - no response of a server may end the leader
-            attempt.challenge, attempt.error = "", (str(error) or repr(error))[:1000]
-            log.warning("cannot obtain a certificate", domain=name, error=attempt.error)
-        await self._save(ca.directory(name), attempt=encode(attempt), **files)
+        attempt = attempts.next_attempt(last, now_s, is_here=is_here)
+        if attempt is not None:
+            await self._make_attempt(ca, name, attempt, now_s)
 
     async def _points_here(self, name: str) -> bool:
+        """Return whether a request to the domain is answered with this cluster's ID."""
         url = f"http://{name}{PROBE_PATH}"
         cluster = self._store.view().cluster
         with suppress(aiohttp.ClientError, OSError, ValueError):
-            async with asyncio.timeout(3), aiohttp.request("GET", url, allow_redirects=False) as r:
-                return cluster is not None and await r.content.read(100) == cluster.id.encode()
+            async with (
+                asyncio.timeout(_PROBE_TIMEOUT_S),
+                aiohttp.request("GET", url, allow_redirects=False) as response,
+            ):
+                if cluster is not None:
+                    return await response.content.read(_MAX_PROBE_BYTES) == cluster.id.encode()
         return False
 
-    async def _order(self, ca: storage.Ca, name: str, csr: str, attempt: storage.Attempt) -> bytes:
-        async def publish(challenge: object) -> None:
-            attempt.challenge = encode(challenge).decode()
-            await self._save(ca.directory(name), attempt=encode(attempt))
-            await self._delivered()
-            # Let's Encrypt allows five failed checks an hour; other failures cost nothing.
-            attempt.at_s = self._clock.now() // SECOND_NS
-            attempt.pause_s = 32 * attempt.pause_s
-            await self._save(ca.directory(name), attempt=encode(attempt))  # for the next leader
+    async def _make_attempt(self, ca: storage.Ca, name: str, attempt: Attempt, now_s: int) -> None:
+        """Order a certificate, and store it with its key, or else store the error."""
+        files = {}
+        too_slow = f"{ca.url} took over two minutes"
+        try:
+            async with self._ordering, unavailable_after(_ORDER_TIMEOUT_S, too_slow):
+                key, csr = new_key_and_request(name)
+                chain = await self._order(ca, name, csr, attempt)
+            certificate = read_site_certificate(chain)
+            if certificate is None:
+                raise Unavailable(f"{ca.url} has sent no certificate")
+            files = {f"{name}.crt": chain, f"{name}.key": key.encode(), f"{name}.json": b"{}"}
+            attempt = attempts.successful_attempt(now_s, certificate.lifetime_s)
+            log.info("certificate obtained", domain=name)
+        except Exception as error:  # noqa: BLE001 - no response of a server may end the leader
+            attempt.challenge = ""
+            attempt.error = (str(error) or repr(error))[:_MAX_ERROR_CHARS]
+            log.warning("cannot obtain a certificate", domain=name, error=attempt.error)
+        await self._save(ca.directory(name), {"attempt": encode(attempt), **files})
 
-        if not (own := storage.read(self._store.view(), ca.account)):  # ACME uses only the key
-            root = new_root_ca(self._clock.now(), "Stackyard Local Authority")
-            own = {"root.key": root.key_pem.encode(), "root.crt": root.cert_pem.encode()}
-            await self._save(ca.account, **own)
-        if not ca.url:
-            root = RootCa(cert_pem=own["root.crt"].decode(), key_pem=own["root.key"].decode())
+    async def _order(self, ca: storage.Ca, name: str, csr: str, attempt: Attempt) -> bytes:
+        """Return the chain for a signing request; the pause of `attempt` may grow meanwhile."""
+        account = await self._account_files(ca)
+        if not ca.url:  # the local authority needs no challenge
+            root = RootCa(
+                cert_pem=account["root.crt"].decode(), key_pem=account["root.key"].decode()
+            )
             return Authority(root).sign_site(csr, name, self._clock.now()).encode()
-        key = AccountKey(next(pem for file, pem in own.items() if file.endswith(".key")))
-        kind = "http-01" if attempt.failures % 2 else "tls-alpn-01"  # port 80 may be closed
+        key = AccountKey(next(pem for file, pem in account.items() if file.endswith(".key")))
+        kind = attempts.challenge_kind(attempt)
         connector = aiohttp.TCPConnector(ssl=ssl.create_default_context(cadata=ca.roots or None))
         async with aiohttp.ClientSession(connector=connector, trust_env=True) as session:
-            client = AcmeClient(session, key, publish)
+            client = AcmeClient(session, key, partial(self._publish, ca.directory(name), attempt))
             try:
                 return await client.order(ca.url, ca.email, name, csr, kind)
             finally:
                 attempt.pause_s = max(attempt.pause_s, client.retry_after_s)
 
-    async def _save(self, directory: str, **files: bytes) -> None:
+    async def _account_files(self, ca: storage.Ca) -> dict[str, bytes]:
+        """Return the files of the account, which the first order creates.
+
+        The local authority signs with their root certificate. An ACME account uses only the key.
+        """
+        files = storage.read(self._store.view(), ca.account)
+        if not files:
+            root = new_root_ca(self._clock.now(), "Stackyard Local Authority")
+            files = {"root.key": root.key_pem.encode(), "root.crt": root.cert_pem.encode()}
+            await self._save(ca.account, files)
+        return files
+
+    async def _publish(self, directory: str, attempt: Attempt, challenge: object) -> None:
+        """Give all replicas a challenge to answer, and count the validation that follows."""
+        attempt.challenge = encode(challenge).decode()
+        await self._save(directory, {"attempt": encode(attempt)})
+        await self._delivered()
+        # The longer pause is stored before the validation, so that a new leader keeps it too.
+        attempt.at_s = self._clock.now() // SECOND_NS
+        attempt.pause_s = attempts.pause_after_validation_s(attempt)
+        await self._save(directory, {"attempt": encode(attempt)})
+
+    async def _save(self, directory: str, files: dict[str, bytes]) -> None:
         await self._store.update(lambda tx: storage.write(directory, files, self._new_id, tx))
+
+
+def _needs_certificate(state: ClusterState, ca: storage.Ca, name: str, now_s: int) -> bool:
+    """Return whether a domain has neither a fresh certificate of `ca` nor one of the user's own."""
+    pem = storage.read(state, ca.directory(name)).get(f"{name}.crt", b"")
+    stored = read_site_certificate(pem)
+    is_due = stored is None or attempts.needs_renewal(
+        left_s=stored.expires_s - now_s, lifetime_s=stored.lifetime_s
+    )
+    return is_due and own_certificate(state, name) is None

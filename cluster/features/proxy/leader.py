@@ -1,10 +1,12 @@
-"""Sends each task of the reverse proxy its files (`rules`), and runs the `issuer` for each domain.
+"""Sends each task of the reverse proxy its files, and keeps the certificates of domains fresh.
 
-Nothing comes back from the tasks. Without a leader they serve what they have.
+`rules` computes the files, and `issuer` orders the certificates. Nothing is read back from the
+tasks. While the cluster has no leader, they go on serving with the files that they have.
 """
 
 import asyncio
 import itertools
+from typing import Final
 
 import msgspec
 
@@ -18,9 +20,17 @@ from cluster.model.task import Task
 from cluster.store.proxy import is_older, proxy_tasks
 from cluster.task_group import TaskGroup, unavailable_after
 
+_FIRST_ORDER_AFTER_S: Final = 1  # the nodes open the ports of a new proxy meanwhile
+_CHECK_CERTIFICATE_EVERY_S: Final = 15  # shorter than the shortest pause between two orders
+_PAUSE_PER_FAILURE_S: Final = 0.5  # before files are sent again
+_LONGEST_PAUSE_S: Final = 3  # a new task is not healthy until it has its files
+_GATHER_CHANGES_S: Final = 0.1  # the changes of this time are sent together
+_DELIVERY_TIMEOUT_S: Final = 60  # leaves half of an order's time to the certificate authority
+_DELIVERY_POLL_S: Final = 0.05
+
 
 class ProxyKeeper:
-    """The work of one term of a leader."""
+    """Looks after the proxy's files and certificates for one term of a leader."""
 
     def __init__(self, manager: ManagerContext) -> None:
         self._manager = manager
@@ -34,7 +44,8 @@ class ProxyKeeper:
         loops: dict[str, asyncio.Task[None]] = {}
         async with self._store.subscribe() as feed, TaskGroup() as group:
             while True:
-                tasks = rules.supplied_tasks(state := self._store.view())
+                state = self._store.view()
+                tasks = rules.supplied_tasks(state)
                 names = state.services.index("domain") if rules.can_answer(state) else ()
                 keys = {*tasks, *names}
                 for key in loops.keys() - keys:
@@ -49,44 +60,60 @@ class ProxyKeeper:
                 self._changed = asyncio.Event()
 
     async def _certify(self, name: str) -> None:
-        await asyncio.sleep(1)  # the nodes open the ports of a new proxy
+        """Keep the certificate of a domain fresh, until cancelled."""
+        await asyncio.sleep(_FIRST_ORDER_AFTER_S)
         while True:
             with log.warning_on(ClusterError, event="cannot store a certificate", domain=name):
                 await self._issuer.renew(name)
-            await asyncio.sleep(15)
+            await asyncio.sleep(_CHECK_CERTIFICATE_EVERY_S)
 
     async def _supply(self, task: Task) -> None:
+        """Keep a task's files current until cancelled; after a failure, all are sent again."""
         for failures in itertools.count():
-            await asyncio.sleep(min(failures / 2, 3))
-            known, sent = None, None  # after a failure, everything is sent again
+            await asyncio.sleep(min(failures * _PAUSE_PER_FAILURE_S, _LONGEST_PAUSE_S))
             with log.warning_on(ClusterError, ValueError, event="cannot reach proxy", task=task.id):
-                while True:
-                    state = self._store.view()
-                    changed = self._changed
-                    if known != (state.services, state.secrets):
-                        files = rules.proxy_files(state, is_older=is_older(task.spec))
-                        if files != sent:
-                            await self._send(task, files, sent or {})
-                        known = (state.services, state.secrets)
-                        sent = files
-                    self._revisions[task.id] = state.revision
-                    await asyncio.sleep(0.1)
-                    await changed.wait()
+                await self._send_changes(task)
+
+    async def _send_changes(self, task: Task) -> None:
+        """Send a task all files, and then every change of them, until that fails."""
+        last_inputs = None
+        sent = None
+        while True:
+            state = self._store.view()
+            changed = self._changed  # taken with the state, so that no later change is missed
+            inputs = (state.services, state.secrets)
+            if inputs != last_inputs:
+                files = rules.proxy_files(state, is_older=is_older(task.spec))
+                if files != sent:
+                    await self._send(task, files, sent or {})
+                last_inputs = inputs
+                sent = files
+            self._revisions[task.id] = state.revision
+            await asyncio.sleep(_GATHER_CHANGES_S)
+            await changed.wait()
 
     async def _send(self, task: Task, files: dict[str, bytes], sent: dict[str, bytes]) -> None:
+        """Send a task the paths of all `files`, with None for contents that were `sent` before."""
         node = self._store.view().node(task.node_id)
+        if node is None:
+            return
         requests = self._manager.requests
-        news = {path: None if sent.get(path) == data else data for path, data in files.items()}
-        if node and not is_older(task.spec):
-            await requests.exchange(node, WriteFiles(task_id=task.id), msgspec.msgpack.encode(news))
-        elif node and (one := task.status.container):
-            await older_proxy.send(requests, node, one.container_id, news, self._manager.new_id())
+        update = {path: None if sent.get(path) == data else data for path, data in files.items()}
+        if not is_older(task.spec):
+            step = WriteFiles(task_id=task.id)
+            await requests.exchange(node, step, msgspec.msgpack.encode(update))
+        elif task.status.container is not None:
+            container_id = task.status.container.container_id
+            await older_proxy.send(requests, node, container_id, update, self._manager.new_id())
 
     async def _delivered(self) -> None:
         """Wait until all tasks that get connections have the files of the present state."""
-        view = self._store.view
-        has = self._revisions
-        wanted = self._store.view().revision
-        async with unavailable_after(60, "the leader cannot reach all replicas of the proxy"):
-            while any(t.is_serving and has.get(t.id, 0) < wanted for t in proxy_tasks(view())):  # noqa: ASYNC110
-                await asyncio.sleep(0.05)
+        revision = self._store.view().revision
+        too_slow = "the leader cannot reach all replicas of the proxy"
+        async with unavailable_after(_DELIVERY_TIMEOUT_S, too_slow):
+            while self._is_any_behind(revision):  # noqa: ASYNC110
+                await asyncio.sleep(_DELIVERY_POLL_S)
+
+    def _is_any_behind(self, revision: int) -> bool:
+        serving = (task for task in proxy_tasks(self._store.view()) if task.is_serving)
+        return any(self._revisions.get(task.id, 0) < revision for task in serving)

@@ -14,7 +14,11 @@ _THREAD = ThreadPoolExecutor(1)  # a cancelled step ends before the next one beg
 
 
 class WriteFiles(NodeStep, frozen=True, kw_only=True, tag="write-proxy-files"):
-    """Its data is MessagePack: the content of all files by their paths, nil if it is unchanged."""
+    """Asks a node to replace the files of a task.
+
+    The step's data maps the paths of all files to their contents in MessagePack. The content of a
+    file that has not changed is nil.
+    """
 
     task_id: str
 
@@ -23,23 +27,45 @@ async def write_files(root: Path, step: WriteFiles, sent: AsyncIterator[bytes], 
     """Carry out the step; `root` has the tmpfs of each task (`cluster.executor.task_files`)."""
     data = b"".join([chunk async for chunk in sent])
     with Unavailable.wraps("cannot write the files of the proxy", OSError, ValueError):
-        [top] = (one.parent for one in root.glob("*/*/routes") if one.parts[-3] == step.task_id)  # noqa: ASYNC240
+        top = _directory_of(root, step.task_id)
         files = msgspec.msgpack.decode(data, type=dict[str, bytes | None])
         await asyncio.wrap_future(_THREAD.submit(_write, top, files))
 
 
+def _directory_of(root: Path, task_id: str) -> Path:
+    """Return the task's only directory that contains `routes`, or raise `ValueError`."""
+    candidates = (routes.parent for routes in root.glob("*/*/routes"))
+    [top] = (directory for directory in candidates if directory.parent.name == task_id)
+    return top
+
+
 def _write(top: Path, files: dict[str, bytes | None]) -> None:
-    """Replace each file in one step. A password comes before its routes, and goes after them."""
+    """Write the files that have changed, and remove those that are not listed.
+
+    Files are written in alphabetical order and removed in the reverse order, so a domain's
+    `passwords` exist for as long as its `routes` do.
+    """
     for name, content in sorted(files.items()):
         if {"", ".."} & set(name.split("/")):
             raise ValueError("a path leaves the directory")
         if content is not None:
-            for directory in reversed(Path(name).parents):
-                (top / directory).mkdir(exist_ok=True)
-                (top / directory).chmod(0o755)
-            (top / "new").write_bytes(content)
-            (top / "new").chmod(0o644)
-            (top / "new").replace(top / name)
+            _replace_file(top, name, content)
+    _remove_unlisted(top, files)
+
+
+def _replace_file(top: Path, name: str, content: bytes) -> None:
+    """Replace a file in one step, and make it readable for all users whatever the umask is."""
+    for directory in reversed(Path(name).parents):
+        (top / directory).mkdir(exist_ok=True)
+        (top / directory).chmod(0o755)
+    staged = top / "new"
+    staged.write_bytes(content)
+    staged.chmod(0o644)
+    staged.replace(top / name)
+
+
+def _remove_unlisted(top: Path, files: dict[str, bytes | None]) -> None:
+    """Remove other files and empty directories, except for the entries of `top` itself."""
     for path in sorted(top.glob("*/**/*"), reverse=True):
         if path.is_file() and str(path.relative_to(top)) not in files:
             path.unlink()

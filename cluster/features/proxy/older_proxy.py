@@ -13,7 +13,9 @@ from cluster.model.container_request import ContainerRequest
 from cluster.model.node import Node
 from stack.engine_api.proxy import DIRECTORY
 
-# Requests that have followed the link a moment ago still find the directory before this one.
+# This script unpacks an archive whose routes are in a new directory, $0. If the last member, .end,
+# has arrived, it points the link `routes` there. It keeps the previous directory of routes, because
+# requests that have followed the link a moment ago still use it.
 _UNPACK: Final = f"""cd {DIRECTORY}; mkdir -p storage $0; tar -xom; [ -e $0/.end ]
 ln -sfn $0 link; old=$(readlink routes || :); mv -T link routes
 for one in routes.*; do [ $one = $0 ] || [ $one = "$old" ] || rm -rf $one; done; echo written"""
@@ -22,13 +24,11 @@ for one in routes.*; do [ $one = $0 ] || [ $one = "$old" ] || rm -rf $one; done;
 async def send(
     requests: NodeRequests, node: Node, container_id: str, files: dict[str, bytes | None], tag: str
 ) -> None:
-    """Unpack all routes and the changed files with one command; `tag` is new for each call."""
-    with tarfile.open(fileobj=(packed := io.BytesIO()), mode="w") as archive:
-        for path, content in (*files.items(), ("routes/.end", b"")):
-            if (is_route := path.startswith("routes/")) or content:
-                member = tarfile.TarInfo(path.replace("/", f".{tag}/", is_route))
-                member.size = len(content or b"")
-                archive.addfile(member, io.BytesIO(content or b""))
+    """Unpack all routes and the changed files in the proxy's container, with one exec.
+
+    The content of a file is None if it has not changed. `tag` must be new for each call.
+    """
+    archive = _archive(files, tag)
     command = ["sh", "-ec", _UNPACK, f"routes.{tag}"]
     body = msgspec.json.encode({"Cmd": command, "AttachStdin": True, "AttachStdout": True})
     headers = (("Content-Type", "application/json"),)
@@ -36,5 +36,21 @@ async def send(
     made = await requests.exchange(node, post(action="exec", body=body))
     exec_id = msgspec.json.decode(made, type=dict[str, str]).get("Id", "")
     start = post(action="start", exec_id=exec_id, body=b"{}", upgrade="tcp", has_stream=True)
-    if b"written" not in await requests.exchange(node, start, packed.getvalue()):
+    if b"written" not in await requests.exchange(node, start, archive):
         raise Unavailable("the image of the proxy needs the programs of busybox")
+
+
+def _archive(files: dict[str, bytes | None], tag: str) -> bytes:
+    """Return a tar archive with all routes in `routes.TAG`, and other files that have content."""
+    packed = io.BytesIO()
+    with tarfile.open(fileobj=packed, mode="w") as archive:
+        for path, content in (*files.items(), ("routes/.end", b"")):
+            if path.startswith("routes/"):
+                member = tarfile.TarInfo(f"routes.{tag}/{path.removeprefix('routes/')}")
+            elif content:
+                member = tarfile.TarInfo(path)
+            else:
+                continue
+            member.size = len(content or b"")
+            archive.addfile(member, io.BytesIO(content or b""))
+    return packed.getvalue()

@@ -1,81 +1,158 @@
-"""Computes the files of the reverse proxy from the state, and where it can run; pure."""
+"""Computes the files of the reverse proxy from the state, and where it can run; pure.
+
+Caddy finds routes and logins in the names of empty files; docs/design/reverse-proxy.md lists all
+files. An "older" proxy is one that an earlier release has deployed. It knows no passwords,
+protocols or stopped services, and it reads certificates from Caddy's own storage.
+"""
 
 import base64
 import re
 from collections.abc import Iterator, Sequence
+from typing import Final
 
 from cluster.features.proxy import storage
 from cluster.model.constraint import node_fits
-from cluster.model.diagnosis import Finding, finding
+from cluster.model.service import Service
 from cluster.model.task import Task
 from cluster.store import proxy
 from cluster.store.state import ClusterState
-from stack.engine_api.proxy import FILES_FEATURE, ON_MANAGERS, UP_AGAIN
+from stack.engine_api.extensions import HttpRoute
+from stack.engine_api.proxy import FILES_FEATURE
 
-_LOGIN = re.compile(rb"(?=.{,180}$)[^:]+:(?!\$\w+\$|\{SHA\}).+")
+MAX_LOGINS: Final = 20  # of one domain; each is a file on every replica
+MAX_LOGIN_BYTES: Final = 180  # in Base64, a login must fit into the name of a file
+_MAX_LOGINS_BYTES: Final = 4095  # a longer secret is no list of logins, and is not even parsed
+_WANTED_REPLICAS: Final = 2  # the domains then survive the loss of a node
+
+_LOGIN: Final = re.compile(rb"[^:]+:(?!\$\w+\$|\{SHA\}).+")
+"""USER:PASSWORD, where the password does not begin as the hashes of htpasswd do."""
 
 
 def supplied_tasks(state: ClusterState) -> dict[str, Task]:
-    """Return the tasks that get keys; not those that should end, whatever their nodes report."""
-    return {t.id: t for t in proxy.proxy_tasks(state) if t.is_wanted and t.status.container}
+    """Return the proxy's tasks that get files, by ID.
+
+    A task that should end gets no more private keys, whatever its node reports.
+    """
+    tasks = proxy.proxy_tasks(state)
+    return {task.id: task for task in tasks if task.is_wanted and task.status.container}
 
 
 def can_answer(state: ClusterState) -> bool:
-    """Whether the proxy can answer a challenge: during an update, a task may know another CA."""
-    used = {one.spec.container.configs for one in proxy.proxy_tasks(state) if one.is_serving}
+    """Return whether the proxy can answer a challenge.
+
+    Some task must be serving, and all that are must have the present configuration. During an
+    update, a task may still be configured for another certificate authority.
+    """
     service = proxy.proxy_service(state)
-    return service is not None and used == {service.spec.task_template.container.configs}
+    if service is None:
+        return False
+    in_use = {task.spec.container.configs for task in proxy.proxy_tasks(state) if task.is_serving}
+    return in_use == {service.spec.task_template.container.configs}
 
 
 def proxy_files(state: ClusterState, *, is_older: bool) -> dict[str, bytes]:
-    """Return the files of a task by their paths; see docs/design/reverse-proxy.md."""
-    ingress = {network.id for network in state.networks if network.spec.ingress}
-    claims = list(proxy.claimed_routes(state))
-    files: dict[str, bytes] = {}
-    protected = {route.name for _, route, _ in claims if route.password}
-    for service, route, holder in claims:
-        if route.name in protected and is_older:  # it would not ask for the password
-            continue
-        if route.password:
-            secret = proxy.mounted_secrets(state, service.spec).get(route.password, b"")
-            files |= {f"passwords/{route.name}/={one}": b"" for one in ("", *credentials(secret))}
-        vips = [one.address for one in service.endpoint.virtual_ips if one.network_id in ingress]
-        if holder is service and vips:
-            target = f"{vips[0]}:{route.port}"
-            if not is_older:
-                target = "stopped" if service.spec.is_stopped else target + route.protocol
-            path = route.path.replace("/", ",")
-            files[f"routes/{route.name}/{path}={route.redirect or target}"] = b""
-    names = state.services.index("domain")
-    ca = storage.authority_of(state)
-    for name in names:
-        if challenge := storage.last_attempt(state, ca, name).challenge:
-            files[f"storage/acme/{ca.key}/challenge_tokens/{name}.json"] = challenge.encode()
+    """Return the contents of all files of a task by their paths."""
     if is_older:
-        return files | {f"storage/{path}": data for path, data in storage.all_files(state).items()}
-    pairs = {f"keys/{name}": pem for name, pem in storage.key_pairs(state).items() if name in names}
-    return files | pairs | {"written": b""}
+        return _older_route_files(state) | _challenge_files(state) | _storage_files(state)
+    return {
+        **_password_files(state),
+        **_route_files(state),
+        **_challenge_files(state),
+        **_key_files(state),
+        "written": b"",  # lets the health check pass
+    }
 
 
 def credentials(secret: bytes) -> list[str]:
-    """Return the lines USER:PASSWORD as browsers send them; none if one is invalid or a hash."""
-    lines = [line for line in secret.splitlines() if line] if len(secret) < 4096 else []
-    is_valid = len(lines) <= 20 and all(_LOGIN.fullmatch(line) for line in lines)
-    return [base64.b64encode(line, b"+_").decode() for line in lines if is_valid]
+    """Return a secret's lines USER:PASSWORD in Base64, in an alphabet that suits names of files.
+
+    The result is empty if there are too many lines, or if one is invalid or holds a hash.
+    """
+    if len(secret) > _MAX_LOGINS_BYTES:
+        return []
+    lines = [line for line in secret.splitlines() if line]
+    if len(lines) > MAX_LOGINS:
+        return []
+    if not all(len(line) <= MAX_LOGIN_BYTES and _LOGIN.fullmatch(line) for line in lines):
+        return []
+    return [base64.b64encode(line, altchars=b"+_").decode() for line in lines]
 
 
 def possible_replicas(state: ClusterState, constraints: Sequence[str]) -> int:
     """Return how many replicas of the proxy find a node of their own now, up to two."""
-    nodes = (one for one in state.nodes if one.accepts_tasks and one.supports(FILES_FEATURE))
-    return min(2, sum(node_fits(constraints, one) for one in nodes))
+    able = (node for node in state.nodes if node.accepts_tasks and node.supports(FILES_FEATURE))
+    return min(_WANTED_REPLICAS, sum(node_fits(constraints, node) for node in able))
 
 
-def replica_findings(state: ClusterState) -> Iterator[Finding]:
-    """Yield a finding if the proxy has one replica although two nodes could run it."""
-    service = proxy.proxy_service(state)
-    placement = service.spec.task_template.placement if service else None
-    constraints = (placement and placement.constraints) or (ON_MANAGERS,)
-    is_single = service and (service.spec.mode_name, service.spec.replicas) == ("replicated", 1)
-    if is_single and possible_replicas(state, constraints) > 1:
-        text = "the reverse proxy has one replica, so all domains depend on one node"
-        yield finding("warning", "services", None, text, UP_AGAIN, "reverse proxy")
+def _password_files(state: ClusterState) -> dict[str, bytes]:
+    """Return an empty file for each valid login of each domain with a password."""
+    files = {}
+    for service, route, _ in proxy.claimed_routes(state):
+        if not route.password:
+            continue
+        # This file keeps the domain protected even if its secret has no valid login.
+        files[f"passwords/{route.name}/="] = b""
+        secret = proxy.mounted_secrets(state, service.spec).get(route.password, b"")
+        for login in credentials(secret):
+            files[f"passwords/{route.name}/={login}"] = b""
+    return files
+
+
+def _route_files(state: ClusterState) -> dict[str, bytes]:
+    """Return an empty file for each route, whose name says where the route leads."""
+    files = {}
+    for service, route, address in _served_routes(state):
+        target = "stopped" if service.spec.is_stopped else f"{address}:{route.port}{route.protocol}"
+        files[_route_path(route, target)] = b""
+    return files
+
+
+def _older_route_files(state: ClusterState) -> dict[str, bytes]:
+    """Return the routes of an older proxy, without the domains whose password it would ignore."""
+    protected = {route.name for _, route, _ in proxy.claimed_routes(state) if route.password}
+    files = {}
+    for _, route, address in _served_routes(state):
+        if route.name not in protected:
+            files[_route_path(route, f"{address}:{route.port}")] = b""
+    return files
+
+
+def _served_routes(state: ClusterState) -> Iterator[tuple[Service, HttpRoute, str]]:
+    """Yield each route with its service and the service's virtual address in the ingress network.
+
+    Routes are left out if another service holds them, or if their service has no such address yet.
+    """
+    ingress = {network.id for network in state.networks if network.spec.ingress}
+    for service, route, holder in proxy.claimed_routes(state):
+        virtual_ips = service.endpoint.virtual_ips
+        addresses = [vip.address for vip in virtual_ips if vip.network_id in ingress]
+        if holder is service and addresses:
+            yield service, route, addresses[0]
+
+
+def _route_path(route: HttpRoute, target: str) -> str:
+    """Return the path of a route's file; a redirect takes the place of the target."""
+    url_path = route.path.replace("/", ",")
+    return f"routes/{route.name}/{url_path}={route.redirect or target}"
+
+
+def _challenge_files(state: ClusterState) -> dict[str, bytes]:
+    """Return the pending challenges, in the place where Caddy looks for those of its peers."""
+    ca = storage.authority_of(state)
+    files = {}
+    for name in state.services.index("domain"):
+        if challenge := storage.last_attempt(state, ca, name).challenge:
+            files[f"storage/acme/{ca.key}/challenge_tokens/{name}.json"] = challenge.encode()
+    return files
+
+
+def _key_files(state: ClusterState) -> dict[str, bytes]:
+    """Return the chain and key of each domain that a service has."""
+    domains = state.services.index("domain")
+    pairs = storage.key_pairs(state)
+    return {f"keys/{name}": pem for name, pem in pairs.items() if name in domains}
+
+
+def _storage_files(state: ClusterState) -> dict[str, bytes]:
+    """Return all stored certificates and accounts, which an older proxy reads itself."""
+    return {f"storage/{path}": content for path, content in storage.all_files(state).items()}

@@ -1,7 +1,7 @@
 """Reads and writes the certificates and accounts of the reverse proxy in the state; pure.
 
-They have the layout of Caddy's storage. Each directory is one secret, with its files by their
-paths in MessagePack.
+The files have the layout of Caddy's storage. Each directory is stored as one secret, whose data
+maps the paths of its files to their contents in MessagePack.
 """
 
 import hashlib
@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from cluster.features.proxy.attempts import Attempt
 from cluster.model.ids import NewId, SecretId
 from cluster.model.meta import Meta
 from cluster.model.secrets_configs import Secret, SecretSpec
@@ -21,11 +22,23 @@ from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 
 _CROWDED: Final = 1200
-_SAFE: Final = str.maketrans({":": "-", "/": "-", "+": "_plus_"})  # as Caddy names directories
+"""From this many directories on, unused ones are removed. It is above the limit on domains, so a
+domain that is removed and comes back usually finds its certificate."""
+
+_DIGEST_CHARS: Final = 20  # of a directory's path, in the name of its secret
+_SAFE: Final = str.maketrans({":": "-", "/": "-", "+": "_plus_"})
 
 
 class Ca(NamedTuple):
-    """An ACME server, or the local CA if it has no URL; `key` and `account` are directories."""
+    """A certificate authority.
+
+    Attributes:
+        key: its name in the paths of the storage; empty if the proxy names no authority.
+        account: the directory with the key of the account, or with the local authority's root.
+        url: the directory URL of an ACME server; empty for the local authority.
+        email: the contact of the account.
+        roots: the certificates, in PEM, to trust for `url` instead of the system's.
+    """
 
     key: str
     account: str
@@ -38,87 +51,111 @@ class Ca(NamedTuple):
         return f"certificates/{self.key}/{name}"
 
 
-class Attempt(msgspec.Struct):
-    """The last order for a domain. It counts as failed until it has succeeded."""
-
-    at_s: int = 0
-    pause_s: int = 0
-    failures: int = 0
-    is_here: bool = False  # the domain has led to this cluster since the failures began
-    error: str = ""
-    challenge: str = ""  # which the replicas answer meanwhile, in JSON
-
-    def following(self, now_s: int, *, is_here: bool) -> "Attempt | None":
-        """Return the next attempt if the pause is over, or the domain has begun to lead here."""
-        has_arrived = self.failures and is_here and not self.is_here
-        if abs(now_s - self.at_s) < self.pause_s and not has_arrived:
-            return None
-        earlier = 0 if has_arrived else self.failures
-        return Attempt(now_s, 30 << min(earlier, 5), earlier + 1, is_here, self.error)
-
-
 def authority_of(state: ClusterState) -> Ca:
-    """Return the certificate authority that Caddy's configuration names; without one, no key."""
-    spec = service.spec if (service := proxy.proxy_service(state)) else ServiceSpec()
+    """Return the certificate authority that the proxy's configuration of Caddy names.
+
+    Its `key` is empty if there is no proxy, or if the configuration has an unexpected form.
+    """
+    service = proxy.proxy_service(state)
+    spec = service.spec if service is not None else ServiceSpec()
     with suppress(ValueError, LookupError, TypeError):
         config = state.configs.get(spec.task_template.container.configs[0].config_id)
         tls = msgspec.json.decode(config.spec.data if config else b"")["apps"]["tls"]
         issuer = tls["automation"]["policies"][0]["issuers"][0]
-        if (url := issuer.get("ca", "local")) == "local":
-            return Ca("local", "pki/authorities/local")
-        texts = url.removeprefix("https://").partition("?")[0].strip("/"), issuer["email"]
-        key, user = (re.sub(r"\.\.|[^\w@.-]", "", one.lower().translate(_SAFE)) for one in texts)
+        url = issuer.get("ca", "local")
+        if url == "local":
+            return Ca(key="local", account="pki/authorities/local")
+        host_and_path = url.removeprefix("https://").partition("?")[0].strip("/")
+        email = issuer["email"]
+        key = _directory_name(host_and_path)
+        user = _directory_name(email) or "default"
         roots = proxy.mounted_secrets(state, spec).get("ca-root", b"").decode("ascii", "ignore")
-        return Ca(key, f"acme/{key}/users/{user or 'default'}", url, issuer["email"], roots)
-    return Ca("", "")
+        return Ca(key=key, account=f"acme/{key}/users/{user}", url=url, email=email, roots=roots)
+    return Ca(key="", account="")
 
 
 def last_attempt(state: ClusterState, ca: Ca, name: str) -> Attempt:
-    """Return the last attempt for a domain."""
-    return msgspec.json.decode(read(state, ca.directory(name)).get("attempt", b"{}"), type=Attempt)
+    """Return the last attempt for a domain, which is all zeros if there has been none."""
+    stored = read(state, ca.directory(name)).get("attempt", b"{}")
+    return msgspec.json.decode(stored, type=Attempt)
 
 
 def all_files(state: ClusterState) -> dict[str, bytes]:
-    """Return all files by their paths, the newest last."""
-    stored = sorted(proxy.stored_directories(state).values(), key=lambda one: one.meta.updated_at)
-    return {path: data for one in stored for path, data in proxy.files_in(one.spec.data).items()}
+    """Return the files of all directories by their paths, the newest directory last."""
+    secrets = proxy.stored_directories(state).values()
+    files: dict[str, bytes] = {}
+    for secret in sorted(secrets, key=lambda secret: secret.meta.updated_at):
+        files |= proxy.files_in(secret.spec.data)
+    return files
 
 
 def key_pairs(state: ClusterState) -> dict[str, bytes]:
-    """Return the chain and key of each domain: of the present authority, or else the newest."""
+    """Return the chain and key of each domain, in PEM.
+
+    If several authorities have issued one, the present authority's counts, or else the newest.
+    """
     files = all_files(state)
     present = authority_of(state).directory("")
-    stems = [path[:-4] for path in files if re.fullmatch(r"certificates/.*\.crt", path)]
-    return {
-        stem.rpartition("/")[2]: files[f"{stem}.crt"] + b"\n" + files.get(f"{stem}.key", b"")
-        for stem in sorted(stems, key=lambda stem: stem.startswith(present))
-    }
+    chains = [path for path in files if re.fullmatch(r"certificates/.*\.crt", path)]
+    chains.sort(key=lambda path: path.startswith(present))  # later ones replace earlier ones
+    pairs = {}
+    for path in chains:
+        stem = path.removesuffix(".crt")
+        domain = stem.rpartition("/")[2]
+        pairs[domain] = files[path] + b"\n" + files.get(f"{stem}.key", b"")
+    return pairs
 
 
 def read(state: ClusterState, directory: str) -> dict[str, bytes]:
     """Return the files of a directory by their names."""
-    files = proxy.files_in(secret.spec.data) if (secret := _find(state, directory)[1]) else {}
+    secret = _secret_of(state, directory)
+    if secret is None:
+        return {}
+    files = proxy.files_in(secret.spec.data)
     return {path.rpartition("/")[2]: content for path, content in files.items()}
 
 
 def write(directory: str, files: dict[str, bytes], new_id: NewId, tx: Transaction) -> None:
-    """Add files to a directory. If there are many, remove those of domains that no service has."""
-    name, secret = _find(tx.state, directory)
-    paths = {f"{directory}/{k}": v for k, v in (read(tx.state, directory) | files).items()}
-    spec = SecretSpec(name=name, data=msgspec.msgpack.encode(paths, order="sorted"))
+    """Add files to a directory, or replace them. A new directory may displace unused ones."""
+    merged = read(tx.state, directory) | files
+    by_path = {f"{directory}/{name}": content for name, content in merged.items()}
+    data = msgspec.msgpack.encode(by_path, order="sorted")
+    spec = SecretSpec(name=_secret_name(directory), data=data)
+    secret = _secret_of(tx.state, directory)
     if secret is not None:
         tx.update(msgspec.structs.replace(secret, spec=spec))
-        return
+    else:
+        _remove_unused_if_crowded(tx)
+        tx.create(Secret(id=SecretId(new_id()), meta=Meta(), spec=spec))
+
+
+def _directory_name(text: str) -> str:
+    """Return the name that Caddy gives the directory for a URL or an email address."""
+    return re.sub(r"\.\.|[^\w@.-]", "", text.lower().translate(_SAFE))
+
+
+def _remove_unused_if_crowded(tx: Transaction) -> None:
+    """Remove the certificates of domains that no service has, unless a service mounts them."""
     stored = proxy.stored_directories(tx.state)
+    if len(stored) < _CROWDED:
+        return
     services = tx.state.services
-    for one in stored.values() if len(stored) >= _CROWDED else ():
-        found = re.match("certificates/.+/(.+)/", min(proxy.files_in(one.spec.data), default=""))
-        if found and not services.count("domain", found[1]) + services.count("secret", one.id):
-            tx.delete(one)
-    tx.create(Secret(id=SecretId(new_id()), meta=Meta(), spec=spec))
+    for secret in stored.values():
+        first_path = min(proxy.files_in(secret.spec.data), default="")
+        match = re.match("certificates/.+/(?P<domain>.+)/", first_path)
+        if match is None:  # an account, or the local authority
+            continue
+        if not services.count("domain", match["domain"]) and not services.count(
+            "secret", secret.id
+        ):
+            tx.delete(secret)
 
 
-def _find(state: ClusterState, directory: str) -> tuple[str, Secret | None]:
-    name = proxy.SECRET_PREFIX + hashlib.sha256(directory.encode()).hexdigest()[:20]
-    found = (one for one in state.secrets.each("name", name) if not stack_of(one.spec.labels))
-    return name, next(found, None)
+def _secret_of(state: ClusterState, directory: str) -> Secret | None:
+    """Return the secret that stores a directory; a stack's secret of that name does not count."""
+    named = state.secrets.each("name", _secret_name(directory))
+    return next((secret for secret in named if not stack_of(secret.spec.labels)), None)
+
+
+def _secret_name(directory: str) -> str:
+    return proxy.SECRET_PREFIX + hashlib.sha256(directory.encode()).hexdigest()[:_DIGEST_CHARS]

@@ -1,0 +1,53 @@
+"""Reports a reverse proxy without a second replica, and failing certificates, to the doctor."""
+
+from collections.abc import Iterator
+
+from cluster.features.proxy.certificates import DomainStatus, statuses
+from cluster.features.proxy.rules import possible_replicas
+from cluster.model.cron import time_text
+from cluster.model.diagnosis import Finding, Severity, finding
+from cluster.model.units import SECOND_NS, Timestamp
+from cluster.store.proxy import proxy_service
+from cluster.store.state import ClusterState
+from stack.engine_api.proxy import ON_MANAGERS, UP_AGAIN
+
+
+def proxy_findings(state: ClusterState, now: Timestamp) -> list[Finding]:
+    """Return the problems of the proxy and its domains; there are none unless it is deployed."""
+    return [*_replica_findings(state), *_certificate_findings(state, now)]
+
+
+def _replica_findings(state: ClusterState) -> Iterator[Finding]:
+    """Yield a finding if the proxy has one replica although two nodes could run it."""
+    service = proxy_service(state)
+    if service is None or service.spec.mode_name != "replicated" or service.spec.replicas != 1:
+        return
+    placement = service.spec.task_template.placement
+    constraints = placement.constraints if placement else ()
+    if possible_replicas(state, constraints or (ON_MANAGERS,)) > 1:
+        text = "the reverse proxy has one replica, so all domains depend on one node"
+        yield finding("warning", "services", None, text, UP_AGAIN, "reverse proxy")
+
+
+def _certificate_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
+    """Yield the domains whose certificate is missing, cannot be renewed, or ends soon."""
+    if proxy_service(state) is None:
+        return
+    for name, status in statuses(state).items():
+        if status.certificate is None or status.error or status.renew_by_s * SECOND_NS < now:
+            yield _certificate_finding(name, status, now)
+
+
+def _certificate_finding(name: str, status: DomainStatus, now: Timestamp) -> Finding:
+    """Describe the problem of a domain; it is an error only once its certificate has expired."""
+    severity: Severity = "warning"
+    if status.certificate is None:
+        text = f"domain {name} has no certificate yet"
+    else:
+        expires_at = Timestamp(status.certificate.expires_s * SECOND_NS)
+        text = f"domain {name} has a certificate valid only until {time_text(expires_at)}"
+        if expires_at < now:
+            severity = "error"
+    if status.error:
+        text += f": {status.error}"
+    return finding(severity, "certificates", None, text, "see 'stack proxy status'", name)
