@@ -2,7 +2,8 @@
 
 from typing import Final
 
-from cluster.features.alerts import routes, rules
+from cluster.features.alerts import routes
+from cluster.features.alerts.findings import receiver_findings
 from cluster.features.alerts.leader import Alerter
 from cluster.features.interface import Feature, ManagerContext
 
@@ -12,5 +13,5 @@ def _on_manager(manager: ManagerContext) -> None:
 
 
 ALERTS: Final = Feature(
-    name="alerts", routes=routes.ROUTES, findings=rules.receiver_findings, on_manager=_on_manager
+    name="alerts", routes=routes.ROUTES, findings=receiver_findings, on_manager=_on_manager
 )

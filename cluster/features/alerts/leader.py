@@ -6,6 +6,7 @@ What a receiver has been told is stored, so a new leader does not repeat it.
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
+from http import HTTPStatus
 from typing import Any, Final
 
 import aiohttp
@@ -20,10 +21,9 @@ from cluster.model.diagnosis import Finding
 from cluster.store.transaction import ClusterStore
 from cluster.task_group import TaskGroup
 
-POLL_S: Final = 10.0
-REPEAT_S: Final = 55.0  # at least, between two requests to a receiver
-TIMEOUT_S: Final = 10.0
-_NTFY_HEADERS: Final = {"X-Template": "yes", "X-Message": "{{.text}}"}
+POLL_S: Final = 10.0  # several checks see a problem before it fires
+TIMEOUT_S: Final = 10.0  # the next check waits for all requests
+_NTFY_HEADERS: Final = {"X-Template": "yes", "X-Message": "{{.text}}"}  # ntfy then shows `text`
 
 
 class Alerter:
@@ -33,59 +33,63 @@ class Alerter:
         self._store = store
         self._clock = clock
         self._monitor = monitor
-        self._due_at_s: dict[str, dict[str, float]] = {}  # by receiver and subject
-        self._repeat_at_s: dict[str, float] = {}
+        self._states: dict[str, rules.ReceiverState] = {}  # by the name of the receiver
 
     async def run(self) -> None:
         """Serve all receivers until cancelled; nothing is checked unless one takes messages."""
         while True:
             await asyncio.sleep(POLL_S)
-            receivers = cluster.receivers if (cluster := self._store.view().cluster) else {}
-            self._due_at_s = {name: self._due_at_s.get(name, {}) for name in receivers}
-            is_needed = any(one.kind == "webhook" for one in receivers.values())
+            cluster = self._store.view().cluster
+            receivers = cluster.receivers if cluster is not None else {}
+            for removed in self._states.keys() - receivers.keys():
+                self._states[removed] = self._states[removed]._replace(due_at_s={})
+            has_webhook = any(receiver.kind == "webhook" for receiver in receivers.values())
             try:
-                found = await self._monitor() if is_needed else ()
+                found = await self._monitor() if has_webhook else ()
             except Exception:
                 log.exception("cannot check the cluster for alerts")
                 continue
             async with TaskGroup() as group:
-                for name, one in receivers.items():
-                    group.create_task(self._serve(name, one, found))
+                for name, receiver in receivers.items():
+                    group.create_task(self._serve(name, receiver, found))
 
     async def _serve(self, name: str, receiver: AlertReceiver, found: Sequence[Finding]) -> None:
-        now_s = self._clock.monotonic_s()
-        known = receiver.reported
-        is_webhook = receiver.kind == "webhook"
-        problems = rules.problems_for(name, receiver, found) if is_webhook else {}
-        changes = {key: now_s + rules.FIRING_AFTER_S for key in problems if key not in known}
-        changes |= {key: now_s + rules.RESOLVED_AFTER_S for key in known if key not in problems}
-        self._due_at_s[name] = {key: self._due_at_s[name].get(key, changes[key]) for key in changes}
-        due = rules.due_subjects(self._due_at_s[name], now_s)
-        if (is_webhook and not due) or now_s < self._repeat_at_s.get(name, now_s):
+        """Send a receiver what is due, and store what it knows now or why the request failed."""
+        state = self._states.get(name, rules.ReceiverState())
+        state, notice = rules.decide(state, name, receiver, found, self._clock.monotonic_s())
+        self._states[name] = state
+        if notice is None:
             return
-        self._repeat_at_s[name] = now_s + REPEAT_S
-        firing = {key: problems[key] for key in due if key in problems}
-        resolved = [known[key] for key in due if key in known]
-        message = rules.message(self._store.view(), [*firing.values()], resolved)
-        if not (error := await send(receiver, message)):
-            known = {key: line for key, line in known.items() if key not in due} | firing
-            self._due_at_s[name] = {k: s for k, s in self._due_at_s[name].items() if k not in due}
+        firing = list(notice.firing.values())
+        resolved = list(notice.resolved.values())
+        error = await send(receiver, rules.message(self._store.view(), firing, resolved))
+        reported = receiver.reported
+        if not error:
+            reported = rules.reported_after(reported, notice)
+            self._states[name] = rules.state_after(state, notice)
         with suppress(ClusterError):  # as with a full disk; the message is then repeated
             await self._store.update(
-                lambda tx: rules.update_receiver(tx, receiver.url, reported=known, error=error)
+                lambda tx: rules.update_receiver(tx, receiver.url, reported=reported, error=error)
             )
 
 
 async def send(receiver: AlertReceiver, message: dict[str, Any]) -> str:
-    """Post a message, or call a heartbeat URL; return why that failed, never with the URL."""
-    method, body = ("GET", None) if receiver.kind == "heartbeat" else ("POST", message)
+    """Post a message to a webhook, or call a heartbeat URL.
+
+    Return why that failed, or "" if it did not. The reason never contains the URL, a credential.
+    """
+    is_heartbeat = receiver.kind == "heartbeat"
+    method = "GET" if is_heartbeat else "POST"
+    body = None if is_heartbeat else message
+    headers = None if is_heartbeat else _NTFY_HEADERS
     try:
         async with (
             asyncio.timeout(TIMEOUT_S),
-            aiohttp.ClientSession(headers=body and _NTFY_HEADERS, trust_env=True) as session,
+            aiohttp.ClientSession(headers=headers, trust_env=True) as session,
             session.request(method, receiver.url, json=body, allow_redirects=False) as response,
         ):
-            return "" if response.status < 300 else f"it responded with status {response.status}"
+            is_accepted = response.status < HTTPStatus.MULTIPLE_CHOICES  # a redirect is a failure
+            return "" if is_accepted else f"it responded with status {response.status}"
     except TimeoutError:
         return f"it did not respond within {TIMEOUT_S:.0f} s"
     except aiohttp.ClientConnectorError as error:  # its text has only host and port

@@ -1,7 +1,9 @@
-"""The API's routes for the receivers of alerts, which only administrators may use."""
+"""Serves the API's routes for the receivers of alerts, which only administrators may use."""
 
 import re
+from collections.abc import Mapping
 from functools import partial
+from http import HTTPStatus
 from typing import Final
 
 from aiohttp import web
@@ -21,7 +23,8 @@ from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 
 ROUTES = Routes()
-MAX_RECEIVERS: Final = 10
+MAX_RECEIVERS: Final = 10  # the cluster object stores the open problems of each
+_MAX_URL_CHARS: Final = 2000
 _URL: Final = re.compile(r"https?://(?:[^/?#]*@)?([\w.-]+|\[[\w:.]+\])(?::\d+)?(?:[/?]\S*)?")
 
 
@@ -29,8 +32,13 @@ _URL: Final = re.compile(r"https?://(?:[^/?#]*@)?([\w.-]+|\[[\w:.]+\])(?::\d+)?(
 async def list_receivers(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """List the receivers without their URLs, which are credentials."""
     rows = [
-        {"Name": name, "Kind": one.kind, "Firing": len(one.reported), "Error": one.error}
-        for name, one in sorted(the_cluster(api.state).receivers.items())
+        {
+            "Name": name,
+            "Kind": receiver.kind,
+            "Firing": len(receiver.reported),
+            "Error": receiver.error,
+        }
+        for name, receiver in sorted(the_cluster(api.state).receivers.items())
     ]
     return json_response(rows)
 
@@ -40,26 +48,11 @@ async def add_receiver(api: RequestContext, request: ApiRequest) -> web.StreamRe
     """Add a receiver once it has accepted a test message; it is named after its host."""
     store = api.store
     given = decode_body(await request.body(), AlertReceiver)
-    if len(given.url) > 2000 or not (parts := _URL.fullmatch(given.url)):
-        raise InvalidArgument("Url: is not http(s)://HOST/PATH with at most 2,000 characters")
-    host = parts[1].strip("[]")
+    host = _host_of(given.url)
     if error := await send(given, message(store.view(), (), ())):
         raise FailedPrecondition(f"the leader cannot send to {host}: {error}", "check the URL")
-
-    def add(tx: Transaction) -> str:
-        cluster = the_cluster(tx.state)
-        known = cluster.receivers
-        names = [name for name, one in known.items() if one.url == given.url]
-        if not names and len(known) >= MAX_RECEIVERS:
-            raise FailedPrecondition(f"there are {MAX_RECEIVERS} receivers already: remove one")
-        numbered = (host, *(f"{host}-{n + 2}" for n in range(MAX_RECEIVERS)))
-        name = names[0] if names else next(one for one in numbered if one not in known)
-        reported = known[name].reported if names else {}
-        new = replace(given, reported=reported, error="")
-        tx.update(replace(cluster, receivers={**known, name: new}))
-        return name
-
-    return json_response({"Name": await store.update(add)}, status=201)
+    name = await store.update(partial(_add, given, host))
+    return json_response({"Name": name}, status=HTTPStatus.CREATED)
 
 
 @ROUTES.add("DELETE", "/stackyard/alerts/{name}", audit="alert rm")
@@ -69,11 +62,11 @@ async def remove_receiver(api: RequestContext, request: ApiRequest) -> web.Strea
     def remove(tx: Transaction) -> None:
         cluster = the_cluster(tx.state)
         removed = _named(tx.state, request)
-        rest = {name: one for name, one in cluster.receivers.items() if one != removed}
+        rest = {name: other for name, other in cluster.receivers.items() if other != removed}
         tx.update(replace(cluster, receivers=rest))
 
     await api.store.update(remove)
-    return empty_response(204)
+    return empty_response(HTTPStatus.NO_CONTENT)
 
 
 @ROUTES.add("POST", "/stackyard/alerts/{name}/test", audit=NOT_AUDITED)
@@ -83,6 +76,43 @@ async def send_test(api: RequestContext, request: ApiRequest) -> web.StreamRespo
     error = await send(receiver, message(api.state, (), ()))
     await api.store.update(partial(update_receiver, url=receiver.url, error=error))
     return json_response({"Error": error})
+
+
+def _host_of(url: str) -> str:
+    """Return the host of a receiver's URL, or raise `InvalidArgument`."""
+    parts = _URL.fullmatch(url) if len(url) <= _MAX_URL_CHARS else None
+    if parts is None:
+        raise InvalidArgument(
+            f"Url: is not http(s)://HOST/PATH with at most {_MAX_URL_CHARS:,} characters"
+        )
+    return parts[1].strip("[]")
+
+
+def _add(given: AlertReceiver, host: str, tx: Transaction) -> str:
+    """Store a receiver and return its name. A known URL keeps its name and what it was told."""
+    cluster = the_cluster(tx.state)
+    receivers = cluster.receivers
+    name = next((name for name, other in receivers.items() if other.url == given.url), None)
+    reported: Mapping[str, str] = {}
+    if name is not None:
+        reported = receivers[name].reported
+    elif len(receivers) >= MAX_RECEIVERS:
+        raise FailedPrecondition(f"there are {MAX_RECEIVERS} receivers already: remove one")
+    else:
+        name = _free_name(host, receivers)
+    added = replace(given, reported=reported, error="")
+    tx.update(replace(cluster, receivers={**receivers, name: added}))
+    return name
+
+
+def _free_name(host: str, receivers: Mapping[str, AlertReceiver]) -> str:
+    """Return the first of HOST, HOST-2, HOST-3 and so on that no receiver has."""
+    name = host
+    number = 1
+    while name in receivers:
+        number += 1
+        name = f"{host}-{number}"
+    return name
 
 
 def _named(state: ClusterState, request: ApiRequest) -> AlertReceiver:

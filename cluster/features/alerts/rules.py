@@ -1,81 +1,182 @@
-"""Decides which findings a receiver is told about, when, and in which words; pure."""
+"""Decides which of the doctor's findings a receiver is told about, when, and in which words; pure.
 
+A problem is identified by the subject of its finding, NODE_ID/CHECK/TOPIC. It fires once it has
+lasted a while, and is resolved once it has been gone for a while. `leader` sends the messages.
+"""
+
+import math
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, Final
+from collections.abc import Mapping, Sequence
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
 from cluster.commands.cluster import the_cluster
 from cluster.model.cluster import AlertReceiver
-from cluster.model.diagnosis import Finding, finding, headline
-from cluster.model.units import Timestamp
+from cluster.model.diagnosis import Finding, headline
 from cluster.store.audit_log import printable
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 
-FIRING_AFTER_S: Final = 60.0
-RESOLVED_AFTER_S: Final = 30.0
-_GROUPING_S: Final = 60.0
+FIRING_AFTER_S: Final = 60.0  # shorter problems, such as a reboot, cause no message
+RESOLVED_AFTER_S: Final = 30.0  # a problem that comes and goes stays open
+REPEAT_S: Final = 55.0  # at least, between two requests to a receiver
+_GROUPING_S: Final = 60.0  # how long a change that is due waits for younger ones
 _MAX_PER_CHECK: Final = 50  # limits what is stored and sent
 _MAX_LINES: Final = 9  # of 200 characters each; Discord takes 2,000
+_CLUSTER_ID_CHARS: Final = 12  # as in the tables of the command line
 
 
-def problems_for(name: str, receiver: AlertReceiver, found: Sequence[Finding]) -> dict[str, str]:
-    """Return a line for each problem that a receiver should know of, by its subject.
+class ReceiverState(NamedTuple):
+    """What the leader remembers about a receiver, in times of its monotonic clock.
 
-    Once it knows that a node is down, nothing else on that node begins or ends.
+    Attributes:
+        due_at_s: by subject, when the receiver is to hear that a problem has begun or ended.
+        quiet_until_s: the receiver gets no request before this time.
     """
-    known = receiver.reported
-    counts = Counter[str]()
-    lost = {one.node_id for one in found if one.subject == f"{one.node_id}/nodes/down"}
-    lost = {node_id for node_id in lost if f"{node_id}/nodes/down" in known}
-    problems = {key: line for key, line in known.items() if key.partition("/")[0] in lost}
-    for one in sorted(found, key=lambda one: (one.subject not in known, one.severity)):
-        is_muted = one.subject.partition("/")[0] in lost or one.subject == f"/alerts/{name}"
-        counts[one.check] += 1
-        if one.severity == "note" or is_muted:
-            continue
-        if (more := counts[one.check] - _MAX_PER_CHECK) > 0:
-            problems[f"/{one.check}"] = f"{one.check}: {more} more problems"
-        else:
-            place = f"[{one.node}] " if one.node else ""
-            problems[one.subject] = printable(place + headline(one.text))
-    return problems
+
+    due_at_s: Mapping[str, float] = {}
+    quiet_until_s: float = -math.inf
 
 
-def due_subjects(due_at_s: Mapping[str, float], now_s: float) -> list[str]:
-    """Return the changes to send; they wait for younger ones, so one failure is one message."""
-    due = [subject for subject, at_s in due_at_s.items() if at_s <= now_s]
-    is_waiting = len(due) < len(due_at_s) and now_s < min(due_at_s.values()) + _GROUPING_S
-    return [] if is_waiting else due
+class Notice(NamedTuple):
+    """What one request tells a receiver: a line for each problem, by its subject."""
+
+    firing: Mapping[str, str]
+    resolved: Mapping[str, str]
+
+
+def decide(
+    state: ReceiverState, name: str, receiver: AlertReceiver, found: Sequence[Finding], now_s: float
+) -> tuple[ReceiverState, Notice | None]:
+    """Return the next state of a receiver, and the notice to send it now if there is one.
+
+    A webhook gets a notice when changes are due. A heartbeat URL gets one whenever it may.
+    """
+    reported = receiver.reported
+    is_webhook = receiver.kind == "webhook"
+    problems = _problems_for(name, receiver, found) if is_webhook else {}
+    due_at_s = _due_times(state.due_at_s, problems, reported, now_s)
+    due = _due_subjects(due_at_s, now_s)
+    has_nothing_to_say = is_webhook and not due
+    if has_nothing_to_say or now_s < state.quiet_until_s:
+        return state._replace(due_at_s=due_at_s), None
+    notice = Notice(
+        firing={subject: problems[subject] for subject in due if subject in problems},
+        resolved={subject: reported[subject] for subject in due if subject in reported},
+    )
+    return ReceiverState(due_at_s=due_at_s, quiet_until_s=now_s + REPEAT_S), notice
+
+
+def state_after(state: ReceiverState, delivered: Notice) -> ReceiverState:
+    """Return the state of a receiver once it has accepted a notice."""
+    told = {*delivered.firing, *delivered.resolved}
+    waiting = {subject: at_s for subject, at_s in state.due_at_s.items() if subject not in told}
+    return state._replace(due_at_s=waiting)
+
+
+def reported_after(reported: Mapping[str, str], delivered: Notice) -> dict[str, str]:
+    """Return the open problems that a receiver knows of once it has accepted a notice."""
+    ended = delivered.resolved
+    still_open = {subject: line for subject, line in reported.items() if subject not in ended}
+    return {**still_open, **delivered.firing}
 
 
 def message(state: ClusterState, firing: Sequence[str], resolved: Sequence[str]) -> dict[str, Any]:
     """Return the JSON for all kinds of receivers; without any problem it is a test message."""
     cluster_id = the_cluster(state).id
-    lines = [*(f"PROBLEM: {one}" for one in firing), *(f"RESOLVED: {one}" for one in resolved)]
+    lines = [f"PROBLEM: {line}" for line in firing]
+    lines += [f"RESOLVED: {line}" for line in resolved]
     if len(lines) > _MAX_LINES:
-        lines[_MAX_LINES:] = [f"and {len(lines) - _MAX_LINES} more"]
+        lines = [*lines[:_MAX_LINES], f"and {len(lines) - _MAX_LINES} more"]
     if firing:
         lines.append("Run `stack cluster doctor` for causes and remedies.")
-    text = "\n".join([f"Stackyard cluster {cluster_id[:12]}", *(lines or ["This is a test."])])
+    if not lines:
+        lines.append("This is a test.")
+    text = "\n".join([f"Stackyard cluster {cluster_id[:_CLUSTER_ID_CHARS]}", *lines])
     text = text.replace("<", "?").replace("@", "?")  # chats would make mentions of them
-    shown = {"text": text, "content": text}  # by Slack and ntfy, and by Discord
-    return {**shown, "cluster": cluster_id, "firing": firing, "resolved": resolved}
+    return {
+        "text": text,  # shown by Slack and ntfy
+        "content": text,  # shown by Discord
+        "cluster": cluster_id,
+        "firing": firing,
+        "resolved": resolved,
+    }
 
 
 def update_receiver(tx: Transaction, url: str, **members: Any) -> None:
-    """Change the receiver with this URL, unless it has been removed meanwhile."""
+    """Change members of the receiver with this URL, unless it has been removed meanwhile."""
     cluster = the_cluster(tx.state)
     for name, old in cluster.receivers.items():
-        if old.url == url and (new := replace(old, **members)) != old:
+        if old.url != url:
+            continue
+        new = replace(old, **members)
+        if new != old:
             tx.update(replace(cluster, receivers={**cluster.receivers, name: new}))
 
 
-def receiver_findings(state: ClusterState, _: Timestamp) -> Iterator[Finding]:
-    """Yield the receivers whose last request has failed."""
-    for name, one in the_cluster(state).receivers.items():
-        if one.error:
-            text = f"receiver {name} cannot be reached: {one.error}"
-            yield finding("warning", "alerts", None, text, "fix it, then: stack alert test", name)
+def _problems_for(name: str, receiver: AlertReceiver, found: Sequence[Finding]) -> dict[str, str]:
+    """Return a line for each problem that the receiver `name` should know of, by its subject.
+
+    Once it knows that a node is down, no other problem of that node begins or ends. It is not told
+    about notes, nor that it cannot be reached itself.
+    """
+    reported = receiver.reported
+    lost_nodes = {
+        problem.node_id
+        for problem in found
+        if problem.subject == f"{problem.node_id}/nodes/down" and problem.subject in reported
+    }
+    lines = {subject: line for subject, line in reported.items() if _node_of(subject) in lost_nodes}
+    counts = Counter[str]()
+    # Within the limit of a check, reported problems come first, and then errors before warnings.
+    ranked = sorted(found, key=lambda problem: (problem.subject not in reported, problem.severity))
+    for problem in ranked:
+        counts[problem.check] += 1
+        is_about_receiver = problem.subject == f"/alerts/{name}"
+        if (
+            problem.severity == "note"
+            or is_about_receiver
+            or _node_of(problem.subject) in lost_nodes
+        ):
+            continue
+        excess = counts[problem.check] - _MAX_PER_CHECK
+        if excess > 0:
+            lines[f"/{problem.check}"] = f"{problem.check}: {excess} more problems"
+        else:
+            place = f"[{problem.node}] " if problem.node else ""
+            lines[problem.subject] = printable(place + headline(problem.text))
+    return lines
+
+
+def _node_of(subject: str) -> str:
+    return subject.partition("/")[0]
+
+
+def _due_times(
+    earlier: Mapping[str, float],
+    problems: Mapping[str, str],
+    reported: Mapping[str, str],
+    now_s: float,
+) -> dict[str, float]:
+    """Return when each difference between `problems` and what was `reported` is due.
+
+    A difference keeps its `earlier` time for as long as it lasts, and is forgotten when it ends.
+    """
+    due_at_s = {}
+    for subject in problems:
+        if subject not in reported:
+            due_at_s[subject] = earlier.get(subject, now_s + FIRING_AFTER_S)
+    for subject in reported:
+        if subject not in problems:
+            due_at_s[subject] = earlier.get(subject, now_s + RESOLVED_AFTER_S)
+    return due_at_s
+
+
+def _due_subjects(due_at_s: Mapping[str, float], now_s: float) -> list[str]:
+    """Return the changes to send. They wait for younger ones, so one failure is one message."""
+    due = [subject for subject, at_s in due_at_s.items() if at_s <= now_s]
+    has_younger = len(due) < len(due_at_s)
+    if has_younger and now_s < min(due_at_s.values()) + _GROUPING_S:
+        return []
+    return due

@@ -8,7 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.dispatcher.node_queries import Response
-from cluster.features.alerts import leader, rules
+from cluster.features.alerts import leader
+from cluster.features.alerts.findings import receiver_findings
 from cluster.features.doctor.findings.cluster import findings
 from cluster.features.doctor.leader.queries import ASK_EVERY_S, Doctor
 from cluster.model.cluster import AlertReceiver
@@ -34,7 +35,7 @@ class World:
         cluster = replace(CLUSTER, receivers={"chat": CHAT}, stored_format=3)
         self.store = MemoryStore(cluster, make_node("h1"), make_node("h2"), WEB)
         dispatcher = SimpleNamespace(queries=self, lagging=tuple)
-        features = self.find, rules.receiver_findings
+        features = self.find, receiver_findings
         self.doctor = Doctor(self.store, dispatcher, VirtualClock(), str, features)
 
     def find(self, *_):
