@@ -104,17 +104,18 @@ def _look_at_new(watched: list[_Watched]) -> None:
 
 
 def _look(due: list[_Watched]) -> bool:
-    """Look at volumes and plan the next looks; return whether one has changed."""
+    """Look at volumes and plan the next looks; return whether a content or place has changed."""
     has_changed = False
     for one in due:
         began_s = time.thread_time()
-        one.place = _place_of(one.volume)
+        place = _place_of(one.volume)
         content = content_now(one.volume) or one.content  # a long delivery hides it
         pause_s = (time.thread_time() - began_s) * PAUSE_PER_WORK
         pause_s = min(max(pause_s, SHORTEST_PAUSE_S), LONGEST_PAUSE_S)
         one.due_s = math.inf if content == "written" else time.monotonic() + pause_s
-        has_changed |= content != one.content
+        has_changed |= content != one.content or place != one.place
         one.content = content
+        one.place = place
     return has_changed
 
 

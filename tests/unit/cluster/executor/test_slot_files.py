@@ -9,11 +9,13 @@ from typing import Any
 import pytest
 
 from cluster.engine.directory_trees import exchange
+from cluster.engine.volume_directory import copy_file, prepare_for_task
 from cluster.executor import slot_files, volume_contents
 from cluster.executor.slot_files import slot_content
 from cluster.executor.slot_mounts import slot_targets
 from cluster.executor.volume_contents import VolumeContents
 from stack.engine_api.anonymous_volumes import anonymous_labels, anonymous_name, is_anonymous
+from stack.engine_api.host_paths import PATH_LABEL
 from stack.engine_api.well_known import SCRATCH, VOLUME_LABEL
 
 NAME = anonymous_name("shop_db", 1, "/data")
@@ -112,6 +114,24 @@ async def test_data_that_a_transfer_puts_in_place_is_in_the_next_report(top: Pat
     (loaded / "rows").mkdir(parents=True)
     exchange(top, loaded)
     assert await contents.of([volume]) == {NAME: "written"}
+
+
+async def test_it_is_reported_at_once_that_a_file_has_left_its_original(tmp_path: Path) -> None:
+    top = tmp_path / "volume/_data"
+    top.mkdir(parents=True)
+    (tmp_path / "app.db").write_text("rows")
+    copy_file(top, tmp_path / "app.db", "app.db")
+    labels = {PATH_LABEL: "app.db"}
+    volume: dict[str, Any] = {"Name": "db", "Labels": labels, "Driver": "local", "Mountpoint": top}
+    contents = VolumeContents()
+    has_changed = asyncio.Event()
+    assert await contents.of([volume]) == {"db": "written"}
+    async with asyncio.timeout(20), asyncio.TaskGroup() as group:
+        watching = group.create_task(contents.run(has_changed.set))
+        prepare_for_task(top)
+        contents.look_soon("db")
+        await has_changed.wait()
+        watching.cancel()
 
 
 async def test_a_file_that_comes_and_goes_is_reported_once_until_the_next_mount(
