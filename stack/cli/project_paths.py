@@ -27,7 +27,7 @@ from stack.engine_api.host_paths import may_hold_data
 from stack.engine_api.packs import PACKS_LABEL
 from stack.engine_api.project_files import Archive, pack_archive
 from stack.errors import ComposeError, EngineError, NotFound, UsageError
-from stack.project_files.cluster import CannotCompare
+from stack.project_files.cluster import CannotCompare, NodeAway
 from stack.project_files.content import Packed
 from stack.project_files.decision import decide
 from stack.project_files.disk import ProjectDisk
@@ -245,6 +245,8 @@ class _Cluster:
         except EngineError as error:
             if error.status == _TOO_OLD:
                 raise CannotCompare from None
-            if error.status in {_AWAY, _FORBIDDEN}:  # the node applies its rule all the same
+            if error.status == _AWAY:
+                raise NodeAway from None
+            if error.status == _FORBIDDEN:  # the node applies its rule all the same
                 return None
             raise

@@ -15,6 +15,10 @@ class CannotCompare(Exception):
     """The node of a volume has a release that would mix the project's files with its data."""
 
 
+class NodeAway(Exception):
+    """The node of a volume does not answer."""
+
+
 class Cluster(Protocol):
     """The questions; none of them changes anything."""
 
@@ -34,10 +38,11 @@ class Cluster(Protocol):
         ...
 
     def compare(self, volume: str, path: str, archive: Archive, /) -> Comparison | None:
-        """Return what a delivery would do; None if the volume is nowhere or its node is away.
+        """Return what a delivery would do; None if the volume is nowhere, or a token may not ask.
 
         Raises:
             CannotCompare: its node or the leader is too old.
+            NodeAway: its node does not answer.
         """
         ...
 

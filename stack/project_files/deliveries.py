@@ -18,7 +18,7 @@ from stack.engine_api.content_digest import content_digest
 from stack.engine_api.file_comparison import Comparison
 from stack.engine_api.host_paths import overlap
 from stack.engine_api.project_files import Archive, Entry, Overwrite, pack_archive
-from stack.project_files.cluster import CannotCompare
+from stack.project_files.cluster import CannotCompare, NodeAway
 from stack.project_files.content import LARGE, LARGE_READ_ONLY, WRITABLE, Content, Limits
 from stack.project_files.facts import Fill
 from stack.project_files.layout import (
@@ -81,6 +81,7 @@ class _Plan:
         self._fills = [one for one in layout.facts.fills if one.volume == held.name and one.archive]
         self._overwrite = self._overwrite_order()
         self._comparisons: list[Comparison] = []
+        self._is_node_away = False
         self._is_beside_data = self._has_foreign_data()
         self._entries = self._read()
 
@@ -279,7 +280,11 @@ class _Plan:
         if self._known is None or self._held.is_copy:
             return Comparison()
         listed = replace(archive, entries=tuple(map(without_content, archive.entries)))
-        found = self._layout.cluster.compare(self._held.name, self._path, listed)
+        try:
+            found = self._layout.cluster.compare(self._held.name, self._path, listed)
+        except NodeAway:  # it applies its rule all the same
+            self._is_node_away = True
+            return Comparison()
         if found is None:
             return Comparison()
         self._comparisons.append(found)
@@ -322,9 +327,8 @@ class _Plan:
         if self._held.taken is None:
             layout.say("note", use, self._what(), news=self._held.name not in layout.facts.mounted)
         found = self._comparisons
-        if self._overwrite and self._known and self._known.has_data and not found:
-            text = f"--overwrite: the node of {layout.place_of(self._held.name)} does not answer"
-            layout.say("error", use, text, "see `stack node ls`")
+        if self._known and self._known.has_data and not found:
+            self._say_unanswered()
         if removed := self._shown(path for one in found for path in one.removed):
             layout.say("note", use, f"{some(removed)}: removed, as the project no longer has that")
         for path in self._shown(path for one in found for path in one.overwritten):
@@ -336,6 +340,21 @@ class _Plan:
         if untracked := self._shown(path for one in found for path in one.untracked):
             why = "git does not track that, and containers have written to the volume"
             self._say_withheld(untracked, why, harmless=True)
+
+    def _say_unanswered(self) -> None:
+        """Say that the node of a volume with data has not told what a delivery would do."""
+        layout = self._layout
+        volume = layout.place_of(self._held.name)
+        if self._overwrite:
+            text = f"--overwrite: the node of {volume} does not answer"
+            layout.say("error", self._use, text, "see `stack node ls`")
+        elif self._is_node_away:
+            text = (
+                f"changes in {layout.shown(self._local)} may not arrive, as the node of"
+                f" {volume} does not answer, and containers have written there"
+            )
+            instead = "deploy again when it is back, to see which files are withheld"
+            layout.say("warning", self._use, text, instead, harmless=True)
 
     def _what(self) -> str:
         shown = self._layout.shown(self._local)
