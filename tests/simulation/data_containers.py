@@ -58,7 +58,8 @@ class Container:
 
     @property
     def is_wanted(self) -> bool:
-        return self.task.is_wanted and not self.is_dismissed
+        """Whether it is to run; the managers can also end a task by rejecting it."""
+        return self.task.is_active and not self.is_dismissed
 
     @property
     def uses(self) -> list[Use]:

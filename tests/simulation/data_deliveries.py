@@ -59,6 +59,8 @@ def deliver(cluster: DataCluster, storage: HostVolumes, container: Container) ->
         for name in after:
             if before.get(name) != after[name]:
                 cluster.writer(b"").stamp(top / name)
+        sent = (f"{one.top}/{one.path}".rstrip("/") for one in supply.delivery.archive.entries)
+        cluster.ledger.unseen_files[fill.volume].difference_update(sent)
         if plan.withheld:
             cluster.seen["deliveries withheld"] += 1
             container.has_warning = True

@@ -82,7 +82,8 @@ class Deployments:
             self.directory.note_end(expected, result)
         if result.code != WRONG_USAGE:
             self.places.note_end(result)
-            self.edits.note_end(self._sources_in(checkout), result, visible)
+            services = [f"{STACK}_{name}" for name in self.file.content()["services"]]
+            self.edits.note_end(services, self._sources_in(checkout), result, visible)
         return result
 
     def _sources_in(self, checkout: Checkout) -> dict[str, Files]:

@@ -6,7 +6,7 @@ repository, whatever caches the program writes there.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from tests.simulation.data_cluster import DataCluster
@@ -19,8 +19,12 @@ from tests.simulation.data_user import Result
 
 
 class Promise(NamedTuple):
-    """The source files of a deployment by their mounted path, and what it has printed and seen."""
+    """The source files of a deployment by their mounted path, and what it has printed and seen.
 
+    `services` are those of its compose file; it promises nothing about others of the stack.
+    """
+
+    services: Collection[str]
     files: Mapping[str, Files]
     printed: str
     visible: Mapping[str, Content]
@@ -45,14 +49,18 @@ class Edits:
         }
 
     def note_end(
-        self, files: Mapping[str, Files], result: Result, visible: Mapping[str, Content]
+        self,
+        services: Collection[str],
+        files: Mapping[str, Files],
+        result: Result,
+        visible: Mapping[str, Content],
     ) -> None:
         """Note a deployment of some paths' files, which could see these writes when it began."""
         self._newest = None
         self._promises.pop(self._specs(), None)
         if result.is_done:
             sources = {path: _sources(of_path) for path, of_path in files.items()}
-            self._newest = Promise(sources, result.printed, visible)
+            self._newest = Promise(services, sources, result.printed, visible)
             self._promises[self._specs()] = self._newest
 
     def forget(self) -> None:
@@ -69,6 +77,8 @@ class Edits:
         if promise is None:
             return
         for host, container in self._cluster.settled_containers():
+            if container.task.service_name not in promise.services:
+                continue
             for path in filter(container.mentions, promise.files):
                 self._judge_path(promise, host, container, path)
 
@@ -85,10 +95,15 @@ class Edits:
         may_be_withheld = has_data and not (path == "src" and self._has_git)
         # Only the task's status can tell of writes that the command could not see.
         is_in_status = container.has_warning and writes != promise.visible.get(volume, EMPTY)
-        for name in sorted(wanted.keys() | _sources(found).keys()):
+        is_unchecked = container.has_warning and f"./{path} may not arrive" in promise.printed
+        # Nobody knows who has written a file of a directory before a task has brought it too.
+        in_doubt = self._ledger.unseen_files[volume] - wanted.keys()
+        for name in sorted((wanted.keys() | _sources(found).keys()) - in_doubt):
             if found.get(name) == wanted.get(name) or ROW in found.get(name, b""):
                 continue
-            if may_be_withheld and (is_in_status or _is_named(name, promise.printed)):
+            if may_be_withheld and (
+                is_in_status or is_unchecked or _is_named(name, promise.printed)
+            ):
                 self._cluster.seen["edits withheld"] += 1
                 continue
             text = f"{container.name} has {found.get(name)!r} in {name}, not {wanted.get(name)!r}"

@@ -119,9 +119,10 @@ class Host:
         known = self.containers.get(TaskId(change.item.id))
         if known is None or isinstance(change, Deleted):
             return True
-        return (
-            isinstance(change.item, Task) and change.item.desired_state != known.task.desired_state
-        )
+        task = change.item
+        assert isinstance(task, Task)
+        is_rejected = task.status.state is S.REJECTED
+        return is_rejected or task.desired_state != known.task.desired_state
 
     def report_soon(self) -> None:
         self._is_report_due = True
@@ -367,7 +368,7 @@ class Host:
     def _refresh(self, one: Container) -> bool:
         """Follow the scaling of a task's service; return whether the managers want the task."""
         task = self._cluster.state.task(one.task.id)
-        if task is None or not task.is_wanted or self.leader is None:
+        if task is None or not task.is_active or self.leader is None:
             return False
         if task.node_id != self.node_id:  # it had no node yet in the backup of a restored cluster
             return False

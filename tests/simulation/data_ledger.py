@@ -78,6 +78,7 @@ class Ledger:
         self.may_drop: set[str] = set()  # the same for backups
         self.may_overwrite: set[str] = set()  # volumes that one delivery may change as it likes
         self.adopted: set[str] = set()  # volumes whose files nobody has seen being written
+        self.unseen_files: defaultdict[str, set[str]] = defaultdict(set)  # of those, until sent
         self.left_behind: set[tuple[str, str]] = set()  # storage that a host has to set aside
         self._running: list[Use] = []
         self._accepted: defaultdict[str, dict[str, bool]] = defaultdict(dict)  # host: by a user
@@ -119,7 +120,8 @@ class Ledger:
             self._given_up[name] = set(self.disks) - {host}
             self._accepted[name].clear()
         elif self._is_newest(name, host):
-            self._given_up[name].discard(host)
+            if (name, host) not in self.left_behind:  # such a container is about to be stopped
+                self._given_up[name].discard(host)
             # the service has gone on without a failover; a user's choice stands
             self._accepted[name] = {
                 h: True for h, is_user in self._accepted[name].items() if is_user

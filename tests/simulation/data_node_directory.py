@@ -40,7 +40,9 @@ class NodeDirectory:
         self._due: dict[str, Content] = {}  # the writes that containers are about to get
 
     def is_in_use(self) -> bool:
-        """Whether a volume has taken over some of it."""
+        """Whether a volume has taken over some of it, or had when the host last reported."""
+        if any(self._storage.reported_directories.values()):
+            return True
         return any(source_of(self._storage.top(name)) for name in self._storage.volumes)
 
     def write_with_compose(self, path: str) -> None:
@@ -70,14 +72,17 @@ class NodeDirectory:
         if deployment.is_done:
             for path in expected.contested:
                 self._ledger.fail(TWO_PLACES, f"./{path} has data on the node and in a volume")
+        hosts = self._cluster.hosts.values()
         for path in expected.taken:
             volume = volume_of(path)
-            if volume in self._storage.taken_over:
+            takers = [one for one in hosts if volume in one.storage.taken_over]
+            if takers:
                 self._cluster.seen["directories taken over"] += 1
-                self._ledger.adopt(volume, self._checkout.hostname, self.unsettled.pop(path, EMPTY))
+                self._ledger.adopt(volume, takers[0].name, self.unsettled.pop(path, EMPTY))
             elif deployment.is_done:
                 self._due[path] = self.unsettled.pop(path, EMPTY)
-        self._storage.taken_over.clear()
+        for host in hosts:
+            host.storage.taken_over.clear()
 
     def judge(self) -> None:
         """Judge that a directory which was not taken over has been copied."""

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import ClusterError, FailedPrecondition, Unavailable
-from cluster.features.volumes.steps import Compare
+from cluster.features.volumes.steps import Compare, ReceiveArchive
 from cluster.model.node import Node
 from cluster.model.node_step import NodeStep
 from cluster.model.volume import LINKED
@@ -39,7 +39,7 @@ class HostRequests(NodeRequests):
         if host is None or host.leader is None:
             raise Unavailable(f"node {node.shown_name} did not respond")
         running = _Request(host, request)
-        if not isinstance(request, Compare):  # the only step here that waits for data
+        if not isinstance(request, Compare | ReceiveArchive):  # these steps wait for data
             await running.send_end()
         yield running
 

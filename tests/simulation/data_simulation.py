@@ -146,12 +146,13 @@ class DataSimulation:
             raise error
 
     def _check_named(self) -> None:
-        """Judge that the doctor names the data that was set aside."""
+        """Judge that the doctor names the data that was set aside, once a host has reported it."""
         asides = [
             name
             for host in self._hosts()
             for name, volume in host.storage.volumes.items()
             if ASIDE_LABEL in volume.labels and host.storage.has_writes(name) and host.leader
+            if name in host.storage.reported
         ]
         said = " ".join(map(str, self._findings())) if asides else ""
         for name in (one for one in asides if one not in said):

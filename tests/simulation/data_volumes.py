@@ -7,8 +7,10 @@ volume holds, and takes over directories.
 
 from __future__ import annotations
 
+import io
 import os
 import shutil
+import tarfile
 from collections.abc import Mapping
 from pathlib import Path
 from types import SimpleNamespace
@@ -30,12 +32,16 @@ from cluster.rpc.messages import VolumesReport
 from stack.engine_api import path_records
 from stack.engine_api.anonymous_volumes import is_anonymous
 from stack.engine_api.host_paths import DIRECTORY_LABEL, PATH_LABEL
+from stack.engine_api.volume_archive import ArchiveReader
 from tests.simulation.data_ledger import EMPTY, SET_ASIDE, Content, is_ruined
 from tests.simulation.data_programs import files_in, rows_in
 
 if TYPE_CHECKING:
     from tests.simulation.data_cluster import DataCluster
     from tests.simulation.data_hosts import Host
+
+DEPLOYER = "deployer"
+"""The source of a copy that a deployment has sent."""
 
 
 class Copy(NamedTuple):
@@ -52,6 +58,7 @@ class HostVolumes:
     def __init__(self, cluster: DataCluster, host: Host) -> None:
         self.volumes: dict[str, NodeVolume] = {}
         self.reported: dict[str, path_records.Content] = {}  # as the managers have last heard
+        self.reported_directories: dict[str, str] = {}  # the same, of those that were taken over
         self.taken_over: set[str] = set()  # volumes that have got a directory or file lately
         self._cluster = cluster
         self._host = host
@@ -108,11 +115,11 @@ class HostVolumes:
     def look_soon(self, name: str) -> None:
         """Report a volume that may hold something else now, once the host has noticed that."""
         is_watched = self.is_of_path(name) or self.is_anonymous(name)
-        if (
-            is_watched
-            and name not in self._looking
-            and self.reported.get(name) != self._holds(name)
-        ):
+        if not is_watched or name in self._looking:
+            return
+        now = self._described(name)
+        has_moved = now.directory != self.reported_directories.get(name, "")
+        if has_moved or now.content != self.reported.get(name):
             self._looking.add(name)
             self._cluster.loop.call_later(self._cluster.look_s, self._look, name)
 
@@ -123,6 +130,7 @@ class HostVolumes:
     def note_received(self, report: VolumesReport) -> None:
         self._removed.difference_update(report.removed)
         self.reported = {one.name: one.content for one in report.volumes}
+        self.reported_directories = {one.name: one.directory for one in report.volumes}
 
     def _described(self, name: str) -> NodeVolume:
         directory = source_of(self.top(name)) if self.is_of_path(name) else ""
@@ -140,6 +148,8 @@ class HostVolumes:
     async def carry_out(self, step: NodeStep, body: bytes) -> object:
         """Carry out a step that has received a `body`, and return its result."""
         self._cluster.seen[f"steps {step.action}"] += 1
+        if isinstance(step, steps.ReceiveArchive):
+            return self._receive(step, body)
         if isinstance(step, steps.TransferStep):
             key = step.volume, step.transfer_id
             if type(step).__module__ == steps.__name__:
@@ -180,6 +190,20 @@ class HostVolumes:
                 assert isinstance(step, backup_steps.RemoveMirror), f"no host knows {step}"
         return None
 
+    def _receive(self, step: steps.ReceiveArchive, archive: bytes) -> None:
+        """Unpack the files with which a deployment fills a new volume."""
+        reader = ArchiveReader()
+        content = reader.feed(archive)
+        reader.check()
+        files = self._cluster.root / "copies" / self._cluster.new_id()
+        with tarfile.open(fileobj=io.BytesIO(content)) as tar:
+            for member in tar:
+                if (data := tar.extractfile(member)) is not None:
+                    self._cluster.writer(b"").put(files / member.name, data.read())
+        self._staged[step.volume, step.transfer_id] = Copy(
+            rows_in(files_in(files)), files, DEPLOYER
+        )
+
     def _discard(self, name: str) -> bool:
         if name in self.volumes and self._holds(name) in ("given", "empty"):
             self.remove(name, "removed as unwritten")
@@ -203,6 +227,7 @@ class HostVolumes:
             if is_kept:
                 self._disk.data[step.aside] = before
         self._disk.data[name] = after
+        self._ledger.unseen_files[name] = set(files_in(self.top(name), step.labels[PATH_LABEL]))
         self.taken_over.add(name)
         self._ledger.adopted.add(name)
         self._marks[name] = self._cluster.new_id()
@@ -242,7 +267,10 @@ class HostVolumes:
         self._check_unused(name)
         if self._content(name) and step.is_move:
             raise FailedPrecondition(f"volume {name} was replaced here meanwhile")
-        if step.is_move:
+        if copy.source == DEPLOYER:
+            self.taken_over.add(name)
+            self._ledger.adopted.add(name)
+        elif step.is_move:
             self._ledger.moved(name, copy.source, host)
         else:
             self._cluster.on_restored(name, host)

@@ -375,6 +375,20 @@ def test_a_local_database_is_named_and_withheld_while_source_arrives(shop: Shop)
     assert shop.files("shop_dir-app") == {"main.py": "2", "app.db": "rows", "cache/x": "c"}
 
 
+def test_an_edit_is_not_promised_while_the_node_of_its_data_is_away(shop: Shop) -> None:
+    shop.write({"conf/app.conf": "one"})
+    shop.deploy(web=with_replicas("./conf:/conf", placement={"constraints": ["node.hostname==h1"]}))
+    host = shop.cluster.hosts["h1"]
+    shop.container_writes("shop_dir-conf", {"state.json": "made"})
+    shop.cluster.cut(host)
+    shop.write({"conf/app.conf": "two"})
+    assert "changes in ./conf may not arrive" in shop.deploy(code=None)
+    host.is_connected = True
+    host.wake.set()
+    shop.cluster.run_for(5)
+    assert "./conf/app.conf will not arrive" in shop.deploy()
+
+
 def test_untracked_settings_stay_when_the_only_write_was_a_lock_file(shop: Shop) -> None:
     shop.write({"app/main.py": "1", "app/.env": "e"})
     shop.commit("app/main.py")
@@ -566,6 +580,9 @@ def test_a_node_that_does_not_suit_the_services_gives_a_copy_as_data(shop: Shop)
     said = shop.deploy("--dry-run", db=with_replicas("./data:/data", placement=workers), code=10)
     assert "constraints keep its services away from h3" in said
     assert "is filled once from here and belongs to the cluster" in said
+    shop.deploy()
+    assert shop.files(DATA) == {"rows": "1"}
+    assert shop.nodes("db") != {"h3"}
 
 
 def test_the_output_of_config_in_another_directory_does_not_hide_the_volume(shop: Shop) -> None:
