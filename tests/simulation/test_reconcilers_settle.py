@@ -9,7 +9,7 @@ import typing
 from typing import Any
 
 import pytest
-from hypothesis import HealthCheck, given, settings
+from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
@@ -276,6 +276,10 @@ events = st.one_of(
 @pytest.mark.slow
 @settings(max_examples=cases(60), deadline=None, suppress_health_check=list(HealthCheck))
 @given(st.lists(st.tuples(events, st.sampled_from([0, 0.3, 2, 30])), max_size=12), updates)
+@example(  # The tasks of a are kept when it returns, and are told to stop again by the update.
+    course=[(("lose", "b"), 0), (("availability", "c", "pause"), 2), (("lose", "a"), 0)],
+    update=None,
+)
 def test_after_any_events_the_cluster_reaches_its_specs(
     course: list[Any], update: UpdateConfig | None
 ) -> None:

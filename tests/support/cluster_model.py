@@ -76,7 +76,8 @@ class ClusterModel:
         self._has_leader = True
         self._events: list[tuple[Timestamp, int, Callable[[], None]]] = []
         self._order = count()
-        self._moved: dict[str, tuple[TaskState, TaskState]] = {}
+        # Each has the task's ID, and the state and desired state for which the step was begun.
+        self._steps_under_way: set[tuple[TaskId, tuple[TaskState, TaskState]]] = set()
         self.put(*objects)
 
     # -- what a test does --------------------------------------------------------------------
@@ -320,24 +321,24 @@ class ClusterModel:
     def _look_at(self, task: Task) -> None:
         """Let the task's agent do its next step when the time for it has come."""
         goal = (task.status.state, task.desired_state)
-        if task.status.state < S.ASSIGNED or self._moved.get(task.id) == goal:
+        if task.status.state < S.ASSIGNED or (task.id, goal) in self._steps_under_way:
             return
         step = self._next_step(task)
         if step is None:
             return
-        self._moved[task.id] = goal
+        self._steps_under_way.add((task.id, goal))
         delay_s, state, error = self._with_steps(task, step)
         moment = after(self.now, round(delay_s * SECOND_NS))
         task_id = task.id
 
         def happen() -> None:
+            # A step that is dropped may be due again, as when a kept task is stopped later.
+            self._steps_under_way.remove((task_id, goal))
             present = self.state.task(task_id)
             if present is None or (present.status.state, present.desired_state) != goal:
                 return
-            if present.node_id in self.unreachable:
-                del self._moved[task_id]
-                return
-            self._report(present, state, error)
+            if present.node_id not in self.unreachable:
+                self._report(present, state, error)
 
         heapq.heappush(self._events, (moment, next(self._order), happen))
 
