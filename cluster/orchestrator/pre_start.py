@@ -8,10 +8,10 @@ read from stored tasks:
 - One whose list lacks a step was made when that had succeeded.
 
 Only tasks of the present version count: of its spec version, running ones that are not outdated,
-and the last one of each slot.  So neither restarts nor more replicas repeat a step; a changed
-service, a forced update and a start from 0 replicas do.  A rollback after a failure, or of a single
-service, repeats no step that has succeeded for the version to which it returns: an old migration
-might fail now.  So there all of that version's tasks count.
+and in each slot the last one and the last one of its newest version.  So neither restarts nor more
+replicas repeat a step; a changed service, a forced update and a start from 0 replicas do.  A
+rollback after a failure, or of a single service, repeats no step that has succeeded for the version
+to which it returns: an old migration might fail now.  So there all of that version's tasks count.
 """
 
 from collections.abc import Collection
@@ -77,12 +77,15 @@ def tasks_of_present_version(state: ClusterState, service: Service) -> list[Task
         return present
     tasks = sorted(state.tasks_of_service(service.id), key=lambda t: (t.meta.created_at, t.id))
     last = {task.place: task.id for task in tasks}
+    # While a first task runs its steps, an old task of its slot may be restarted after it.
+    by_version = sorted(tasks, key=lambda task: task.spec_version)
+    last_of_newest_version = {task.place: task.id for task in by_version}
     return [
         task
         for task in present
         if task.is_active
         or task.spec_version == service.spec_version
-        or last[task.place] == task.id
+        or task.id in (last[task.place], last_of_newest_version[task.place])
     ]
 
 
