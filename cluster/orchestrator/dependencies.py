@@ -68,28 +68,20 @@ def plan_running_spec(
     """Plan the tasks of a service as if it still had the spec of its newest wanted ones.
 
     Changes of the service itself are dropped. Tasks in `without`, and those that still run the
-    `pre_start` steps of their version, do not count.
+    `pre_start` steps of their version, do not count. If the plan would leave no wanted task of that
+    spec, the spec before it applies at once, as it would in the next plan.
     """
     tasks = (t for t in state.tasks_of_service(service.id) if t.desired_state < TaskState.REMOVE)
     kept = [task for task in tasks if task.id not in without and not is_first_task(task)]
     wanted = [task for task in kept if task.is_wanted]
-    if not wanted:
-        return NOTHING
-    newest = max(wanted, key=lambda task: (task.spec_version, task.id))
-    mode = service.spec.mode
-    if service.spec.mode_name == "replicated":
-        places = {task.place for task in kept}  # also given-up ones, or a slot would be surplus
-        mode = ServiceMode(replicated=ReplicatedMode(replicas=len(places)))
-    labels = {name: text for name, text in service.spec.labels.items() if name != EXTENSION_LABEL}
-    spec = replace(
-        service.spec,
-        labels=labels,  # without dependencies, whose updates would already restart the tasks
-        task_template=newest.spec,
-        endpoint_spec=newest.endpoint_spec,
-        mode=mode,
-    )
-    before = replace(service, spec=spec, spec_version=newest.spec_version, update_status=None)
-    planned = plan(state, before, now, new_id, without)
+    places = {task.place for task in kept}  # also given-up ones, or a slot would be surplus
+    planned = NOTHING
+    for version in sorted({task.spec_version for task in wanted}, reverse=True):
+        of_version = [task for task in wanted if task.spec_version == version]
+        newest = max(of_version, key=lambda task: task.id)
+        planned = plan(state, _with_spec_of(newest, service, len(places)), now, new_id, without)
+        if not _ends_version(planned, of_version):
+            break
     return replace(planned, update=tuple(t for t in planned.update if isinstance(t, Task)))
 
 
@@ -117,6 +109,28 @@ def dependents_among(
             serves = any(task.is_serving for task in tasks)
             passed_on[one] = ({one} if is_alive else set()) | (set() if serves else before)
     return found
+
+
+def _with_spec_of(task: Task, service: Service, replicas: int) -> Service:
+    """Return the service with the spec of one of its tasks; a replicated one with `replicas`."""
+    mode = service.spec.mode
+    if service.spec.mode_name == "replicated":
+        mode = ServiceMode(replicated=ReplicatedMode(replicas=replicas))
+    labels = {name: text for name, text in service.spec.labels.items() if name != EXTENSION_LABEL}
+    spec = replace(
+        service.spec,
+        labels=labels,  # without dependencies, whose updates would already restart the tasks
+        task_template=task.spec,
+        endpoint_spec=task.endpoint_spec,
+        mode=mode,
+    )
+    return replace(service, spec=spec, spec_version=task.spec_version, update_status=None)
+
+
+def _ends_version(planned: Plan, wanted: Collection[Task]) -> bool:
+    """Whether a plan shuts down all `wanted` tasks of a spec version, and creates no other."""
+    stopped = {task.id for task in planned.update if isinstance(task, Task) and not task.is_wanted}
+    return not planned.create and all(task.id in stopped for task in wanted)
 
 
 def _has_started(state: ClusterState, service: Service) -> bool:
