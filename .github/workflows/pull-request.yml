@@ -1,4 +1,5 @@
-# Runs the checks and tests that need only Python on each pull request. See docs/testing.md.
+# Runs the checks, and a selection of the tests on real engines, on each pull request.
+# See docs/testing.md.
 name: pull request
 
 on:
@@ -24,3 +25,13 @@ jobs:
         with:
           python-version: "3.11"
       - run: .ci/check
+
+  engines:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          fetch-depth: 0 # earlier releases are built from the history
+          persist-credentials: false
+      - run: sudo scripts/test quick

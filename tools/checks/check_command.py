@@ -54,7 +54,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
         description="Run everything that needs only Python: format, lint, types, imports, fast tests.",
     )
     parser.add_argument(
-        "--all-cases", action="store_true", help="try all random cases, not a tenth of them"
+        "--all-cases",
+        action="store_true",
+        help="try all random cases, not a tenth of them, and run the slow tests too",
     )
     parser.add_argument(
         "--search",
@@ -77,7 +79,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if options.search is not None:
         return search(options.places, minutes=options.search, jobs=options.jobs or cores)
     workers = options.jobs or min(cores + WAITING_WORKERS, MOST_WORKERS)
-    return check(static_parts(), tests_part(workers))
+    return check(static_parts(), tests_part(workers, is_all=options.all_cases))
 
 
 def static_parts() -> list[Part]:
@@ -97,14 +99,20 @@ def static_parts() -> list[Part]:
     ]
 
 
-def tests_part(workers: int) -> Part:
-    """Return the run of the tests that need only Python, shared among so many processes."""
+def tests_part(workers: int, *, is_all: bool) -> Part:
+    """Return the run of the tests that need only Python, shared among so many processes.
+
+    Those with the mark `slow` are left to `scripts/test`, unless all are asked for.
+    """
+    marks = "not e2e and not integration"
+    if not is_all:
+        marks += " and not slow"
     return Part(
         "tests",
         [
             *("pytest", "-q", "--tb=short", "--maxfail=20", "--durations=10"),
             *("-p", "tools.checks.forked_tests", "--forks", str(workers)),
-            *("-m", "not e2e and not integration"),
+            *("-m", marks),
             # All of these are left out by their marks; to import them takes seconds.
             *("--ignore=tests/e2e", "--ignore=tests/integration"),
         ],

@@ -3,6 +3,8 @@
 Each part is a pytest process with hosts of its own. A file that is new runs in the part that has no
 list, until it is named here. They start in this order, long ones first, so that all end at about
 the same time. `scripts/test` prints how long each took.
+
+The part `slow` needs no engine. It has the tests that `scripts/check` leaves out to stay short.
 """
 
 from __future__ import annotations
@@ -14,6 +16,8 @@ from pathlib import Path
 from tools.lab.host import ROOT
 
 DIRECTORIES = ("tests/e2e", "tests/integration", "tests/compat")
+
+NO_ENGINE = ""
 
 ONE_ENGINE = tuple(
     str(path.relative_to(ROOT)) for path in sorted((ROOT / "tests/integration").glob("test_*.py"))
@@ -29,18 +33,20 @@ class Part:
         engine: what STACKYARD_LAB_ENGINE gives to its hosts.
         places: directories and files; none for everything that no other part has.
         is_in_order: its tests build on each other, so a file runs again as a whole.
+        selection: if given, the directories or single tests that it runs in place of its files.
+        marks: the expression with which pytest chooses among its tests.
     """
 
     name: str
     engine: str
     places: tuple[str, ...] = ()
     is_in_order: bool = False
+    selection: tuple[str, ...] = ()
+    marks: str = "integration or e2e"
 
 
 PARTS = (
     Part("one-engine", "28", ("tests/compat", *ONE_ENGINE)),
-    Part("networks", "20.10", ("tests/e2e/network",)),
-    Part("rest", "20.10"),
     Part(
         "both-engines",
         "28,20.10",
@@ -60,16 +66,9 @@ PARTS = (
             "tests/e2e/test_volume_fills.py",
         ),
     ),
-    Part("managers", "28", ("tests/e2e/managers",)),
-    Part(
-        "project-data",
-        "28,20.10",
-        (
-            "tests/e2e/test_lost_project_files.py",
-            "tests/e2e/test_old_server.py",
-            "tests/e2e/test_project_data.py",
-        ),
-    ),
+    Part("rest", "20.10"),
+    Part("networks", "20.10", ("tests/e2e/network",)),
+    Part("hosts", "20.10", ("tests/e2e/test_node_add.py",), is_in_order=True),
     Part(
         "storage",
         "20.10",
@@ -80,6 +79,27 @@ PARTS = (
             "tests/e2e/test_placement_by_paths.py",
             "tests/e2e/test_returning_stacks.py",
             "tests/e2e/test_take_overs.py",
+        ),
+    ),
+    Part("managers", "28", ("tests/e2e/managers",)),
+    Part(
+        "backups",
+        "20.10",
+        (
+            "tests/e2e/test_backups.py",
+            "tests/e2e/test_database_recipes.py",
+            "tests/e2e/test_offsite_backups.py",
+            "tests/e2e/test_restore_tests.py",
+            "tests/e2e/test_recovery.py",
+        ),
+    ),
+    Part(
+        "project-data",
+        "28,20.10",
+        (
+            "tests/e2e/test_lost_project_files.py",
+            "tests/e2e/test_old_server.py",
+            "tests/e2e/test_project_data.py",
         ),
     ),
     Part(
@@ -93,19 +113,6 @@ PARTS = (
             "tests/e2e/test_typed_commands.py",
         ),
     ),
-    Part("data-plane", "28", ("tests/integration/network",)),
-    Part("upgrade", "20.10", ("tests/e2e/test_cluster_upgrade.py",), is_in_order=True),
-    Part("hosts", "20.10", ("tests/e2e/test_node_add.py",), is_in_order=True),
-    Part(
-        "stacks",
-        "20.10",
-        (
-            "tests/e2e/test_interrupted_deployments.py",
-            "tests/e2e/test_deploy_exit_codes.py",
-            "tests/e2e/test_stack_changes.py",
-            "tests/e2e/test_stacks.py",
-        ),
-    ),
     Part(
         "nodes",
         "28",
@@ -117,17 +124,7 @@ PARTS = (
             "tests/e2e/test_rotation.py",
         ),
     ),
-    Part(
-        "backups",
-        "20.10",
-        (
-            "tests/e2e/test_backups.py",
-            "tests/e2e/test_database_recipes.py",
-            "tests/e2e/test_offsite_backups.py",
-            "tests/e2e/test_restore_tests.py",
-            "tests/e2e/test_recovery.py",
-        ),
-    ),
+    Part("data-plane", "28", ("tests/integration/network",)),
     Part(
         "releases",
         "20.10",
@@ -138,6 +135,24 @@ PARTS = (
             "tests/e2e/test_upgrade.py",
         ),
     ),
+    Part(
+        "slow",
+        NO_ENGINE,
+        selection=("tests/architecture", "tests/scenarios", "tests/simulation", "tests/unit"),
+        marks="slow",
+    ),
+    Part(
+        "stacks",
+        "20.10",
+        (
+            "tests/e2e/test_alerts.py",
+            "tests/e2e/test_interrupted_deployments.py",
+            "tests/e2e/test_deploy_exit_codes.py",
+            "tests/e2e/test_stack_changes.py",
+            "tests/e2e/test_stacks.py",
+        ),
+    ),
+    Part("upgrade", "20.10", ("tests/e2e/test_cluster_upgrade.py",), is_in_order=True),
     Part(
         "proxy",
         "20.10",
@@ -152,7 +167,9 @@ PARTS = (
 
 
 def files_of(part: Part, parts: Sequence[Part] = PARTS) -> list[str]:
-    """The test files of a part, relative to the project's root."""
+    """Return a part's test files, or its selection, relative to the project's root."""
+    if part.selection:
+        return list(part.selection)
     everything = [
         str(path.relative_to(ROOT))
         for directory in DIRECTORIES

@@ -42,6 +42,16 @@ class PartResult:
     runs: list[Run] = field(default_factory=list)
 
     @property
+    def seconds(self) -> float:
+        """How long all its runs took."""
+        return sum(run.seconds for run in self.runs)
+
+    @property
+    def cpu_seconds(self) -> float:
+        """The CPU time of the tests of all its runs."""
+        return sum(record.cpu_seconds for run in self.runs for record in run.records.values())
+
+    @property
     def settled(self) -> dict[str, TestRecord]:
         """The tests that passed or were skipped, at the first or a later try."""
         return {

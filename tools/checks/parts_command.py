@@ -2,6 +2,7 @@
 
 Real engines keep tests waiting most of the time, so several parts share the machine. What fails is run
 once more at the end, alone. A test that passes then is named as unstable and does not fail the run.
+`scripts/test quick` runs a selection that touches every feature in about ten minutes.
 """
 
 from __future__ import annotations
@@ -18,9 +19,10 @@ from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from threading import Lock
 
-from tools.checks.engine_parts import PARTS, Part, files_of
+from tools.checks.engine_parts import NO_ENGINE, PARTS, Part, files_of
 from tools.checks.outcome_log import TestRecord, read_outcomes
 from tools.checks.part_results import PartResult, Run
+from tools.checks.quick_tests import QUICK, quick_parts
 from tools.checks.stray_files import watched_paths
 from tools.lab.host import ROOT, LabError
 from tools.lab.image_store import keep_images
@@ -30,6 +32,7 @@ from tools.lab.programs import REQUIRE_TOOLS
 RESULTS = ROOT / ".lab/results"
 AT_ONCE = (os.cpu_count() or 1) + 4
 """Enough to keep the cores busy. More only cost CPU time, as clusters that wait are not idle."""
+NAMES = (QUICK, *(part.name for part in PARTS))
 EARLIER_NAMES = {"copies": "backups", "entry": "proxy"}
 SLOWEST = 10
 FAILURE_LINES = 80
@@ -49,7 +52,7 @@ class Pytest:
         name = f"{result.part.name}-{len(result.runs) + 1}"
         log = RESULTS / f"{name}.log"
         outcomes = RESULTS / f"{name}.jsonl"
-        command = [sys.executable, "-m", "pytest", "-q", "-m", "integration or e2e"]
+        command = [sys.executable, "-m", "pytest", "-q", "-m", result.part.marks]
         command += ["-p", "tools.checks.outcome_log", "--outcomes", str(outcomes), *what]
         environment = {
             **os.environ,
@@ -59,6 +62,8 @@ class Pytest:
             "GOMAXPROCS": "1",  # on busy cores, more threads only cost Docker's programs CPU time
         }
         environment.pop("PYTHONDONTWRITEBYTECODE", None)  # parts would compile the same modules
+        if result.part.engine == NO_ENGINE:
+            environment["PYTHONHASHSEED"] = "0"  # as in scripts/check
         began = time.monotonic()
         with log.open("wb") as output:
             with self._lock:
@@ -94,28 +99,51 @@ class Pytest:
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run the parts that are named, or all; the exit code says whether a test failed twice."""
-    names = [part.name for part in PARTS]
     parser = argparse.ArgumentParser(prog="scripts/test", description=__doc__)
-    parser.add_argument("parts", metavar="PART", nargs="*", help=", ".join(names))
+    parser.add_argument("parts", metavar="PART", nargs="*", help=", ".join(NAMES))
     parser.add_argument("--at-once", type=int, default=AT_ONCE, help="parts side by side")
     options = parser.parse_args(arguments)
-    options.parts = [EARLIER_NAMES.get(name, name) for name in options.parts]
-    if unknown := set(options.parts) - set(names):
-        parser.error(f"no such part: {', '.join(sorted(unknown))}; there are {', '.join(names)}")
-    parts = [part for part in PARTS if part.name in (options.parts or names)]
+    try:
+        parts = parts_named(options.parts)
+    except ValueError as error:
+        parser.error(str(error))
     shutil.rmtree(RESULTS, ignore_errors=True)
     RESULTS.mkdir(parents=True)
     # A shell may have started this in the background with SIGINT ignored, which pytest would inherit.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     before = watched_paths()
-    prepare_images({name for part in parts for name in part.engine.split(",")})
+    prepare_images(releases_of(parts))
     with contextlib.closing(Pytest()) as pytest:
         results = run_parts(pytest, parts, at_once=max(1, options.at_once))
     code = print_summary(results)
     stray = sorted(map(str, watched_paths() - before))
     print_list("Failed: the tests created these paths outside the checkout", stray)
     return 1 if stray else code
+
+
+def parts_named(names: Sequence[str]) -> list[Part]:
+    """Return the parts that the command line names, or all if it names none.
+
+    Raises:
+        ValueError: a name is unknown, or `quick` has others beside it.
+    """
+    wanted = {EARLIER_NAMES.get(name, name) for name in names}
+    if unknown := wanted - set(NAMES):
+        raise ValueError(
+            f"no such part: {', '.join(sorted(unknown))}; there are {', '.join(NAMES)}"
+        )
+    if wanted == {QUICK}:
+        return quick_parts()
+    if QUICK in wanted:
+        raise ValueError(f"{QUICK} is a selection from the parts; run it alone")
+    return [part for part in PARTS if not wanted or part.name in wanted]
+
+
+def releases_of(parts: Sequence[Part]) -> set[str]:
+    """Return the releases of Docker that the hosts of these parts have."""
+    engines = [part.engine for part in parts if part.engine != NO_ENGINE]
+    return {release for engine in engines for release in engine.split(",")}
 
 
 def prepare_images(releases: Iterable[str]) -> None:
@@ -169,14 +197,15 @@ def print_run(result: PartResult) -> None:
     ]
     if not run.is_whole:
         counts.append(f"broke off with exit code {run.code}")
-    minutes, seconds = divmod(round(run.seconds), 60)
     again = "again, " if len(result.runs) > 1 else ""
-    name = f"{result.part.name} (engine {result.part.engine})"
-    print(f"{minutes:3}:{seconds:02}  {name}: {again}{', '.join(counts)}", flush=True)
+    name = result.part.name
+    if result.part.engine != NO_ENGINE:
+        name += f" (engine {result.part.engine})"
+    print(f"{as_minutes(run.seconds)}  {name}: {again}{', '.join(counts)}", flush=True)
 
 
 def print_summary(results: Sequence[PartResult]) -> int:
-    """Print failures, what was measured, the slowest tests and unstable ones; give the exit code."""
+    """Print failures, what was measured, what was slowest and what is unstable; give the exit code."""
     settled = [record for result in results for record in result.settled.values()]
     unstable = [record for result in results for record in result.unstable]
     failed = [record for result in results for record in result.failed]
@@ -188,6 +217,7 @@ def print_summary(results: Sequence[PartResult]) -> int:
     for record in (*unstable, *failed):
         print_failure(record)
     print_list("Measured", [f"{v:>9}  {n}" for r in settled for n, v in r.measured])
+    print_list("Slowest parts", slowest_parts(results))
     slowest = sorted((*settled, *failed), key=lambda record: -record.seconds)[:SLOWEST]
     print_list(
         "Slowest tests",
@@ -200,6 +230,21 @@ def print_summary(results: Sequence[PartResult]) -> int:
     passed = len(settled) - len(skipped)
     print(f"\n{passed} passed, {len(failed)} failed, {len(skipped)} skipped")
     return 1 if failed or not passed else 0
+
+
+def slowest_parts(results: Sequence[PartResult]) -> list[str]:
+    """Return a line for each of the parts that took longest, with their repeated runs."""
+    slowest = sorted(results, key=lambda result: result.seconds, reverse=True)[:SLOWEST]
+    return [
+        f"{as_minutes(result.seconds)}, {as_minutes(result.cpu_seconds)} of CPU  {result.part.name}"
+        for result in slowest
+    ]
+
+
+def as_minutes(duration_s: float) -> str:
+    """Return a duration as minutes and seconds, such as ` 12:05`."""
+    minutes, seconds = divmod(round(duration_s), 60)
+    return f"{minutes:3}:{seconds:02}"
 
 
 def print_failure(record: TestRecord) -> None:

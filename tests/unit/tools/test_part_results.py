@@ -6,7 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tools.checks.engine_parts import DIRECTORIES, PARTS, Part, files_of
+from tools.checks.engine_parts import DIRECTORIES, NO_ENGINE, PARTS, Part, files_of
 from tools.checks.outcome_log import TestRecord, read_outcomes
 from tools.checks.part_results import PartResult, Run
 from tools.lab.host import ROOT
@@ -77,7 +77,8 @@ def test_each_file_with_real_engines_is_in_one_part() -> None:
         for directory in DIRECTORIES
         for path in (ROOT / directory).rglob("test_*.py")
     ]
-    assert sorted(file for part in PARTS for file in files_of(part)) == sorted(everything)
+    with_engines = [part for part in PARTS if part.engine != NO_ENGINE]
+    assert sorted(file for part in with_engines for file in files_of(part)) == sorted(everything)
     for place in (place for part in PARTS for place in part.places):
         assert (ROOT / place).exists(), f"{place} in tools/checks/engine_parts.py is not there"
 

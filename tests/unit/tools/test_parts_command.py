@@ -1,0 +1,71 @@
+"""Which parts and tests `scripts/test` runs, and what it says of their durations."""
+
+from __future__ import annotations
+
+import pytest
+
+from tools.checks.engine_parts import DIRECTORIES, NO_ENGINE, PARTS, Part, files_of
+from tools.checks.outcome_log import TestRecord
+from tools.checks.part_results import PartResult, Run
+from tools.checks.parts_command import parts_named, print_summary, releases_of
+from tools.checks.quick_tests import OF_FEATURES, QUICK_TESTS
+from tools.lab.host import ROOT
+
+
+def test_without_names_all_parts_run() -> None:
+    assert parts_named([]) == list(PARTS)
+
+
+def test_named_parts_run_whole_also_by_their_earlier_names() -> None:
+    [part] = parts_named(["copies"])
+    assert (part.name, part.selection) == ("backups", ())
+
+
+@pytest.mark.parametrize(
+    ("names", "reason"), [(["nods"], "no such part: nods"), (["quick", "nodes"], "run it alone")]
+)
+def test_wrong_names_are_refused(names: list[str], reason: str) -> None:
+    with pytest.raises(ValueError, match=reason):
+        parts_named(names)
+
+
+def test_the_quick_selection_runs_each_of_its_tests_once_on_both_engines() -> None:
+    parts = parts_named(["quick"])
+    assert sorted(test for part in parts for test in files_of(part)) == sorted(set(QUICK_TESTS))
+    assert releases_of(parts) == {"20.10", "28"}
+    assert not any(part.is_in_order for part in parts)  # their tests cannot run alone
+
+
+def test_the_tests_of_the_quick_selection_exist() -> None:
+    for test in QUICK_TESTS:
+        file, _, function = test.partition("::")
+        assert f"def {function}(" in (ROOT / file).read_text(), test
+
+
+def test_the_quick_selection_has_a_test_of_every_feature() -> None:
+    features = {path.parent.name for path in ROOT.glob("cluster/features/*/__init__.py")}
+    assert {feature for feature, tests in OF_FEATURES.items() if tests} == features
+
+
+def test_each_test_that_is_marked_as_slow_is_in_the_part_for_them() -> None:
+    [slow] = [part for part in PARTS if part.marks == "slow"]
+    assert (slow.engine, releases_of([slow])) == (NO_ENGINE, set())
+    files = [str(path.relative_to(ROOT)) for path in ROOT.glob("tests/**/test_*.py")]
+    for file in files:
+        if file.startswith(DIRECTORIES):
+            assert "mark.slow" not in (ROOT / file).read_text(), file
+        else:
+            assert file.startswith(slow.selection), file
+
+
+def test_the_summary_names_the_slowest_parts_first(capsys: pytest.CaptureFixture[str]) -> None:
+    def run(seconds: float, outcome: str) -> Run:
+        return Run(0, seconds, {"a": TestRecord("a", outcome, seconds, cpu_seconds=seconds / 4)})
+
+    short = PartResult(Part("short", "28"), [run(100, "passed")])
+    repeated = PartResult(Part("repeated", "28"), [run(80, "failed"), run(44, "passed")])
+    assert print_summary([short, repeated]) == 0
+    assert (
+        "Slowest parts:\n    2:04,   0:31 of CPU  repeated\n    1:40,   0:25 of CPU  short\n"
+        in capsys.readouterr().out
+    )
