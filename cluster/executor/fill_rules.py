@@ -191,7 +191,8 @@ class _Planner:
             is_lost = is_file and not is_equal and self._before.is_theirs(path, "")
             if is_lost and not is_cache(path):
                 self._overwritten.add(path)
-            if wanted and is_equal and (last is None or last.access == wanted.access):
+            has_other_access = wanted and last and last.access != wanted.access
+            if wanted and is_equal and not has_other_access:
                 self._files[path] = wanted
             else:
                 changes[path] = wanted
@@ -265,7 +266,8 @@ class _Planner:
         }
         self._plan.changed += (p for p, one in accepted.items() if self._is_worth_a_start(p, one))
         for path in set().union(*map(directories_above, accepted)):
-            if (wanted := changes.get(path)) and self._has_already(path, wanted):
+            wanted = changes.get(path)
+            if wanted and self._has_already(path, wanted):
                 accepted[path] = wanted
         for path, wanted in accepted.items():
             is_projects = _is_single_source_file(self._entries[path])

@@ -6,7 +6,7 @@ several replicas remains. The claim is taken back only when the node reports tha
 without having run, and nothing else has used the storage.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Sequence, Set
 from typing import Final
 
 from msgspec.structs import replace
@@ -26,6 +26,7 @@ from cluster.locality.restored import doubt_about
 from cluster.locality.storage import Storage, mounted_by
 from cluster.locality.task_places import TaskPlaces
 from cluster.model.cluster import Cluster
+from cluster.model.node import Node
 from cluster.model.service import Service, ServiceSpec
 from cluster.model.task import Task, TaskStatus
 from cluster.model.task_state import TaskState
@@ -74,7 +75,8 @@ def remember_paths(tx: Transaction, service: Service, then: ServiceSpec | None =
         service = replace(service, spec=replace(service.spec, labels=then.labels))
     tasks = tx.state.tasks_of_service(service.id)
     needs = _needs_of_last(TaskPlaces(tx.state, tx.now), service, tasks)
-    if needs and (cluster := _with_paths(tx.state, needs)) is not None:
+    cluster = _with_paths(tx.state, needs) if needs else None
+    if cluster is not None:
         tx.update(cluster)
 
 
@@ -87,24 +89,42 @@ def observe(tx: Transaction, task: Task, status: TaskStatus) -> None:
     if cluster is None or has_run(task) or not (has_run(observed) or status.state.is_terminal):
         return
     mounted = [storage for storage, _ in mounted_by(task)]
-    names = {one.name for one in mounted if _is_claimed_volume(state, one, task)}
-    if not (paths := _claimed_paths(state, mounted, task)) and not names:
+    volumes = {one.name for one in mounted if _is_claimed_volume(state, one, task)}
+    paths = _claimed_paths(state, mounted, task)
+    if not paths and not volumes:
         return
-    homes = dict(cluster.volume_homes)
     if has_run(observed):
-        if (node := state.node(task.node_id)) and node.volumes is None:  # no report confirms them
-            homes |= {name: replace(homes[name], may_create=False) for name in names}
-        kept = [replace(h, is_used=True) if h in paths else h for h in cluster.path_homes]
+        tx.update(_with_confirmed(cluster, state.node(task.node_id), volumes, paths))
     else:
-        own = state.tasks_of_service(task.service_id)
-        there = state.tasks_of_node(task.node_id)
-        unused = [storage for storage in mounted if not any(has_used(one, storage) for one in own)]
-        for volume in unused:
-            if volume.name in names and not any(has_used(one, volume) for one in there):
-                homes.pop(volume.name, None)
-        paths = _claimed_paths(state, unused, task)
-        kept = [home for home in cluster.path_homes if home not in paths]
-    tx.update(replace(cluster, volume_homes=homes, path_homes=tuple(kept)))
+        tx.update(_with_taken_back(state, cluster, task, volumes))
+
+
+def _with_confirmed(
+    cluster: Cluster, node: Node | None, volumes: Set[str], paths: Sequence[PathHome]
+) -> Cluster:
+    """Return the cluster in which a task has used these claimed volumes and paths on a node."""
+    homes = dict(cluster.volume_homes)
+    if node is not None and node.volumes is None:  # no report of volumes is going to confirm them
+        homes |= {name: replace(homes[name], may_create=False) for name in volumes}
+    kept = (replace(home, is_used=True) if home in paths else home for home in cluster.path_homes)
+    return replace(cluster, volume_homes=homes, path_homes=tuple(kept))
+
+
+def _with_taken_back(
+    state: ClusterState, cluster: Cluster, task: Task, volumes: Set[str]
+) -> Cluster:
+    """Return the cluster without the claims of a task that never ran, unless others need them."""
+    of_service = state.tasks_of_service(task.service_id)
+    on_node = state.tasks_of_node(task.node_id)
+    mounted = (storage for storage, _ in mounted_by(task))
+    unused = [one for one in mounted if not any(has_used(other, one) for other in of_service)]
+    homes = dict(cluster.volume_homes)
+    for storage in unused:
+        if storage.name in volumes and not any(has_used(other, storage) for other in on_node):
+            homes.pop(storage.name, None)
+    paths = _claimed_paths(state, unused, task)
+    kept = (home for home in cluster.path_homes if home not in paths)
+    return replace(cluster, volume_homes=homes, path_homes=tuple(kept))
 
 
 def _needs_of_last(places: TaskPlaces, service: Service, tasks: Iterable[Task]) -> _Needs:

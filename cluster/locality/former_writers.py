@@ -11,13 +11,14 @@ from functools import cached_property
 
 from msgspec.structs import replace
 
+from cluster.locality.runs import tasks_at_work, written_alone
 from cluster.locality.storage import PathIndex, Storage, mounted_by, storage_map, uses_of
 from cluster.model.service import Service
 from cluster.model.stack import stack_of
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.model.volume_mounts import is_shared, is_single
-from cluster.store.state import ClusterState, carried_key, place_key
+from cluster.store.state import ClusterState, place_key
 
 
 class FormerWriters:
@@ -61,16 +62,16 @@ class FormerWriters:
 
     @cached_property
     def _all(self) -> PathIndex[Task]:
-        found = {
-            (storage, task.id if task.is_wanted else task.service_id): task
-            for node in self._state.nodes
-            if node.status.state != "down"
-            for task in self._state.tasks.find("load", carried_key(node.id))
-            for storage in self._given_up(task)
-        }
+        """The former writers by their storage; of a service's tasks that are to end, only one."""
+        found: dict[tuple[Storage, str], Task] = {}
+        for task in tasks_at_work(self._state):
+            writer = task.id if task.is_wanted else task.service_id
+            for storage in self._given_up(task):
+                found[storage, writer] = task
         return PathIndex((storage, task) for (storage, _), task in found.items())
 
     def _given_up(self, task: Task) -> list[Storage]:
+        """Return the storage that a task writes to, and its service no longer does."""
         service = self._state.service_of(task)
         if service is None:
             return _written_by(task)
@@ -78,8 +79,7 @@ class FormerWriters:
         if task.spec_version == service.spec_version or spec.is_global or not is_single(spec):
             return []
         kept = _written_by(replace(task, spec=spec.task_template))
-        alone = (s for s, mount in mounted_by(task) if not (mount.read_only or is_shared(mount)))
-        return [storage for storage in alone if not any(map(storage.overlaps, kept))]
+        return [storage for storage in written_alone(task) if not any(map(storage.overlaps, kept))]
 
 
 def common_storage(task: Task, ending: Task) -> str:
@@ -92,7 +92,9 @@ def common_storage(task: Task, ending: Task) -> str:
     takes too long, and forget tasks while their node is down.
     """
     is_own = ending.service_id == task.service_id
-    if ending.place != task.place if is_own else ending.desired_state < TaskState.REMOVE:
+    is_predecessor = is_own and ending.place == task.place
+    is_of_removed_service = not is_own and ending.desired_state >= TaskState.REMOVE
+    if not (is_predecessor or is_of_removed_service):
         return ""
     written = _written(ending, with_shared=not is_own)
     own = _written(task, with_shared=not is_own)

@@ -162,7 +162,8 @@ def forget_home(tx: Transaction, name: str, node_id: NodeId) -> None:
 
     Until its next report, a task would otherwise go there for the data, and start empty.
     """
-    if (node := tx.state.node(node_id)) is not None and node.volumes:
+    node = tx.state.node(node_id)
+    if node is not None and node.volumes:
         tx.update(replace(node, volumes=tuple(one for one in node.volumes if one.name != name)))
     homes = dict(homes_of(tx.state))
     if name in homes and homes[name].node_id == node_id:
@@ -174,14 +175,13 @@ def forget_home(tx: Transaction, name: str, node_id: NodeId) -> None:
 
 def inherit_homes(tx: Transaction, former: Node, node: Node, node_name: str) -> None:
     """Move the homes of a node to the one that its host is since it has joined again."""
-    homes = {
-        name: replace(home, node_id=node.id, node_name=node_name)
-        if home.node_id == former.id
-        else replace(
-            home, former_nodes=tuple(node.id if n == former.id else n for n in home.former_nodes)
-        )
-        for name, home in homes_of(tx.state).items()
-    }
+    homes = {}
+    for name, home in homes_of(tx.state).items():
+        if home.node_id == former.id:
+            homes[name] = replace(home, node_id=node.id, node_name=node_name)
+        else:
+            with_old_copies = (node.id if one == former.id else one for one in home.former_nodes)
+            homes[name] = replace(home, former_nodes=tuple(with_old_copies))
     _write(tx, homes)
     if (cluster := tx.state.cluster) is not None:
         paths = (
@@ -228,7 +228,7 @@ def release_volume(tx: Transaction, name: str, hold_id: str, node: Node | None =
     if node is None:
         _end_holds(tx, {name})
     else:
-        is_loaded_off_home = home.hold.node_id == node.id != home.node_id
+        is_loaded_off_home = home.hold.node_id == node.id and node.id != home.node_id
         new = _home(node, None if home.hold.is_new or is_loaded_off_home else home)
         is_moved = home.hold.node_id != node.id
         set_home(tx, name, _same_data(new, home) if is_moved else new)
@@ -248,7 +248,8 @@ def release_all(tx: Transaction) -> None:
 def _end_holds(tx: Transaction, names: Set[str]) -> None:
     homes = dict(homes_of(tx.state))
     for name in names:
-        if (hold := homes[name].hold) is not None and hold.is_new:
+        hold = homes[name].hold
+        if hold is not None and hold.is_new:
             del homes[name]
         else:
             homes[name] = replace(homes[name], hold=None)

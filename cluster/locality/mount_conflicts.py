@@ -1,6 +1,6 @@
 """Finds volumes on nodes that are not what a service asks for, or that others write to.
 
-Commands refuse or warn with this, and the diagnosis names it. Nodes report their volumes without
+Commands refuse or warn with this, and the doctor names it. Nodes report their volumes without
 passwords, and names or options with templates are known there only: so a node compares once more
 (`cluster.executor.node_volumes`).
 """
@@ -35,12 +35,14 @@ class OtherOptions(NamedTuple):
 def other_options(state: ClusterState, spec: ServiceSpec) -> Iterator[OtherOptions]:
     """Yield the volumes with other options on the nodes that suit a service's constraints."""
     for mount, node, volume in _volumes_of(state, spec):
-        has = VolumeSettings(volume.driver, volume.options, volume.labels)
-        asks = asked_by(mount)
-        if any("{{" in value for value in asks.options.values()):
+        current = VolumeSettings(volume.driver, volume.options, volume.labels)
+        wanted = asked_by(mount)
+        if any("{{" in value for value in wanted.options.values()):
             continue
-        if text := difference(has.redacted(), asks.redacted()):
-            yield OtherOptions(mount, node, text, is_other_data(has, asks), stack_of(has.labels))
+        if text := difference(current.redacted(), wanted.redacted()):
+            yield OtherOptions(
+                mount, node, text, is_other_data(current, wanted), stack_of(current.labels)
+            )
 
 
 def other_writers(state: ClusterState, spec: ServiceSpec) -> Iterator[tuple[Node, str, str]]:

@@ -15,6 +15,7 @@ earlier release has stored, until it or another service with the path is changed
 import functools
 from collections.abc import Iterable, Iterator, Sequence
 from shlex import quote
+from typing import Final
 
 from cluster.locality.place import Place, condition_of
 from cluster.locality.places import suits
@@ -29,6 +30,9 @@ from cluster.model.volume import PathHome
 from cluster.store.state import ClusterState
 from cluster.store.table import Table
 from stack.engine_api.host_paths import held_paths_in, is_within, overlap
+
+_CACHED_PATHS: Final = 8
+"""The scheduler asks about the few paths of one service again for each of its tasks."""
 
 
 def path_homes(state: ClusterState) -> Sequence[PathHome]:
@@ -75,9 +79,9 @@ def nodes_of_path(state: ClusterState, path: Storage, task: Task) -> dict[NodeId
     own = homes_of_path(state, path, task.service_name)
     found: dict[NodeId, str] = {}
     for home in own or homes_of_path(state, path):
-        if home.node_id not in found and (
-            own or not _is_of_another(state, home.service, home.node_id, service)
-        ):
+        if home.node_id in found:
+            continue
+        if own or not _is_of_another(state, home.service, home.node_id, service):
             found[home.node_id] = home.node_name
     if not own and not (found and service.follows_storage):
         last = last_run_with(state, path, task)
@@ -137,16 +141,21 @@ def is_on_network(state: ClusterState, node_id: NodeId, path: Storage) -> bool:
 
 
 def _last_runs_of_others(state: ClusterState, path: Storage, service: Service) -> list[Task]:
-    last = (
-        t for t in _last_runs(storage_map(state), state.tasks, path) if t.service_id != service.id
-    )
-    return [t for t in last if not _is_of_another(state, t.service_name, t.node_id, service)]
+    """Return the last tasks with a path of the other services that share its data with one."""
+    return [
+        task
+        for task in _last_runs(storage_map(state), state.tasks, path)
+        if task.service_id != service.id
+        and not _is_of_another(state, task.service_name, task.node_id, service)
+    ]
 
 
-@functools.lru_cache(maxsize=8)
+@functools.lru_cache(maxsize=_CACHED_PATHS)
 def _last_runs(storages: StorageMap, tasks: Table[Task], path: Storage) -> list[Task]:
+    """Return the task that ran last with a path, for each service of its group that has one."""
     services = storages.group_of(path).services
-    return [task for one in services if (task := _last(tasks.find("service", one.id), path))]
+    last_tasks = (_last(tasks.find("service", one.id), path) for one in services)
+    return [task for task in last_tasks if task is not None]
 
 
 def _is_of_another(state: ClusterState, name: str, node_id: NodeId, service: Service) -> bool:
@@ -165,5 +174,10 @@ def _last(tasks: Iterable[Task], path: Storage) -> Task | None:
 
 @functools.lru_cache(maxsize=2)
 def _recorded(clusters: Table[Cluster]) -> PathIndex[PathHome]:
-    homes = ((h, name) for one in clusters for h in one.path_homes for name in {"", h.service})
-    return PathIndex((Storage("path", h.path, f"{h.stack} {name}"), h) for h, name in homes)
+    """Index each record twice: under its stack alone, and under its stack and service."""
+    entries: list[tuple[Storage, PathHome]] = []
+    for cluster in clusters:
+        for home in cluster.path_homes:
+            scopes = {f"{home.stack} ", f"{home.stack} {home.service}"}
+            entries += ((Storage("path", home.path, scope), home) for scope in scopes)
+    return PathIndex(entries)

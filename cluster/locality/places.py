@@ -15,6 +15,7 @@ Other tasks only prefer nodes that have their volumes.
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
 from functools import cached_property, lru_cache
+from typing import NamedTuple
 
 from cluster.errors import InvalidArgument
 from cluster.locality.place import Place, common_place, condition_of
@@ -35,6 +36,13 @@ from cluster.store.state import ClusterState, carried_key
 from cluster.store.table import Table
 
 
+class _EndingUse(NamedTuple):
+    """A volume that a task still has, although the task is to end."""
+
+    volume: str
+    is_of_removed_service: bool
+
+
 class VolumePlaces:
     """The places of volumes in one state, with the tasks that are being placed."""
 
@@ -45,7 +53,7 @@ class VolumePlaces:
         self._homes: Mapping[str, VolumeHome] = state.cluster.volume_homes if state.cluster else {}
         self._placed: dict[str, NodeId] = {}
         self._runs: dict[ServiceId, defaultdict[int, list[Task]]] = {}  # by slot
-        self._ending: dict[NodeId, set[tuple[str, bool]]] = {}  # see `_is_still_used`
+        self._ending: dict[NodeId, set[_EndingUse]] = {}
         self._in_use: dict[str, NodeId | None] = {}
 
     def bound_volumes(self, task: Task) -> tuple[str, ...]:
@@ -147,22 +155,17 @@ class VolumePlaces:
                 refusal=f"volume {name} is on several nodes ({names}), each with its own data:"
                 f" choose one with `stack volume use {name} NODE`"
             )
-        if len(having) == 1 < len(self._nodes_with(name)):
+        if len(having) == 1 and len(self._nodes_with(name)) > 1:  # the others have no data in it
             return self._on_node(name, having[0].id, task)
         last = self._last_run(task, name)
-        if last is not None and (place := self._on_last(name, last, task)) is not None:
+        place = self._on_last(name, last, task) if last is not None else None
+        if place is not None:
             return place
         node_id = self._placed.get(name) or self._node_in_use(name)
         if node_id:
             return self._on_node(name, node_id, task)
-        for node in self._unreported:
-            is_down = node.status.state == "down"
-            return Place(
-                refusal=f"{node.shown_name} may have volume {name}, but has not reported its"
-                f" volumes{' and is down' * is_down}: see `stack cluster doctor`, or choose a node"
-                f" with `stack volume use {name} NODE`",
-                is_brief=not is_down,
-            )
+        if self._unreported:
+            return _waiting_for_report(name, self._unreported[0])
         nodes = self._nodes_with(name)
         if len(nodes) == 1:
             return self._on_node(name, nodes[0].id, task)
@@ -194,10 +197,10 @@ class VolumePlaces:
         node = self._state.node(last.node_id)
         if node is None:
             return None if self._nodes_with(name) else Place(refusal=_removed(name, last.node_id))
-        is_gone = _lacks(node, name)
-        # the report may be older than the volume, so the task leaves only for a reason
+        is_gone = _lacks(node, name) and last.status.state.is_terminal
+        # The report may be older than the volume, so the task leaves only for a reason.
         may_stay = node.spec.availability == "active" and suits(task.spec, node)
-        if is_gone and last.status.state.is_terminal and (self._nodes_with(name) or not may_stay):
+        if is_gone and (self._nodes_with(name) or not may_stay):
             return None
         return self._on_node(name, node.id, task)
 
@@ -261,13 +264,16 @@ class VolumePlaces:
         if node_id not in self._ending:
             carried = self._state.tasks.find("load", carried_key(node_id))
             self._ending[node_id] = {
-                (volume.name, self._state.service(one.service_id) is None)
+                _EndingUse(volume.name, self._state.service(one.service_id) is None)
                 for one in carried
                 if not one.is_wanted
                 for volume in volumes_of(one)
             }
-        ending = self._ending[node_id]  # each volume, with whether the service was removed
-        return (name, True) in ending or ((name, False) in ending and not self._shares(task, name))
+        ending = self._ending[node_id]
+        if _EndingUse(name, is_of_removed_service=True) in ending:
+            return True
+        is_used = _EndingUse(name, is_of_removed_service=False) in ending
+        return is_used and not self._shares(task, name)
 
     def _shares(self, task: Task, name: str) -> bool:
         service = self._state.service_of(task)
@@ -311,6 +317,15 @@ def _nodes_by_volume(nodes: Table[Node]) -> Mapping[str, list[Node]]:
         for volume in node.volumes or ():
             found[volume.name].append(node)
     return found
+
+
+def _waiting_for_report(name: str, node: Node) -> Place:
+    is_down = node.status.state == "down"
+    problem = f"{node.shown_name} may have volume {name}, but has not reported its volumes"
+    if is_down:
+        problem += " and is down"
+    way_out = f"see `stack cluster doctor`, or choose a node with `stack volume use {name} NODE`"
+    return Place(refusal=f"{problem}: {way_out}", is_brief=not is_down)
 
 
 def _lacks(node: Node, name: str) -> bool:

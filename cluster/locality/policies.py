@@ -11,5 +11,8 @@ from stack.engine_api.backup_policy import BackupPolicy
 def policies_of(task: Task) -> Iterator[tuple[str, BackupPolicy]]:
     """Yield the volumes of a task that get backups, with the policy that it was made with."""
     for mount in mounts_of(task.spec):
-        if mount.volume_options is not None and (policy := policy_of(mount)).is_wanted:
+        if mount.volume_options is None:
+            continue
+        policy = policy_of(mount)
+        if policy.is_wanted:
             yield from ((volume.name, policy) for volume in volumes_of(task, mount))

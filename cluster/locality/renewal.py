@@ -83,7 +83,10 @@ def policies_for(state: ClusterState, name: str) -> Iterator[BackupPolicy]:
     anonymous = state.cluster.anonymous_volumes.get(name) if state.cluster else None
     for service in storages.group_of(volume).services:
         for use in uses_of(service, anonymous.slot if anonymous else 1):
-            if use.storage == volume and (policy := policy_of(use.mount)).is_wanted:
+            if use.storage != volume:
+                continue
+            policy = policy_of(use.mount)
+            if policy.is_wanted:
                 yield policy
 
 

@@ -45,7 +45,8 @@ def doubt_about(state: ClusterState, name: str) -> Place | None:
     if home is not None and home.doubt is None:
         return None
     is_fetched = home is not None and home.doubt is not None and home.doubt.is_fetched
-    if not is_fetched and (missing := unreported_nodes(state)):
+    missing = [] if is_fetched else unreported_nodes(state)
+    if missing:
         where = f"volume {name} may have newer data on {_listed(missing)} than the backup recorded"
         gone = [node for node in missing if node.status.state == "down"]
         if not gone:
@@ -56,17 +57,7 @@ def doubt_about(state: ClusterState, name: str) -> Place | None:
         return None
     if home is None and (len(having) < 2 or _has_run_with(state, name)):
         return None
-    choices = " or ".join(
-        f"`stack volume use {name} {name_for_commands(state, node)}`" for node in having[:_NAMED]
-    )
-    knew = f"the restored cluster has its data on {home.node_name}" if home else ""
-    if users := _users_at_home(state, name, home) if home else ():
-        stop = " ".join(sorted({f"{task.service_name}=0" for task in users}))
-        choices += f"; to change its node, first run `stack service scale {stop}`"
-    return Place(
-        refusal=f"volume {name} is on {_listed(having)}, and {knew or 'the backup did not know it'}"
-        f": choose the newest data with {choices}"
-    )
+    return _waiting_for_choice(state, name, home, having)
 
 
 def has_begun_in_doubt(state: ClusterState, name: str, task: Task) -> bool:
@@ -126,7 +117,8 @@ def settle_homes(tx: Transaction) -> None:
 
 def await_reports(tx: Transaction, names: Sequence[str]) -> None:
     """Let tasks use volumes that a user has restored, but doubt them if a late node has one."""
-    if (cluster := tx.state.cluster) is not None and unreported_nodes(tx.state):
+    cluster = tx.state.cluster
+    if cluster is not None and unreported_nodes(tx.state):
         doubt = HomeDoubt(is_fetched=True)
         homes = cluster.volume_homes
         changed = {name: replace(homes[name], doubt=doubt) for name in names if name in homes}
@@ -151,6 +143,27 @@ def name_for_commands(state: ClusterState, node: Node) -> str:
     """Return the word that finds a node in a command: its name, or its ID if others have that."""
     same = state.nodes.count("name", node.shown_name)
     return quote(node.shown_name) if same == 1 else node.id
+
+
+def _waiting_for_choice(
+    state: ClusterState, name: str, home: VolumeHome | None, having: Sequence[Node]
+) -> Place:
+    """Return the refusal that asks which of some nodes has the newest data of a volume."""
+    choices = " or ".join(
+        f"`stack volume use {name} {name_for_commands(state, node)}`" for node in having[:_NAMED]
+    )
+    recorded = "the backup did not know it"
+    users: list[Task] = []
+    if home is not None:
+        recorded = f"the restored cluster has its data on {home.node_name}"
+        users = _users_at_home(state, name, home)
+    if users:
+        stop = " ".join(sorted({f"{task.service_name}=0" for task in users}))
+        choices += f"; to change its node, first run `stack service scale {stop}`"
+    return Place(
+        refusal=f"volume {name} is on {_listed(having)}, and {recorded}"
+        f": choose the newest data with {choices}"
+    )
 
 
 def _nodes_with(state: ClusterState, name: str, home: VolumeHome | None) -> list[Node]:

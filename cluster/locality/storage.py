@@ -120,28 +120,33 @@ def uses_of(service: Service, slot: int = 1, spec: TaskSpec | None = None) -> It
     shares_paths = service.shares_paths and not has_one_task
     for number, mount in enumerate(all_mounts(spec) if service.follows_storage else own):
         kind = _kind_of(mount)
-        found = kind and lasting_name(
+        if kind is None:
+            continue
+        found = lasting_name(
             mount.source,
             slot=slot,
             service_id=service.id,
             service_name=service.spec.name,
             labels=labels,
         )
-        if not kind or not found or not (storage := _storage(kind, found.name, labels)):
+        if found is None:
             continue
-        if kind != "path" or normal_path(mount.source) not in _same_paths(service):
-            is_held = kind == "path" and storage.name in held_paths_in(labels)
-            is_common = is_shared(mount) or (shares_paths and is_of_path(mount))
-            binds = has_one_task or found.is_of_slot or is_common or is_held
-            yield Use(
-                storage,
-                mount,
-                is_binding=binds and not service.spec.is_global,
-                is_of_slot=found.is_of_slot,
-                is_of_step=number >= len(own),
-                is_held=is_held,
-                is_shared=is_common,
-            )
+        storage = _storage(kind, found.name, labels)
+        is_on_all_nodes = kind == "path" and normal_path(mount.source) in _same_paths(service)
+        if storage is None or is_on_all_nodes:
+            continue
+        is_held = kind == "path" and storage.name in held_paths_in(labels)
+        is_common = is_shared(mount) or (shares_paths and is_of_path(mount))
+        binds = has_one_task or found.is_of_slot or is_common or is_held
+        yield Use(
+            storage,
+            mount,
+            is_binding=binds and not service.spec.is_global,
+            is_of_slot=found.is_of_slot,
+            is_of_step=number >= len(own),
+            is_held=is_held,
+            is_shared=is_common,
+        )
     for mount in anonymous_mounts(service, slot, spec):
         storage = Storage("volume", mount.source)
         yield Use(storage, mount, is_binding=True, is_of_slot=True, is_anonymous=True)
@@ -251,7 +256,8 @@ class StorageMap:
             storage = use.storage
             if storage.kind == "path":
                 found.update(self._written_paths.find(storage))
-                found.update([storage] if use.is_written or use.is_held else ())
+                if use.is_written or use.is_held:
+                    found.add(storage)
             elif storage.kind == "volume" or self._services_with[storage] > 1:
                 found.add(storage)
         return frozenset(found)
@@ -273,7 +279,12 @@ class StorageMap:
 
     @functools.cached_property
     def _services_with(self) -> Counter[Storage]:
-        mounted = {(key[0], use.storage) for key, uses in self._uses.items() for use in uses}
+        """How many services mount each storage."""
+        mounted = {
+            (service_id, use.storage)
+            for (service_id, _), uses in self._uses.items()
+            for use in uses
+        }
         return Counter(storage for _, storage in mounted)
 
     @functools.cached_property
@@ -283,6 +294,7 @@ class StorageMap:
 
     @functools.cached_property
     def _groups(self) -> Mapping[Storage, StorageGroup]:
+        """The group of each storage: all that slots need together, directly or through others."""
         needs = {key: self._needs(uses) for key, uses in self._uses.items()}
         users: defaultdict[Storage, list[tuple[ServiceId, int]]] = defaultdict(list)
         for key, needed in needs.items():
@@ -332,7 +344,8 @@ def _odd_slots(services: Table[Service], tasks: Table[Task]) -> _Slots:
         taken = {task.slot for task in own if task.desired_state < TaskState.REMOVE}
         untaken = (slot for slot in slot_order(service) if slot not in taken)
         free = islice(untaken, max(0, len(usual) - len(taken)))
-        if (slots := sorted((*taken, *free))[: len(usual)]) != list(usual):
+        slots = sorted((*taken, *free))[: len(usual)]
+        if slots != list(usual):
             found.append((service.id, tuple(slots)))
     return tuple(found)
 
@@ -363,7 +376,9 @@ def _parents(path: Storage) -> Iterator[tuple[str, str]]:
 def _kind_of(mount: Mount) -> Kind | None:
     if mount.type == "bind" and mount.source:
         return "path"
-    return "volume" if has_own_data(mount) else "temporary" if is_temporary(mount) else None
+    if has_own_data(mount):
+        return "volume"
+    return "temporary" if is_temporary(mount) else None
 
 
 def _same_paths(service: Service) -> frozenset[str]:

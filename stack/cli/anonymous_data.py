@@ -150,7 +150,9 @@ def check_kept(client: EngineClient, services: Iterable[Service]) -> None:
     keeping = {one["Labels"][SERVICE_LABEL] for one in anonymous_volumes(client)}
     for service in services:
         name = service["Spec"]["Name"]
-        if name not in keeping and (paths := _unkept_paths(client, service["ID"])):
+        if name in keeping:
+            continue
+        if paths := _unkept_paths(client, service["ID"]):
             raise StackError(
                 f"{name} would lose its anonymous volume at {', '.join(paths)}, so nothing was"
                 " stopped: only upgraded nodes keep these, for services that 'stack' has deployed;"

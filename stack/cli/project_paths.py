@@ -86,8 +86,8 @@ def laid_out(loaded: Loaded, client: EngineClient, *, is_remote: bool = False) -
     cluster = _Cluster(client, facts, is_remote=is_remote)
     layout = Layout(loaded.compose, loaded.directory, disk, cluster, facts, loaded.choices)
     decide(layout)
-    for local, held in layout.volumes() if not facts.has_table else ():
-        if held.taken is not None:
+    for local, held in layout.volumes():
+        if held.taken is not None and not facts.has_table:
             text = f"{layout.shown(local)} has data on a node, and taking it over {_NEEDS_UPGRADE}"
             layout.notes = [one for one in layout.notes if one.level != "note"]
             layout.say("error", layout.uses_of(local)[0], text)
@@ -160,7 +160,9 @@ def _warn_of_bind_mounts(loaded: Loaded) -> None:
         raise UsageError(f"{lack}: leave out the options about mounted paths")
     for use in (one for one in uses if one.wants_volume or one.path.is_on_hosts is False):
         raise ComposeError(f"{use.path.mark}: {use.path.key}.x-stack: {lack}: use a named volume")
-    for use in [one for one in uses if one.path.is_relative][:1]:
+    relative = [one for one in uses if one.path.is_relative]
+    if relative:
+        use = relative[0]
         text = f"{lack}, so relative paths stay bind mounts: a task needs {use.local} on its node"
         report([f"{use.path.mark}: {use.path.key}: {text}"], strict=False)
 

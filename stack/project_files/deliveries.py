@@ -225,7 +225,8 @@ class _Plan:
         entries = tuple(one for one in archive.entries if one.kind == "directory")
         is_needed = len(entries) > 1 or any(one.mode or one.owner for one in entries)
         is_running = self._held.name in self._layout.facts.mounted
-        if not is_needed or (is_running and not self._fills) or self._held.taken:
+        runs_without_archive = is_running and not self._fills
+        if not is_needed or runs_without_archive or self._held.taken:
             return None
         return Delivery(key, pack_archive(replace(archive, entries=entries)))
 

@@ -50,7 +50,9 @@ class ProjectDisk:
             return "missing"
         except OSError:
             return "directory"
-        return "file" if stat.S_ISREG(mode) else "directory" if stat.S_ISDIR(mode) else "special"
+        if stat.S_ISREG(mode):
+            return "file"
+        return "directory" if stat.S_ISDIR(mode) else "special"
 
     def read(self, path: str, without: Collection[str], limits: Limits) -> Content:
         """Read a path, except the paths `without` below it."""

@@ -48,10 +48,10 @@ def _sources(layout: Layout) -> list[str]:
     running = (b.source for b in facts.binds if b.is_written or b.held_on or b.source in written)
     found = {*running, *(one for one in facts.homes if one.startswith("/"))}
     of_project = {id(one.mount) for one in layout.uses}
+    containers = (one for service in layout.compose.services for one in containers_of(service))
     absolute = {
         normal_path(mount.source)
-        for service in layout.compose.services
-        for container in containers_of(service)
+        for container in containers
         for mount in container.mounts
         if mount.type == "bind" and id(mount) not in of_project
     }
@@ -105,7 +105,8 @@ def _runs_without(layout: Layout, use: Use) -> bool:
 
 
 def _refuse_two(layout: Layout, local: str, source: str, other: str) -> None:
-    for use in [one for one in layout.uses if overlap(one.local, local)][:1]:
+    use = next((one for one in layout.uses if overlap(one.local, local)), None)
+    if use is not None:
         places = f"{layout.place_of(source)} and {layout.place_of(other)}"
         instead = (
             f"`stack volume rm {quote(other)}` keeps the first, and"

@@ -12,6 +12,10 @@ COPY: Final = "copy-"
 
 _LONGEST_SECRET: Final = 64
 _LONGEST_PATH: Final = 100
+_LONGEST_READABLE: Final = 40
+_READABLE_IN_ARCHIVE_KEY: Final = 24
+"""So much of a path is shown in a name that ends with a digest. Clusters store these names."""
+
 _DIGITS: Final = 8
 _PLAIN: Final = re.compile(r"\w+(?:[.-]\w+)*", re.ASCII)
 
@@ -32,7 +36,7 @@ def volume_key(path: str, *, is_file: bool) -> str:
 
 def archive_key(kind: str, paths: tuple[str, ...]) -> str:
     """Return the key of the archive of some paths, among those whose keys begin with `kind`."""
-    return f"{kind}{_readable(paths[0])[:24]}-{_digest(repr(paths))}"
+    return f"{kind}{_readable(paths[0])[:_READABLE_IN_ARCHIVE_KEY]}-{_digest(repr(paths))}"
 
 
 def secret_name(stack: str, key: str) -> str:
@@ -44,7 +48,7 @@ def secret_name(stack: str, key: str) -> str:
 
 
 def _readable(path: str) -> str:
-    return "-".join(_PLAIN.findall(path))[:40] or "project"
+    return "-".join(_PLAIN.findall(path))[:_LONGEST_READABLE] or "project"
 
 
 def _digest(text: str) -> str:

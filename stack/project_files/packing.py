@@ -102,7 +102,8 @@ def _cut(local: str, files: Iterable[Entry]) -> Iterator[tuple[Piece, ...]]:
         place = posixpath.join(local, file.path) if file.path else local
         is_large = size >= _LARGE_FILE_BYTES
         is_first = zlib.crc32(file.path.encode()) % _FILES_IN_A_PACK == 0
-        if pieces and (is_first or is_large or size > room_bytes):
+        begins_a_pack = is_first or is_large or size > room_bytes
+        if pieces and begins_a_pack:
             yield tuple(pieces)
             pieces = []
             room_bytes = PACK_BYTES

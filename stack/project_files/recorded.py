@@ -159,8 +159,9 @@ def _beside_directories(layout: Layout, local: str, held: InVolume) -> InVolume:
     known = layout.known(held)
     if known is None or layout.records[local].kind == "bind":  # `_keep_bind` has compared them
         return held
-    if known.has_data and (found := _running_directory(layout, local, known.directory)):
-        return two_places.chosen(layout, local, held, *found)
+    running = _running_directory(layout, local, known.directory) if known.has_data else None
+    if running is not None:
+        return two_places.chosen(layout, local, held, *running)
     node = own_node.node_with_data(layout, local, layout.below(local))
     if node is None:
         return held

@@ -71,7 +71,8 @@ def _uses_by(compose: Compose, service: Service) -> Iterator[Use]:
             volume = compose.volumes.get(mount.source) if mount.type == "volume" else None
             if path := mount.project:
                 yield Use(service, mount, path)
-            elif volume and (path := volume.project):
+            elif volume and volume.project:
+                path = volume.project
                 source = posixpath.normpath(posixpath.join(path.source, mount.subpath))
                 yield Use(service, mount, replace(path, source=source))
 
