@@ -1,5 +1,6 @@
 """The hosts of the lab behave like separate machines, and are removed completely."""
 
+import json
 import os
 import signal
 import socket
@@ -15,6 +16,7 @@ from tests.support.free_port import free_port
 from tools.lab.cluster import wait_for
 from tools.lab.host import CGROUPS, NETNS, ROOT, LabError, members, run, running, start_time
 from tools.lab.lab import Lab
+from tools.lab.switch import SUBNET6
 
 GET = "import sys, urllib.request as u; print(u.urlopen(sys.argv[1], timeout=5).read().decode())"
 
@@ -203,6 +205,37 @@ def test_a_command_for_a_host_that_is_off_fails_with_one_line(lab: Lab) -> None:
     )
     assert done.returncode == 1
     assert done.stderr.strip().splitlines()[-1] == "lab: h9 is not powered on"
+
+
+def in_shell(lab: Lab, *command: str) -> subprocess.CompletedProcess[str]:
+    """Run a command as `scripts/lab shell h1` does."""
+    program = str(ROOT / "scripts/lab")
+    return run(program, "--name", lab.name, "shell", "h1", *command, check=False)
+
+
+def test_the_shell_has_routes_to_the_hosts_and_none_out_of_the_lab(lab: Lab) -> None:
+    listed = in_shell(lab, "sh", "-c", "ip -j -4 route; ip -j -6 route; ip -j link").stdout
+    routes4, routes6, links = map(json.loads, listed.splitlines())
+    assert [route["dst"] for route in routes4] == [str(lab.subnet)]
+    assert {route["dst"] for route in routes6} - {"fe80::/64"} == {str(SUBNET6)}
+    assert {link["ifname"] for link in links if "UP" in link["flags"]} == {
+        "lo",
+        "bridge",
+        "h1",
+        "h2",
+    }
+
+
+def test_the_shell_reaches_the_engine_of_its_host_and_no_socket_of_the_machine(lab: Lab) -> None:
+    script = "docker info --format '{{.Name}}'; ls -A /run"
+    assert in_shell(lab, "sh", "-c", script).stdout.split() == ["h1", "lab-shell"]
+
+
+def test_a_lab_is_not_managed_from_its_shell(lab: Lab) -> None:
+    done = in_shell(lab, str(ROOT / "scripts/lab"), "--name", lab.name, "poweroff", "h2")
+    assert done.returncode == 1
+    assert "leave it with 'exit'" in done.stderr
+    assert running(lab.host(2), "init")
 
 
 def test_a_socket_path_that_is_too_long_is_rejected_with_the_limit(tmp_path: Path) -> None:

@@ -19,6 +19,12 @@ from tools.lab.host import (
     missing_requirement,
 )
 from tools.lab.lab import SUBNET, Lab
+from tools.lab.shell import (
+    argv_in_shell,
+    client_variables,
+    require_outside_shell,
+    shell_environment,
+)
 from tools.lab.ssh_hosts import SshHosts
 
 
@@ -26,6 +32,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """Carry out `scripts/lab …`."""
     options = command_line().parse_args(arguments)
     try:
+        require_outside_shell()
         lab = Lab(options.name, subnet=options.subnet, engine=options.engine)
         result = options.do(lab, options)
         return int(result or 0)
@@ -83,7 +90,10 @@ def command_line() -> argparse.ArgumentParser:
     inside.add_argument("command", metavar="CMD", nargs=argparse.REMAINDER)
     laptop = add("laptop", do_laptop, "run a command where 'ssh root@h1' reaches hosts of up --ssh")
     laptop.add_argument("command", metavar="CMD", nargs=argparse.REMAINDER)
-    env = add("env", do_env, 'print variables for a shell: eval "$(scripts/lab env h1)"')
+    shell = add("shell", do_shell, "run a shell or a command for a host, without a route out")
+    shell.add_argument("host", metavar="HOST", help="the host that stack and docker talk to")
+    shell.add_argument("command", metavar="CMD", nargs=argparse.REMAINDER)
+    env = add("env", do_env, "print the variables of shell; with them alone, packets leave the lab")
     env.add_argument("host", metavar="HOST")
     port = add("open", do_open, "open a port of a host to this machine, and print where")
     port.add_argument("host", metavar="HOST")
@@ -166,6 +176,12 @@ def do_laptop(lab: Lab, options: argparse.Namespace) -> None:
     os.execvpe(command[0], command, environment())
 
 
+def do_shell(lab: Lab, options: argparse.Namespace) -> None:
+    """Become the command in the lab's shell; by default bash, with the lab's prompt and PATH."""
+    command = argv_in_shell(lab, *(options.command or ["bash", "--norc"]))
+    os.execvpe(command[0], command, shell_environment(lab.host(options.host)))
+
+
 def do_open(lab: Lab, options: argparse.Namespace) -> None:
     """Print a URL that leads from this machine to a port of a host."""
     print(lab.open_port(options.host, options.port))
@@ -173,12 +189,8 @@ def do_open(lab: Lab, options: argparse.Namespace) -> None:
 
 def do_env(lab: Lab, options: argparse.Namespace) -> None:
     """Print shell assignments that point clients at a host: at stackd if it was started there."""
-    host = lab.host(options.host)
-    if not host.directory.exists():
-        raise LabError(f"{host.name}: no such host; scripts/lab status shows what is up")
-    api = host.stackd_socket if host.pid_file("stackd").exists() else host.engine_socket
-    print(f"export DOCKER_HOST={shlex.quote(f'unix://{api}')}")
-    print(f"export STACKYARD_ENGINE={shlex.quote(f'unix://{host.engine_socket}')}")
+    for name, value in client_variables(lab.host(options.host)).items():
+        print(f"export {name}={shlex.quote(value)}")
     print(f"export PATH={shlex.quote(str(ROOT / '.venv/bin'))}:$PATH")
 
 

@@ -16,6 +16,7 @@ from urllib.request import ProxyHandler, build_opener
 
 from tools.lab.host import ROOT, LabError, home_cgroup, kill, remember, running
 from tools.lab.lab import Lab
+from tools.lab.shell import argv_in_shell, require_outside_shell, shell_environment
 
 ENVIRONMENT = ROOT / ".venv"
 HOSTS = 3
@@ -35,6 +36,7 @@ class DemoError(Exception):
 def main() -> int:
     """Run the demo; the exit code says whether every step worked."""
     try:
+        require_outside_shell()
         lab = Lab()
         if sys.argv[1:] == ["--down"]:
             lab.down()
@@ -96,8 +98,9 @@ def tour(lab: Lab) -> None:
     say("scene 3 of 3: the database's host dies, and the database is restored from a backup")
     lose_database(lab, url)
     show_dashboard(lab)
-    say("to use the cluster yourself, run this in a root shell")
-    print('   eval "$(scripts/lab env h1)"; stack ps shop')
+    say("to use the cluster yourself, open a shell from which nothing leaves the lab")
+    print("   sudo scripts/lab shell h1")
+    print("   stack ps shop")
     say("the shop keeps running until you run sudo scripts/demo --down")
 
 
@@ -278,7 +281,7 @@ def stack(
     release: int | None = None,
     exit_code: int = 0,
 ) -> str:
-    """Run the `stack` command against a host's stackd, showing what is typed and what it says.
+    """Run `stack` in the lab's shell against a host, showing what is typed and what it says.
 
     With `quiet` its output is only returned; `hide` is a secret that is not shown. `release` sets
     the shop's variable RELEASE. The command must end with `exit_code`.
@@ -287,9 +290,11 @@ def stack(
     shown = " ".join("…" if a == hide else a for a in (*variables, "stack", *arguments))
     print(f"   h{host}$ {shown}", flush=True)
     target = f"unix://{lab.host(host).stackd_socket}"
+    command = ("env", *variables, str(ENVIRONMENT / "bin/stack"), "-H", target, *arguments)
     lines = []
     with subprocess.Popen(
-        ["env", *variables, ENVIRONMENT / "bin/stack", "-H", target, *arguments],
+        argv_in_shell(lab, *command),
+        env=shell_environment(lab.host(host)),
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
@@ -313,15 +318,17 @@ def say(text: str) -> None:
 
 
 NEXT = """\
-   eval "$(scripts/lab env h1)"              stack and docker now talk to the manager on h1
-   stack ps {stack}; docker service ls; docker node ls
-   docker -H unix://{engine} ps
+   sudo scripts/lab shell h1                 a shell from which nothing leaves the lab; in it,
+                                             stack and docker talk to the manager on h1
+     stack ps {stack}; docker service ls; docker node ls
+     docker -H unix://{engine} ps
                                              the containers of h2; rm -f one and see it replaced
-   stack service scale {stack}_web=2           one replica less
-   scripts/lab kill --stackd h1              kill -9 the manager; scripts/lab start --stackd h1
-   scripts/lab poweroff h3                   a host dies; scripts/lab poweron h3
+     stack service scale {stack}_web=2         one replica less
+     exit                                    back to this machine, for the commands below
+   sudo scripts/lab kill --stackd h1         kill -9 the manager; 'start' in place of 'kill' undoes it
+   sudo scripts/lab poweroff h3              a host dies; sudo scripts/lab poweron h3
    less compose_examples/guestbook/README.md an application of four services
-   scripts/demo --down                       remove everything"""
+   sudo scripts/demo --down                  remove everything"""
 
 
 if __name__ == "__main__":
