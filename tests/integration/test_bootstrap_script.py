@@ -1,0 +1,56 @@
+"""`scripts/bootstrap` notices a busybox that needs libraries, which the tests' images lack."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from tools.lab.host import ROOT, environment, run
+
+# Before it installs, the script writes /usr/sbin/policy-rc.d, so that directory gets a layer.
+ISOLATED = """
+mount -t tmpfs tmpfs /run
+mkdir /run/upper /run/work
+mount -t overlay test -o lowerdir=/usr/sbin,upperdir=/run/upper,workdir=/run/work /usr/sbin
+exec "$0"
+"""
+
+
+@pytest.fixture
+def busybox(tmp_path: Path) -> Path:
+    """A program of that name which is linked dynamically."""
+    return Path(shutil.copy("/bin/true", tmp_path / "busybox"))
+
+
+def bootstrap(programs: Path, *, installation: str) -> subprocess.CompletedProcess[str]:
+    """Run the script with `programs` first in PATH, and an apt-get that leaves the machine alone.
+
+    `installation` is the shell command that stands for installing busybox-static.
+    """
+    apt = programs / "apt-get"
+    apt.write_text(f'#!/bin/sh\ncase "$*" in *install*busybox-static*) {installation} ;; esac\n')
+    apt.chmod(0o755)
+    variables = environment()
+    variables["PATH"] = f"{programs}{os.pathsep}{variables['PATH']}"
+    command = ("unshare", "--mount", "--net", "sh", "-ec", ISOLATED)
+    return run(*command, str(ROOT / "scripts/bootstrap"), check=False, env=variables)
+
+
+def test_a_dynamic_busybox_is_replaced_once(busybox: Path) -> None:
+    installation = f"cp {shutil.which('busybox')} {busybox}"
+    first = bootstrap(busybox.parent, installation=installation)
+    assert first.returncode == 0, first.stderr
+    assert "installing: busybox-static" in first.stderr
+    second = bootstrap(busybox.parent, installation=installation)
+    assert second.returncode == 0, second.stderr
+    assert "busybox" not in second.stderr
+
+
+def test_a_dynamic_busybox_that_hides_the_static_one_is_named_with_a_remedy(busybox: Path) -> None:
+    done = bootstrap(busybox.parent, installation="true")
+    assert done.returncode == 1
+    assert f"{busybox} is not static: remove it" in done.stderr.splitlines()[-1]
