@@ -76,7 +76,7 @@ from cluster.raft.quorum import majority
 from cluster.raft.raft_config import RaftConfig
 from cluster.raft.raft_log import RaftLog
 from cluster.raft.ready import Ready, Role, SoftState
-from cluster.raft.state import RaftState, RandomSource
+from cluster.raft.state import RaftState, RandomSource, TermAndVote
 
 
 class ProposalDropped(Exception):
@@ -363,7 +363,9 @@ class RaftCore:
         """Return whether there is work for `ready`; always False between `ready` and `advance`."""
         state = self._state
         log = state.log
-        return self._outstanding is None and (
+        if self._outstanding is not None:
+            return False
+        return (
             log.stable < log.last_index
             or state.heartbeat_due
             or bool(state.messages_after_persist or state.messages or state.read_states)
@@ -390,6 +392,7 @@ class RaftCore:
             )
         last_soft = self._last_soft
         last_hard = self._last_hard
+        has_new_term_or_vote = hard.term != last_hard.term or hard.vote != last_hard.vote
         ready = Ready(
             soft=soft if soft != last_soft else None,
             hard=hard if hard != last_hard else None,
@@ -399,9 +402,7 @@ class RaftCore:
             messages=tuple(state.messages),
             messages_after_persist=tuple(state.messages_after_persist),
             read_states=tuple(state.read_states),
-            must_sync=bool(entries)
-            or log.unstable_snapshot is not None
-            or (hard.term, hard.vote) != (last_hard.term, last_hard.vote),
+            must_sync=bool(entries) or log.unstable_snapshot is not None or has_new_term_or_vote,
         )
         state.messages = []
         state.messages_after_persist = []
@@ -435,7 +436,10 @@ class RaftCore:
         others: list[Message] = []
         for message in state.messages:
             is_heartbeat = isinstance(message, Heartbeat | HeartbeatReply)
-            (urgent if is_heartbeat or state.transferee else others).append(message)
+            if is_heartbeat or state.transferee:
+                urgent.append(message)
+            else:
+                others.append(message)
         state.messages = others
         reads = tuple(state.read_states)
         state.read_states = []
@@ -462,7 +466,7 @@ class RaftCore:
         if ready.must_sync:
             transfer.end_write(state)
         if ready.hard is not None:
-            durable = (ready.hard.term, ready.hard.vote)
+            durable = TermAndVote(ready.hard.term, ready.hard.vote)
             if durable != state.durable:
                 state.durable = durable
                 if durable == (state.term, state.vote) and state.vote:

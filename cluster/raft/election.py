@@ -40,11 +40,10 @@ def handle_vote_request(state: RaftState, message: VoteRequest) -> None:
     up-to-date as this one. A pre-vote follows the same rule for the term in which the sender would
     campaign, without using up the vote (thesis, 9.6). `RaftCore.step` has handled other terms.
     """
-    may_vote = (
-        state.vote == message.sender
-        or (state.vote == 0 and state.leader == 0)
-        or (message.pre_vote and message.term > state.term)
-    )
+    is_repeated = state.vote == message.sender
+    is_vote_free = state.vote == 0 and state.leader == 0
+    is_for_later_term = message.pre_vote and message.term > state.term
+    may_vote = is_repeated or is_vote_free or is_for_later_term
     granted = may_vote and state.log.is_up_to_date(message.last_index, message.last_term)
     if granted and not message.pre_vote:
         state.vote = message.sender

@@ -5,7 +5,7 @@ The methods of `RaftState` only keep its parts consistent. The algorithm itself 
 """
 
 from collections.abc import Sequence
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from cluster.raft.entry import ConfState, Entry, HardState, Snapshot
 from cluster.raft.membership import Membership
@@ -31,6 +31,13 @@ class RandomSource(Protocol):
         """Return a number from 0 to `stop` - 1."""
 
 
+class TermAndVote(NamedTuple):
+    """A term, and the member that got this one's vote in it, 0 for none."""
+
+    term: int
+    vote: int
+
+
 class RaftState:
     """The state of one member (Raft paper, figure 2, "State")."""
 
@@ -42,28 +49,55 @@ class RaftState:
         membership: Membership,
         rng: RandomSource,
     ) -> None:
+        """Start as a follower, with the term and the vote that `hard` has restored from disk."""
         self.config = config
         self.id = config.id
-        self.log = log  # in memory
-        self.membership = membership  # the configurations in the log
+        self._rng = rng
+
+        # The persistent state.
         self.term = hard.term
         self.vote = hard.vote  # the member that got this one's vote in `term`, 0 for none
+        self.log = log  # the copy in memory
+        self.membership = membership  # the configurations in the log
+        self.durable = TermAndVote(hard.term, hard.vote)  # as they are on disk
+
+        # The role and the election. `reset` clears all of it but `role` and `slack`.
         self.role = Role.FOLLOWER
+        self.leader = 0  # the leader of `term`, 0 while it is unknown
+        self.votes: dict[int, bool] = {}  # the replies to this member's (pre-)votes, by member
+        self.deferred: VoteRequest | None = None  # a pre-vote that waits for the lease to end
         self.slack = 0  # ticks that a slow link to the leader adds to the election timeout
         self.election_timeout = 0  # ticks after which it campaigns; randomized in every term
+        # Ticks since the leader's last message; on a leader since the last check of the quorum.
+        self.election_elapsed = 0
+
+        # The replication by a leader. `reset` clears all of it.
         self.progress: dict[int, Progress] = {}  # of every member, by ID in ascending order
-        self.durable = (hard.term, hard.vote)  # as on disk
-        self.write_ticks = 0  # since the current write began, 0 without one
+        self.heartbeat_elapsed = 0  # ticks since this leader's last heartbeat
+        self.transferee = 0  # the member to which this leader transfers leadership, 0 for none
+        self.uncommitted_bytes = 0  # the size of the proposals that are not committed yet
+        self.append_due = False  # new entries wait to be sent
+        self.commit_due = False  # a new commit index waits to be sent
+
+        # The linearizable reads of a leader. `reset` clears all of it but `newest_read`.
+        self.newest_read = 0  # the number of the read that began last
+        self.heartbeat_due = False  # reads wait for a round of heartbeats
+        self.waiting_reads: dict[int, int] = {}  # unconfirmed, by number: the index they must see
+        self.read_acks: dict[int, int] = {}  # the newest read that each member has confirmed
+
+        # The speed of the disk, by which a slow leader decides to transfer leadership.
+        self.write_ticks = 0  # ticks since the current write began, 0 without one
         self.late_ticks = 0  # those of them in which a majority had the leader's entries on disk
         # The longest of the recent writes, each until this member or a majority of the others had
         # completed it.
         self.usual_write_ticks = 0.0
-        self.newest_read = 0  # its number
+
+        # The output, which `RaftCore` hands to its caller.
         self.messages: list[Message] = []  # may be sent immediately
         self.messages_after_persist: list[Message] = []  # once term, vote and entries are durable
         self.read_states: list[ReadState] = []  # confirmed reads
-        self._rng = rng
-        self.reset(self.term)  # sets the state that belongs to a role
+
+        self.reset(self.term)  # chooses the election timeout, and fills `progress`
 
     @property
     def conf(self) -> ConfState:
@@ -105,9 +139,9 @@ class RaftState:
         once a majority has them on disk (Raft thesis, section 10.2.1). The reply to a heartbeat
         depends on the term alone.
         """
-        if isinstance(message, AppendEntries | Heartbeat | InstallSnapshot | TimeoutNow) or (
-            isinstance(message, HeartbeatReply) and message.term == self.durable[0]
-        ):
+        is_of_leader = isinstance(message, AppendEntries | Heartbeat | InstallSnapshot | TimeoutNow)
+        is_safe_reply = isinstance(message, HeartbeatReply) and message.term == self.durable.term
+        if is_of_leader or is_safe_reply:
             self.messages.append(message)
         else:
             self.messages_after_persist.append(message)
@@ -117,20 +151,19 @@ class RaftState:
         if term != self.term:
             self.term = term
             self.vote = 0
-        self.leader = 0  # of `term`, 0 while unknown
-        self.votes: dict[int, bool] = {}  # replies to this member's (pre-)votes
-        self.deferred: VoteRequest | None = None  # a pre-vote that waits for the lease to end
-        # Ticks since the leader's last message; on a leader since the last check of the quorum.
+        self.leader = 0
+        self.votes = {}
+        self.deferred = None
         self.election_elapsed = 0
-        self.heartbeat_elapsed = 0  # ticks since this leader's last heartbeat
+        self.heartbeat_elapsed = 0
         self.randomize_election_timeout()
-        self.transferee = 0  # the member to which this leader transfers leadership, 0 for none
-        self.uncommitted_bytes = 0  # of the leader's proposals
-        self.append_due = False  # new entries wait to be sent
-        self.commit_due = False  # a new commit index waits to be sent
-        self.heartbeat_due = False  # reads wait for a round of heartbeats
-        self.waiting_reads: dict[int, int] = {}  # unconfirmed, by number: the index they must see
-        self.read_acks: dict[int, int] = {}  # the newest read that each member has confirmed
+        self.transferee = 0
+        self.uncommitted_bytes = 0
+        self.append_due = False
+        self.commit_due = False
+        self.heartbeat_due = False
+        self.waiting_reads = {}
+        self.read_acks = {}
         self.rebuild_progress()
 
     def rebuild_progress(self) -> None:
