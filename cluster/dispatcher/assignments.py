@@ -33,7 +33,7 @@ K = TypeVar("K", bound=str)
 V = TypeVar("V")
 
 _ARCHIVE_BYTES: Final = 8 << 20  # a message takes archives until it has this much
-_HISTORY_BYTES: Final = 16 << 20
+_HISTORY_BYTES: Final = 16 << 20  # the first message has at most this much of replaced tasks
 _NO_META = Meta()
 _NO_STATUS = TaskStatus()
 
@@ -90,8 +90,11 @@ class Assignments:
         sent_view = self._view
         self._view = view
         sent_drained = self.drained
-        known = self._tasks
-        self.drained = frozenset(i for i in drained if i in known and not known[i].is_serving)
+        self.drained = frozenset(
+            task_id
+            for task_id in drained
+            if task_id in self._tasks and not self._tasks[task_id].is_serving
+        )
         message = AssignmentsMessage(
             sequence=self._sequence,
             is_complete=is_complete,
@@ -118,12 +121,13 @@ class Assignments:
         for secret_id in removed:
             self._unsent.pop(secret_id, None)
         fitting = []
-        size = 0
+        archive_bytes = 0
         for secret in list(self._unsent.values()):
             is_archive = ARCHIVE_LABEL in (secret.spec.labels or ())
-            if not is_archive or size < _ARCHIVE_BYTES:
+            if not is_archive or archive_bytes < _ARCHIVE_BYTES:
                 fitting.append(self._unsent.pop(secret.id))
-                size += len(secret.spec.data) * is_archive
+                if is_archive:
+                    archive_bytes += len(secret.spec.data)
         return tuple(fitting)
 
     def _task_changes(self, state: ClusterState) -> tuple[tuple[Task, ...], tuple[TaskId, ...]]:
@@ -175,7 +179,8 @@ class _Needed(Generic[K, V]):
         if task is not None and task.spec.container_spec is not None and _is_alive(task):
             for key in self._keys_of(task):
                 self._changed.add(key)
-                if users := self._users.pop(key, 0) + step:
+                users = self._users.pop(key, 0) + step
+                if users:
                     self._users[key] = users
 
     def changes(self, state: ClusterState) -> tuple[tuple[V, ...], tuple[K, ...]]:
@@ -243,8 +248,8 @@ def _has_changed(sent: Task | None, task: Task) -> bool:
         return True
     if sent.meta.version == task.meta.version:
         return False
-    return _wanted(sent) != _wanted(task)
+    return _without_reports(sent) != _without_reports(task)
 
 
-def _wanted(task: Task) -> Task:
+def _without_reports(task: Task) -> Task:
     return replace(task, meta=_NO_META, status=_NO_STATUS, running_since=Timestamp(0))

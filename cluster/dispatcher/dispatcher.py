@@ -36,7 +36,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Sequence
-from dataclasses import KW_ONLY, dataclass, field
 from random import Random
 from typing import Any, Final
 
@@ -124,7 +123,6 @@ _PEERS_PAUSE_A_NODE_S: Final = 0.001
 """The pause between two rounds, so that nodes that join together share one message."""
 
 
-@dataclass(eq=False, repr=False)
 class Dispatcher:
     """The RPC handlers, and the duty that lets them respond while this manager leads.
 
@@ -132,19 +130,39 @@ class Dispatcher:
     it is not the caller's, or has ended.
     """
 
-    store: ClusterStore
-    _: KW_ONLY
-    clock: Clock
-    rng: Random  # varies the heartbeat period
-    new_id: NewId  # names sessions and queries
-    lagging: Callable[[], Sequence[ManagerLag]] = tuple  # the managers that lag behind the leader
-    is_shut_out: Callable[[NodeId], bool] = lambda _: False
-    """Whether a node may be silent by this manager's fault; it is not down then."""
-    responds: restarts.HostResponds = restarts.never_responds
-    """Asks the host of a node whose stackd may be restarting."""
-    catch_up: Callable[[], Awaitable[None]] = lambda: asyncio.sleep(0)
-    """Returns when the calls that have arrived so far have reached their handlers."""
-    _term: _Term | None = field(default=None, init=False)
+    def __init__(
+        self,
+        store: ClusterStore,
+        *,
+        clock: Clock,
+        rng: Random,
+        new_id: NewId,
+        lagging: Callable[[], Sequence[ManagerLag]] = tuple,
+        is_shut_out: Callable[[NodeId], bool] = lambda _: False,
+        responds: restarts.HostResponds = restarts.never_responds,
+    ) -> None:
+        """Create the handlers, which raise `NotLeader` until `run` is running.
+
+        Args:
+            store: has the nodes and their tasks.
+            clock: measures the deadlines of heartbeats.
+            rng: varies the heartbeat period.
+            new_id: names sessions and queries.
+            lagging: returns the managers that lag behind the leader; the doctor calls it.
+            is_shut_out: whether a node may be silent by this manager's fault. It is not down then.
+            responds: probes the host of a node whose stackd may be restarting.
+        """
+        self.lagging = lagging
+        # This returns when the calls that have arrived so far have reached their handlers.
+        # `serve_on` replaces it with the server's method.
+        self.catch_up: Callable[[], Awaitable[None]] = lambda: asyncio.sleep(0)
+        self._store = store
+        self._clock = clock
+        self._rng = rng
+        self._new_id = new_id
+        self._is_shut_out = is_shut_out
+        self._responds = responds
+        self._term: _Term | None = None
 
     def serve_on(self, server: RpcServer) -> None:
         """Add the handlers to a server that is not started yet."""
@@ -171,16 +189,16 @@ class Dispatcher:
             BaseExceptionGroup: of `NotLeader` when this manager is no longer leader, of another
                 error on a bug.
         """
-        async with self.store.subscribe() as feed:
+        async with self._store.subscribe() as feed:
             term = _Term(
-                self.store, feed.start, self.clock, self.rng.random, self.new_id, self.responds
+                self._store, feed.start, self._clock, self._rng.random, self._new_id, self._responds
             )
             try:
                 await term.begin()
                 self._term = term
                 async with TaskGroup() as group:
                     group.create_task(term.follow(feed))
-                    group.create_task(term.mark_late_nodes(self.is_shut_out, self.catch_up))
+                    group.create_task(term.mark_late_nodes(self._is_shut_out, self.catch_up))
                     group.create_task(term.update_peers())
                     group.create_task(term.restarts.run())
                     group.create_task(term.statuses.run())
@@ -209,7 +227,7 @@ class Dispatcher:
                 session.node_changed.clear()
                 session.check()
                 orders = term.queries.orders_of(caller.node_id)
-                message = session_message(self.store.view(), session, orders)
+                message = session_message(self._store.view(), session, orders)
                 if has_changed(sent, message):
                     sent = message
                     yield message
@@ -231,7 +249,7 @@ class Dispatcher:
                 session.check()
                 view = term.views.view_of(caller.node_id)
                 revision = term.views.state.revision
-                message = stream.next_message(self.store.view(), view, session.drained, revision)
+                message = stream.next_message(self._store.view(), view, session.drained, revision)
                 session.drained = stream.drained
                 session.note_sent(revision, stream.view_revision)
                 term.update_drained()
@@ -272,7 +290,7 @@ class Dispatcher:
         """
         term = self._leading()
         term.session_of(caller.node_id, request.session_id)
-        state = self.store.view()
+        state = self._store.view()
         for update in request.updates:
             task = state.task(update.task_id)
             if task is not None and task.node_id != caller.node_id:
@@ -280,7 +298,7 @@ class Dispatcher:
                     f"cannot update a task not assigned this node: task {task.id},"
                     f" node {caller.node_id}"
                 )
-        ahead_ns = request.sent_at - self.clock.now() if request.sent_at else 0
+        ahead_ns = request.sent_at - self._clock.now() if request.sent_at else 0
         await term.statuses.write(in_leaders_time(request.updates, ahead_ns))
         return Empty()
 
@@ -348,7 +366,7 @@ class Dispatcher:
         term = self._leading()
         if not term.has_session(request.node_id):
             raise Unavailable("the node has no connection to the managers at the moment: try again")
-        order = LineOrder(id=self.new_id(), addr=request.addr)
+        order = LineOrder(id=self._new_id(), addr=request.addr)
         await term.queries.run({request.node_id: order}, Empty, timeout_s=LINE_TIMEOUT_S)
         return Empty()
 
@@ -424,7 +442,9 @@ class _Term:
         """Return how long a registration waits for others; 0 in small clusters and for managers."""
         state = self._store.view()
         tick_s = spread_s(state, state.node(node_id)) / _REGISTRATION_GROUPS
-        return -self._clock.monotonic_s() % tick_s if tick_s else 0.0
+        if not tick_s:
+            return 0.0
+        return -self._clock.monotonic_s() % tick_s  # the time until the next multiple of the tick
 
     async def register(self, node_id: NodeId, request: SessionRequest) -> Session:
         """Open a session for a node, in place of its earlier one."""
@@ -460,7 +480,8 @@ class _Term:
         self._heartbeats.check(node_id, session.id)  # a later registration may have been faster
         start_deadline()  # the node could send no heartbeat during the write
         self._end_session(node_id, NotFound("the session was replaced by a newer one"))
-        self._sessions[node_id] = self.by_key[session.heartbeat_key] = session
+        self._sessions[node_id] = session
+        self.by_key[session.heartbeat_key] = session
         log.info("node registered", node=node_id, addr=request.addr)
         return session
 
@@ -524,17 +545,28 @@ class _Term:
             if self._heartbeats.is_any_overdue(wake_s, period_s):
                 await catch_up()
                 await update_with_retries(self._store, lambda _: [])
-            now_s = self._clock.monotonic_s()
-            if (lost_s := now_s - wake_s) > _SHORTEST_DELAY_S:
-                self._heartbeats.excuse(lost_s, now_s, period_s, spread_s(self._store.view()))
-                if lost_s > _LOGGED_DELAY_S:
-                    log.warning("this manager was busy or stopped", seconds=round(lost_s, 1))
-                wake_s = now_s
-            late = self._heartbeats.take_late(wake_s, period_s)
-            for node_id in filter(is_shut_out, late):
-                self._await_return(node_id)
-            if late := [node_id for node_id in late if node_id not in self._heartbeats]:
+            if late := self._take_late_nodes(wake_s, period_s, is_shut_out):
                 await self.mark_down(late, DOWN_MESSAGE)
+
+    def _take_late_nodes(
+        self, wake_s: float, period_s: float, is_shut_out: Callable[[NodeId], bool]
+    ) -> list[NodeId]:
+        """Return the nodes to mark down in a round that was planned for the time `wake_s`.
+
+        If the round itself is late, all deadlines are first extended by its delay.
+        """
+        now_s = self._clock.monotonic_s()
+        lost_s = now_s - wake_s
+        judged_at_s = wake_s
+        if lost_s > _SHORTEST_DELAY_S:
+            self._heartbeats.excuse(lost_s, now_s, period_s, spread_s(self._store.view()))
+            if lost_s > _LOGGED_DELAY_S:
+                log.warning("this manager was busy or stopped", seconds=round(lost_s, 1))
+            judged_at_s = now_s
+        late = self._heartbeats.take_late(judged_at_s, period_s)
+        for node_id in filter(is_shut_out, late):
+            self._await_return(node_id)
+        return [node_id for node_id in late if node_id not in self._heartbeats]
 
     async def mark_down(
         self,
@@ -559,8 +591,9 @@ class _Term:
                 tx.update(
                     with_status(node, tx, "down", message, has_left=has_left, has_outage=has_outage)
                 )
-                for attachment in tx.state.attachments.find("node", node_id) if has_left else ():
-                    tx.delete(attachment)  # the node disconnects its plain containers
+                if has_left:  # the node disconnects its plain containers
+                    for attachment in tx.state.attachments.find("node", node_id):
+                        tx.delete(attachment)
                 marked.append(node_id)
             return marked
 
@@ -577,13 +610,14 @@ class _Term:
         while True:
             await self._peers_changed.wait()
             self._peers_changed.clear()
-            sessions = tuple(filter(None, map(self._sessions.get, sorted(self._with_old_peers))))
+            connected = filter(self.has_session, sorted(self._with_old_peers))
+            sessions = [self._sessions[node_id] for node_id in connected]
             self._with_old_peers.clear()
             for first in range(0, len(sessions), _PEERS_AT_ONCE):
-                some = sessions[first : first + _PEERS_AT_ONCE]
-                for session in some:
+                batch = sessions[first : first + _PEERS_AT_ONCE]
+                for session in batch:
                     session.tasks_changed.set()
-                await asyncio.sleep(len(some) / _PEERS_A_SECOND)
+                await asyncio.sleep(len(batch) / _PEERS_A_SECOND)
             await asyncio.sleep(len(self._sessions) * _PEERS_PAUSE_A_NODE_S)
 
     def update_drained(self) -> None:
@@ -604,9 +638,8 @@ class _Term:
         before = self.views.state
         state = committed.state
         affected = self.views.apply(committed.changes, committed.state)
-        for node_id in (
-            self._sessions if affected.is_all else filter(self.has_session, affected.nodes)
-        ):
+        to_wake = self._sessions if affected.is_all else filter(self.has_session, affected.nodes)
+        for node_id in to_wake:
             self._sessions[node_id].tasks_changed.set()
         if affected.later:
             self._with_old_peers |= affected.later

@@ -41,9 +41,9 @@ node is found even if the manager is never idle."""
 SPARE_ATTEMPTS: Final = 4
 """In addition, a node of a large cluster gets the pauses of this many attempts at a new leader."""
 
-_OVERDUE_PERIODS: Final = 1.5
-_LONG_DELAY_S: Final = 2.0
-_JITTER: Final = 0.1
+_OVERDUE_PERIODS: Final = 1.5  # after so long a silence, a heartbeat is missing
+_LONG_DELAY_S: Final = 2.0  # after so long a delay of the manager, nodes may have hung up
+_JITTER: Final = 0.1  # the share by which a period is longer or shorter, at most
 
 
 def beat_period_s(period_s: float, nodes: int) -> float:
@@ -140,20 +140,32 @@ class Heartbeats:
             for watched in self._nodes.values():
                 if not watched.session_id:
                     watched.spare(math.inf, now_s, period_s)
-        late = sorted(n for n, watched in self._nodes.items() if watched.deadline_s <= now_s)
-        if not late:
-            return []
-        half_time_s = now_s + GRACE_FACTOR / 2 * period_s
-        silent = sum(watched.deadline_s <= half_time_s for watched in self._nodes.values())
-        if silent >= max(MANY_AT_ONCE, MUCH_AT_ONCE * len(self._nodes)):
-            first = {n for n in late if not self._nodes[n].is_extended}
-            for node_id in first:
-                self._nodes[node_id].deadline_s = now_s + GRACE_FACTOR * period_s
-                self._nodes[node_id].is_extended = True
-            late = [n for n in late if n not in first]
+        late = sorted(
+            node_id for node_id, watched in self._nodes.items() if watched.deadline_s <= now_s
+        )
+        if late and self._are_many_silent(now_s, period_s):
+            late = self._extend_once(late, now_s + GRACE_FACTOR * period_s)
         for node_id in late:
             del self._nodes[node_id]
         return late
+
+    def _are_many_silent(self, now_s: float, period_s: float) -> bool:
+        """Whether so many nodes have used up half of their time that this manager is suspect."""
+        half_time_s = now_s + GRACE_FACTOR / 2 * period_s
+        silent = sum(watched.deadline_s <= half_time_s for watched in self._nodes.values())
+        return silent >= max(MANY_AT_ONCE, MUCH_AT_ONCE * len(self._nodes))
+
+    def _extend_once(self, late: list[NodeId], deadline_s: float) -> list[NodeId]:
+        """Give late nodes a new deadline; return those that have had one before, and stay late."""
+        still_late = []
+        for node_id in late:
+            watched = self._nodes[node_id]
+            if watched.is_extended:
+                still_late.append(node_id)
+            else:
+                watched.deadline_s = deadline_s
+                watched.is_extended = True
+        return still_late
 
     def next_deadline_s(self) -> float | None:
         """Return the earliest deadline, None without nodes."""

@@ -1,7 +1,7 @@
 """Computes what each node must know of the cluster's networks, and which nodes a change affects.
 
-The endpoints of services and tasks are kept, and a change computes only its own. Each network is
-put together from them once for all its nodes.
+The endpoints of services and tasks are cached, and a change recomputes only those that it concerns.
+The view of a network is assembled from them once, and shared by all its nodes.
 
 Two nodes are peers if they share a network, if they are neighbours, which the doctor probes, or if
 one is a hub. A hub has a task that any node may send to: in the ingress network, or behind a port
@@ -11,7 +11,7 @@ with ``x-allow: cluster``. A peer arrives in the same view as the first route to
 from bisect import insort
 from collections.abc import Iterable, Iterator, Mapping
 from operator import attrgetter
-from typing import Final, TypeVar
+from typing import Final, Literal, NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
@@ -63,7 +63,12 @@ ALL_ADDRESSES: Final = "0.0.0.0"  # noqa: S104 - what a service may say
 _OPEN_TO_NODES: Final = NetworkId("")
 """Stands for a network of the tasks whose ports in mode host admit all nodes."""
 
-_Peers = tuple[tuple[PeerNode, ...], Mapping[int, str]]  # with their ingress addresses by index
+
+class _Peers(NamedTuple):
+    """The nodes that one node knows."""
+
+    nodes: tuple[PeerNode, ...]
+    ingress_addresses: Mapping[int, str]  # by the index of the node
 
 
 class AffectedNodes(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -86,15 +91,16 @@ class NetworkViews:
         self._networks: dict[NetworkId, NetworkView] = {}
         self._tasks: dict[NetworkId, dict[TaskId, TaskEndpoint]] = {}
         self._services: dict[NetworkId, dict[ServiceId, ServiceEndpoint]] = {}
-        # how many tasks that have not ended a node has in a network, both ways
+        # These two count the unfinished tasks of each node in each network.
         self._nodes_in: dict[NetworkId, dict[NodeId, int]] = {}
         self._networks_on: dict[NodeId, dict[NetworkId, int]] = {}
         self._peers = {peer.index: peer for peer in map(peer_of, state.nodes) if peer}
         self._nodes = {node.id: node for node in state.nodes}  # as of their last move
-        self._ring = sorted(self._peers)
+        self._ring = sorted(self._peers)  # the indexes, in which neighbours are found
+        # The following are caches.
         self._known: dict[NodeId | None, _Peers] = {}  # by node, and for all hubs under None
         self._ports: tuple[PublishedPort, ...] | None = None
-        self._behind: tuple[tuple[ServiceId, int], ...] | None = None
+        self._behind_proxy: tuple[tuple[ServiceId, int], ...] | None = None
         for task in state.tasks:
             self._update_task(task.id, None)
         for service in state.services:
@@ -138,13 +144,10 @@ class NetworkViews:
                     changed_nodes.add(node.id)
                 case _:
                     pass
-        networks |= self._update_removed(state.task(one) or before.task(one) for one in tasks)
+        changed_tasks = (state.task(task_id) or before.task(task_id) for task_id in tasks)
+        networks |= self._update_removed(changed_tasks)
         for task_id, node_id in tasks.items():
-            joined = set(self._networks_on.get(node_id, ()))
-            altered = self._update_task(task_id, before.task(task_id))
-            if crossed := joined.symmetric_difference(self._networks_on.get(node_id, ())):
-                self._known.clear()
-            if altered := altered | crossed:
+            if altered := self._apply_task(task_id, node_id, before):
                 networks |= altered
                 nodes.add(node_id)
         for network_id in networks:
@@ -158,6 +161,15 @@ class NetworkViews:
             is_all=is_all or _OPEN_TO_NODES in networks,
             later=self._move(moved, before) if moved else frozenset(),
         )
+
+    def _apply_task(self, task_id: TaskId, node_id: NodeId, before: ClusterState) -> set[NetworkId]:
+        """Record a task's change; return the networks it alters, or its node joins or leaves."""
+        joined_before = set(self._networks_on.get(node_id, ()))
+        altered = self._update_task(task_id, before.task(task_id))
+        joined_or_left = joined_before.symmetric_difference(self._networks_on.get(node_id, ()))
+        if joined_or_left:
+            self._known.clear()
+        return altered | joined_or_left
 
     def nodes_in(self, network_id: NetworkId) -> set[NodeId]:
         """Return the nodes that have tasks or plain containers in a network."""
@@ -175,14 +187,14 @@ class NetworkViews:
             network = state.network(network_id)
             if network is not None and network.allocation is not None and not network.spec.ingress:
                 networks.append(self._network(state, network))
-        peers, addresses = self._peers_of(node)
+        peers = self._peers_of(node)
         data_port, wireguard_port = tunnel_ports(state)
         return NodeView(
             own_index=node.network_index,
             own_address=node.status.addr,
-            nodes=peers,
+            nodes=peers.nodes,
             networks=tuple(networks),
-            ingress=self._ingress(state, node, addresses),
+            ingress=self._ingress(state, node, peers.ingress_addresses),
             data_port=data_port,
             encryption_port=wireguard_port,
         )
@@ -193,31 +205,47 @@ class NetworkViews:
         near: set[int] = set()
         for old in filter(None, map(peer_of, map(before.node, moved))):
             near |= neighbours(self._ring, old.index)
-            self._ring.remove(self._peers.pop(old.index).index)
+            del self._peers[old.index]
+            self._ring.remove(old.index)
             del self._nodes[old.node_id]
         for node in map(self.state.node, moved):
-            if node and (new := peer_of(node)):
-                self._nodes[node.id], self._peers[new.index] = node, new
+            new = peer_of(node)
+            if node is not None and new is not None:
+                self._nodes[node.id] = node
+                self._peers[new.index] = new
                 insort(self._ring, new.index)
                 near |= neighbours(self._ring, new.index)
         indexes = self._ring if any(map(self._is_hub, moved)) else near
         return frozenset(self._peers[index].node_id for index in indexes if index in self._peers)
 
     def _peers_of(self, node: Node) -> _Peers:
-        sizes = (len(self._nodes_in.get(one, ())) for one in self._joined_by(node.id))
-        key = None if self._is_hub(node.id) or len(self.state.nodes) in sizes else node.id
+        """Return a node's peers. The nodes that know all others share one result."""
+        network_sizes = (
+            len(self._nodes_in.get(network_id, ())) for network_id in self._joined_by(node.id)
+        )
+        knows_all = self._is_hub(node.id) or len(self.state.nodes) in network_sizes
+        key = None if knows_all else node.id
         if key not in self._known:
-            indexes = self._ring
-            if key is not None:
-                partners = filter(None, map(self._nodes.get, self._partners_of(key)))
-                near = neighbours(indexes, node.network_index) if node.status.addr else set()
-                indexes = sorted(near.union(one.network_index for one in partners))
-            peers = tuple(filter(None, map(self._peers.get, indexes)))
-            addresses = {p.index: a for p in peers if (a := self._nodes[p.node_id].ingress_address)}
-            self._known[key] = peers, addresses
+            indexes = self._ring if knows_all else self._indexes_known_to(node)
+            self._known[key] = self._peers_at(indexes)
         return self._known[key]
 
+    def _indexes_known_to(self, node: Node) -> list[int]:
+        """Return the indexes of a node's neighbours and partners, in ascending order."""
+        partners = filter(None, map(self._nodes.get, self._partners_of(node.id)))
+        near = neighbours(self._ring, node.network_index) if node.status.addr else set()
+        return sorted(near.union(partner.network_index for partner in partners))
+
+    def _peers_at(self, indexes: Iterable[int]) -> _Peers:
+        peers = tuple(self._peers[index] for index in indexes if index in self._peers)
+        addresses = {}
+        for peer in peers:
+            if address := self._nodes[peer.node_id].ingress_address:
+                addresses[peer.index] = address
+        return _Peers(peers, addresses)
+
     def _partners_of(self, node_id: NodeId) -> set[NodeId]:
+        """Return the nodes that share a network with a node, and the hubs."""
         networks = self._joined_by(node_id) | self._hub_networks()
         return set().union(*map(self.nodes_in, networks))
 
@@ -236,23 +264,28 @@ class NetworkViews:
     def _update_task(self, task_id: TaskId, old: Task | None) -> set[NetworkId]:
         """Record a task's change, and return the networks in which its endpoint has changed."""
         endpoints: dict[NetworkId, TaskEndpoint | None] = {}
-        for task, step in ((old, -1), (self.state.task(task_id), 1)):
-            if task is None or not task.node_id or task.status.state.is_terminal:
-                continue
-            node_id = task.node_id
-            index = _index_of(self.state, node_id) if step > 0 else 0
-            is_open = any(CLUSTER_SOURCE in port.allow for port in extensions_of(task.spec).ports)
-            for key in [one.network_id for one in task.networks] + [_OPEN_TO_NODES] * is_open:
-                count = self._networks_on.get(node_id, {}).get(key, 0) + step
-                _put(self._networks_on, node_id, key, count or None)
-                _put(self._nodes_in, key, node_id, count or None)
-            for one in task.networks:
-                endpoints[one.network_id] = (
-                    _endpoint(self.state, task, one, index) if index else None
-                )
-            if step > 0 and task.endpoint_spec is not None and task.endpoint_spec.ports:
-                endpoints = {k: _with_ipv6(self.state, task, k, e) for k, e in endpoints.items()}
-        return {key for key, one in endpoints.items() if _put(self._tasks, key, task_id, one)}
+        if old is not None and _is_on_node(old):
+            self._count_task(old, -1)
+            endpoints = dict.fromkeys(attachment.network_id for attachment in old.networks)
+        new = self.state.task(task_id)
+        if new is not None and _is_on_node(new):
+            self._count_task(new, 1)
+            endpoints.update(_endpoints_of(self.state, new))
+        altered = set()
+        for network_id, endpoint in endpoints.items():
+            if _put(self._tasks, network_id, task_id, endpoint):
+                altered.add(network_id)
+        return altered
+
+    def _count_task(self, task: Task, step: int) -> None:
+        """Add a task to the counts of its node in its networks, or with -1 take it away."""
+        networks = [attachment.network_id for attachment in task.networks]
+        if any(CLUSTER_SOURCE in port.allow for port in extensions_of(task.spec).ports):
+            networks.append(_OPEN_TO_NODES)
+        for network_id in networks:
+            count = self._networks_on.get(task.node_id, {}).get(network_id, 0) + step
+            _put(self._networks_on, task.node_id, network_id, count or None)
+            _put(self._nodes_in, network_id, task.node_id, count or None)
 
     def _update_service(self, old: Service | None, new: Service | None) -> set[NetworkId]:
         """Record a service's change, and return the networks that it is in or has left."""
@@ -262,7 +295,7 @@ class NetworkViews:
             if service.endpoint.ports:
                 self._ports = None
             if routes_of(service.spec.labels):
-                self._behind = None
+                self._behind_proxy = None
             for network_id in _networks_of(service):
                 endpoint = _service(new, network_id) if new and network_id in joined else None
                 _put(self._services, network_id, service.id, endpoint)
@@ -275,15 +308,13 @@ class NetworkViews:
         A one-off task gets a service of its own name, from which the name server knows its stack.
         """
         networks: set[NetworkId] = set()
-        for task in {t.service_id: t for t in tasks if t and (t.stay or t.one_off)}.values():
-            labels = task.service_labels
-            stay = task.stay or Stay()
-            name = task.name if task.one_off else task.service_name
-            spec = ServiceSpec(name=name, labels=labels, task_template=task.spec)
-            gone = Service(id=task.service_id, meta=task.meta, spec=spec, spec_version=0)
-            gone = replace(gone, endpoint=replace(gone.endpoint, virtual_ips=stay.virtual_ips))
-            stays = any(one.is_active for one in self.state.tasks_of_service(gone.id))
-            networks |= self._update_service(gone, gone if stays else None)
+        by_service = {
+            task.service_id: task for task in tasks if task and (task.stay or task.one_off)
+        }
+        for task in by_service.values():
+            service = _stand_in_service(task)
+            stays = any(other.is_active for other in self.state.tasks_of_service(service.id))
+            networks |= self._update_service(service, service if stays else None)
         return networks
 
     def _network(self, state: ClusterState, network: Network) -> NetworkView:
@@ -298,7 +329,8 @@ class NetworkViews:
     def _built(self, state: ClusterState, network: Network) -> NetworkView:
         assert network.allocation is not None
         endpoints = self._tasks.get(network.id, {})
-        if len(set(map(attrgetter("address"), endpoints.values()))) < len(endpoints):
+        addresses = {endpoint.address for endpoint in endpoints.values()}
+        if len(addresses) < len(endpoints):
             endpoints = _with_owners_only(dict(sorted(endpoints.items())), "address")
         if (ipv6 := ipv6_subnet(network)) is not None:
             endpoints = _with_owners_only(dict(sorted(endpoints.items())), "address6")
@@ -333,22 +365,27 @@ class NetworkViews:
             return None
         if not self._published() and not state.tasks.count("network", network.id):
             return None
-        proxy = proxy_service(state)
-        own = state.tasks.each("load", carried_key(node.id))
-        entry = proxy.id if proxy and any(task.service_id == proxy.id for task in own) else ""
-        if entry and self._behind is None:
-            routes = (
-                (one.id, r.port) for one in state.services for r in routes_of(one.spec.labels)
-            )
-            self._behind = tuple(sorted({route for route in routes if route[1]}))
+        proxy_id = _proxy_on(state, node)
         return IngressView(
             network=self._network(state, network),
             own_address=node.ingress_address,
             node_addresses=addresses,
             ports=self._published(),
-            proxy_id=ServiceId(entry),
-            behind_proxy=(entry and self._behind) or (),
+            proxy_id=proxy_id,
+            behind_proxy=self._routed_ports(state) if proxy_id else (),
         )
+
+    def _routed_ports(self, state: ClusterState) -> tuple[tuple[ServiceId, int], ...]:
+        """Return each service and port to which the reverse proxy routes, sorted."""
+        if self._behind_proxy is None:
+            routed = {
+                (service.id, route.port)
+                for service in state.services
+                for route in routes_of(service.spec.labels)
+                if route.port
+            }
+            self._behind_proxy = tuple(sorted(routed))
+        return self._behind_proxy
 
 
 def peer_of(node: Node | None) -> PeerNode | None:
@@ -401,6 +438,41 @@ def _has_new_key(before: Node | None, node: Node) -> bool:
     return bool(before and before.wireguard.public_key and before.wireguard != node.wireguard)
 
 
+def _proxy_on(state: ClusterState, node: Node) -> ServiceId:
+    """Return the ID of the reverse proxy's service if the node has a task of it, otherwise ""."""
+    proxy = proxy_service(state)
+    tasks = state.tasks.each("load", carried_key(node.id))
+    if proxy is not None and any(task.service_id == proxy.id for task in tasks):
+        return proxy.id
+    return ServiceId("")
+
+
+def _stand_in_service(task: Task) -> Service:
+    """Return a service for a task that has none in the store, with the virtual IPs it keeps."""
+    name = task.name if task.one_off else task.service_name
+    spec = ServiceSpec(name=name, labels=task.service_labels, task_template=task.spec)
+    service = Service(id=task.service_id, meta=task.meta, spec=spec, spec_version=0)
+    stay = task.stay or Stay()
+    return replace(service, endpoint=replace(service.endpoint, virtual_ips=stay.virtual_ips))
+
+
+def _is_on_node(task: Task) -> bool:
+    return bool(task.node_id) and not task.status.state.is_terminal
+
+
+def _endpoints_of(state: ClusterState, task: Task) -> dict[NetworkId, TaskEndpoint | None]:
+    """Return a task's endpoint in each of its networks, None while it cannot be reached there."""
+    index = _index_of(state, task.node_id)
+    has_ports = task.endpoint_spec is not None and bool(task.endpoint_spec.ports)
+    endpoints = {}
+    for attachment in task.networks:
+        endpoint = _endpoint(state, task, attachment, index) if index else None
+        if has_ports:
+            endpoint = _with_ipv6(state, task, attachment.network_id, endpoint)
+        endpoints[attachment.network_id] = endpoint
+    return endpoints
+
+
 def _endpoint(
     state: ClusterState, task: Task, place: NetworkAttachment, node_index: int
 ) -> TaskEndpoint | None:
@@ -435,8 +507,10 @@ def _with_ipv6(
         return endpoint
     if 0 < mtu_of(network) < MIN_IPV6_MTU:
         return endpoint
-    named = (a for port in port_settings_of(task.service_labels or {}) for a in port.addresses)
-    if not (is_in_ipv6_network(state, task.spec) or any(":" in a and a != "::1" for a in named)):
+    ports = port_settings_of(task.service_labels or {})
+    addresses = (address for port in ports for address in port.addresses)
+    is_published_on_ipv6 = any(":" in address and address != "::1" for address in addresses)
+    if not (is_in_ipv6_network(state, task.spec) or is_published_on_ipv6):
         return endpoint
     return replace(endpoint, address6=_ingress_ipv6(network).address_of(endpoint.address))
 
@@ -455,19 +529,27 @@ def _hostnames(task: Task) -> tuple[str, ...]:
 
 
 def _with_owners_only(
-    endpoints: dict[TaskId, TaskEndpoint], member: str
+    endpoints: dict[TaskId, TaskEndpoint], member: Literal["address", "address6"]
 ) -> dict[TaskId, TaskEndpoint]:
-    """Leave out tasks whose address, in a member, another task has at the moment.
+    """Leave out tasks whose IPv4 or IPv6 address another task has at the moment.
 
     A fixed address passes from one task to the next. The new one is prepared while the old one
     serves or drains, or serves already when a lost node returns.
     """
-    ranked = sorted(endpoints.values(), key=lambda e: _OWNERS.index(e.state))
-    owners = {address: one.task_id for one in ranked if (address := getattr(one, member))}
-    return {i: one for i, one in endpoints.items() if owners.get(getattr(one, member), i) == i}
+    address_of = attrgetter(member)
+    owners: dict[str, TaskId] = {}
+    for endpoint in sorted(endpoints.values(), key=lambda e: _CLAIM_ORDER.index(e.state)):
+        if address := address_of(endpoint):
+            owners[address] = endpoint.task_id
+    return {
+        task_id: endpoint
+        for task_id, endpoint in endpoints.items()
+        if owners.get(address_of(endpoint), task_id) == task_id
+    }
 
 
-_OWNERS: Final = ("starting", "draining", "serving")
+_CLAIM_ORDER: Final = ("starting", "draining", "serving")
+"""Of the tasks that have the same address, the one whose state comes last here owns it."""
 
 
 def _has_resolvers(task: Task) -> bool:
@@ -482,18 +564,20 @@ def _plain_endpoints(state: ClusterState, network_id: NetworkId) -> Iterator[Tas
     """
     for attachment in state.attachments.find("network", network_id):
         index = _index_of(state, attachment.node_id)
-        said = attachment.endpoint
+        reported = attachment.endpoint
         if not index:
             continue
         yield TaskEndpoint(
-            task_id=TaskId(f"{attachment.node_id}/{said.container_id}") if said else attachment.id,
-            name=said.name if said else attachment.id,
+            task_id=TaskId(f"{attachment.node_id}/{reported.container_id}")
+            if reported
+            else attachment.id,
+            name=reported.name if reported else attachment.id,
             address=attachment.address.partition("/")[0],
             node_index=index,
-            address6=said.address6 if said else "",
-            aliases=said.aliases if said else (),
-            state="serving" if said and said.is_running else "starting",
-            has_resolvers=bool(said and said.has_resolvers),
+            address6=reported.address6 if reported else "",
+            aliases=reported.aliases if reported else (),
+            state="serving" if reported and reported.is_running else "starting",
+            has_resolvers=bool(reported and reported.has_resolvers),
         )
 
 
@@ -550,18 +634,17 @@ def _published_of(service: Service) -> Iterator[PublishedPort]:
         wanted = next((one for one in options if one in named), None)
         if wanted is None or port.publish_mode == "host":
             continue
-        said = settings.get(numbers_of(wanted))
-        said = said or PortExtensions(target=port.target_port)
-        of_ipv4 = tuple(address for address in said.host_ips if ":" not in address)
+        extensions = settings.get(numbers_of(wanted)) or PortExtensions(target=port.target_port)
+        of_ipv4 = tuple(address for address in extensions.host_ips if ":" not in address)
         yield PublishedPort(
             protocol=port.protocol or "tcp",
             published_port=port.published_port,
             target_port=port.target_port,
             service_id=service.id,
-            host_ips=() if ALL_ADDRESSES in of_ipv4 else of_ipv4 or said.host_ips,
-            keeps_source=not said.hide_client,
-            allow=said.allow,
-            addresses=said.addresses or (EVERY_ADDRESS if said.allow else ()),
+            host_ips=() if ALL_ADDRESSES in of_ipv4 else of_ipv4 or extensions.host_ips,
+            keeps_source=not extensions.hide_client,
+            allow=extensions.allow,
+            addresses=extensions.addresses or (EVERY_ADDRESS if extensions.allow else ()),
         )
 
 

@@ -1,4 +1,4 @@
-"""Asks nodes whether they have some paths, for callers that may use bind mounts there.
+"""Asks nodes whether certain paths exist there, for callers that may use bind mounts on them.
 
 `cluster.agent.path_lookup` is the nodes' side.
 """

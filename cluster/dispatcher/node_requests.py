@@ -37,6 +37,13 @@ CONNECT_TIMEOUT_S: Final = 10.0
 """How long a node may take to fetch a request, a first connection included."""
 
 BEGIN_TIMEOUT_S: Final = 1800.0
+"""How long a node may take to prepare a step of `NodeRequests.begun`."""
+
+_EXCHANGE_TIMEOUT_S: Final = 30.0
+"""How long a short request of `NodeRequests.exchange` may take in all."""
+
+_CHUNK_BYTES: Final = 256 * 1024
+"""Its data is sent in parts of this size, so that no single message is large."""
 
 IDLE_LINE_S: Final = 600.0
 """A line without requests is closed after so long."""
@@ -143,14 +150,14 @@ class NodeRequests:
             return await request.result()
 
     async def exchange(
-        self, node: Node, what: ContainerRequest | NodeStep, data: bytes = b""
+        self, node: Node, request: ContainerRequest | NodeStep, data: bytes = b""
     ) -> bytes:
         """Send a short request with data, and return the response; raises as `carry_out`."""
-        async with time_limit(node, 30), self.open(node, what) as request:
-            for start in range(0, len(data), 2**18):
-                await request.send(data[start : start + 2**18])
-            await request.send_end()
-            return await request.result()
+        async with time_limit(node, _EXCHANGE_TIMEOUT_S), self.open(node, request) as running:
+            for start in range(0, len(data), _CHUNK_BYTES):
+                await running.send(data[start : start + _CHUNK_BYTES])
+            await running.send_end()
+            return await running.result()
 
     async def ask(self, node: Node, step: NodeStep, kind: type[T], *, timeout_s: float) -> T:
         """Return the decoded result of a step; raises as `carry_out`."""

@@ -1,9 +1,10 @@
-"""Finds out for how long the dispatcher may wait for a node whose ``stackd`` restarts.
+"""Decides how long the dispatcher waits for a node whose ``stackd`` restarts.
 
-Its containers keep running meanwhile, so nothing should replace them. A ``stackd`` that is told to
-end announces that, and gets `GRACE_S` to register again. Earlier releases end without a word: they
-get the same time if their host responds. The time is over when a host that has responded no longer
-does; behind a firewall it may never have. `host_check` asks the hosts.
+The node's containers keep running meanwhile, so nothing should replace them. A ``stackd`` that is
+told to stop announces that, and gets `GRACE_S` to register again. Earlier releases stop without an
+announcement, and get the same time if their host responds. The wait ends early when a host that has
+responded stops doing so; a host behind a firewall may never respond at all. `host_check` probes the
+hosts.
 """
 
 import asyncio

@@ -1,4 +1,8 @@
-"""Holds the leader's side of a node's session: its messages, what was applied, and why it ended."""
+"""Holds the leader's side of a node's session.
+
+A `Session` records which network views the node was sent and has applied, and why the session
+ended. `session_message` builds what `dispatcher` streams to the node about the node as a whole.
+"""
 
 import asyncio
 from collections.abc import Iterable, Sequence
@@ -26,6 +30,9 @@ CROWDED_NODES: Final = 100
 
 RETURNS_A_SECOND: Final = 12
 """The rate at which the nodes of such a cluster return to a new leader; it takes half of a core."""
+
+_FORMAT_OF_PATIENT_MANAGERS: Final = 3
+"""Managers that read this format wait for nodes that spread their return; older ones do not."""
 
 Order = DiagnosisOrder | CountersOrder | ImagesOrder | PathsOrder | UsageOrder | LineOrder
 """What a node is told in its session's messages, until it has responded."""
@@ -73,7 +80,8 @@ class Session:
             failed: networks that could not be set up.
         """
         if self._applied_view <= view_revision <= self._sent_view:
-            self._applied_view, self._failed = view_revision, frozenset(failed)
+            self._applied_view = view_revision
+            self._failed = frozenset(failed)
 
     def has_applied(self, state_revision: int, networks: Iterable[NetworkId]) -> bool:
         """Whether these of the node's networks are at least as new as a state.
@@ -141,16 +149,19 @@ def spread_s(state: ClusterState, node: Node | None = None) -> float:
     """Return for how long a node may put off its return to a new leader, which waits for that."""
     if len(state.nodes) <= CROWDED_NODES or (node and node.manager_status):
         return 0.0
-    has_older = any(newest_format_of(one) < 3 for one in state.nodes.each("manager", ""))
-    return 0.0 if has_older else len(state.nodes) // RETURNS_A_SECOND  # it would not wait
+    managers = state.nodes.each("manager", "")
+    if any(newest_format_of(manager) < _FORMAT_OF_PATIENT_MANAGERS for manager in managers):
+        return 0.0
+    return len(state.nodes) // RETURNS_A_SECOND
 
 
 def has_changed(sent: SessionMessage | None, message: SessionMessage) -> bool:
     """Whether the message contains anything that the node neither was sent nor reported itself."""
-    return sent is None or _wanted(sent) != _wanted(message)
+    return sent is None or _without_own_reports(sent) != _without_own_reports(message)
 
 
-def _wanted(message: SessionMessage) -> SessionMessage:
+def _without_own_reports(message: SessionMessage) -> SessionMessage:
+    """Return a message without the members that change when the node itself reports."""
     node = message.node
     own = msgspec.structs.replace(
         node,

@@ -1,7 +1,7 @@
 """Limits the size of what nodes report: their descriptions, and the texts in statuses.
 
-Every manager keeps it in memory, in its log and in its snapshots. Longer texts are cut, and a
-description that is too large is refused, as half of it would be useless.
+Every manager keeps these reports in memory, in its log and in its snapshots. Longer texts are cut,
+and a description that is too large is refused, as half of it would be useless.
 """
 
 from typing import Final

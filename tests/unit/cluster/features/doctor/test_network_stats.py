@@ -92,12 +92,15 @@ class Counter(Peer):
             await asyncio.sleep(1)
 
 
-async def count_all(dispatcher, peers: list[Counter], *networks: Network):
+async def count_all(store, dispatcher, peers: list[Counter], *networks: Network):
     """Return the count of each network, all queried at the same time, while nodes run."""
     async with asyncio.TaskGroup() as group:
         lives = [group.create_task(peer.run()) for peer in peers]
         await asyncio.sleep(0.1)
-        asked = [group.create_task(doctor_of(dispatcher).count(network.id)) for network in networks]
+        asked = [
+            group.create_task(doctor_of(store, dispatcher).count(network.id))
+            for network in networks
+        ]
         await asyncio.wait(asked)
         for life in lives:
             life.cancel()
@@ -108,7 +111,7 @@ async def count_all(dispatcher, peers: list[Counter], *networks: Network):
 async def test_only_members_of_the_network_are_queried(store, dispatcher) -> None:
     peers = [Counter(dispatcher, f"w{i}", counters(FRONT, i)) for i in (1, 2, 3)]
     began = asyncio.get_running_loop().time()
-    [count] = await count_all(dispatcher, peers, FRONT)
+    [count] = await count_all(store, dispatcher, peers, FRONT)
     assert asyncio.get_running_loop().time() - began < 1
     assert [one["Node"] for one in count["Nodes"]] == ["host-w1", "host-w3"]
     assert [one["Connections"]["shop_web"] for one in count["Nodes"]] == [1, 3]
@@ -127,7 +130,7 @@ async def test_nodes_that_do_not_respond_are_listed_after_the_timeout(store, dis
     says = (counters(FRONT, 1), None, CountersReport(error="stack-netd does not run"), NOT_THERE)
     peers = [Counter(dispatcher, f"w{i}", said) for i, said in enumerate(says, 1)]
     began = asyncio.get_running_loop().time()
-    [count] = await count_all(dispatcher, peers, FRONT)
+    [count] = await count_all(store, dispatcher, peers, FRONT)
     assert TIMEOUT_S <= asyncio.get_running_loop().time() - began < TIMEOUT_S + 1
     assert [one["Node"] for one in count["Nodes"]] == ["host-w1"]
     assert {one["Node"]: one["Reason"] for one in count["Missing"]} == {
@@ -141,7 +144,7 @@ async def test_nodes_that_do_not_respond_are_listed_after_the_timeout(store, dis
 @leading(FRONT, INGRESS, node("w1"), node("w2"), in_front("a", "w1"))
 async def test_queries_may_run_at_the_same_time(store, dispatcher) -> None:
     peers = [Counter(dispatcher, "w1", counters(FRONT, 4)), Counter(dispatcher, "w2", NOT_THERE)]
-    first, second, ingress = await count_all(dispatcher, peers, FRONT, FRONT, INGRESS)
+    first, second, ingress = await count_all(store, dispatcher, peers, FRONT, FRONT, INGRESS)
     assert first == second
     assert [one["Node"] for one in first["Nodes"]] == ["host-w1"]
     assert [one["Ports"] for one in ingress["Nodes"]] == [{"80/tcp": 7}]
@@ -155,7 +158,7 @@ async def test_a_node_that_opens_another_session_gets_its_order_again(store, dis
     async with asyncio.TaskGroup() as group:
         life = group.create_task(silent.run())
         await asyncio.sleep(0.1)
-        asked = group.create_task(doctor_of(dispatcher).count(FRONT.id))
+        asked = group.create_task(doctor_of(store, dispatcher).count(FRONT.id))
         await asyncio.sleep(1)
         assert len(silent.orders) == 1
         life.cancel()
@@ -174,7 +177,7 @@ async def test_unsolicited_responses_are_ignored(store, dispatcher) -> None:
     async with asyncio.TaskGroup() as group:
         lives = [group.create_task(one.run()) for one in (peer, other)]
         await asyncio.sleep(0.1)
-        asked = group.create_task(doctor_of(dispatcher).count(FRONT.id))
+        asked = group.create_task(doctor_of(store, dispatcher).count(FRONT.id))
         await asyncio.sleep(0.1)
         await other.respond(peer.orders[0])
         count = await asked
@@ -186,4 +189,4 @@ async def test_unsolicited_responses_are_ignored(store, dispatcher) -> None:
 @leading()
 async def test_an_unknown_network_is_not_found(store, dispatcher) -> None:
     with pytest.raises(NotFound, match="network front not found"):
-        await doctor_of(dispatcher).count(FRONT.id)
+        await doctor_of(store, dispatcher).count(FRONT.id)

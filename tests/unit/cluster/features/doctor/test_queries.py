@@ -11,6 +11,7 @@ from cluster.errors import NotFound, Unavailable
 from cluster.features.doctor.findings.cluster import TIMEOUT_S
 from cluster.model.diagnosis import DiagnosisOrder, NodeDiagnosis
 from cluster.rpc.messages import DiagnosisRequest
+from tests.support.virtual_time import VirtualClock
 from tests.unit.cluster.dispatcher.peers import Peer, leading, node
 from tests.unit.cluster.features.leader_parts import doctor_of
 
@@ -32,7 +33,7 @@ class DiagnosedNode(Peer):
                     self.orders.put_nowait(message.diagnosis)
 
     async def respond(self, order: DiagnosisOrder, **changes: str) -> None:
-        now = self.dispatcher.clock.now()
+        now = VirtualClock().now()
         names = {"session_id": self.session_id, "order_id": order.id} | changes
         found = NodeDiagnosis(asked_at=now, answered_at=now, error="stack-netd does not run")
         await self.dispatcher.report_diagnosis(
@@ -52,7 +53,7 @@ async def test_a_diagnosis_ends_with_the_last_response(store, dispatcher) -> Non
         sessions = [group.create_task(peer.run()) for peer in peers]
         await asyncio.sleep(0.1)
         began_s = asyncio.get_running_loop().time()
-        diagnosing = group.create_task(doctor_of(dispatcher).diagnose())
+        diagnosing = group.create_task(doctor_of(store, dispatcher).diagnose())
         for peer in peers:
             order = await peer.orders.get()
             assert order.own_address == "10.0.0.5"
@@ -75,10 +76,10 @@ async def test_one_diagnosis_runs_at_a_time_and_ends_after_its_timeout(store, di
     async with asyncio.TaskGroup() as group:
         session = group.create_task(peer.run())
         await asyncio.sleep(0.1)
-        diagnosing = group.create_task(doctor_of(dispatcher).diagnose())
+        diagnosing = group.create_task(doctor_of(store, dispatcher).diagnose())
         order = await peer.orders.get()
         with pytest.raises(Unavailable, match="a diagnosis is already running: retry"):
-            await doctor_of(dispatcher).diagnose()
+            await doctor_of(store, dispatcher).diagnose()
         await peer.respond(order, order_id="another")
         with pytest.raises(NotFound):
             await peer.respond(order, session_id="another")
@@ -95,7 +96,7 @@ async def test_an_order_is_repeated_in_the_next_session_of_a_node(store, dispatc
     async with asyncio.TaskGroup() as group:
         session = group.create_task(first.run())
         await asyncio.sleep(0.1)
-        diagnosing = group.create_task(doctor_of(dispatcher).diagnose())
+        diagnosing = group.create_task(doctor_of(store, dispatcher).diagnose())
         order = await first.orders.get()
         session.cancel()
         session = group.create_task(second.run())

@@ -105,7 +105,7 @@ async def test_nodes_without_a_sample_are_listed_with_the_reason(store, dispatch
         Measured(dispatcher, "w4", UsageReport(error="it cannot read")),
     ]
     began = asyncio.get_running_loop().time()
-    used = await while_running(peers, usage_of(dispatcher).usage)
+    used = await while_running(peers, usage_of(store, dispatcher).usage)
     assert TIMEOUT_S <= asyncio.get_running_loop().time() - began < TIMEOUT_S + 1
     assert [(n.hostname, one.sample.node.cores) for n, one in used if one.sample] == [
         ("host-w1", 4)
@@ -126,11 +126,11 @@ async def test_viewers_share_a_sample_for_a_second(store, dispatcher) -> None:
     async def view() -> None:
         async with asyncio.TaskGroup() as group:
             for _ in range(5):
-                group.create_task(usage_of(dispatcher).usage())
-        await usage_of(dispatcher).usage()
+                group.create_task(usage_of(store, dispatcher).usage())
+        await usage_of(store, dispatcher).usage()
         assert len(peer.orders) == 1
         await asyncio.sleep(1.1)
-        await usage_of(dispatcher).usage()
+        await usage_of(store, dispatcher).usage()
 
     await while_running([peer], view)
     assert len(peer.orders) == 2
@@ -145,7 +145,9 @@ async def test_the_history_of_a_service_is_the_sum_over_nodes(store, dispatcher)
         Measured(dispatcher, "w3", UsageReport()),
     ]
     wanted = {NodeId(f"w{i}"): "web" for i in (1, 2, 3)}
-    found = await while_running(peers, lambda: usage_of(dispatcher).usage_history(wanted, 0, 3))
+    found = await while_running(
+        peers, lambda: usage_of(store, dispatcher).usage_history(wanted, 0, 3)
+    )
     times, [series], reports = found
     assert not any(one.error for _, one in reports)
     assert (series.id, series.cpu_cores) == ("web", (1.5, 2.0, None))
@@ -187,7 +189,7 @@ async def test_a_hanging_node_delays_others_only_occasionally(store, dispatcher)
         found = []
         for _ in range(4):
             began = now()
-            used = await usage_of(dispatcher).usage()
+            used = await usage_of(store, dispatcher).usage()
             found.append((round(now() - began), sum(bool(one.sample) for _, one in used)))
             await asyncio.sleep(SHARED_S)
             if len(found) == 2:
@@ -195,7 +197,7 @@ async def test_a_hanging_node_delays_others_only_occasionally(store, dispatcher)
         await asyncio.sleep(SILENT_S)
         hanging.says = None
         began = now()
-        await usage_of(dispatcher).usage()
+        await usage_of(store, dispatcher).usage()
         return [*found, (round(now() - began), 0)]
 
     times = await while_running([Measured(dispatcher, "w1", sample(4)), hanging], view)
