@@ -1,8 +1,8 @@
-"""Refuses the orders about volumes that a leader of the release before sends, during an upgrade.
+"""Refuses the orders about volumes that a leader of an earlier release sends during an upgrade.
 
-That leader lets nodes poll for their orders, and waits up to a day for the result of a move, with
-the service stopped. Present leaders use `node_lines`. The module can go once clusters are no longer
-upgraded from f05db087.
+Such a leader lets nodes poll for their orders, and waits up to a day for the result of a move, with
+the service stopped. Current leaders use `node_lines`. The module can be removed once clusters are
+no longer upgraded from f05db087.
 """
 
 import asyncio

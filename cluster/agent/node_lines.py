@@ -1,8 +1,9 @@
-"""Lets managers reach this node's volumes and task containers, over lines that the node opens.
+"""Lets managers reach this node's volumes and task containers, over streams that the node opens.
 
-A line is a stream to a manager, opened when the leader orders it in a message of the session. On it
-the manager (`cluster.dispatcher.node_requests`) orders requests, and each is fetched on a stream of
-its own. `ContainerAccess` and the handlers of steps decide what is allowed, and carry it out.
+Such a stream to a manager is called a line. The node opens it when the leader orders that in a
+message of the session. On the line the manager (`cluster.dispatcher.node_requests`) announces
+requests, and the node fetches each on a stream of its own. `ContainerAccess` and the handlers of
+steps on volumes decide what is allowed, and carry it out.
 """
 
 import asyncio

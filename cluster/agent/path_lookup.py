@@ -1,4 +1,4 @@
-"""Tells the leader whether this node has some paths; it opens none and reads nothing of them.
+"""Tells the leader whether certain paths exist on this node, without opening or reading them.
 
 `cluster.dispatcher.node_paths` is the leader's side.
 """
@@ -21,23 +21,24 @@ class PathLookup:
     """Looks at paths in threads of its own, since a dead network mount blocks one for ever."""
 
     def __init__(self) -> None:
-        self._threads: dict[threading.Thread, str] = {}  # with the path at which each is
-        self._late: set[threading.Thread] = set()
+        self._threads: dict[threading.Thread, str] = {}  # each with the path that it examines
+        self._late: set[threading.Thread] = set()  # may still run, although their order has ended
 
     async def respond(self, order: PathsOrder) -> PathsReport:
         """Return what is known in time; a path that still blocks an earlier order is left out."""
         self._late = {thread for thread in self._late if thread.is_alive()}
         blocking = {self._threads.get(thread) for thread in self._late}
-        paths = [one for one in order.paths if one not in blocking]
+        paths = [path for path in order.paths if path not in blocking]
         states: dict[str, PathState] = {}
-        same: list[str] = []
+        same: list[str] = []  # the paths that are the very files which the order identifies
         loop = asyncio.get_running_loop()
         ended = asyncio.Event()
 
         def look() -> None:
             for path in paths:
                 self._threads[thread] = path
-                states[path], identity = _look_at(path)
+                state, identity = _look_at(path)
+                states[path] = state
                 if identity and identity == order.identities.get(path):
                     same.append(path)
             del self._threads[thread]

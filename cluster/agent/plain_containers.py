@@ -83,7 +83,7 @@ class PlainContainers:
     async def run(self) -> None:
         """Report the endpoints to the managers until cancelled."""
         reported: tuple[PlainEndpoint, ...] | None = None
-        is_due = True
+        is_due = True  # a report is needed even if the endpoints stay the same
         while True:
             try:
                 created = frozenset(self._created)  # before the engine lists them
@@ -96,7 +96,8 @@ class PlainContainers:
                     response = await self._session.call(
                         methods.PLAIN_CONTAINERS, request, timeout_s=REQUEST_TIMEOUT_S
                     )
-                    reported, is_due = endpoints, bool(endpoints) or response.unseen > 0
+                    reported = endpoints
+                    is_due = bool(endpoints) or response.unseen > 0
                 self._created -= created
             except ClusterError:
                 is_due = True

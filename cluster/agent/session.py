@@ -11,9 +11,8 @@ import asyncio
 import itertools
 import random
 from collections.abc import AsyncIterator, Callable, Sequence
-from dataclasses import KW_ONLY, dataclass
 from functools import partial
-from typing import NoReturn, Protocol, TypeVar
+from typing import Final, NamedTuple, NoReturn, Protocol, TypeVar
 
 import msgspec
 
@@ -55,8 +54,20 @@ HEARTBEAT_PERIODS = 2.0  # until a response is late; a manager counts a node as 
 SPREAD_PERIODS = 1.5  # over which the nodes of a large cluster spread their first attempts
 TURNED_AWAY_PERIODS = 4.0  # the longest pause after a manager had no room; it waits for six
 URGENT_METHODS = (methods.RENEW_LEASE, methods.ATTACH)  # containers depend on them
-MAX_REASONS = 100
+MAX_REASONS = 100  # the failures that are counted for the log; with more, the counts start again
 CLOCK_SIGNS = ("certificate is not yet valid", "certificate has expired")  # of OpenSSL
+
+_SHORTEST_PAUSE_SHARE: Final = 0.5
+"""A pause lasts a random time from this share of its length to all of it, so nodes drift apart."""
+
+_SHORTEST_TURN_SHARE: Final = 0.25
+"""A node that a busy manager has failed waits at least this share of `Session.spread_s`."""
+
+_MOST_DOUBLINGS: Final = 16
+"""Pauses and timeouts reach their limits long before this; it only keeps the numbers small."""
+
+_LONGEST_REPORT_TIMEOUTS: Final = 4
+"""Each retry of a report gets one more timeout's worth of time, up to this many."""
 
 
 class SessionTimes(msgspec.Struct, frozen=True, kw_only=True):
@@ -115,27 +126,61 @@ class DescribedNode(Protocol):
         ...
 
 
-@dataclass(eq=False, repr=False)
+class _OpenSession(NamedTuple):
+    """The connection to the leader, and the ID that the leader gave the session."""
+
+    link: NodeChannel
+    id: str
+
+
 class Session:
     """The node's session with the managers; `run` opens it."""
 
-    worker: Worker  # receives the assignments and provides the statuses
-    connect: Connect
-    node: DescribedNode
-    clock: Clock
-    rng: random.Random  # varies the pauses, so that many nodes do not connect at once
-    _: KW_ONLY
-    seeds: Sequence[str]  # managers (host:port) to try until others are known
-    addr: str  # this node's IP address for the traffic of networks
-    manager_addr: str  # host:port of this node while it is a manager
-    on_message: Callable[[SessionMessage], None]  # gets every message about node and managers
-    generation: int = 0  # the newest generation of the cluster that this node knows
-    beat_without_rpc: Callable[[str], int | None] = lambda _: None
-    """Sends a heartbeat of a session (its ID) to the manager in this process, and returns the
-    nanoseconds until the next, None if the session is with another one."""
-    times: SessionTimes = USUAL_TIMES
+    def __init__(  # noqa: PLR0913 - all but five are passed by name
+        self,
+        worker: Worker,
+        connect: Connect,
+        node: DescribedNode,
+        clock: Clock,
+        rng: random.Random,
+        *,
+        seeds: Sequence[str],
+        addr: str,
+        manager_addr: str,
+        on_message: Callable[[SessionMessage], None],
+        generation: int = 0,
+        beat_without_rpc: Callable[[str], int | None] = lambda _: None,
+        times: SessionTimes = USUAL_TIMES,
+    ) -> None:
+        """Start without a session.
 
-    def __post_init__(self) -> None:
+        Args:
+            worker: receives the assignments and provides the statuses.
+            connect: opens connections to managers.
+            node: describes this node.
+            clock: measures pauses, and dates the reports.
+            rng: varies the pauses, so that many nodes do not connect at once.
+            seeds: the managers (host:port) to try until others are known.
+            addr: this node's IP address for the traffic of networks.
+            manager_addr: host:port of this node while it is a manager.
+            on_message: gets every message about the node and the managers.
+            generation: the newest generation of the cluster that this node knows.
+            beat_without_rpc: sends a heartbeat for a session ID to the manager in this process.
+                It returns the nanoseconds until the next, None if the session is with another one.
+            times: the timeouts and pauses.
+        """
+        self._worker = worker
+        self._connect = connect
+        self._node = node
+        self._clock = clock
+        self._rng = rng
+        self._seeds = seeds
+        self._addr = addr
+        self._manager_addr = manager_addr
+        self._on_message = on_message
+        self._beat_without_rpc = beat_without_rpc
+        self._times = times
+        self.generation = generation
         self.note = ""  # shown to users with the node; `wait_unreachable` returns if it changes
         self.is_bound: Callable[[], bool] = lambda: False  # to its generation, as a manager of it
         self._is_outdated = False  # the known managers are of an older generation
@@ -143,12 +188,13 @@ class Session:
         self._addr_now = ""
         self._reported_leader = ""  # the address to which a manager redirected last
         self._timeouts: dict[str, int] = {}  # of first responses, by address, since a session
-        self._opened: tuple[NodeChannel, str] | None = None
+        self._opened: _OpenSession | None = None
         self._is_leaving = False
         self._leaving = asyncio.Lock()  # held while this node says goodbye
         self._had_opened = True  # whether the last attempt opened a session; True before the first
         self._period_s = 0.0  # of heartbeats; the more nodes a manager has, the longer
-        self._is_crowded, self.spread_s = False, 0.0  # see `SessionMessage`
+        self._is_crowded = False  # the leader has reported that the cluster has many nodes
+        self.spread_s = 0.0  # the time over which many nodes spread their return to a new leader
         self._last_leader = ""  # its address, until it is known to be lost
         self._turn_s = 0.0  # how long to wait once a manager can be reached again
         self._is_urgent = asyncio.Event()  # ends that wait
@@ -156,7 +202,7 @@ class Session:
         self._outage_s: float | None = None  # since when the engine does not respond
         self._reported_outage = ""  # the reason that the managers know
         self._error: ClusterError | None = None  # why there is no session
-        self._closed_s = self.clock.monotonic_s()  # since when
+        self._closed_s = self._clock.monotonic_s()  # since when
 
     @property
     def is_open(self) -> bool:
@@ -166,8 +212,8 @@ class Session:
     @property
     def problem(self) -> str:
         """Why there has been no session for a while, as a predicate of the node; "" otherwise."""
-        closed_s = self.clock.monotonic_s() - self._closed_s
-        if self.is_open or self._error is None or closed_s < self.times.shown_after_s:
+        closed_s = self._clock.monotonic_s() - self._closed_s
+        if self.is_open or self._error is None or closed_s < self._times.shown_after_s:
             return ""
         text = f"has had no connection to the managers for {closed_s:.0f} s"
         reason = str(self._error)
@@ -182,16 +228,21 @@ class Session:
     @property
     def session_id(self) -> str:
         """The ID of the open session, "" for none."""
-        return "" if self._opened is None else self._opened[1]
+        return "" if self._opened is None else self._opened.id
 
     async def run(self) -> None:
         """Keep a session open until cancelled, or until `goodbye`."""
-        failures = redirects = 0
+        failures = 0  # since the last stable session
+        redirects = 0  # in a row
         while not self._is_leaving:
-            addr = self._addr_now = self._next_addr or next(iter(self._known_addrs()), "")
-            began_s = self.clock.monotonic_s()
+            addr = self._next_addr or next(iter(self._known_addrs()), "")
+            self._addr_now = addr
+            began_s = self._clock.monotonic_s()
             error = await self._run_session(addr)
-            if self._had_opened and self.clock.monotonic_s() - began_s >= self.times.stable_after_s:
+            if (
+                self._had_opened
+                and self._clock.monotonic_s() - began_s >= self._times.stable_after_s
+            ):
                 failures = 0
             failures += 1
             self._log_failure(addr, error)
@@ -201,15 +252,19 @@ class Session:
             if isinstance(error, EngineOutage):
                 error = await self._report_outage(addr, error)
             redirects = redirects + 1 if isinstance(error, LeaderRedirect) else 0
-            if isinstance(error, LeaderRedirect) and error.leader_addr:
-                self._next_addr = self._reported_leader = error.leader_addr
-                if 1 in (failures, redirects):  # at once, but not if managers redirect in circles
-                    continue
-            elif isinstance(error, TurnedAway) and addr == self._reported_leader:
-                self._reported_leader = ""  # once more, before another manager is asked again
-            elif not isinstance(error, DescriptionChanged):
-                self._next_addr = self._after(addr)
-            await asyncio.sleep(self._pause_s(error, failures))
+            self._choose_next_addr(addr, error)
+            if not _is_followed_at_once(error, failures, redirects):
+                await asyncio.sleep(self._pause_s(error, failures))
+
+    def _choose_next_addr(self, addr: str, error: ClusterError) -> None:
+        """Choose the manager for the next attempt, after the one at `addr` ended with `error`."""
+        if isinstance(error, LeaderRedirect) and error.leader_addr:
+            self._next_addr = error.leader_addr
+            self._reported_leader = error.leader_addr
+        elif isinstance(error, TurnedAway) and addr == self._reported_leader:
+            self._reported_leader = ""  # it is tried once more, before another manager is asked
+        elif not isinstance(error, DescriptionChanged):
+            self._next_addr = self._after(addr)
 
     async def _choose_turn(self, addr: str, error: ClusterError) -> None:
         """Spread the return of many nodes to a new leader, and their retries at a busy one."""
@@ -219,16 +274,17 @@ class Session:
             self._last_leader = addr
         is_redirected = isinstance(error, LeaderRedirect) and error.leader_addr
         if addr == self._last_leader and await self._is_leader_lost(addr, error):
-            self._last_leader, self._turn_s = "", self.spread_s * self.rng.random()
+            self._last_leader = ""
+            self._turn_s = self.spread_s * self._rng.random()
         elif not (self._had_opened or is_redirected or isinstance(error, NotConnected)):
-            self._turn_s = self.spread_s * self.rng.uniform(0.25, 1.0)
+            self._turn_s = self.spread_s * self._rng.uniform(_SHORTEST_TURN_SHARE, 1.0)
 
     async def _is_leader_lost(self, addr: str, error: ClusterError) -> bool:
         """Whether the sessions of all nodes have ended; a leader that stays waits less long."""
         if isinstance(error, NotLeader):
             return True
         try:
-            async with self.connect(addr) as link:
+            async with self._connect(addr) as link:
                 await link.reach()
         except Unavailable:
             return True
@@ -237,14 +293,16 @@ class Session:
     def _pause_s(self, error: ClusterError, failures: int) -> float:
         """Return the pause before the next attempt; the more nodes, the further they spread out."""
         if isinstance(error, TurnedAway):
-            return TURNED_AWAY_PERIODS * self._period_s * self.rng.uniform(0.5, 1.0)
+            return (
+                TURNED_AWAY_PERIODS * self._period_s * self._rng.uniform(_SHORTEST_PAUSE_SHARE, 1.0)
+            )
         if self._is_crowded and self._had_opened and not isinstance(error, DescriptionChanged):
-            return SPREAD_PERIODS * self._period_s * self.rng.random()
-        limit_s = self.times.pause_limit_s(error, self._response_timeout_s())
-        grown_s = self.times.min_pause_s * float(1 << min(failures - 1, 16))
+            return SPREAD_PERIODS * self._period_s * self._rng.random()
+        limit_s = self._times.pause_limit_s(error, self._response_timeout_s())
+        grown_s = _doubled(self._times.min_pause_s, times=failures - 1)
         if self._is_crowded:
             grown_s *= max(1.0, self._period_s)
-        return min(limit_s, grown_s) * self.rng.uniform(0.5, 1.0)
+        return min(limit_s, grown_s) * self._rng.uniform(_SHORTEST_PAUSE_SHARE, 1.0)
 
     async def call(
         self, method: Method[Request, Response], request: Request, *, timeout_s: float
@@ -259,7 +317,7 @@ class Session:
             if method in URGENT_METHODS:
                 self._is_urgent.set()
             raise Unavailable("no session with a manager is open; try again")
-        return await self._opened[0].call(method, request, timeout_s=timeout_s)
+        return await self._opened.link.call(method, request, timeout_s=timeout_s)
 
     async def goodbye(self, *, is_leaving: bool = False) -> None:
         """Inform the manager that this node stops, so that its tasks are replaced at once.
@@ -279,7 +337,7 @@ class Session:
         request = GoodbyeRequest(session_id=session_id, is_leaving=is_leaving)
         try:
             async with self._leaving:
-                await link.call(methods.GOODBYE, request, timeout_s=self.times.goodbye_timeout_s)
+                await link.call(methods.GOODBYE, request, timeout_s=self._times.goodbye_timeout_s)
         except ClusterError as error:
             raise Unavailable(f"the manager did not accept the goodbye: {error}") from error
 
@@ -292,7 +350,7 @@ class Session:
         if self._opened is None:
             return
         link, session_id = self._opened
-        timeout_s = self.times.goodbye_timeout_s
+        timeout_s = self._times.goodbye_timeout_s
         try:
             async with self._leaving:
                 try:
@@ -313,15 +371,15 @@ class Session:
             What the next attempt depends on: the outage, or the manager's error.
         """
         reason = str(outage)
-        lasted_s = self.clock.monotonic_s() - (self._outage_s or 0.0)
-        is_restarting = lasted_s < self.times.outage_after_s
+        lasted_s = self._clock.monotonic_s() - (self._outage_s or 0.0)
+        is_restarting = lasted_s < self._times.outage_after_s
         if is_restarting or not addr or reason == self._reported_outage:
             return outage
         try:
-            async with self.connect(addr) as link:
+            async with self._connect(addr) as link:
                 request = OutageRequest(reason=reason)
                 await link.call(
-                    methods.REPORT_OUTAGE, request, timeout_s=self.times.outage_timeout_s
+                    methods.REPORT_OUTAGE, request, timeout_s=self._times.outage_timeout_s
                 )
         except Unimplemented:  # an older manager notices missing heartbeats
             pass
@@ -340,14 +398,15 @@ class Session:
             self._failures.clear()
         count = self._failures.get((addr, str(error)), 0)
         self._failures[addr, str(error)] = count + 1
-        if count % self.times.logged_failures == 0:
+        if count % self._times.logged_failures == 0:
             log.warning("no session", manager=addr, error=str(error), before=count)
 
     def _known_addrs(self) -> list[str]:
-        learned = (manager.addr for manager in self.worker.managers)
-        return list(dict.fromkeys((*learned, *self.seeds)))
+        learned = (manager.addr for manager in self._worker.managers)
+        return list(dict.fromkeys((*learned, *self._seeds)))
 
     def _after(self, addr: str) -> str:
+        """Return the known manager that follows `addr` in a circle, "" if none is known."""
         known = self._known_addrs()
         if not known:
             return ""
@@ -369,12 +428,12 @@ class Session:
         next manager is tried instead.
         """
         timeouts = 0
-        if len(self.worker.managers or self.seeds) == 1:  # perhaps known by several addresses
+        if len(self._worker.managers or self._seeds) == 1:  # perhaps known by several addresses
             timeouts = sum(self._timeouts.values())
         elif addr == self._reported_leader:
             timeouts = self._timeouts.get(addr, 0)
-        grown_s = self.times.first_response_s * float(1 << min(timeouts, 16))
-        return max(min(self.times.max_first_response_s, grown_s), self._response_timeout_s())
+        grown_s = _doubled(self._times.first_response_s, times=timeouts)
+        return max(min(self._times.max_first_response_s, grown_s), self._response_timeout_s())
 
     async def _run_session(self, addr: str) -> ClusterError:
         """Run one session until it ends, and return the reason."""
@@ -385,7 +444,7 @@ class Session:
         causes: list[ClusterError] = []
         try:
             description = await self._describe()
-            async with self.connect(addr) as link:
+            async with self._connect(addr) as link:
                 if not had_opened or self._is_crowded:  # is the manager busy or unreachable?
                     await link.reach()
                 if self._turn_s:
@@ -402,17 +461,17 @@ class Session:
             if self._opened is not None:
                 self._opened = None
                 self._error = None
-                self._closed_s = self.clock.monotonic_s()
+                self._closed_s = self._clock.monotonic_s()
         return causes[0]
 
     async def _open(self, link: NodeChannel, description: NodeDescription) -> None:
         note = self.note
         request = SessionRequest(
             description=description,
-            addr=self.addr,
-            manager_addr=self.manager_addr,
+            addr=self._addr,
+            manager_addr=self._manager_addr,
             note=note,
-            running=await self.worker.running_tasks(self.times.engine_timeout_s),
+            running=await self._worker.running_tasks(self._times.engine_timeout_s),
         )
         messages = link.stream(methods.SESSION, request)
         timeout_s = self._first_response_timeout_s(self._addr_now)
@@ -429,7 +488,7 @@ class Session:
         except StopAsyncIteration as error:
             raise SessionEnded from error
         self._handle_message(first)
-        self._opened = link, first.session_id
+        self._opened = _OpenSession(link, first.session_id)
         self._had_opened = True
         self._reported_outage = ""
         self._timeouts.clear()
@@ -437,7 +496,7 @@ class Session:
         log.info("session opened", session=first.session_id)
         # Large messages have a connection of their own, so that they do not delay calls.
         # It opens with its first use.
-        async with self.connect(self._addr_now) as bulk_link, TaskGroup() as group:
+        async with self._connect(self._addr_now) as bulk_link, TaskGroup() as group:
             stream_link = link if first.is_crowded else bulk_link
             group.create_task(self._follow(messages))
             group.create_task(self._beat(link, first))
@@ -471,7 +530,7 @@ class Session:
             self.generation = generation
             self._is_outdated = False
             return
-        named = [manager.addr for manager in self.worker.managers]
+        named = [manager.addr for manager in self._worker.managers]
         if self._is_outdated or self._addr_now not in named:
             raise Unavailable(
                 "this manager belongs to an older generation of the cluster: upgrade stackd there, "
@@ -482,8 +541,8 @@ class Session:
         self._check_generation(message)
         self._is_crowded = message.is_crowded
         self.spread_s = message.spread_s
-        self.worker.update_managers(message.managers)
-        self.on_message(message)
+        self._worker.update_managers(message.managers)
+        self._on_message(message)
 
     async def _follow(self, messages: AsyncIterator[SessionMessage]) -> NoReturn:
         async for message in messages:
@@ -495,10 +554,10 @@ class Session:
         turns = HeartbeatTurns()
 
         async def beat() -> int:
-            period_ns = self.beat_without_rpc(first.session_id)
+            period_ns = self._beat_without_rpc(first.session_id)
             if period_ns is not None:
                 return period_ns
-            timeout_s = max(self.times.heartbeat_timeout_s, self._response_timeout_s())
+            timeout_s = max(self._times.heartbeat_timeout_s, self._response_timeout_s())
             if first.heartbeat_key and turns.may_skip_call():
                 period_ns = await link.beat(first.heartbeat_key, timeout_s=timeout_s)
                 if period_ns is not None:
@@ -515,7 +574,8 @@ class Session:
         self._period_s = (first.heartbeat_period_ns or SECOND_NS) / SECOND_NS
         while True:
             await asyncio.sleep(self._period_s)
-            self._period_s = await send_heartbeat(beat, link.reach) / SECOND_NS or self._period_s
+            if period_ns := await send_heartbeat(beat, link.reach):
+                self._period_s = period_ns / SECOND_NS
 
     async def _follow_assignments(self, link: NodeChannel, session_id: str) -> NoReturn:
         while True:
@@ -524,15 +584,15 @@ class Session:
             try:
                 async for message in link.stream(methods.ASSIGNMENTS, request):
                     expected = expect_sequence(expected, message)
-                    self.worker.apply(message)
+                    self._worker.apply(message)
             except OutOfSequence:
                 log.warning("missed an assignment, requesting the complete set", expected=expected)
-                await asyncio.sleep(self.times.min_pause_s)
+                await asyncio.sleep(self._times.min_pause_s)
                 continue
             raise SessionEnded
 
     async def _send_logs(self, link: NodeChannel, bulk_link: NodeChannel) -> NoReturn:
-        publisher = LogPublisher(self.worker.task, self.worker.log, bulk_link)
+        publisher = LogPublisher(self._worker.task, self._worker.log, bulk_link)
         async with TaskGroup() as group:
             async for order in link.stream(methods.LOGS, Empty()):
                 publisher.handle(order, group)
@@ -542,10 +602,10 @@ class Session:
         async def send(updates: tuple[TaskStatusUpdate, ...]) -> None:
             request = partial(UpdateTaskStatusRequest, session_id=session_id, updates=updates)
             await self._deliver(
-                link, methods.UPDATE_TASK_STATUS, lambda: request(sent_at=self.clock.now())
+                link, methods.UPDATE_TASK_STATUS, lambda: request(sent_at=self._clock.now())
             )
 
-        await self.worker.reporter.run(send)
+        await self._worker.reporter.run(send)
 
     async def _acknowledge_views(self, link: NodeChannel, session_id: str) -> None:
         async def send(revision: int, failed: tuple[NetworkId, ...]) -> None:
@@ -554,16 +614,17 @@ class Session:
             )
             await self._deliver(link, methods.ACKNOWLEDGE_VIEW, lambda: request)
 
-        await self.worker.acknowledge_views(send)
+        await self._worker.acknowledge_views(send)
 
     async def _deliver(
         self, link: NodeChannel, method: Method[Request, Empty], request: Callable[[], Request]
     ) -> None:
         """Repeat a report until the manager responds; heartbeats show whether it is gone."""
         for failures in itertools.count(1):
-            timeout_s = max(self.times.status_timeout_s, self._response_timeout_s())
+            timeout_s = max(self._times.status_timeout_s, self._response_timeout_s())
+            timeout_s *= min(failures, _LONGEST_REPORT_TIMEOUTS)
             try:
-                await link.call(method, request(), timeout_s=timeout_s * min(failures, 4))
+                await link.call(method, request(), timeout_s=timeout_s)
             except NotLeader:
                 raise
             except Unavailable as error:
@@ -574,31 +635,46 @@ class Session:
 
     async def _watch_description(self, reported: NodeDescription, note: str) -> NoReturn:
         while True:
-            await wait_at_most(self.times.describe_every_s, self.node.wait_unreachable())
-            if (await self._describe_with_retries(), self.note) != (reported, note):
+            await wait_at_most(self._times.describe_every_s, self._node.wait_unreachable())
+            description = await self._describe_with_retries()
+            if description != reported or self.note != note:
                 raise DescriptionChanged("the node's description changed")
-            await asyncio.sleep(self.times.engine_retry_s)
+            await asyncio.sleep(self._times.engine_retry_s)
 
     async def _describe_with_retries(self) -> NodeDescription:
         """Describe the node, and retry while its engine may be restarting."""
-        deadline_s = self.clock.monotonic_s() + self.times.engine_timeout_s
+        deadline_s = self._clock.monotonic_s() + self._times.engine_timeout_s
         while True:
             try:
                 return await self._describe()
             except EngineOutage:
-                if self.clock.monotonic_s() >= deadline_s:
+                if self._clock.monotonic_s() >= deadline_s:
                     raise
-                await asyncio.sleep(self.times.engine_retry_s)
+                await asyncio.sleep(self._times.engine_retry_s)
 
     async def _describe(self) -> NodeDescription:
         try:
-            description = await self.node.describe()
+            description = await self._node.describe()
         except ClusterError as error:
             if self._outage_s is None:
-                self._outage_s = self.clock.monotonic_s()
+                self._outage_s = self._clock.monotonic_s()
             raise EngineOutage(str(error)) from error
         self._outage_s = None
         return description
+
+
+def _is_followed_at_once(error: ClusterError, failures: int, redirects: int) -> bool:
+    """Whether the next attempt needs no pause, because a manager has named the leader.
+
+    Only the first redirect in a row qualifies, or the one that ends a stable session: during an
+    election, managers may redirect in circles.
+    """
+    names_leader = isinstance(error, LeaderRedirect) and bool(error.leader_addr)
+    return names_leader and (failures == 1 or redirects == 1)
+
+
+def _doubled(seconds: float, *, times: int) -> float:
+    return seconds * float(1 << min(times, _MOST_DOUBLINGS))
 
 
 class EngineOutage(Unavailable):

@@ -162,6 +162,7 @@ class TaskRunner:
         )
 
     async def _take(self, step: Step) -> None:
+        """Take one step, or wait if that is the step, and report what follows from it."""
         self._wake.clear()
         self._confirm()
         for report in reports_before(step, self.status.state):
@@ -181,23 +182,36 @@ class TaskRunner:
         if is_waiting(step):
             await self._wake.wait()
             return
+        result = await self._result_of(step)
+        if result is not None:
+            if self._must_take_files_back(result.state):
+                await self._controller.take_back()
+            self._report(result, output)
+
+    async def _result_of(self, step: Step) -> Report | None:
+        """Carry out a step, and return what to report. Pause if the step has to be repeated."""
         error = await self._act(step)
         result = report_of_success(step, self._controller.container)
         if result is not None and step is Step.REPORT_END and await self._controller.is_lost():
             why = f"{result.error or 'task'}: {LOST_WITH_ENGINE}"
             result = Report(TaskState.FAILED, LOST_WITH_ENGINE, why)
-        if error is not None:
-            can_retry = isinstance(error, Unavailable)
-            result = None if can_retry else report_of_failure(step, str(error))
-            if result is None:
-                self._report_delay(error)
-                await self._pause(step.value, error)
-        if result is not None:
-            is_early = self.status.state < TaskState.RUNNING
-            has_never_run = is_early and result.state > TaskState.COMPLETE
-            if has_never_run or (self.task.one_off and result.state.is_terminal):
-                await self._controller.take_back()
-            self._report(result, output)
+        if error is None:
+            return result
+        can_retry = isinstance(error, Unavailable)
+        failure = None if can_retry else report_of_failure(step, str(error))
+        if failure is None:
+            self._report_delay(error)
+            await self._pause(step.value, error)
+        return failure
+
+    def _must_take_files_back(self, next_state: TaskState) -> bool:
+        """Whether the files that the task has put into volumes are withdrawn in `next_state`.
+
+        They are if the task fails or is shut down before it ever ran, and when a one-off task ends.
+        """
+        has_never_run = self.status.state < TaskState.RUNNING and next_state > TaskState.COMPLETE
+        is_end_of_one_off = bool(self.task.one_off) and next_state.is_terminal
+        return has_never_run or is_end_of_one_off
 
     async def _await_health(self) -> None:
         """Report why a slow start is not healthy yet, until another step is due."""
@@ -234,12 +248,12 @@ class TaskRunner:
         try:
             match step:
                 case Step.PREPARE:
-                    return await self._attempted(self._prepare())
+                    return await self._run_interruptibly(self._prepare())
                 case Step.START:
                     self._check_start(self.task)
                     await self._controller.start()
                 case Step.POST_START:
-                    return await self._attempted(
+                    return await self._run_interruptibly(
                         self._hooks.run_post_start(
                             self.task, self.status.hooks_done, self._report_hook
                         )
@@ -267,7 +281,7 @@ class TaskRunner:
         await self._controller.prepare()
         await self._hooks.run_steps(self.task, self.status.hooks_done, self._report_hook)
 
-    async def _attempted(self, work: Coroutine[Any, Any, None]) -> ClusterError | None:
+    async def _run_interruptibly(self, work: Coroutine[Any, Any, None]) -> ClusterError | None:
         """Do some work that a newer assignment can cancel, as a pull can take minutes."""
 
         async def attempt() -> ClusterError | None:
@@ -287,12 +301,12 @@ class TaskRunner:
             finally:
                 self._attempt = None
 
-    async def _pause(self, what: str, error: ClusterError) -> None:
+    async def _pause(self, step: str, error: ClusterError) -> None:
         if isinstance(error, Interrupted):
             return
         if str(error) != self._logged_error:  # a task may wait for hours
             self._logged_error = str(error)
-            log.warning("step failed, retrying", task=self.task.id, step=what, error=str(error))
+            log.warning("step failed, retrying", task=self.task.id, step=step, error=str(error))
         await asyncio.sleep(RETRY_PAUSE_S)
 
     def _report_delay(self, error: ClusterError) -> None:

@@ -40,6 +40,7 @@ from cluster.clock import Clock
 from cluster.errors import ClusterError, Unavailable
 from cluster.locality.former_writers import common_storage
 from cluster.locality.runs import contested
+from cluster.locality.storage import Storage
 from cluster.log import log
 from cluster.model.ids import TaskId
 from cluster.model.logs import LogLine, LogOptions
@@ -87,7 +88,9 @@ class Worker:
             async with asyncio.timeout(timeout_s):
                 if self._runners:
                     await self._executor.wait_synced()
-                return frozenset(i for i, runner in self._runners.items() if runner.is_at_work)
+                return frozenset(
+                    task_id for task_id, runner in self._runners.items() if runner.is_at_work
+                )
         return frozenset(
             task_id
             for task_id, runner in self._runners.items()
@@ -132,8 +135,8 @@ class Worker:
         """Read a task's log, as `Executor.log` does."""
 
         def is_wanted() -> bool:
-            now = self.task(task.id)
-            return now is not None and now.is_wanted
+            current = self.task(task.id)
+            return current is not None and current.is_wanted
 
         return self._executor.log(task, options, is_wanted)
 
@@ -200,11 +203,10 @@ class Worker:
         self._group.create_task(self._drive(runner, formers), name=f"task {task.id}")
 
     def _check_start(self, task: Task) -> None:
+        """Raise `Unavailable` while another task of this node writes to this one's storage."""
         for other in (*self._runners.values(), *self._leaving.values()):
-            if other.is_ending and (storage := common_storage(task, other.task)):
+            if storage := _storage_to_wait_for(task, other):
                 raise Unavailable(f"waiting: {other.task.name} still writes to {storage}")
-            if _is_ahead(other, task) and (shared := contested(task, other.task)):
-                raise Unavailable(f"waiting: {other.task.name} still writes to {shared}")
 
     async def _drive(self, runner: TaskRunner, formers: Sequence[TaskRunner]) -> None:
         for former in formers:
@@ -264,15 +266,22 @@ class Worker:
         return task_id in self._runners or task_id in self._leaving
 
 
+def _storage_to_wait_for(task: Task, other: TaskRunner) -> Storage | str | None:
+    """Return the storage because of which a task must wait for another one, None for none."""
+    if other.is_ending:
+        storage = common_storage(task, other.task)
+        if storage:
+            return storage
+    return contested(task, other.task) if _is_ahead(other, task) else None
+
+
 def _is_ahead(other: TaskRunner, task: Task) -> bool:
     """Whether another task has a container that runs, or starts one and is the older of the two."""
     if other.is_at_work or other.is_ending:
         return True
     is_starting = other.task.is_wanted and other.status.state is TaskState.STARTING
-    return is_starting and (other.task.meta.created_at, other.task.id) < (
-        task.meta.created_at,
-        task.id,
-    )
+    is_older = (other.task.meta.created_at, other.task.id) < (task.meta.created_at, task.id)
+    return is_starting and is_older
 
 
 def _must_follow(task: Task, leaving: TaskRunner) -> bool:

@@ -98,7 +98,10 @@ class NodePicker:
         """Return the best node that accepts the next task; the caller counts it there at once."""
         if self._ranking is None:
             limit = MIN_ASIDE + len(self._order.loads) // ASIDE_SHARE
-            while len(self._aside) < limit and (load := self._order.pop()) is not None:
+            while len(self._aside) < limit:
+                load = self._order.pop()
+                if load is None:
+                    break
                 self._aside.append(load)
                 if not load.tasks_of_service.get(self._group.service_id) and accepts(load):
                     return load

@@ -71,7 +71,8 @@ def requirements_of(task: Task, state: ClusterState) -> Requirements:
     placement = task.spec.placement or Placement()
     reserved = reservations_of(task)
     claims = tuple(generic_resources.claims_of(task.spec))
-    networks = [found for one in task.networks if (found := state.network(one.network_id))]
+    found = (state.network(attachment.network_id) for attachment in task.networks)
+    networks = [network for network in found if network is not None]
     proxy = proxy_service(state)
     feature = FEATURE if is_older(task.spec) else FILES_FEATURE
     return Requirements(

@@ -35,9 +35,9 @@ whole or not at all. Running tasks are never moved here; `rebalancer` does that 
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
 from functools import cached_property
 from itertools import chain
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -141,10 +141,19 @@ def nodes_with_room(
     return frozenset(load.id for load in loads if _has_room(load, members))
 
 
-def _has_room(load: NodeLoad, members: Iterable[tuple[Requirements, int]]) -> bool:
-    cpu_nano = memory_bytes = 0
-    for requirements, count in members:
-        missing = count - load.tasks_of_service.get(requirements.service_id, 0)
+class _Member(NamedTuple):
+    """A service of a storage group: what each task needs, and how many tasks share the node."""
+
+    requirements: Requirements
+    tasks: int
+
+
+def _has_room(load: NodeLoad, members: Iterable[_Member]) -> bool:
+    """Whether a node can take those tasks of all members that it does not run yet."""
+    cpu_nano = 0
+    memory_bytes = 0
+    for requirements, tasks in members:
+        missing = tasks - load.tasks_of_service.get(requirements.service_id, 0)
         if missing > 0:
             if not Pipeline(requirements).accepts(load):
                 return False
@@ -153,7 +162,7 @@ def _has_room(load: NodeLoad, members: Iterable[tuple[Requirements, int]]) -> bo
     return cpu_nano <= max(0, load.cpu_nano) and memory_bytes <= max(0, load.memory_bytes)
 
 
-def _member(state: ClusterState, service: Service) -> tuple[Requirements, int]:
+def _member(state: ClusterState, service: Service) -> _Member:
     task = Task(
         id=TaskId(""),
         meta=Meta(),
@@ -164,10 +173,14 @@ def _member(state: ClusterState, service: Service) -> tuple[Requirements, int]:
         endpoint_spec=service.spec.endpoint_spec,
     )
     count = 1 if has_storage_of_slots(service) else max(1, service.spec.replicas)
-    return requirements_of(task, state), count
+    return _Member(requirements_of(task, state), count)
 
 
 def _by_version(tasks: Iterable[Task]) -> list[list[Task]]:
+    """Group tasks by service and spec version, the oldest group first.
+
+    Within a group, the tasks that only wait to replace others come last.
+    """
     groups: defaultdict[tuple[ServiceId, int], list[Task]] = defaultdict(list)
     for task in tasks:
         groups[task.service_id, task.spec_version].append(task)
@@ -176,19 +189,30 @@ def _by_version(tasks: Iterable[Task]) -> list[list[Task]]:
     return sorted(groups.values(), key=lambda g: (min(t.meta.created_at for t in g), g[0].id))
 
 
-@dataclass(eq=False, repr=False)
+class _Refusal(NamedTuple):
+    """Tasks that found no node, with the filters and the nodes from which to explain that."""
+
+    tasks: list[Task]
+    pipeline: Pipeline
+    loads: Iterable[NodeLoad]
+
+
 class _Pass:
     """One pass over all pending tasks."""
 
-    _state: ClusterState
-    _pending: list[Task]
-    _now: Timestamp
-    _cache: LoadCache
-    _offers: Sequence[FindOffer]
-
-    def __post_init__(self) -> None:
-        state = self._state
-        now = self._now
+    def __init__(
+        self,
+        state: ClusterState,
+        pending: list[Task],
+        now: Timestamp,
+        cache: LoadCache,
+        offers: Sequence[FindOffer],
+    ) -> None:
+        self._state = state
+        self._pending = pending
+        self._now = now
+        self._cache = cache
+        self._offers = offers
         self._places = TaskPlaces(state, now)
         self._renewed: Cluster | None = None  # once volumes were made anew
         self._updated: list[Task] = []
@@ -197,7 +221,7 @@ class _Pass:
         self._roomy: dict[frozenset[Storage], frozenset[NodeId]] = {}  # by storage group
         self._wakes: list[Timestamp] = []  # when a wait ends, or a backup has another age
         self._nodes = NodeSet(state, self._pending, self._cache)
-        self._refused: list[tuple[list[Task], Pipeline, Iterable[NodeLoad]]] = []
+        self._refused: list[_Refusal] = []
         self._trees: dict[tuple[NodeRequirements, tuple[str, ...]], Tree] = {}
         self._assigned = TaskStatus(
             state=TaskState.ASSIGNED, timestamp=now, message=ASSIGNED_MESSAGE
@@ -208,10 +232,9 @@ class _Pass:
         """Decide on all tasks, in the order that the module's docstring gives."""
         pending = [task for task in self._pending if not self._must_wait(task)]
         preassigned = [task for task in pending if task.node_id]
-        for tasks in (
-            [t for t in preassigned if t.desired_state is not TaskState.READY],
-            [t for t in preassigned if t.desired_state is TaskState.READY],  # these replace others
-        ):
+        starting = [task for task in preassigned if task.desired_state is not TaskState.READY]
+        replacing = [task for task in preassigned if task.desired_state is TaskState.READY]
+        for tasks in (starting, replacing):
             for group, pipeline in self._groups(tasks):
                 self._confirm(group, pipeline.at_home)
         for group, pipeline in self._groups(t for t in pending if not t.node_id):
@@ -288,7 +311,7 @@ class _Pass:
             if load is not None and pipeline.accepts(load, allowance):
                 self._place(task, load, pipeline.requirements, allowance, self._confirmed)
             else:
-                self._refused.append(([task], pipeline, [load] if load else []))
+                self._refused.append(_Refusal([task], pipeline, [load] if load else []))
 
     def _assign(self, group: list[Task], pipeline: Pipeline) -> None:
         """Find nodes for tasks of one service and spec version."""
@@ -319,20 +342,28 @@ class _Pass:
         if refused and any(node.full_disks for node in self._state.nodes):
             refused = self._restart_on_full_nodes(refused, pipeline)
         if refused:
-            self._refused.append((refused, pipeline, self._nodes.nodes.values()))
+            self._refused.append(_Refusal(refused, pipeline, self._nodes.nodes.values()))
 
     def _restart_on_full_nodes(self, tasks: list[Task], pipeline: Pipeline) -> list[Task]:
         """Assign tasks whose slot has run to nodes that have run their image; return the others."""
         full = {node.id for node in self._state.nodes if node.full_disks}
         cluster = self._state.cluster
-        if cluster is not None and 0 <= cluster.task_history_limit <= 1:  # nobody knows what ran
+        keeps_no_history = cluster is not None and cluster.task_history_limit in (0, 1)
+        if keeps_no_history:  # so nobody knows which tasks have run
             return [task for task in tasks if not self._assign_among(task, full, pipeline)]
         others = self._state.tasks_of_service(tasks[0].service_id)
-        ran = [one for one in others if one.running_since or one.status.container is not None]
-        had = {one.slot for one in ran}
+        ran = [
+            other for other in others if other.running_since or other.status.container is not None
+        ]
+        slots_that_ran = {other.slot for other in ran}
         image = tasks[0].spec.container.image
-        nodes = full & {one.node_id for one in ran if one.spec.container.image == image}
-        return [t for t in tasks if t.slot not in had or not self._assign_among(t, nodes, pipeline)]
+        nodes = full & {other.node_id for other in ran if other.spec.container.image == image}
+        refused = []
+        for task in tasks:
+            is_assigned = task.slot in slots_that_ran and self._assign_among(task, nodes, pipeline)
+            if not is_assigned:
+                refused.append(task)
+        return refused
 
     def _assign_to_data(self, group: list[Task], pipeline: Pipeline) -> None:
         """Assign tasks with mounts to the nodes that have their data."""
@@ -352,8 +383,9 @@ class _Pass:
                     self._assign([task], pipeline)
                 else:
                     free.append(task)
-            for placed in (one for one in self._updated[first:] if one.node_id):
-                self._note(placed)
+            for updated in self._updated[first:]:
+                if updated.node_id:
+                    self._note(updated)
         if free:
             self._assign(free, pipeline)
 
@@ -393,14 +425,18 @@ class _Pass:
             having = frozenset(service.nodes_with_paths)
             if place.nodes:
                 having &= place.nodes
-            found = found & having or found or having
+            if not found:
+                found = having
+            elif found & having:  # a service narrows the choice, but never to nothing
+                found &= having
         return found
 
     def _assign_within(self, task: Task, place: Place, pipeline: Pipeline) -> None:
         if not self._assign_among(task, place.nodes, pipeline):
             loads = [self._nodes.nodes[node_id] for node_id in place.nodes]
             reason = place.reason or "it shares storage with other services"
-            self._refuse([task], f"{pipeline.at_home.explain(loads)[:-1]}; {reason})")
+            unclosed = pipeline.at_home.explain(loads)[:-1]  # without its closing parenthesis
+            self._refuse([task], f"{unclosed}; {reason})")
 
     def _note(self, placed: Task) -> None:
         """Let the following decisions count on the node of a task, and on what it makes anew."""
@@ -423,15 +459,22 @@ class _Pass:
             self._stopped.setdefault(task.id, replace(task, desired_state=TaskState.SHUTDOWN))
 
     def _assign_to_volumes(self, task: Task, others: Iterator[NodeId], pipeline: Pipeline) -> bool:
-        nodes = chain(filter(None, [self._places.volumes.former_node(task)]), others)
-        return any(self._assign_among(task, (one,), pipeline, is_alone=True) for one in nodes)
+        """Try the task's former node, then the `others`, if they run no task of its service."""
+        former = self._places.volumes.former_node(task)
+        for node_id in chain([former], others) if former else others:
+            if self._assign_among(task, (node_id,), pipeline, is_alone=True):
+                return True
+        return False
 
     def _why_refused(self, place: Place) -> str:
+        """Return the error of a task that has no place, and note when that text may change."""
         ways_out = []
         for find in self._offers:
-            if place.lost and (offer := find(self._state, place.lost, self._now)):
-                ways_out.append(offer[0])
-                self._wakes.append(offer[1])
+            offer = find(self._state, place.lost, self._now) if place.lost else None
+            if offer is not None:
+                text, valid_until = offer
+                ways_out.append(text)
+                self._wakes.append(valid_until)
         if place.until is not None:
             self._wakes.append(place.until)
         why = "; ".join(filter(None, (place.refusal, *(ways_out or [place.last_resort]))))
@@ -447,13 +490,10 @@ class _Pass:
             return place
         for service, storage in self._former_writers.given_away(task):
             return Place(refusal=f"{service.spec.name} has taken over {storage}", is_brief=True)
-        found = None
         for other, storage in self._former_writers.of(task):
             self._stop(other)
-            found = other, storage
-        if found is None:
-            return place
-        return Place(refusal=f"{found[0].name} still writes to {found[1]}", is_brief=True)
+            place = Place(refusal=f"{other.name} still writes to {storage}", is_brief=True)
+        return place
 
     def _with_room_for_group(self, task: Task, place: Place) -> Place:
         """Narrow a place down to the nodes that take the task's whole group, if there are such."""
@@ -476,10 +516,11 @@ class _Pass:
         """
         service_id = pipeline.requirements.service_id
         replaced = self._nodes.replaced_tasks(task)
-        found = [load for node_id in nodes if (load := self._nodes.nodes.get(node_id))]
+        loads = self._nodes.nodes
+        found = [loads[node_id] for node_id in nodes if node_id in loads]
         if is_alone:
             found = [load for load in found if not load.tasks_of_service.get(service_id)]
-        elif found[1:]:
+        elif len(found) > 1:
             found.sort(key=lambda n: (n.tasks_of_service.get(service_id, 0), n.tasks, n.id))
             failures = self._failures.of(service_id, pipeline.requirements.spec_version)
             found.sort(key=lambda n: failures.get(n.id, 0))

@@ -9,6 +9,7 @@ are few.
 import heapq
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
+from typing import NamedTuple
 
 from cluster.errors import InvalidArgument
 from cluster.model.anonymous_volumes import anonymous_mounts_of
@@ -23,8 +24,12 @@ from cluster.scheduler.preferences import Path, Tree
 from cluster.scheduler.requirements import Requirements, requirements_of
 from cluster.store.state import ClusterState
 
-Choice = tuple[tuple[int, ...], str]
-"""A branch with the tasks of the service in it, or a node with these and all tasks on it."""
+
+class Choice(NamedTuple):
+    """A branch or a node that the scheduler may choose; it prefers the one that sorts first."""
+
+    fullness: tuple[int, ...]  # the service's tasks there, and for a node also all its tasks
+    name: str  # the value of the branch's label, or the ID of the node
 
 
 def task_to_move(state: ClusterState, services: Iterable[Service], cache: LoadCache) -> Task | None:
@@ -67,19 +72,26 @@ class _Spread:
     def task_to_move(self, tasks: Sequence[Task]) -> Task | None:
         """Return a task of the fullest node that the scheduler would place better."""
         by_node = {t.node_id: t for t in sorted(tasks, key=lambda t: t.slot)}  # the highest slot
-        sources = [load for node_id in by_node if (load := self._nodes.nodes.get(node_id))]
-        sources.sort(key=lambda n: ([[-c for c in x[0]] for _, x in self._choices_to(n)], n.id))
-        found = (n.id for n in sources if n.is_ready and self._has_better_node(n))
-        return next((by_node[node_id] for node_id in found), None)
+        loads = self._nodes.nodes
+        sources = [loads[node_id] for node_id in by_node if node_id in loads]
+        for source in sorted(sources, key=self._fullest_first):
+            if source.is_ready and self._has_better_node(source):
+                return by_node[source.id]
+        return None
+
+    def _fullest_first(self, load: NodeLoad) -> tuple[list[list[int]], str]:
+        """Return a key that sorts nodes by the fullness of each level, descending, then by ID."""
+        levels = [[-count for count in choice.fullness] for _, choice in self._choices_to(load)]
+        return levels, load.id
 
     def _has_better_node(self, source: NodeLoad) -> bool:
         """Whether a task that leaves the node would get a better place, and not just another."""
-        for prefix, (fullness, name) in self._choices_to(source):
-            left = tuple(count - 1 for count in fullness)
-            others = (one for one in self._emptiest.get(prefix, ()) if one[1] != name)
-            best = min(others, default=None)
-            if best is not None and best < (left, name):
-                return best[0] < left
+        for prefix, choice in self._choices_to(source):
+            vacated = Choice(tuple(count - 1 for count in choice.fullness), choice.name)
+            emptiest = self._emptiest.get(prefix, ())
+            best = min((other for other in emptiest if other.name != choice.name), default=None)
+            if best is not None and best < vacated:
+                return best.fullness < vacated.fullness
         return False
 
     def _choices_to(self, load: NodeLoad) -> Iterator[tuple[Path, Choice]]:
@@ -87,9 +99,11 @@ class _Spread:
         path: Path = ()
         for label in self._spread_over:
             value = attribute(load.node, label)
-            yield path, ((self._counts.get((*path, value), 0),), value)
+            tasks_in_branch = self._counts.get((*path, value), 0)
+            yield path, Choice((tasks_in_branch,), value)
             path += (value,)
-        yield path, ((load.tasks_of_service.get(self._service_id, 0), load.tasks), load.id)
+        tasks_on_node = load.tasks_of_service.get(self._service_id, 0)
+        yield path, Choice((tasks_on_node, load.tasks), load.id)
 
 
 def is_settled(state: ClusterState, service: Service) -> bool:
