@@ -3,6 +3,7 @@
     ClusterError
     ├── InvalidArgument      the request is invalid: change it               (HTTP 400)
     ├── FailedPrecondition   the state does not allow the request now        (HTTP 400)
+    │   ├── DiskFull         a node's disk has no room for the data
     │   ├── Superseded       a newer generation of the cluster exists
     │   └── Contested        two generations run, and a person has to choose
     ├── NotFound             the object does not exist                       (HTTP 404)
@@ -23,10 +24,19 @@
 import errno
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Final, Self
+from typing import Final, NamedTuple, Self
+
+from stack.engine_api.docker_phrases import OUT_OF_SEQUENCE
 
 RUN_AGAIN: Final = "run the command again"
 """The hint for a failure that is unlikely to repeat."""
+
+
+class Obstacle(NamedTuple):
+    """Another object that is in a request's way, and that may belong to any stack."""
+
+    kind: str  # such as "service"
+    lead: str  # the start of the error's message, up to where it names that object
 
 
 class ClusterError(Exception):
@@ -34,15 +44,38 @@ class ClusterError(Exception):
 
     `text` says what went wrong, and `hint` what the person who ran a command can do about it.
     ``str()`` joins the two; work that no command began, such as a backup run, shows only the text.
+
+    Programs read the class and the attributes of an error, never its words. If only other stacks
+    cause an error, a deploy token gets a general message in its place, unless the error has an
+    `obstacle` or `names_no_others` (`cluster.commands.token_scope.anonymous`).
     """
 
     place = ""
     """The member of the request that it is about, such as ``EndpointSpec.Ports[0]``, if known."""
 
+    subject: tuple[str, str] | None = None
+    """The kind and name of the object with which the message begins, if known."""
+
+    prefix = ""
+    """What `within` has put before the message."""
+
+    obstacle: Obstacle | None = None
+    """The other object that the message names, if it was made by `conflict`."""
+
+    names_no_others = False
+    """Whether the message names only nodes, and what the request itself has named."""
+
     def __init__(self, text: str = "", hint: str = "") -> None:
         super().__init__(f"{text}: {hint}" if hint else text)
         self.text = text
         self.hint = hint
+
+    @classmethod
+    def conflict(cls, kind: str, lead: str, rest: str) -> Self:
+        """Return the error "`lead` `rest`", of which only `rest` names another object of a kind."""
+        error = cls(f"{lead} {rest}")
+        error.obstacle = Obstacle(kind, lead)
+        return error
 
     @classmethod
     @contextmanager
@@ -58,6 +91,29 @@ class ClusterError(Exception):
         self.place = place
         return self
 
+    def about(self, kind: str, name: str) -> Self:
+        """Set the subject, and return the error."""
+        self.subject = (kind, name)
+        return self
+
+    def naming_no_others(self) -> Self:
+        """Declare that the message names no object of another stack, and return the error."""
+        self.names_no_others = True
+        return self
+
+    def within(self, kind: str, name: str) -> None:
+        """Begin the message with the object of a request that has failed, unless it does so."""
+        if self.subject != (kind, name):
+            self.prefix = f"{kind} {name}: {self.prefix}"
+            self.args = (f"{kind} {name}: {self}",)
+            self.subject = (kind, name)
+
+    def replace_message(self, message: str) -> None:
+        """Put another message in place of the text and the hint."""
+        self.args = (message,)
+        self.text = message
+        self.hint = ""
+
 
 class InvalidArgument(ClusterError):
     """The request is invalid; the message names the field, the value and a fix."""
@@ -65,6 +121,10 @@ class InvalidArgument(ClusterError):
 
 class FailedPrecondition(ClusterError):
     """The request is valid, but the cluster's current state does not allow it."""
+
+
+class DiskFull(FailedPrecondition):
+    """A node's disk has no room for the data of a volume or a backup."""
 
 
 class Superseded(FailedPrecondition):
@@ -98,8 +158,10 @@ class Unimplemented(ClusterError):
 class OutOfSequence(ClusterError):
     """The object has changed since the caller read it."""
 
+    names_no_others = True
+
     def __init__(self) -> None:
-        super().__init__("update out of sequence")
+        super().__init__(f"update {OUT_OF_SEQUENCE}")
 
 
 class Unavailable(ClusterError):

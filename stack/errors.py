@@ -3,6 +3,7 @@
     StackError                 1   base class
     ├── UsageError             2   invalid command line
     │   └── ComposeError       2   invalid compose file; has file and line
+    │       └── NoComposeFile      neither the directory nor a parent has one
     ├── EngineError            1   error response of the Engine API
     │   ├── NotFound               the object does not exist             (404)
     │   ├── Conflict               the name is in use                    (409)
@@ -42,6 +43,10 @@ class ComposeError(UsageError):
 
     The message begins with its place, ``FILE:LINE: path: ``, if that is known.
     """
+
+
+class NoComposeFile(ComposeError):
+    """No compose file was named, and neither the directory nor one of its parents has one."""
 
 
 class EngineError(StackError):

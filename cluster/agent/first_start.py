@@ -3,6 +3,8 @@
 Docker Compose leaves an unhealthy container running, so files seldom have a `start_period`. A
 database that is stopped while it creates or recovers its files may never start, so `task_runner`
 waits longer for a container with a volume.
+
+This module matches text of shells and of the programs that health checks run.
 """
 
 import re
@@ -12,6 +14,7 @@ from cluster.model.observed_container import ObservedContainer
 from cluster.model.task import Task, TaskStatus
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
+from stack.engine_api.phrases import EXITED_WITH
 from stack.engine_api.rollout_rules import FIRST_START_S
 
 FIRST_LOOK_S: Final = 5.0
@@ -20,7 +23,8 @@ FIRST_LOOK_S: Final = 5.0
 _LONGEST_PAUSE_S: Final = 60.0
 
 _BROKEN_CHECK: Final = re.compile(
-    r"exited with 12[67]\b|(?::|command|executable file) not found(?: in | \||$)|exec failed"
+    rf"{re.escape(str(EXITED_WITH))} 12[67]\b"
+    r"|(?::|command|executable file) not found(?: in | \||$)|exec failed"
     r"|(?:invalid|illegal|unrecognized|unknown) option|\b[Uu]sage: "
 )
 """What a check prints that cannot run at all; ``|| exit 1`` often hides its exit code."""

@@ -13,7 +13,6 @@ from cluster.errors import ClusterError, Unavailable
 from cluster.locality.policies import policies_of
 from cluster.log import log
 from cluster.model.hooks import (
-    IS_RUNNING,
     PRE_STOP_TIMEOUT_NS,
     HookResult,
     extensions_of,
@@ -22,6 +21,7 @@ from cluster.model.hooks import (
 )
 from cluster.model.task import Task
 from cluster.model.units import SECOND_NS
+from stack.engine_api.phrases import EXITED_WITH, STEP_IS_RUNNING
 
 _RESTORE = "the restore of the dump"
 
@@ -59,7 +59,7 @@ class TaskHooks:
         """
         for position, number in enumerate(task.steps[done:], done):
             name = step_name(task.spec, number)
-            report(position, f"{name}{IS_RUNNING}")
+            report(position, f"{name}{STEP_IS_RUNNING}")
             await _run(name, self._controller.run_step(number))
             report(position + 1, "")
 
@@ -72,14 +72,14 @@ class TaskHooks:
         """
         hooks = extensions_of(task.spec).post_start
         if _may_restore(task):
-            restore = self._controller.restore(lambda: report(done, _RESTORE + IS_RUNNING))
+            restore = self._controller.restore(lambda: report(done, f"{_RESTORE}{STEP_IS_RUNNING}"))
             await _run(_RESTORE, restore)
             report(done if hooks else len(task.steps) + 1, "")
         for position, hook in enumerate(hooks):
             if len(task.steps) + position < done:
                 continue
             name = hook_name("post_start", position, hook.command, len(hooks))
-            report(len(task.steps) + position, f"{name}{IS_RUNNING}")
+            report(len(task.steps) + position, f"{name}{STEP_IS_RUNNING}")
             try:
                 await _run(name, self._controller.run_hook(hook))
             except HookFailed:
@@ -135,4 +135,4 @@ async def _run(name: str, hook: Awaitable[HookResult]) -> None:
 def _check(name: str, result: HookResult) -> None:
     code, lines = result
     if code:
-        raise HookFailed(f"{name} exited with {code}" + (f": {lines}" if lines else ""))
+        raise HookFailed(f"{name} {EXITED_WITH} {code}" + (f": {lines}" if lines else ""))

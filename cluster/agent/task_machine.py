@@ -27,6 +27,7 @@ from typing import NamedTuple
 
 from cluster.model.observed_container import ObservedContainer
 from cluster.model.task_state import TaskState
+from stack.engine_api.docker_phrases import NON_ZERO_EXIT, UNHEALTHY
 
 
 class Step(enum.Enum):
@@ -208,13 +209,12 @@ def report_of_exit(container: ObservedContainer | None) -> Report:
 def _unhealthy(container: ObservedContainer | None) -> Report:
     exit_code = container.exit_code if container is not None else None
     code = 137 if exit_code is None else exit_code
-    cause = "dockerexec: unhealthy container"
-    error = _non_zero_exit(code, cause) if code else f"task: stopped: {cause}"
+    error = _non_zero_exit(code, UNHEALTHY) if code else f"task: stopped: {UNHEALTHY}"
     return Report(TaskState.FAILED, None, error)
 
 
 def _non_zero_exit(code: int, cause: str) -> str:
-    return f"task: non-zero exit ({code}): {cause}" if cause else f"task: non-zero exit ({code})"
+    return f"{NON_ZERO_EXIT} ({code}): {cause}" if cause else f"{NON_ZERO_EXIT} ({code})"
 
 
 def _observed_state(state: TaskState) -> ObservedState:

@@ -30,7 +30,8 @@ from cluster.model.observed_container import completion_message
 from cluster.model.task import ContainerStatus, Task, TaskStatus
 from cluster.model.task_state import TaskState
 from cluster.task_group import TaskGroup, run_beside, wait_at_most
-from stack.engine_api.rollout_rules import LOST_WITH_ENGINE, NOT_HEALTHY_YET
+from stack.engine_api.phrases import NOT_HEALTHY_YET
+from stack.engine_api.rollout_rules import LOST_WITH_ENGINE
 
 RETRY_PAUSE_S = 1.0  # before a failed step is repeated
 
@@ -221,7 +222,7 @@ class TaskRunner:
             is_slow = starting_s(status, self._clock.now()) >= FIRST_LOOK_S
             if is_slow and status.state is TaskState.STARTING:
                 output = await self._controller.check_output()
-                text = NOT_HEALTHY_YET + output
+                text = f"{NOT_HEALTHY_YET}{output}"
                 if output and text != status.error and self.status is status:
                     self._report_hook(status.hooks_done, text)
             pause = pause_s(self.status, self._controller.container, self._clock.now())

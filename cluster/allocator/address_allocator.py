@@ -69,7 +69,7 @@ class AddressAllocator:
             f"network {network.spec.name} has no free address for {owner}: all {size} of "
             f"{ip_range} are taken; remove some of its tasks or services, or use a network with a "
             "larger subnet"
-        )
+        ).naming_no_others()
 
     def reserve(self, network: Network, address: str, owner: str) -> str:
         """Allocate a requested address, and return it.
@@ -92,7 +92,7 @@ class AddressAllocator:
             raise FailedPrecondition(
                 f"address {address} of network {network.spec.name} is taken: {owner} cannot have "
                 "it; remove the task or service that has it, or request another address"
-            )
+            ).naming_no_others()
         self._held_of(network).add(number)
         return address
 

@@ -81,7 +81,7 @@ def claim(users: dict[str, str], network: Network, address: str, user: str, owne
         raise FailedPrecondition(
             f"address {address} of network {name} is taken: {owner} cannot have it; remove the "
             "task or service that has it, or request another address"
-        )
+        ).naming_no_others()
     return canonical(address)
 
 

@@ -85,11 +85,15 @@ def with_ports(
     released = released or Released()
     spec = service.spec.endpoint_spec
     if has_ingress_ports(spec) and ingress_network(state) is None:
-        raise FailedPrecondition(
-            "service needs ingress network, but no ingress network is present: make one with "
-            "docker -H unix:///run/stackyard/stackd.sock network create --driver overlay "
-            "--ingress NAME, or publish in mode host"
-        ).at("EndpointSpec.Ports")
+        raise (
+            FailedPrecondition(
+                "service needs ingress network, but no ingress network is present: make one with "
+                "docker -H unix:///run/stackyard/stackd.sock network create --driver overlay "
+                "--ingress NAME, or publish in mode host"
+            )
+            .at("EndpointSpec.Ports")
+            .naming_no_others()
+        )
     free = functools.cache(functools.partial(released.candidates, state, service))
     ports = _known_ports(service, service.spec)
     named = {port_key(port) for port in ports if port.publish_mode != "host"}
@@ -157,9 +161,10 @@ def _check_free(
         holders = released.holders(state, index, port_key(port))
         if other := next((one for one in holders if one.id != service_id), None):
             kind = "an ingress port" if index == "port" else "a host-published port"
-            raise InvalidArgument(
-                f"port '{port.published_port}' is already in use by service '{other.spec.name}' "
-                f"({other.id}) as {kind}"
+            raise InvalidArgument.conflict(
+                "service",
+                f"port '{port.published_port}' is already in use by",
+                f"service '{other.spec.name}' ({other.id}) as {kind}",
             ).at(f"EndpointSpec.Ports[{number}].PublishedPort")
 
 
@@ -168,8 +173,9 @@ def _choose(port: PortConfig, named: set[str], free: Iterator[int]) -> PortConfi
         candidate = replace(port, published_port=number)
         if port_key(candidate) not in named:
             return candidate
-    raise FailedPrecondition(
+    error = FailedPrecondition(
         f"EndpointSpec.Ports: no port of {FIRST_DYNAMIC_PORT} to {LAST_DYNAMIC_PORT} is free for "
         f"target port {port.target_port}: name the published port, or remove services that publish "
         "one"
-    ).at("EndpointSpec.Ports")
+    )
+    raise error.at("EndpointSpec.Ports").naming_no_others()

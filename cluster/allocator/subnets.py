@@ -85,10 +85,11 @@ def restored(state: ClusterState, network: Network) -> Network:
     owner = next((other for other, part in taken if part.overlaps(subnet)), None)
     if _config_of(network).subnet:
         if owner is not None:
-            raise FailedPrecondition(
-                f"network {network.spec.name} cannot be recreated: its subnet {subnet} overlaps "
+            raise FailedPrecondition.conflict(
+                "network",
+                f"network {network.spec.name} cannot be recreated: its subnet {subnet} overlaps",
                 f"that of network {owner.spec.name}: remove that network, or deploy with another "
-                "subnet"
+                "subnet",
             )
     elif owner is not None or any(address in subnet for address in _node_addresses(state)):
         return allocated(state, replace(network, allocation=None))
@@ -177,11 +178,17 @@ def _own_subnet(
     subnet = ipaddress.IPv4Network(text, strict=False)
     for other, part in taken:
         if part.overlaps(subnet):
-            raise FailedPrecondition(
-                f"IPAM.Config: subnet {subnet} overlaps {part} of network {other.spec.name}: "
-                "choose another, or leave it out"
-            ).at("IPAM.Config")
+            raise _overlap(str(subnet), other, str(part))
     return subnet
+
+
+def _overlap(subnet: str, other: Network, other_subnet: str) -> FailedPrecondition:
+    """Return the error for a requested subnet that overlaps one of another network."""
+    return FailedPrecondition.conflict(
+        "network",
+        f"IPAM.Config: subnet {subnet} overlaps",
+        f"{other_subnet} of network {other.spec.name}: choose another, or leave it out",
+    ).at("IPAM.Config")
 
 
 def _wants_ipv6(network: Network) -> bool:
@@ -196,10 +203,7 @@ def _check_ipv6_subnet(
         subnet = ipaddress.IPv6Network(text, strict=False)
         part = ipv6_subnet(other)
         if part is not None and subnet.overlaps(ipaddress.IPv6Network(part.subnet)):
-            raise FailedPrecondition(
-                f"IPAM.Config: subnet {subnet} overlaps {part.subnet} of network "
-                f"{other.spec.name}: choose another, or leave it out"
-            ).at("IPAM.Config")
+            raise _overlap(str(subnet), other, part.subnet)
 
 
 def _shortest(network: Network) -> int:
@@ -230,7 +234,7 @@ def _free_subnet(
         "could not find an available, non-overlapping IPv4 address pool: every /"
         f"{size} of {', '.join(pools)} is taken; remove networks that are not used, or give the "
         "network a subnet"
-    )
+    ).naming_no_others()
 
 
 @functools.lru_cache(maxsize=4096)  # each new network is compared with all others

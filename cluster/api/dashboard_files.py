@@ -15,6 +15,7 @@ from typing import Final
 from aiohttp import web
 
 from cluster.api.error_response import message_response
+from stack.engine_api.docker_phrases import PAGE_NOT_FOUND
 
 ROOT: Final = "/ui/"
 """Where the dashboard is."""
@@ -83,7 +84,7 @@ class DashboardFiles:
             return web.Response(status=308, headers={"Location": ROOT})
         file = self._files.get(path.removeprefix(ROOT) or "index.html")
         if file is None:
-            return message_response(404, "page not found")
+            return message_response(404, PAGE_NOT_FOUND)
         headers = {
             **SECURITY_HEADERS,
             "Cache-Control": "no-cache",  # kept, but asked for each time: 304 after no upgrade

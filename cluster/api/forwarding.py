@@ -36,6 +36,7 @@ from cluster.model.volume import FEATURE as VOLUMES
 from cluster.rpc import methods
 from cluster.rpc.messages import ForwardPart, ForwardRequest
 from cluster.rpc.server import RpcServer
+from stack.engine_api.docker_phrases import PAGE_NOT_FOUND
 from stack.engine_api.well_known import LEASE_HEADER, PAGE_HEADER, REGISTRY_AUTH_HEADER
 
 _FORWARDED_HEADERS: Final = (
@@ -49,7 +50,7 @@ _CHUNK_BYTES: Final = 256 * 1024
 _NOT_FOUND: Final = 404
 _VOLUME: Final = "/stackyard/volumes/"
 _SERVICE_SPEC: Final = re.compile(r"/services/(?:create|[^/]+/update)")
-_UNKNOWN_PAGE: Final = b'"page not found"'  # a path that is not in the leader's table of routes
+_UNKNOWN_PAGE: Final = f'"{PAGE_NOT_FOUND}"'.encode()  # the leader has no such route
 
 
 def is_forwarded(request: ApiRequest) -> bool:

@@ -138,7 +138,7 @@ def _as_token(
         limit_mounts(alone, token)
         work(alone)
         check_changes(alone, own, token)
-        error.args = (anonymous(str(error)),)
+        error.replace_message(anonymous(error))
         raise
     check_changes(tx, before, token)
     check_quota(tx, before, token, sizes)

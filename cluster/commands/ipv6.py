@@ -23,11 +23,15 @@ def check_managers(state: ClusterState, spec: NetworkSpec) -> None:
     """
     for node in state.nodes if spec.enable_ipv6 and not spec.ingress else ():
         if node.role == "manager" and node.description and not node.supports(FEATURE):
-            raise FailedPrecondition(
-                f"network {spec.name}: manager {node.shown_name} does not support IPv6 in"
-                " networks, and would turn it off as leader: upgrade stackd there, or leave"
-                " enable_ipv6 out"
-            ).at("EnableIPv6")
+            raise (
+                FailedPrecondition(
+                    f"network {spec.name}: manager {node.shown_name} does not support IPv6 in"
+                    " networks, and would turn it off as leader: upgrade stackd there, or leave"
+                    " enable_ipv6 out"
+                )
+                .at("EnableIPv6")
+                .about("network", spec.name)
+            )
 
 
 def with_named_addresses(state: ClusterState, spec: ServiceSpec) -> ServiceSpec:

@@ -117,7 +117,7 @@ def _unjudged(value: object, place: str) -> Iterator[str]:
                 yield inner
     if isinstance(value, PreStartStep):  # later versions may know more members of its template
         for problem in member_problems(value.template, TaskSpec, f"{place}.template"):
-            yield problem.partition(": ")[0]
+            yield problem.place
 
 
 def _default(member: msgspec.structs.FieldInfo) -> object:

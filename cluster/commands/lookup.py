@@ -15,6 +15,7 @@ from cluster.model.service import Service
 from cluster.model.task import Task
 from cluster.store.state import ClusterState
 from cluster.store.table import Table
+from stack.engine_api.docker_phrases import AMBIGUOUS
 
 O = TypeVar("O", Node, Service, Task, Attachment, Network)  # noqa: E741 - the one letter stands for "object"
 
@@ -83,7 +84,8 @@ def _find(table: Table[O], text: str, named: Iterable[O], kind: str) -> O:
         return exact
     matches = list(named) or ([item for item in table if item.id.startswith(text)] if text else [])
     if not matches:
-        raise NotFound(f"{kind} {text} not found")
+        raise NotFound(f"{kind} {text} not found").about(kind, text)
     if len(matches) > 1:
-        raise InvalidArgument(f"{kind} {text} is ambiguous ({len(matches)} matches found)")
+        error = InvalidArgument(f"{kind} {text} {AMBIGUOUS} ({len(matches)} matches found)")
+        raise error.about(kind, text).naming_no_others()
     return matches[0]

@@ -24,6 +24,7 @@ from cluster.rules.networks import network_problems
 from cluster.rules.problem import refuse
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.docker_phrases import IN_USE
 from stack.engine_api.wording import name_some
 
 _MAX_NAMED = 3
@@ -62,11 +63,11 @@ def remove_network(tx: Transaction, network_text: str) -> Network:
             if joins_ingress(tx.state, s.spec.task_template, s.spec.endpoint_spec)
         ]
     if plain := tx.state.attachments.find("network", network.id):
-        raise FailedPrecondition(
-            f"network {network.spec.name} is in use by {_container_names(tx.state, plain)}"
-        )
+        lead = f"network {network.spec.name} is {IN_USE} by"
+        raise FailedPrecondition.conflict("container", lead, _container_names(tx.state, plain))
     if users:
-        raise FailedPrecondition(f"network {network.id} is in use by service {users[0]}")
+        lead = f"network {network.id} is {IN_USE} by"
+        raise FailedPrecondition.conflict("service", lead, f"service {users[0]}")
     tx.delete(network)
     return network
 

@@ -42,7 +42,7 @@ from cluster.store.audit_log import record
 from cluster.store.change import NOTHING, Change, Created, Deleted, Plan, Updated
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
-from stack.engine_api.rollout_rules import PRUNED, Failure
+from stack.engine_api.rollout_rules import BACK_AFTER_FAILURE, PRUNED, Failure
 
 REMOVAL_PAUSE_NS = 3 * SECOND_NS
 """From the failure of a first deployment until its objects are removed."""
@@ -211,7 +211,7 @@ def _roll_back(
         _store(tx, name, back)
         return after(tx.now, REMOVAL_PAUSE_NS)
     attempt = Transaction(tx.state, tx.now)
-    message = f"back to {rollout.former}, as {rollout.revision} failed"
+    message = BACK_AFTER_FAILURE.format(rollout.former, rollout.revision)
     try:
         revision = find_revision(tx.state, name, rollout.former)
         restore_revision(attempt, name, revision, new_id, author=rollout.author, message=message)

@@ -39,9 +39,9 @@ from cluster.rules.secrets_configs import secret_or_config_problems
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.content_digest import versioned_name
+from stack.engine_api.docker_phrases import IN_USE, ONLY_LABELS
 from stack.engine_api.well_known import CONTENT_LABEL, VERSION_LABEL
 
-_ONLY_LABELS: Final = "only updates to Labels are allowed"
 _OWN_LABELS: Final = (CONTENT_LABEL, VERSION_LABEL)
 
 
@@ -68,16 +68,18 @@ def remove_file(tx: Transaction, kind: FileKind, text: str) -> None:
         InvalidArgument: a service or a kept revision of a stack uses it.
     """
     file = find_file(tx.state, kind, text)
-    what = f"{kind} '{file.spec.name}'"
+    lead = f"{kind} '{file.spec.name}' is {IN_USE} by"
     if users := tx.state.services.find(kind, file.id):
         noun = "service" if len(users) == 1 else "services"
         names = ", ".join(service.spec.name for service in users)
-        raise InvalidArgument(f"{what} is in use by the following {noun}: {names}")
+        raise InvalidArgument.conflict("service", lead, f"the following {noun}: {names}")
     if revisions := tx.state.revisions.find(kind, file.id):
         one = revisions[-1]
-        raise InvalidArgument(
-            f"{what} is in use by revision {one.number} of stack {one.stack}, which a rollback can "
-            "return to; it is removed with the stack or when newer revisions take its place"
+        raise InvalidArgument.conflict(
+            "stack",
+            f"{lead} revision {one.number} of",
+            f"stack {one.stack}, which a rollback can return to; it is removed with the stack or "
+            "when newer revisions take its place",
         )
     tx.delete(file)
 
@@ -95,7 +97,7 @@ def update_file(tx: Transaction, text: str, version: int, spec: FileSpec, new_id
     file = find_file(tx.state, kind_of(spec), text)
     old = file.spec
     if spec.name != old.name:
-        raise InvalidArgument(_ONLY_LABELS)
+        raise InvalidArgument(ONLY_LABELS)
     # the same text makes another file as a template
     is_other_template = spec.templating not in {None, old.templating}
     if spec.data and (spec.data != old.data or is_other_template):
@@ -113,10 +115,10 @@ def _new_version(file: File, spec: FileSpec, version: int) -> FileSpec:
     stack = stack_of(file.spec.labels)
     base = base_of(file.spec)
     if not stack or stack_of(spec.labels) != stack:
-        raise InvalidArgument(_ONLY_LABELS)
+        raise InvalidArgument(ONLY_LABELS)
     if base != file.spec.name:
         raise InvalidArgument(
-            f"{_ONLY_LABELS}: {file.spec.name} is a version of {base}; update that"
+            f"{ONLY_LABELS}: {file.spec.name} is a version of {base}; update that"
         )
     if file.meta.version != version:
         raise OutOfSequence

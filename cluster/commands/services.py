@@ -314,7 +314,7 @@ def _check_volumes(state: ClusterState, spec: ServiceSpec, before: ServiceSpec |
     if nodes:
         found = [f"volume {name} on {', '.join(on)} has {how}" for (name, how), on in nodes.items()]
         text = f"{'; '.join(found)}: {way_out(next(iter(nodes))[0])}"
-        raise FailedPrecondition(text).at("TaskTemplate.ContainerSpec.Mounts")
+        raise FailedPrecondition(text).at("TaskTemplate.ContainerSpec.Mounts").naming_no_others()
 
 
 def _auth_for(service: Service, credentials: Credentials) -> RegistryAuth | None:

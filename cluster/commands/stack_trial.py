@@ -4,7 +4,7 @@ It runs `stacks.deploy_stack` and the guards of deploy tokens, so a trial has no
 """
 
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import NamedTuple
 
@@ -66,12 +66,13 @@ def try_deployment(
             return Outcome({("service", called): Refusal("", text)}, ())
     lease = held_lease(state.stack_by_name(name), now)
     wanted = replace(wanted, lease=lease.token if lease else "", ends_lease=False)
-    whole = _tried(Transaction(state, now), name, wanted, new_id, token, sizes)
+    message_of = str if token is None else anonymous
+    whole = _tried(Transaction(state, now), name, wanted, new_id, token, sizes, message_of)
     if token is None or not whole.refusals:
         return whole
-    own = _tried(Transaction(without_others(state, token), now), name, wanted, new_id, token, sizes)
-    hidden = {key: one._replace(text=anonymous(one.text)) for key, one in whole.refusals.items()}
-    return Outcome(own.refusals or hidden, ())
+    alone = Transaction(without_others(state, token), now)
+    own = _tried(alone, name, wanted, new_id, token, sizes, str)
+    return Outcome(own.refusals or whole.refusals, ())
 
 
 def _tried(
@@ -81,6 +82,7 @@ def _tried(
     new_id: NewId,
     token: DeployToken | None,
     sizes: Sizes,
+    message_of: Callable[[ClusterError], str],
 ) -> Outcome:
     before = tx.state
     if token is not None:
@@ -96,7 +98,7 @@ def _tried(
             return  # a deployment reads the service again
         except ClusterError as error:
             if not (isinstance(error, NotFound) and lacking - {"service"}):  # else it follows
-                text = str(error).removeprefix(f"{error.place}: ")
+                text = message_of(error).removeprefix(f"{error.place}: ")
                 refusal = Refusal(error.place, text, isinstance(error, PermissionDenied))
                 refusals.setdefault((kind, called), refusal)
             lacking.add(kind)

@@ -146,8 +146,7 @@ def _naming(kind: str, name: str) -> Iterator[None]:
     try:
         yield
     except ClusterError as error:
-        if not str(error).startswith((f"{kind} {name}", f"{kind} with name")):
-            error.args = (f"{kind} {name}: {error}",)
+        error.within(kind, name)
         raise
 
 
@@ -509,7 +508,9 @@ def was_removed(state: ClusterState, name: str) -> bool:
 
 def _check_stack(name: str, kind: str, spec: ServiceSpec | NetworkSpec) -> None:
     if (stack := stack_of(spec.labels)) != name:
-        raise InvalidArgument(f"{kind} {spec.name}: its label says stack {stack!r}, not {name!r}")
+        raise InvalidArgument(
+            f"{kind} {spec.name}: its label says stack {stack!r}, not {name!r}"
+        ).about(kind, spec.name)
 
 
 def _restore_networks(
@@ -592,6 +593,6 @@ def with_file_ids(state: ClusterState, spec: ServiceSpec) -> ServiceSpec:
         for file in files_of_kind(state, kind).find("name", name.lower()):
             if file.spec.name == name:
                 return file.id, name
-        raise NotFound(f"{kind} {name} not found")
+        raise NotFound(f"{kind} {name} not found").about(kind, name)
 
     return with_references(spec, change)

@@ -27,6 +27,7 @@ from cluster.store.state import ClusterState
 from stack.engine_api.extensions import VolumeFill
 from stack.engine_api.host_paths import held_paths_in, is_within, normal_path
 from stack.engine_api.path_records import PathRecord
+from stack.engine_api.phrases import NOT_SHARED
 from stack.engine_api.project_files import shown_path
 
 _MOST_REPLACED = 5  # how many unnamed services with the same mount target are compared
@@ -43,7 +44,7 @@ def spec_warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
             if is_renewable(state, use.storage.name):
                 continue
             yield (
-                f"the tasks of service {spec.name} do not share {use.storage}: each node has its"
+                f"the tasks of service {spec.name} {NOT_SHARED} {use.storage}: each node has its"
                 " own, which starts empty. If they need the same data, run one task, or keep all"
                 " on one node with `x-stack: {shared: true}` at the volume"
             )

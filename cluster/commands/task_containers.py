@@ -7,6 +7,7 @@ from cluster.errors import InvalidArgument, NotFound
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.store.state import ClusterState
+from stack.engine_api.docker_phrases import NO_SUCH_CONTAINER
 
 _CONTAINER_ID: Final = re.compile(r"[0-9a-f]{6,64}")
 """Shorter prefixes are for the local engine only: a name such as "db" must not hit any task."""
@@ -76,5 +77,5 @@ def _container_or_error(task: Task) -> str:
     if not container_id:
         reason = task.status.error or task.status.message
         state = f"{task.status.state.name.lower()}{f': {reason}' if reason else ''}"
-        raise NotFound(f"No such container: task {task.name} has none; it is {state}")
+        raise NotFound(f"{NO_SUCH_CONTAINER}: task {task.name} has none; it is {state}")
     return container_id

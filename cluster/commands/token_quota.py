@@ -135,7 +135,7 @@ def _exceeded(token: DeployToken, count: int, limit: int, what: str) -> Permissi
     return PermissionDenied(
         f"deploy token {token.name} may have {limit} {what}, and its stacks would have {count}:"
         " remove what is not needed, or ask an administrator to deploy it"
-    )
+    ).naming_no_others()
 
 
 def _taken(state: ClusterState, token: DeployToken, sizes: Sizes) -> list[tuple[int, int, str]]:

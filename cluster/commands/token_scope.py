@@ -6,7 +6,7 @@ handler can show more. Writes are checked by their changes before these are comm
 `token_quota` the size of the stacks, and `image_scope` whose pushed images are.
 """
 
-import re
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -14,7 +14,7 @@ from cluster.commands.files import FILE_KINDS, files_of_kind, references_to
 from cluster.commands.name_owners import OtherStacks
 from cluster.commands.token_policy import check_permissions
 from cluster.commands.tokens import remote_key
-from cluster.errors import PermissionDenied
+from cluster.errors import ClusterError, Obstacle, PermissionDenied
 from cluster.model.audit import AuditEntry
 from cluster.model.cluster import Cluster
 from cluster.model.hooks import Run, runs_of
@@ -38,9 +38,10 @@ from stack.engine_api.extensions import dependencies_of
 from stack.engine_api.well_known import PREDEFINED_NETWORKS, TOKEN_PORT
 
 _CHANGED_WITH_PATHS = ("meta", "path_homes", "project_paths", "stored_format", "format_reason")
-_NAMING = re.compile(
-    r"\b(by|to|of|overlaps) (?:\S+ of )?(?:the following )?(service|network|stack)"
-)
+_OUTSIDE: Final = "outside the stacks of the deploy token"
+
+_WEB_PORTS: Final = (80, 443)
+"""The TCP ports that the reverse proxy publishes."""
 
 
 def visible(state: ClusterState, token: DeployToken) -> ClusterState:
@@ -53,9 +54,9 @@ def visible(state: ClusterState, token: DeployToken) -> ClusterState:
         return state
     found: list[StoredObject] = list(state.nodes)
     found += [n for n in state.networks if _may_use(n, token)]
-    for one in (*state.services, *state.secrets, *state.configs):
-        if token.covers(stack_of(one.spec.labels)):
-            found.append(one)
+    for item in (*state.services, *state.secrets, *state.configs):
+        if token.covers(stack_of(item.spec.labels)):
+            found.append(item)
     found += [task for task in state.tasks if token.covers(stack_of_task(state, task))]
     found += [stack for stack in state.stacks if token.covers(plain_name(stack.name))]
     found += [one for one in state.revisions if token.covers(plain_name(one.stack))]
@@ -71,14 +72,19 @@ def without_others(state: ClusterState, token: DeployToken) -> ClusterState:
     return replace(visible(state, token), clusters=state.clusters)
 
 
-def anonymous(conflict: str) -> str:
-    """Cut the text of an error that only other stacks cause where it begins to name them."""
-    if (found := _NAMING.search(conflict)) is None:
-        return conflict
-    return (
-        f"{conflict[: found.end(1)]} a {found[2]} outside the stacks of the deploy token: choose "
-        "another one, or ask an administrator"
-    )
+def anonymous(error: ClusterError) -> str:
+    """Return what a token may read of an error that only other stacks cause.
+
+    An error that does not say whose objects it names may name any, so none of its text is shown.
+    """
+    if error.names_no_others:
+        return str(error)
+    if error.obstacle is None:
+        return (
+            f"{error.prefix}the request conflicts with something {_OUTSIDE}: ask an administrator"
+        )
+    kind, lead = error.obstacle
+    return f"{error.prefix}{lead} a {kind} {_OUTSIDE}: choose another one, or ask an administrator"
 
 
 def check_changes(tx: Transaction, before: ClusterState, token: DeployToken) -> None:
@@ -136,7 +142,8 @@ def check_service(
             _check_uses(state, run, token, others)
             _check_reserved_ports(state, run, token)
         except PermissionDenied as error:
-            error.at(f"{PLACE}.pre_start[{number - 1}]: {error.place}" if number else error.place)
+            if number:  # the service's own container comes first, and then its steps
+                error.at(f"{PLACE}.pre_start[{number - 1}]: {error.place}")
             raise
 
 
@@ -238,11 +245,9 @@ def _check_uses(state: ClusterState, run: Run, token: DeployToken, others: Other
     """Check that a container of a service uses nothing of another stack."""
     for name in dependencies_of(run.spec.labels):
         if not others.may_depend(name):
-            raise denied(
-                token,
-                f"let {run.name} depend on service {name}",
-                "it is outside the token's stacks; leave it out of depends_on",
-            ).at(f"{PLACE}.depends_on")
+            what = f"let {run.name} depend on service {name}"
+            way_out = "it is outside the token's stacks; leave it out of depends_on"
+            raise denied(token, what, way_out).at(f"{PLACE}.depends_on").naming_no_others()
     template = run.spec.task_template
     for number, attachment in enumerate(template.networks):
         if attachment.target in PREDEFINED_NETWORKS:
@@ -256,14 +261,8 @@ def _check_uses(state: ClusterState, run: Run, token: DeployToken, others: Other
                 f"ask an administrator for a token with --network {name}",
             ).at(f"TaskTemplate.Networks[{number}].Target")
     container = template.container
-    for number, mount in enumerate(container.mounts if "volumes" not in token.allowed else ()):
-        if mount.type == "volume" and (reason := others.why_not_given(mount.source)):
-            raise denied(
-                token,
-                f"give volume {mount.source} to {run.name}",
-                f"{reason}; choose another name, or ask an administrator for a token with "
-                "--allow volumes",
-            ).at(f"{CONTAINER}.Mounts[{number}]")
+    if "volumes" not in token.allowed:
+        _check_volumes(run, token, others)
     for kind in FILE_KINDS:
         for number, one in enumerate(references_to(kind, container)):
             file = files_of_kind(state, kind).get(one.file_id)
@@ -275,22 +274,36 @@ def _check_uses(state: ClusterState, run: Run, token: DeployToken, others: Other
                 ).at(f"{CONTAINER}.{kind.title()}s[{number}]")
 
 
+def _check_volumes(run: Run, token: DeployToken, others: OtherStacks) -> None:
+    """Check that a container mounts no volume of another stack, and none that was set aside."""
+    for number, mount in enumerate(run.spec.task_template.container.mounts):
+        reason = others.why_not_given(mount.source) if mount.type == "volume" else ""
+        if not reason:
+            continue
+        what = f"give volume {mount.source} to {run.name}"
+        way_out = "choose another name, or ask an administrator for a token with --allow volumes"
+        error = denied(token, what, f"{reason}; {way_out}").at(f"{CONTAINER}.Mounts[{number}]")
+        if not others.owner_of_volume(mount.source):
+            raise error.naming_no_others()
+        error.obstacle = Obstacle("stack", str(denied(token, what, "it belongs to")))
+        raise error
+
+
 def _check_reserved_ports(state: ClusterState, run: Run, token: DeployToken) -> None:
     """Keep a token from taking a port of the reverse proxy, or of a manager, while that is down."""
-    for number, port in enumerate(run.spec.ports if "ports" not in token.allowed else ()):
+    if "ports" in token.allowed:
+        return
+    for number, port in enumerate(run.spec.ports):
+        is_web_port = port.published_port in _WEB_PORTS and port.protocol != "udp"
         if port.published_port == TOKEN_PORT and remote_key(state):
             what = f"give {run.name} port {TOKEN_PORT}, which is reserved for remote tokens"
-            raise denied(token, what, "publish another one").at(f"EndpointSpec.Ports[{number}]")
-        if (
-            port.published_port in {80, 443}
-            and port.protocol != "udp"
-            and stored_directories(state)
-        ):
-            raise denied(
-                token,
-                f"give {run.name} port {port.published_port}, which is the reverse proxy's",
-                "use x-stack.http, or ask an administrator for a token with --allow ports",
-            ).at(f"EndpointSpec.Ports[{number}]")
+            way_out = "publish another one"
+        elif is_web_port and stored_directories(state):
+            what = f"give {run.name} port {port.published_port}, which is the reverse proxy's"
+            way_out = "use x-stack.http, or ask an administrator for a token with --allow ports"
+        else:
+            continue
+        raise denied(token, what, way_out).at(f"EndpointSpec.Ports[{number}]").naming_no_others()
 
 
 def _check_login(former: Service, service: Service, token: DeployToken) -> None:

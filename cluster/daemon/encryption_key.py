@@ -17,6 +17,7 @@ from cluster.errors import ClusterError, FailedPrecondition, Unavailable
 from cluster.log import log
 from cluster.model.encryption import GET_WIREGUARD, NO_WIREGUARD, NodeKey, WireGuardInfo
 from cluster.model.node import Node
+from stack.engine_api.phrases import CANNOT_ENCRYPT
 from stack.engine_api.well_known import RETIRED_KEY_LABEL
 
 TIMEOUT_S: Final = 2.0
@@ -37,7 +38,7 @@ async def require_wireguard(process: NetworkProcessClient) -> None:
     except ClusterError:
         return  # then the node has no networks at all, which the doctor reports
     if not status.info.implementation:
-        raise FailedPrecondition(f"cannot encrypt: this node {NO_WIREGUARD}; {GET_WIREGUARD}")
+        raise FailedPrecondition(f"{CANNOT_ENCRYPT}: this node {NO_WIREGUARD}; {GET_WIREGUARD}")
 
 
 @dataclass(eq=False, repr=False)

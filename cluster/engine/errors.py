@@ -42,14 +42,21 @@ def response_error(status: int, body: bytes) -> errors.ClusterError:
     return _KINDS.get(status, EngineFailure)(message)
 
 
+class EngineUnreachable(errors.Unavailable):
+    """The engine cannot be reached; `problem` is the message without the question about dockerd."""
+
+    def __init__(self, problem: str) -> None:
+        super().__init__(f"{problem}; is dockerd running?")
+        self.problem = problem
+
+
 def unreachable(socket: str, error: BaseException) -> errors.Unavailable:
     """Return the error for an engine that cannot be reached or closes the connection."""
     reason = (error.strerror if isinstance(error, OSError) else "") or str(error)
     if isinstance(error, TimeoutError):
         reason = "it does not respond in time"
-    return errors.Unavailable(
-        f"cannot reach the local Docker Engine at {socket}: {reason or type(error).__name__}; "
-        "is dockerd running?"
+    return EngineUnreachable(
+        f"cannot reach the local Docker Engine at {socket}: {reason or type(error).__name__}"
     )
 
 

@@ -9,6 +9,7 @@ import contextlib
 import socket
 import time
 from collections.abc import Callable, Mapping
+from http import HTTPStatus
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -34,7 +35,9 @@ CHECK_INTERVAL_S: Final = 1.0
 GRACE_S: Final = 10.0
 """How long a process may be unreachable, as while it restarts, before it counts as missing."""
 
-_OK: Final = 200
+_SHOWN_CHARACTERS: Final = 500
+"""How much of a failure's message is kept: enough for a line of nft or of the kernel."""
+
 _IS_OLDER: Final = "stack-netd is of an older release than stackd: restart it"
 
 
@@ -172,10 +175,10 @@ class NetworkProcessClient:
         except OSError as error:
             reason = f"cannot reach the network process: {error.strerror or error}"
             raise Unavailable(f"{self._socket}: {reason}") from error
-        if status != _OK:
-            text = response_message(status, body)[:500]
-            if text.startswith("unknown request: "):
-                raise NetworkProcessFailure(_IS_OLDER)
+        if status == HTTPStatus.NOT_FOUND:  # it does not know the request
+            raise NetworkProcessFailure(_IS_OLDER)
+        if status != HTTPStatus.OK:
+            text = response_message(status, body)[:_SHOWN_CHARACTERS]
             raise NetworkProcessFailure(
                 f"the network process returned HTTP status {status}: {text}"
             )

@@ -21,6 +21,7 @@ from cluster.executor.create_payload import CLUSTER_LABEL
 from cluster.executor.forwarded_ports import EnterNetwork, connect_inside
 from cluster.model.container_request import ACTIONS, EXEC_ACTIONS, ContainerRequest, is_privileged
 from cluster.model.ids import ClusterId
+from stack.engine_api.docker_phrases import NO_SUCH_CONTAINER
 from stack.engine_api.well_known import TASK_ID_LABEL
 
 _ID: Final = re.compile(r"[0-9a-f]{64}")
@@ -83,7 +84,7 @@ class ContainerAccess:
         port = re.fullmatch(r"port=([1-9][0-9]{0,4})", request.query)
         if not port or int(port[1]) > 65535:
             raise InvalidArgument(f"invalid query {request.query[:40]!r}: expected port=1 to 65535")
-        found = await self._inspect("containers", request.container_id, "No such container")
+        found = await self._inspect("containers", request.container_id, NO_SUCH_CONTAINER)
         settings = found["NetworkSettings"]
         if not settings.get("SandboxKey") or "host" in (settings.get("Networks") or ()):
             raise InvalidArgument(
@@ -145,7 +146,7 @@ class ContainerAccess:
     async def _check_container(self, container_id: str) -> None:
         if container_id in self._checked:
             return
-        missing = f"No such container: {container_id[:64]}"
+        missing = f"{NO_SUCH_CONTAINER}: {container_id[:64]}"
         found = await self._inspect("containers", container_id, missing)
         labels = (found.get("Config") or {}).get("Labels") or {}
         if labels.get(CLUSTER_LABEL) != self._cluster_id or TASK_ID_LABEL not in labels:

@@ -24,6 +24,7 @@ from cluster.model.ids import ClusterId, NetworkId
 from cluster.model.network_view import DRIVER_NAME, NETWORK_OPTION, NetworkView
 from cluster.model.port_guard import ContainerGuards
 from cluster.model.task import Task
+from stack.engine_api.phrases import NETWORK_NAME_TAKEN
 from stack.engine_api.well_known import TASK_ID_LABEL
 
 
@@ -108,8 +109,8 @@ class EngineNetworks:
         """
         if not _is_ours(former):
             raise FailedPrecondition(
-                f"network {network.name}: this node's engine has a network of that name "
-                f"already ({former['Id'][:12]}); remove it there, with 'docker compose down' "
+                f"network {network.name}: this node's engine {NETWORK_NAME_TAKEN} "
+                f"({former['Id'][:12]}); remove it there, with 'docker compose down' "
                 f"(without -v) or 'docker network rm {former['Id'][:12]}'"
             )
         try:

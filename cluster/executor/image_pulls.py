@@ -14,6 +14,7 @@ from cluster.errors import ClusterError, FailedPrecondition
 from cluster.executor.disks import Disk, measure, nearly_full, wait_full
 from cluster.log import log
 from cluster.task_group import run_beside
+from stack.engine_api.phrases import NO_ROOM_FOR_IMAGE
 from stack.engine_api.well_known import FREE_SPACE
 
 SLACK_BYTES: Final = 16 << 20
@@ -30,7 +31,7 @@ class NoRoom(FailedPrecondition):
     """An image does not fit on this node."""
 
     def __init__(self, image: str, disk: Disk) -> None:
-        super().__init__(f"no room for image {image}: {disk}; {FREE_SPACE}")
+        super().__init__(f"{NO_ROOM_FOR_IMAGE} {image}: {disk}; {FREE_SPACE}")
         self.disk = disk
 
 

@@ -6,6 +6,7 @@ from typing import Any, get_args
 from cluster.model.endpoint import PortConfig, Protocol
 from cluster.model.network_view import GATEWAY_OPTION
 from cluster.model.observed_container import Health, ObservedContainer, Phase
+from stack.engine_api.phrases import EXITED_WITH
 from stack.engine_api.redaction import HIDDEN, redacted, redacted_option
 
 _PHASES: dict[str, Phase] = {
@@ -72,8 +73,8 @@ def failed_check(response: dict[str, Any]) -> str:
     output = str(failed[-1].get("Output") or "").lstrip()
     code = failed[-1]["ExitCode"]
     if not output:
-        return f"the check exited with {code}, without output"
-    return f"the check exited with {code}: {output}" if code in _CANNOT_RUN else output
+        return f"the check {EXITED_WITH} {code}, without output"
+    return f"the check {EXITED_WITH} {code}: {output}" if code in _CANNOT_RUN else output
 
 
 def without_secrets(output: str, variables: Iterable[str], contents: Iterable[bytes]) -> str:

@@ -48,6 +48,7 @@ from stack.engine_api.anonymous_volumes import (
     is_anonymous,
     keeps_anonymous,
 )
+from stack.engine_api.phrases import STILL_WRITES
 
 TIDY_PAUSE_S: Final = 1.0
 """The containers that end within this time are looked after together."""
@@ -283,9 +284,7 @@ def _check_owner(task: Task, volume: Json) -> None:
 
 
 def _waiting(writer: str, volume: str) -> Unavailable:
-    return Unavailable(
-        f"waiting: {writer or 'a task of stack run'} still writes to volume {volume}"
-    )
+    return Unavailable(f"waiting: {writer or 'a task of stack run'} {STILL_WRITES} {volume}")
 
 
 def _explained(task: Task) -> contextlib.AbstractContextManager[None]:

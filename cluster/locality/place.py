@@ -17,7 +17,8 @@ class Place(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     `reason` explains the restriction. A refusal that `is_brief` ends by itself within moments,
     or at the time `until`. `lost` is the volume whose data is out of reach, and `last_resort` the
-    advice if it has no backup.
+    advice if it has no backup. `problem` and `remedy` are the two halves of a refusal that was made
+    by `refused`.
     """
 
     nodes: frozenset[NodeId] = ANYWHERE
@@ -27,6 +28,13 @@ class Place(ObjectStruct, frozen=True, kw_only=True, gc=False):
     until: Timestamp | None = None
     lost: str = ""
     last_resort: str = ""
+    problem: str = ""
+    remedy: str = ""
+
+
+def refused(problem: str, remedy: str) -> Place:
+    """Return the place of a task that runs nowhere until a person has applied the remedy."""
+    return Place(refusal=f"{problem}: {remedy}", problem=problem, remedy=remedy)
 
 
 def common_place(places: Iterable[Place], way_out: str) -> Place:

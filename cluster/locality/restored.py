@@ -23,7 +23,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition
-from cluster.locality.place import Place
+from cluster.locality.place import Place, refused
 from cluster.locality.storage import Storage, storage_map
 from cluster.model.node import Node
 from cluster.model.task import Task
@@ -51,7 +51,7 @@ def doubt_about(state: ClusterState, name: str) -> Place | None:
         gone = [node for node in missing if node.status.state == "down"]
         if not gone:
             return Place(refusal=f"{where}: its volumes are not reported yet", is_brief=True)
-        return Place(refusal=f"{where}: {way_to_reports(state, gone)}")
+        return refused(where, way_to_reports(state, gone))
     having = _nodes_with(state, name, home)
     if home is not None and all(node.id == home.node_id for node in having):
         return None

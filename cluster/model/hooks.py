@@ -26,9 +26,6 @@ FEATURE: Final = "hooks"
 PRE_STOP_TIMEOUT_NS: Final = 600 * SECOND_NS
 """A container is stopped this long after its first `pre_stop` hook has begun, at the latest."""
 
-IS_RUNNING: Final = " is running"
-"""The end of a status that names the hook that runs now; it is no error."""
-
 HookResult = tuple[int, str]
 """The exit code of a hook, and its last lines if that is not 0."""
 

@@ -27,6 +27,7 @@ from cluster.orchestrator import update_failures
 from cluster.orchestrator.slot_reconciler import SlotReconciler
 from cluster.orchestrator.slots import TASK_WRITES, Slot, plan_of
 from cluster.store.change import Plan
+from stack.engine_api.docker_phrases import ROLLBACK_COMPLETED, UPDATE_COMPLETED
 
 TRIAL_NS = 2 * SECOND_NS
 """How long a new task must have run before the last old one goes; at most the monitor period."""
@@ -164,7 +165,7 @@ class RollingUpdate:
             status,
             state="rollback_completed" if rolls_back else "completed",
             completed_at=self._now,
-            message="rollback completed" if rolls_back else "update completed",
+            message=ROLLBACK_COMPLETED if rolls_back else UPDATE_COMPLETED,
             failed_slots=(),
         )
 

@@ -40,9 +40,14 @@ from cluster.orchestrator.restart_policy import ended_by_itself, policy_of
 from cluster.orchestrator.slots import Slot
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.docker_phrases import (
+    DUE_TO_TASK,
+    ROLLBACK_PAUSED,
+    UPDATE_PAUSED,
+    UPDATE_ROLLED_BACK,
+)
 from stack.engine_api.well_known import PREDEFINED_NETWORKS
 
-_BECAUSE = "due to failure or early termination of task"
 _REMOVED = "of the previous spec was removed"
 
 
@@ -152,25 +157,25 @@ def _failed_early(task: Task, longest_ns: DurationNs) -> bool:
 def _paused_or_rolled_back(
     state: ClusterState, service: Service, status: UpdateStatus, failed_task: Task, now: Timestamp
 ) -> Service:
-    because = f"{_BECAUSE} {failed_task.id}"
+    because = f"{DUE_TO_TASK} {failed_task.id}"
     rolls_back = status.state == "rollback_started"
     may_roll_back = policy_in_force(service).failure_action == "rollback"
     before = service.previous_spec if may_roll_back and not rolls_back else None
     obstacle = _obstacle(state, before, now) if before is not None else ""
     if before is None or obstacle:
-        what = "rollback" if rolls_back and may_roll_back else "update"
+        what = ROLLBACK_PAUSED if rolls_back and may_roll_back else UPDATE_PAUSED
         reason = f", not rolled back as {obstacle}," if obstacle else ""
         paused = replace(
             status,
             state="rollback_paused" if rolls_back else "paused",
-            message=f"{what} paused{reason} {because}",
+            message=f"{what}{reason} {because}",
             failed_slots=(),
         )
         return replace(service, update_status=paused)
     back = replace(
         status,
         state="rollback_started",
-        message=f"update rolled back {because}",
+        message=f"{UPDATE_ROLLED_BACK} {because}",
         since=now,
         outdated_slots=0,
         failed_slots=(),

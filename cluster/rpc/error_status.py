@@ -3,6 +3,8 @@
 `cluster.rpc.server` sends them, `cluster.rpc.channel` raises them again. The status code is for
 other clients; the exact kind, and for `NotLeader` the leader's address, are in the trailing
 metadata. The join protocol uses the same names of kinds.
+
+This module matches text of gRPC.
 """
 
 from typing import Final
@@ -17,6 +19,7 @@ LEADER_KEY: Final = "stackyard-leader"
 _CODES: Final[dict[type[errors.ClusterError], grpc.StatusCode]] = {
     errors.InvalidArgument: grpc.StatusCode.INVALID_ARGUMENT,
     errors.FailedPrecondition: grpc.StatusCode.FAILED_PRECONDITION,
+    errors.DiskFull: grpc.StatusCode.FAILED_PRECONDITION,
     errors.Superseded: grpc.StatusCode.FAILED_PRECONDITION,
     errors.Contested: grpc.StatusCode.FAILED_PRECONDITION,
     errors.NotFound: grpc.StatusCode.NOT_FOUND,
@@ -30,11 +33,9 @@ _CODES: Final[dict[type[errors.ClusterError], grpc.StatusCode]] = {
     errors.NotLeader: grpc.StatusCode.UNAVAILABLE,
 }
 _KINDS: Final = {kind.__name__: kind for kind in _CODES}
-_BY_CODE: Final = {
-    code: kind
-    for kind, code in _CODES.items()
-    if kind not in {errors.NotManager, errors.NotLeader, errors.Superseded, errors.Contested}
-}
+_BY_CODE: Final = {code: kind for kind, code in _CODES.items() if kind.__base__ not in _CODES}
+"""The most general error for each code, for a status without a kind that this version knows."""
+
 _NO_CONNECTION: Final = "failed to connect"  # gRPC has no code of its own for it
 
 

@@ -8,7 +8,7 @@ from typing import Final
 
 import msgspec
 
-from cluster.errors import ClusterError, FailedPrecondition, Unavailable
+from cluster.errors import ClusterError, DiskFull, FailedPrecondition, Unavailable
 from cluster.model.container_request import ContainerRequest
 from cluster.model.ids import NodeId
 from cluster.model.node_step import NodeStep
@@ -123,4 +123,6 @@ class RunningRequest:
         if isinstance(self.request, ContainerRequest):
             return error_of_kind(part.kind, part.error, "") or Unavailable(part.error)
         text = part.error.removesuffix(f": {part.hint}") if part.hint else part.error
-        return FailedPrecondition(f"node {self.node_name}: {text}", part.hint)
+        is_full = isinstance(error_of_kind(part.kind, part.error, ""), DiskFull)
+        kind = DiskFull if is_full else FailedPrecondition
+        return kind(f"node {self.node_name}: {text}", part.hint)

@@ -12,7 +12,7 @@ from typing import Any, Final
 import msgspec
 
 from cluster.errors import InvalidArgument
-from cluster.rules.problem import suggestion
+from cluster.rules.problem import Problem, suggestion
 from cluster.rules.value_checks import check_values, members_of, readable
 from stack.engine_api.extensions import Extensions
 from stack.engine_api.well_known import EXTENSION_LABEL
@@ -38,7 +38,7 @@ def decode_extensions(labels: Mapping[str, str]) -> Extensions:
     if not isinstance(tree, dict):
         raise InvalidArgument(f"{PLACE}: must be a JSON object")
     for problem in member_problems(tree, Extensions, PLACE):
-        raise InvalidArgument(problem).at(problem.partition(": ")[0])
+        raise problem.error()
     try:
         extensions = msgspec.convert(tree, Extensions)
     except msgspec.ValidationError as error:
@@ -47,11 +47,10 @@ def decode_extensions(labels: Mapping[str, str]) -> Extensions:
     return extensions
 
 
-def member_problems(tree: Any, kind: Any, place: str) -> Iterator[str]:
+def member_problems(tree: Any, kind: Any, place: str) -> Iterator[Problem]:
     """Tell of members that a structure does not have, and of words that are not allowed.
 
-    The conversion of `tree` to `kind` reports other wrong types. Each problem begins with its
-    place.
+    The conversion of `tree` to `kind` reports other wrong types.
     """
     if typing.get_origin(kind) in {typing.Union, types.UnionType}:
         kind = next(part for part in typing.get_args(kind) if part is not types.NoneType)
@@ -64,13 +63,13 @@ def member_problems(tree: Any, kind: Any, place: str) -> Iterator[str]:
                 yield from member_problems(value, known[name], f"{place}.{name}")
             else:
                 hint = suggestion(name, known)
-                yield f"{place}.{name}: this version knows no such setting; {hint}"
+                yield Problem(f"{place}.{name}", f"this version knows no such setting; {hint}")
     elif origin is tuple and isinstance(tree, list):
         for number, value in enumerate(tree):
             yield from member_problems(value, arguments[0], f"{place}[{number}]")
     elif origin is typing.Literal and isinstance(tree, str) and tree not in arguments:
         words = ", ".join(word for word in arguments if word)
-        yield f"{place}: {tree!r} is not one of {words}"
+        yield Problem(place, f"{tree!r} is not one of {words}")
     elif origin is Mapping and isinstance(tree, dict):
         for name, value in tree.items():
             yield from member_problems(value, arguments[1], f"{place}.{name}")

@@ -53,7 +53,8 @@ def network_problems(spec: NetworkSpec) -> Iterator[Problem]:
     if len(of_ipv4) > 1:
         text = "one IPv4 subnet per network; leave out all but one"
         message = f"network {spec.name}: IPAM.Config: {text}"
-        yield Problem(f"IPAM.Config[{of_ipv4[1]}].Subnet", text, "limit", message)
+        place = f"IPAM.Config[{of_ipv4[1]}].Subnet"
+        yield Problem(place, text, "limit", message, subject=("network", spec.name))
     if spec.enable_ipv6 and not spec.ingress:
         yield from _of_ipv6(configs)
     least = MIN_IPV6_MTU if spec.enable_ipv6 else MIN_MTU

@@ -32,6 +32,9 @@ class Problem(msgspec.Struct, frozen=True):
     `text` has the value, unless that may be secret, and the way out. `message` is the API's error
     where that is not place and text. With `may_stay` an earlier release has accepted it, so that a
     service that has it already can be updated.
+
+    `subject` is the kind and name of the object with which `message` begins, if it does so.
+    `bad_name` is the name that the problem is about, if that has a wrong form.
     """
 
     place: str
@@ -39,16 +42,20 @@ class Problem(msgspec.Struct, frozen=True):
     kind: Kind = "invalid"
     message: str = ""
     may_stay: bool = False
+    subject: tuple[str, str] | None = None
+    bad_name: str | None = None
 
     def error(self) -> ClusterError:
         """Return the error with which managers refuse the request."""
         message = self.message or f"{self.place}: {self.text}"
-        return _ERRORS.get(self.kind, InvalidArgument)(message).at(self.place)
+        error = _ERRORS.get(self.kind, InvalidArgument)(message).at(self.place)
+        error.subject = self.subject
+        return error
 
     def below(self, place: str) -> Problem:
         """Return the problem of a part that stands at `place`."""
         return msgspec.structs.replace(
-            self, place=f"{place}: {self.place}", message=f"{place}: {self.error()}"
+            self, place=f"{place}: {self.place}", message=f"{place}: {self.error()}", subject=None
         )
 
 

@@ -63,7 +63,7 @@ def form_problems(value: object, place: str = "") -> Iterator[Problem]:
         for member, name, form in _names(value):
             if "{{" not in name and not form.fits(name):
                 text = f"{shown(name)}: use at most {form.longest} {form.description}"
-                yield Problem(f"{place}.{member}".lstrip("."), text, may_stay=True)
+                yield Problem(f"{place}.{member}".lstrip("."), text, may_stay=True, bad_name=name)
         for encoded, item in zip(value.__struct_encode_fields__, astuple(value), strict=True):
             if item and not isinstance(item, _PLAIN):
                 yield from form_problems(item, f"{place}.{encoded}".lstrip("."))

@@ -12,7 +12,7 @@ import msgspec
 from cluster.model.network import NetworkSpec
 from cluster.model.service import ServiceSpec
 from cluster.rules.networks import network_problems
-from cluster.rules.problem import Problem, shown
+from cluster.rules.problem import Problem
 from cluster.rules.services import service_problems, subnet_problems
 from cluster.rules.value_checks import readable, value_problems
 
@@ -45,8 +45,8 @@ def stack_problems(requests: Mapping[str, Iterable[Json]], present: Iterable[Jso
             for problems in (value_problems(spec), _problems(spec, former.get(spec.name))):
                 for _, problem in zip(range(_MOST_OF_ONE), problems, strict=False):
                     if problem.place == "Name":
-                        misnamed.add(shown(spec.name))
-                    if problem.text.rpartition(": use at most")[0] not in misnamed:
+                        misnamed.add(spec.name)
+                    if problem.bad_name not in misnamed:
                         yield kind, number, problem
             if spec.name.lower() in names:
                 text = f"another {kind} is called {spec.name}, regardless of case: rename one"

@@ -24,9 +24,10 @@ from cluster.model.resources import GenericResource
 from cluster.model.task import ONE_OFF, Task
 from cluster.scheduler.node_load import NodeLoad
 from cluster.scheduler.requirements import Requirements, SlotId, reservations_of, slot_id_of
+from stack.engine_api.docker_phrases import NO_SUITABLE_NODE
+from stack.engine_api.phrases import DISK_NEARLY_FULL
 from stack.engine_api.project_files import FEATURE as PROJECT_FILES
 
-NO_SUITABLE_NODE = "no suitable node"
 _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
@@ -227,7 +228,7 @@ def _is_below_maximum(load: NodeLoad, requirements: Requirements, _: Allowance) 
     return load.tasks_of_service.get(requirements.service_id, 0) < requirements.max_replicas
 
 
-@_filter("disk", lambda r: r.node.needs_disk, "disk nearly full on {}")
+@_filter("disk", lambda r: r.node.needs_disk, f"{DISK_NEARLY_FULL} on {{}}")
 def _has_disk(load: NodeLoad, _: Requirements, __: Allowance) -> bool:
     """No disk of the node is nearly full, or the task belongs there."""
     return not load.node.full_disks

@@ -62,7 +62,6 @@ from cluster.model.units import Timestamp
 from cluster.model.volume_mounts import all_mounts
 from cluster.scheduler.filters import (
     NO_ALLOWANCE,
-    NO_SUITABLE_NODE,
     Allowance,
     Pipeline,
     allowance_on,
@@ -74,6 +73,7 @@ from cluster.scheduler.ranking import Accepts, Group, RecentFailures
 from cluster.scheduler.requirements import NodeRequirements, Requirements, requirements_of
 from cluster.store.change import NOTHING, Change, Deleted, Plan, Updated
 from cluster.store.state import ClusterState
+from stack.engine_api.docker_phrases import NO_SUITABLE_NODE
 
 PENDING_TASKS = "pending"
 """The only key: all pending tasks are decided together."""

@@ -82,9 +82,10 @@ def refuse_tunnel_ports(
     taken = tunnel_ports(state) if new else {}
     for number, port in new.items():
         if use := taken.get(port.published_port):
-            raise FailedPrecondition(
+            error = FailedPrecondition(
                 f"port {port.published_port}/udp is that of {use} between nodes: publish another"
-            ).at(f"EndpointSpec.Ports[{number}]")
+            )
+            raise error.at(f"EndpointSpec.Ports[{number}]").naming_no_others()
 
 
 def refuse_published_port(state: ClusterState, port: int) -> None:

@@ -178,7 +178,10 @@ class Transaction:
         table: Any = self.state.table_of(item)
         for other in table.find("name", item.spec.name.lower()):
             if other.id != item.id:
-                raise AlreadyExists(f"{_TAKEN[type(item)]} {item.spec.name} already exists")
+                error = AlreadyExists(f"{_TAKEN[type(item)]} {item.spec.name} already exists")
+                if not isinstance(item, Service):  # that message does not begin with its name
+                    error.about(type(item).__name__.lower(), item.spec.name)
+                raise error.naming_no_others()
 
     def _in_format(self, item: StoredObject) -> StoredObject:
         """Move to the format that an object needs; a cluster object that was read earlier too."""

@@ -24,6 +24,7 @@ from stack.compose.merge import finish, merge_values
 from stack.compose.resolve import Options, resolve
 from stack.compose.short_syntax import expand
 from stack.compose.source import Source
+from stack.compose.structure import UNKNOWN_KEY
 from stack.compose.tree import Mapping, Node
 from stack.compose.yaml_reader import read_yaml
 from stack.errors import ComposeError, UsageError
@@ -111,7 +112,7 @@ def _of_specification(source: Source, refusal: Finding | None) -> Iterator[Findi
 def _is_same(refusal: Finding, place: Place, message: str) -> bool:
     if (refusal.mark.file, refusal.mark.line) != (place.mark.file, place.mark.line):
         return False
-    is_about_key = message.startswith("unknown key")  # of which one place may have several
+    is_about_key = message.startswith(UNKNOWN_KEY)  # of which one place may have several
     return refusal.path == place.path and (not is_about_key or refusal.message == message)
 
 

@@ -21,6 +21,7 @@ from stack.cli.task_target import find_target, reaching
 from stack.console.command_context import pass_client
 from stack.engine.client import EngineClient
 from stack.engine.containers import Containers, PathStat
+from stack.engine_api.docker_phrases import NO_SUCH_CONTAINER
 from stack.errors import NotFound, StackError, UsageError
 
 _CHUNK_BYTES: Final = 256 * 1024
@@ -172,7 +173,7 @@ def _far_target(far: _Container, source: str, *, is_directory: bool) -> tuple[st
         target = far.followed()
         stat = far.containers.stat(far.id, target)
     except NotFound as error:
-        if str(error).startswith("No such container: "):
+        if str(error).startswith(NO_SUCH_CONTAINER):
             raise
         if target.endswith("/") and not is_directory:
             raise StackError(f"{target}: no such directory in the container") from None

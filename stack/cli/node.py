@@ -16,6 +16,7 @@ from stack.console.terminal import say
 from stack.deploy.rebalancing import request_rebalancing, wait_until_balanced, wait_until_empty
 from stack.engine.client import EngineClient, repeated_if_changed
 from stack.engine.payloads import Json, Node, node_name
+from stack.engine_api.docker_phrases import AMBIGUOUS
 from stack.errors import EngineError, NotFound, StackError, UsageError
 from stack.features.volumes.transfers import move_volume
 
@@ -347,7 +348,7 @@ def _find(client: EngineClient, name: str) -> Node:
     try:
         return client.node(name)
     except EngineError as error:
-        if "ambiguous" not in str(error):
+        if AMBIGUOUS not in str(error):
             raise
         raise StackError(f"{error}; {_choices(client, name)}") from None
 

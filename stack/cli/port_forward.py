@@ -13,6 +13,8 @@ from stack.console.command_context import pass_client, print_warnings
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.raw_stream import RawStream
+from stack.engine_api.docker_phrases import PAGE_NOT_FOUND
+from stack.engine_api.released_phrases import NO_PORT_FORWARDING
 from stack.errors import StackError, UsageError
 
 _MAX_CONNECTIONS = 100
@@ -35,7 +37,7 @@ def port_forward(client: EngineClient, name: str, ports: str) -> None:
     try:
         client.request("POST", f"/containers/{target.container}/port-forward", {"port": port})
     except StackError as error:
-        if re.search("page not found|does not accept POST", str(error)):
+        if PAGE_NOT_FOUND in str(error) or NO_PORT_FORWARDING in str(error):
             error.add_note("the manager or the task's node is too old: run 'stack cluster upgrade'")
         raise
 

@@ -20,6 +20,7 @@ from stack.console.terminal import say
 from stack.engine.client import EngineClient, repeated_if_changed
 from stack.engine.payloads import Json
 from stack.engine_api.host_paths import PATH_LABEL
+from stack.engine_api.phrases import NOT_SHARED
 from stack.engine_api.well_known import SCRATCH, SHARED, VOLUME_LABEL
 from stack.errors import StackError, UsageError
 from stack.features.cron.commands import run, runs
@@ -95,9 +96,9 @@ def _scale(client: EngineClient, name: str, replicas: int) -> None:
     if "Replicated" not in (spec.get("Mode") or {}):
         raise StackError(f"cannot scale {name}: it is not a replicated service")
     spec["Mode"]["Replicated"] = {"Replicas": replicas}
-    said = client.update_service(found["ID"], found["Version"]["Index"], spec)
-    print_warnings(said)
-    if replicas > 1 and not any("do not share" in text for text in said):  # as older servers
+    warnings = client.update_service(found["ID"], found["Version"]["Index"], spec)
+    print_warnings(warnings)
+    if replicas > 1 and not any(map(NOT_SHARED.is_in, warnings)):  # older servers do not warn
         print_warnings(
             f"tasks of {name} do not share {volume}: each node has its own, which begins empty. "
             f"If they need the same data, go back: stack service scale {name}=1"

@@ -48,10 +48,11 @@ def status(client: EngineClient, stack: str, *, listing: Listing) -> None:
     if listing.form == "json":
         for row in rows:
             del row["counts"]  # redundant
+    scheduled = {one.name for one in services if one.has_next_run}
     for row in rows if listing.form == "table" else ():
         if row["former"] and not row["running"]:  # the counts are of the new version
             row["reason"] = "; ".join(filter(None, ("the old version still runs", row["reason"])))
-        if row["reason"].startswith("schedule ") and "; next run " in row["reason"]:
+        if row["name"] in scheduled:
             row |= {"phase": "scheduled", "counts": ""}
         elif row["phase"] == "running" and row["wanted"] == 0:
             row |= {"phase": "stopped", "reason": row["reason"] or "no replicas are wanted"}

@@ -8,7 +8,8 @@ from stack.console.output.listings import natural_order
 from stack.console.service_names import service_called
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Service, Task, node_name
-from stack.engine_api.rollout_rules import NOT_HEALTHY_YET
+from stack.engine_api.docker_phrases import NO_SUCH_CONTAINER
+from stack.engine_api.phrases import NOT_HEALTHY_YET
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.errors import NotFound, StackError
 from stack.translate.object_names import stack_label
@@ -54,7 +55,7 @@ def find_target(client: EngineClient, text: str) -> Target:
     full_name = service["Spec"]["Name"]
     tasks = client.tasks({"service": service["ID"], "desired-state": "running"})
     running = [one for one in tasks if one["Status"]["State"] == "running"]
-    starting = [one for one in tasks if one["Status"].get("Err", "").startswith(NOT_HEALTHY_YET)]
+    starting = [one for one in tasks if NOT_HEALTHY_YET.begins(one["Status"].get("Err", ""))]
     for task in (*sorted(running, key=lambda one: one.get("Slot") or 0), *starting):
         if not place or place in _places(client, task):
             container = (task["Status"].get("ContainerStatus") or {}).get("ContainerID")
@@ -70,7 +71,7 @@ def reaching(client: EngineClient, target: Target) -> Iterator[None]:
     try:
         yield
     except NotFound as error:
-        if "No such container" not in str(error):
+        if NO_SUCH_CONTAINER not in str(error):
             raise
         if target.hint:
             error.add_note(target.hint)

@@ -14,7 +14,7 @@ import msgspec
 from stack.compose.env_file import read_env_text
 from stack.compose.text_encoding import decode_text
 from stack.compose.tree import Mark, Notice
-from stack.errors import ComposeError, reason_of
+from stack.errors import ComposeError, NoComposeFile, reason_of
 
 STDIN = "-"
 DEFAULT_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
@@ -201,7 +201,9 @@ def _default_names(start: str, warn: Callable[[Notice], None]) -> tuple[str, ...
             return (main, override) if override else (main,)
         above = os.path.dirname(directory)
         if above == directory:
-            raise ComposeError(f"no compose file found in {start} or its parents: {_remedy(start)}")
+            raise NoComposeFile(
+                f"no compose file found in {start} or its parents: {_remedy(start)}"
+            )
         directory = above
 
 

@@ -25,6 +25,9 @@ from stack.compose.tree import (
     to_plain,
 )
 
+UNKNOWN_KEY = "unknown key"
+"""Begins the messages of `unknown_key`, by which ``stack check`` avoids saying one twice."""
+
 _USUAL_TYPES = {
     "text": "string",
     "boolean": "boolean|string",
@@ -107,15 +110,15 @@ def unknown_key(name: str, known: Iterable[str], row: Key | None = None) -> str:
     That may be one further down, as `deploy.replicas` for `replicas`, if `row` is given.
     """
     if name.endswith(BLANKS):
-        return odd_blank(f"unknown key {name!r}: it ends with", name[-1])
+        return odd_blank(f"{UNKNOWN_KEY} {name!r}: it ends with", name[-1])
     if row is ROOT and " " in name:
         return "not a key, perhaps a title or a prompt: remove the line, or add #"
     near = _near_name(name, known, 0.85) or _place_below(name, row)
     if not near and (own := near_key(name)):
-        return f"unknown key '{name}' (did you mean {usage(own)}?)"
+        return f"{UNKNOWN_KEY} '{name}' (did you mean {usage(own)}?)"
     near = near or _near_name(name, known) or _place_below(name, row, _USUAL_CUTOFF)
     hint = f" (did you mean '{near}'?)" if near else ""
-    return f"unknown key '{name}'{hint}"
+    return f"{UNKNOWN_KEY} '{name}'{hint}"
 
 
 def _place_below(name: str, row: Key | None, cutoff: float = 1.0) -> str:

@@ -13,16 +13,13 @@ import click
 
 from stack.console.files import read_text
 from stack.console.terminal import YELLOW, one_line, paint, say
+from stack.engine_api.docker_phrases import NO_MANAGER, OF_WORKERS, PAGE_NOT_FOUND
 from stack.errors import EngineUnreachable, NotFound, StackError, Unavailable, UsageError
 
 if TYPE_CHECKING:
     from stack.engine.client import EngineClient
     from stack.engine.endpoint import FollowedContext
 
-_OF_WORKERS = "Worker nodes can't be used"
-"""What only workers say, in the words of Docker."""
-
-_NO_MANAGER = "is not a swarm manager"
 _IS_REMOTE = "stack.has_remote_token"
 
 
@@ -90,7 +87,7 @@ def add_server_notes(error: StackError, ctx: click.Context) -> None:
 
     Those are the managers, if it is a worker; the why is the followed context of Docker's client.
     """
-    if isinstance(error, Unavailable) and _OF_WORKERS in str(error):
+    if isinstance(error, Unavailable) and OF_WORKERS in str(error):
         _add_managers(error, ctx)
     if ctx.meta.get(_IS_REMOTE) and isinstance(error, EngineUnreachable):
         error.add_note(
@@ -106,7 +103,7 @@ def add_server_notes(error: StackError, ctx: click.Context) -> None:
 
     add_context_note(error, context_of(ctx))
     is_remembered = remembered_host(given_host(ctx), os.environ, given_context(ctx))
-    if is_remembered and (isinstance(error, EngineUnreachable) or _NO_MANAGER in str(error)):
+    if is_remembered and (isinstance(error, EngineUnreachable) or NO_MANAGER in str(error)):
         error.add_note(
             f"{cluster_file(os.environ)} names the managers: if another host manages the cluster"
             " now, run `stack cluster use USER@HOST`; if the cluster is gone, remove the file"
@@ -123,10 +120,10 @@ def _add_managers(error: StackError, ctx: click.Context) -> None:
     managers = swarm.get("RemoteManagers") or ()
     hosts = sorted(one["Addr"].rpartition(":")[0] for one in managers)
     if hosts:
-        example = f", or from here with an SSH login: stack -H ssh://root@{hosts[0]} ls"
-        error.add_note(
-            f"The managers are {', '.join(hosts)}: run the command there{example * has_stack}"
-        )
+        note = f"The managers are {', '.join(hosts)}: run the command there"
+        if has_stack:
+            note += f", or from here with an SSH login: stack -H ssh://root@{hosts[0]} ls"
+        error.add_note(note)
 
 
 @contextmanager
@@ -135,7 +132,7 @@ def if_unsupported(instead: StackError) -> Iterator[None]:
     try:
         yield
     except NotFound as error:
-        if "page not found" not in str(error):
+        if PAGE_NOT_FOUND not in str(error):
             raise
         raise instead from None
 

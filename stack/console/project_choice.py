@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from stack.console.option_groups import Function
-from stack.errors import ComposeError, UsageError
+from stack.errors import ComposeError, NoComposeFile, UsageError
 
 if TYPE_CHECKING:
     from stack.compose.source import Source
@@ -49,7 +49,7 @@ def stack_here(advice: str = "name a STACK") -> str:
         return root_option("project_name") or project_name(chosen_source())
     except ComposeError as error:
         reason = str(error)
-        if reason.startswith("no compose file found"):
+        if isinstance(error, NoComposeFile):
             reason = "there is no compose file here to take it from"
         raise UsageError(f"{advice}, as 'stack ls' lists them: {reason}") from None
 

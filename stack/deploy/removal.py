@@ -14,6 +14,7 @@ from stack.deploy.plan import Step
 from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient
 from stack.engine.payloads import FileKind, Json
+from stack.engine_api.docker_phrases import IN_USE
 from stack.engine_api.extensions import dependencies_of
 from stack.errors import EngineError, EngineUnreachable, NotFound, TimedOut, Unavailable
 from stack.translate.object_names import stack_label
@@ -141,7 +142,7 @@ class Removal(NamedTuple):
                 else:
                     self.client.remove_file(step.kind, step.object_id)
         except EngineError as error:
-            if step.kind == "service" or "in use" not in str(error):
+            if step.kind == "service" or IN_USE not in str(error):
                 raise
             return error
         return None

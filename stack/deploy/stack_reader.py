@@ -14,6 +14,7 @@ from stack.deploy.progress import is_given_up
 from stack.engine.client import EngineClient
 from stack.engine.payloads import FileKind, Json, Named, Service, Task
 from stack.engine_api.backup_policy import BACKUPS_LABEL, KEEP_LABEL
+from stack.engine_api.docker_phrases import ONLY_LABELS
 from stack.engine_api.project_files import archived_paths
 from stack.engine_api.volume_archive import BEING_FILLED, FIRST_FILL_LABEL
 from stack.engine_api.well_known import CONTENT_LABEL, taken_by_local_network
@@ -184,7 +185,7 @@ def adopt(client: EngineClient, wanted: StackSpec, observed: ObservedStack) -> O
             client.update_file("secret", item["ID"], item["Version"]["Index"], body)
             known[request["Name"]] = client.file("secret", item["ID"])
         except EngineError as error:
-            if "only updates to Labels are allowed" not in str(error):
+            if ONLY_LABELS not in str(error):
                 raise
             spec = {**item["Spec"], "Labels": {**labels, CONTENT_LABEL: "other"}}
             known[request["Name"]] = {**item, "Spec": spec}

@@ -11,11 +11,21 @@ from stack.deploy.deployment_status import stack_state
 from stack.deploy.progress import past_rollback, update_state
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Service
-from stack.engine_api.rollout_rules import AFTER_FAILURE, AS_ROLLED_BACK, PAUSED
+from stack.engine_api.rollout_rules import (
+    AFTER_FAILURE,
+    AS_ROLLED_BACK,
+    BACK_AFTER_FAILURE,
+    PAUSED,
+    ROLLBACK_TO,
+)
 from stack.errors import NotConverged, NotFound, RolledBack, StackError
 from stack.translate.object_names import stack_label
 
-_RETURNED_TO = re.compile(r"(?:roll)?back to ([0-9]{1,9})(?:, as [0-9]+ failed)?$")
+_RETURNS = tuple(
+    re.compile("([0-9]{1,9})".join(map(re.escape, template.split("{}"))))
+    for template in (ROLLBACK_TO, BACK_AFTER_FAILURE)
+)
+"""The messages of revisions that restore an earlier one, whose number is the first group."""
 
 
 def add_way_back(
@@ -102,6 +112,7 @@ def _before_failures(history: Sequence[Json]) -> int:
             return int(number)
         if note in (AFTER_FAILURE.format(number - 1), AS_ROLLED_BACK):
             failed.add(number - 1)
-        if back := _RETURNED_TO.match(note):  # the later ones were given up
-            failed.update(range(max(int(back[1]), history[-1]["Number"]), number))
+        for pattern in _RETURNS:
+            if back := pattern.fullmatch(note):  # the later ones were given up
+                failed.update(range(max(int(back[1]), history[-1]["Number"]), number))
     return 0

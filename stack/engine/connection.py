@@ -20,6 +20,7 @@ from urllib.parse import quote, urlencode
 from stack.engine.endpoint import DOCKER_SOCKET, STACKD_SOCKET, Endpoint, find_endpoint
 from stack.engine.http_connection import HttpError, Response, exchange
 from stack.engine.transport import TIMEOUT_S, open_socket
+from stack.engine_api.docker_phrases import OUT_OF_SEQUENCE, PAGE_NOT_FOUND
 from stack.errors import (
     Conflict,
     EngineError,
@@ -346,9 +347,9 @@ def _error(status: int, data: bytes) -> EngineError:
         message = text[:_SHOWN] or f"HTTP status {status}"
     message = re.sub(_GRPC_PREFIX, "", str(message))
     message = re.sub(_ADVICE, lambda found: f'"stack {_COMMANDS[found[1]]}', message)
-    if message == "page not found":
+    if message == PAGE_NOT_FOUND:
         message += ": not supported by Docker Swarm, nor by older releases of stackd"
-    if "out of sequence" in message:
+    if OUT_OF_SEQUENCE in message:
         return OutOfSequence(status, message)
     kinds: dict[int, type[EngineError]] = {404: NotFound, 409: Conflict, 503: Unavailable}
     return kinds.get(status, EngineError)(status, message)

@@ -11,13 +11,23 @@ whatever becomes of the client.  Both describe each service as `ServiceFacts`:
   ten seconds.
 - The deployment has succeeded when all services have been done for the requested time, which is at
   least five seconds once a task has failed.
+
+The messages of tasks and revisions below are stored, and are compared as a whole, also by other
+releases and by the dashboard. So they are part of the stored format, and are not reworded.
 """
 
-import re
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from itertools import takewhile
 from typing import Final, Literal, NamedTuple
+
+from stack.engine_api.docker_phrases import (
+    NO_PROGRAM,
+    NO_SUITABLE_NODE,
+    task_in_update_message,
+    update_cause,
+)
+from stack.engine_api.phrases import RESTORE_COMMAND
 
 RolloutState = Literal["under way", "held", "going back", "back", "stuck"]
 RolloutFailure = Literal["", "failed", "unschedulable", "timed out"]
@@ -43,9 +53,6 @@ FIRST_START_S: Final = 240
 That is less than a deployment waits by default, which so ends with the task's error.
 """
 
-NOT_HEALTHY_YET: Final = "not healthy yet: "
-"""Begins the error of a task that is starting, before the output of its last failed check."""
-
 UPDATING: Final = ("updating", "rollback_started")
 """States of an update that has not ended."""
 
@@ -58,6 +65,9 @@ REQUESTED_ROLLBACK: Final = "manually requested rollback"
 AFTER_FAILURE: Final = "after {} failed"
 ROLLBACK_TO: Final = "rollback to {}"
 """Messages of revisions, with the number of an earlier one."""
+
+BACK_AFTER_FAILURE: Final = "back to {}, as {} failed"
+"""Message of the revision with which the managers have undone an atomic deployment."""
 
 AS_ROLLED_BACK: Final = "as rolled back"
 """Message of a revision with what automatic rollbacks have left of the one before."""
@@ -84,9 +94,7 @@ RESTART_LOOP_REMEDY: Final = 'a job needs restart: "no", a server restart: alway
 
 ENDED: Final = ("complete", "shutdown", "failed", "rejected", "orphaned", "remove")
 """States that a task never leaves."""
-_NO_NODE: Final = "no suitable node"
-_NO_PROGRAM: Final = ("executable file not found", "no such file or directory: unknown")
-_STATE_IN_MESSAGE: Final = re.compile("^(update|rollback) (paused|rolled back|completed)")
+
 _STOPPED: Final = {
     "paused": "the update is paused",
     "rollback_started": "the update is being rolled back",
@@ -150,8 +158,10 @@ class ServiceFacts(NamedTuple):
         """Why the update does not go on, "" if it does."""
         if self.update not in _STOPPED or self._has_completed_early:
             return ""
-        text, is_named = _STATE_IN_MESSAGE.subn(_STOPPED[self.update], self.update_message)
-        return text if is_named else ": ".join(filter(None, (_STOPPED[self.update], text)))
+        state = _STOPPED[self.update]
+        if (cause := update_cause(self.update_message)) is not None:
+            return f"{state}{cause}"
+        return f"{state}: {self.update_message}" if self.update_message else state
 
     @property
     def is_filled(self) -> bool:
@@ -250,14 +260,13 @@ class ServiceFacts(NamedTuple):
             if task.is_present
             and task.is_wanted
             and task.state == "pending"
-            and _NO_NODE in task.error
+            and NO_SUITABLE_NODE in task.error
         ]
 
     @property
     def recoverable(self) -> list[TaskFacts]:
         """The tasks that wait for a lost volume with a backup; earlier failures matter less."""
-        offers = ("`stack backup restore ", "`stack volume recover ")  # the latter by older leaders
-        return [task for task in self.unplaced if any(offer in task.error for offer in offers)]
+        return [task for task in self.unplaced if RESTORE_COMMAND.is_in(task.error)]
 
     @property
     def is_unplaced(self) -> bool:
@@ -270,7 +279,7 @@ class ServiceFacts(NamedTuple):
 
         They may be of a spec that has been rolled back.
         """
-        named = self.update_message.rpartition(" task ")[2]
+        named = task_in_update_message(self.update_message)
         failed = (one for one in self.tasks if one.is_new and one.state in {"failed", "rejected"})
         return [task for task in self.tasks if task.id == named] or list(failed)
 
@@ -358,4 +367,4 @@ def _failed(service: ServiceFacts, what: str, culprits: Sequence[TaskFacts]) -> 
 
 def _lacks_program(task: TaskFacts) -> bool:
     """Whether the image lacks the program: a replacement finds it no better."""
-    return any(sign in task.error for sign in _NO_PROGRAM)
+    return any(sign in task.error for sign in NO_PROGRAM)

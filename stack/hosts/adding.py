@@ -12,6 +12,7 @@ from typing import NamedTuple
 from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Node, node_name
+from stack.engine_api.phrases import CANNOT_ENCRYPT
 from stack.engine_api.well_known import ENCRYPT_LABEL
 from stack.errors import StackError
 from stack.hosts.destination import SSH_LABEL, Destination, address_of
@@ -219,11 +220,15 @@ class Addition:
 
     def _found(self, host: Host) -> None:
         peer = self._peers[host]
-        options = [*_address_options(peer), *["--encrypt"] * self._request.encrypt]
+        options = [
+            *_address_options(peer),
+        ]
+        if self._request.encrypt:
+            options.append("--encrypt")
         try:
             host.run('stack cluster init "$@"', *options)
         except HostError as error:
-            remedy = "; or pass --no-encrypt" if "encrypt" in str(error) else ""
+            remedy = "; or pass --no-encrypt" if CANNOT_ENCRYPT.is_in(str(error)) else ""
             raise HostError(f"{error}{remedy}") from None
         peer.node_id = str(membership(host).get("NodeID"))
 

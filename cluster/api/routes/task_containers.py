@@ -39,6 +39,7 @@ from cluster.model.task import Task
 from cluster.rpc.running_request import RunningRequest
 from cluster.store.audit_log import may_record_container
 from cluster.store.state import ClusterState
+from stack.engine_api.docker_phrases import NO_SUCH_CONTAINER
 
 ROUTES = Routes()
 
@@ -165,17 +166,17 @@ async def _target(api: RequestContext, request: ApiRequest) -> _Target | None:
         found = find_container(state, text) if api.is_limited else await _find(api, state, text)
     if found is None:
         if api.is_limited or request.path.endswith("/port-forward"):
-            raise NotFound(f"No such container: {text}")
+            raise NotFound(f"{NO_SUCH_CONTAINER}: {text}")
         return None
     if found.is_by_task_id and request.path.endswith("/json"):
         # ``docker inspect`` looks for a container first, and scripts want the task.
         raise NotFound(
-            f"No such container: {text} is a task; its container is {found.task.container_name}"
+            f"{NO_SUCH_CONTAINER}: {text} is a task; its container is {found.task.container_name}"
         )
     task = found.task
     node = api.node.replica().view().node(task.node_id)
     if node is None:
-        raise NotFound(f"No such container: the node of task {task.name} was removed")
+        raise NotFound(f"{NO_SUCH_CONTAINER}: the node of task {task.name} was removed")
     _check_token(api, task)
     is_here = node.id == api.node.info().node_id and not api.is_limited
     return _Target(task, node, found.container_id, is_here)
@@ -241,7 +242,7 @@ def _check_token(api: RequestContext, task: Task) -> None:
         return
     service = api.state.service_of(task)
     if service is None:
-        raise NotFound(f"No such container: the service of task {task.name} was removed")
+        raise NotFound(f"{NO_SUCH_CONTAINER}: the service of task {task.name} was removed")
     spec = replace(service.spec, task_template=task.spec)
     check_service(token, api.node.replica().view(), spec)
 

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 from cluster.daemon.config import DEFAULT_PORT, DaemonConfig
 from cluster.engine.api_version import ApiVersion
 from cluster.engine.client import EngineClient
+from cluster.engine.errors import EngineUnreachable
 from cluster.errors import ClusterError
 from cluster.executor.restic_version import old_restic_warning
 from cluster.model.encryption import GET_WIREGUARD, NO_WIREGUARD
@@ -65,7 +66,8 @@ async def engine_problems(engine_socket: Path) -> list[Problem]:
             info = response.json()
     except ClusterError as error:
         remedy = "install docker.io or docker-ce, or run 'systemctl enable --now docker'"
-        return [Problem(f"{str(error).partition(';')[0]}: {remedy}")]
+        problem = error.problem if isinstance(error, EngineUnreachable) else str(error)
+        return [Problem(f"{problem}: {remedy}")]
     if running.newest < OLDEST_ENGINE:
         return [Problem(f"Docker Engine {running.release} is too old: install 20.10 or newer")]
     if info.get("Swarm", {}).get("LocalNodeState", "inactive") not in ("", "inactive"):

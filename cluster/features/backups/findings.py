@@ -140,8 +140,7 @@ def restored_findings(state: ClusterState) -> Iterator[Finding]:
     missing = [node for node in unreported_nodes(state) if node.status.state == "down"]
     for name in (name for group in storage_map(state).groups for name in group.volumes):
         if (doubt := doubt_about(state, name)) and not doubt.is_brief:
-            text, _, remedy = doubt.refusal.partition(": ")
-            yield finding("error", "volumes", None, text, remedy)
+            yield finding("error", "volumes", None, doubt.problem, doubt.remedy)
     if missing and storage_map(state).groups:
         text = "no service starts on a new volume until all nodes of the backup have reported"
         yield finding("warning", "volumes", None, text, way_to_reports(state, missing))

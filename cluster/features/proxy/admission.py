@@ -45,9 +45,8 @@ def check_domains(tx: Transaction, spec: ServiceSpec, leaving: Leaving) -> None:
     secrets = mounted_secrets(state, spec)
     new = {route.name for route in routes if route.name not in domains}
     if new and len(domains) + len(new) > MAX_DOMAINS:
-        raise FailedPrecondition(
-            f"the limit is {MAX_DOMAINS} domains in a cluster: remove some, or use paths"
-        ).at(f"{PLACE}.http")
+        text = f"the limit is {MAX_DOMAINS} domains in a cluster: remove some, or use paths"
+        raise FailedPrecondition(text).at(f"{PLACE}.http").naming_no_others()
     for number, route in enumerate(routes):
         place = f"{PLACE}.http[{number}]"
         if route.password or route.protocol:
@@ -60,7 +59,8 @@ def check_domains(tx: Transaction, spec: ServiceSpec, leaving: Leaving) -> None:
             ).at(place)
         for address, other in _conflicts(state, spec, route, leaving):
             way = "choose another domain, or remove it there first"
-            raise AlreadyExists(f"{address} belongs to service {other.name}: {way}").at(place)
+            rest = f"service {other.name}: {way}"
+            raise AlreadyExists.conflict("service", f"{address} belongs to", rest).at(place)
 
 
 def domain_warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:

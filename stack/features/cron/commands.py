@@ -11,6 +11,8 @@ from stack.console.service_names import find_service
 from stack.console.terminal import say
 from stack.deploy.schedule_status import is_scheduled, moment, outcome, schedule_line
 from stack.engine.client import EngineClient
+from stack.engine_api.docker_phrases import NON_ZERO_EXIT
+from stack.engine_api.phrases import EXITED_WITH
 from stack.errors import NotFound, StackError
 
 _POLL_S = 0.3
@@ -49,7 +51,8 @@ def run(client: EngineClient, name: str, *, detach: bool) -> None:
             say(f"Run {number} of {name} completed")
             return
         if ours is not None and ours["Outcome"] != "running":
-            logs = f"; see 'stack logs {name}'" if "exit" in ours["Reason"] else ""
+            has_exited = NON_ZERO_EXIT in ours["Reason"] or EXITED_WITH.is_in(ours["Reason"])
+            logs = f"; see 'stack logs {name}'" if has_exited else ""
             raise StackError(f"run {number} of {name} {outcome(ours)}{logs}")
         for task in client.tasks({"service": service["ID"]}):
             if task["Status"]["State"] == "pending" and task["Status"].get("Err", "") not in said:

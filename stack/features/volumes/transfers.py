@@ -43,6 +43,8 @@ from stack.engine_api.volume_archive import (
 from stack.errors import EngineUnreachable, NotFound, StackError, Unavailable, UsageError
 
 _ATTEMPTS = 5
+"""How often a move is begun at most. So many changes of the leader need a person's attention."""
+
 _DAY_S = 24 * 3600
 
 no_mirror_option = click.option(
@@ -88,15 +90,17 @@ def move_volume(
     volume that has left the node with the ID `source` meanwhile stays where it is.
     """
     poller = Poller()
-    job_id = ""
+    was_ever_accepted = False
     for attempt in range(1, _ATTEMPTS + 1):
+        is_accepted = False
         try:
             job_id = client.move_volume(name, node, source=source, no_mirror=no_mirror)
+            is_accepted = True
+            was_ever_accepted = True
             follow_job(client, name, job_id)
         except (NotFound, Unavailable) as error:
-            is_lost = "leader has changed" in str(error) or (
-                job_id and isinstance(error, Unavailable)
-            )
+            # A new leader does not know the job. Before it is elected, any request is unavailable.
+            is_lost = is_accepted if isinstance(error, NotFound) else was_ever_accepted
             if attempt == _ATTEMPTS or not is_lost:
                 raise
             say(f"{name}: the leader changed, beginning again")
@@ -150,8 +154,9 @@ def save(
     names = tuple(dict.fromkeys(names))
     job_id = os.urandom(16).hex()
     shown = ", ".join(names)
+    containers = "running" if live else "paused"
     query = {
-        "while": "stopped" if stop else "running" if live else "paused",
+        "while": "stopped" if stop else containers,
         "no-mirror": "1" if no_mirror else None,
         "max-pause-ms": math.ceil(max_pause_s * 1000) or None,
         "job": job_id,
@@ -282,7 +287,9 @@ def plain_chunks(file: io.BufferedReader) -> Iterator[bytes]:
     """
     source = gzip.GzipFile(fileobj=file) if file.peek(1).startswith(b"\x1f") else file
     root = tarfile.TarInfo(".")  # as of a new volume, unless the archive describes its root too
-    root.type, root.mode, root.mtime = tarfile.DIRTYPE, 0o755, int(now_s())
+    root.type = tarfile.DIRTYPE
+    root.mode = 0o755
+    root.mtime = int(now_s())
     written = ArchiveWriter()
     end = b""
     try:

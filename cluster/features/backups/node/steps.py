@@ -13,7 +13,7 @@ from typing import Final
 from cluster.engine.directory_trees import remove_tree
 from cluster.engine.engine import Engine
 from cluster.engine.volume_directory import mark_of
-from cluster.errors import FailedPrecondition, NotFound, PermissionDenied, Unavailable
+from cluster.errors import DiskFull, FailedPrecondition, NotFound, PermissionDenied, Unavailable
 from cluster.executor.volume_contents import content_now
 from cluster.features.backups import steps
 from cluster.features.backups.node.checksums import Known, list_files, read_listing, write_listing
@@ -292,6 +292,6 @@ class BackupSteps:
 
 def _check_room(what: str, needed_bytes: int, directory: Path) -> None:
     if needed_bytes > room_at(directory):
-        raise FailedPrecondition(
+        raise DiskFull(
             f"{what} needs {format_size(needed_bytes)}, and the disk has no room: free disk space"
         )

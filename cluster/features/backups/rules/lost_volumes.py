@@ -23,6 +23,7 @@ from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume_mounts import volumes_of
 from cluster.model.volume_recovery import FEATURE
 from cluster.store.state import ClusterState
+from stack.engine_api.phrases import RESTORE_COMMAND
 
 _UNITS: Final = (("day", 86400), ("hour", 3600), ("minute", 60))
 
@@ -170,17 +171,17 @@ def offer_for(state: ClusterState, name: str, now: Timestamp) -> Offer | None:
         if not (saved := setting and setting.saved.get(name)) or not saved.at:
             return None
         age = age_of(saved.at, now)
-        command = f"stack backup restore --offsite {name} --node NODE"
+        command = f"{RESTORE_COMMAND}--offsite {name} --node NODE`"
         return Offer(
-            f"the newest backup is {age.text} old, off-site: `{command}` restores it", age.until
+            f"the newest backup is {age.text} old, off-site: {command} restores it", age.until
         )
     newest = min(sets, key=lambda one: (-one.taken_at, bool(_obstacle(state, one))))
     age = age_of(newest.taken_at, now)
     obstacle = _obstacle(state, newest)
     text = f"the newest backup is {age.text} old, on {newest.node.shown_name}"
     if obstacle:
-        return Offer(f"{text}, {obstacle}: see `stack backup restore {name}`", age.until)
-    text += f": `stack backup restore {name}` restores it"
+        return Offer(f"{text}, {obstacle}: see {RESTORE_COMMAND}{name}`", age.until)
+    text += f": {RESTORE_COMMAND}{name}` restores it"
     try:
         if (limit_s := stops_after_s(state, name)) and (
             error := homes_of(state)[name].failover_error

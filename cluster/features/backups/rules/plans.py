@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from cluster.errors import ClusterError, FailedPrecondition, Unavailable
+from cluster.errors import ClusterError, DiskFull, FailedPrecondition, Unavailable
 from cluster.features.backups.rules.groups import (
     Group,
     backed_up_names,
@@ -42,6 +42,7 @@ from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from cluster.store.formats import can_use_format
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api import released_phrases
 from stack.engine_api.anonymous_volumes import is_anonymous
 from stack.engine_api.project_files import FEATURE as FILES
 
@@ -50,6 +51,7 @@ SETTLE_S: Final = 5.0
 
 _YEAR_NS: Final = 365 * 24 * 3600 * SECOND_NS
 _MOST_KEEPERS: Final = 32
+_NO_SPACE: Final = "No space left on device"
 _ERROR_CHARACTERS: Final = 600
 
 
@@ -210,8 +212,12 @@ def check_replaced(state: ClusterState, name: str) -> None:
 
 
 def is_lack_of_room(error: ClusterError) -> bool:
-    """Whether a node has refused a backup as its disk is full; older nodes say so only in words."""
-    return "the disk has no room" in error.text or "No space left on device" in error.text
+    """Whether a node has refused a backup as its disk is full.
+
+    Older nodes say so only in words, and so do tar and rsync.
+    """
+    is_said = released_phrases.DISK_FULL in error.text or _NO_SPACE in error.text
+    return isinstance(error, DiskFull) or is_said
 
 
 def dumping_task(state: ClusterState, group: Group, name: str, source: Node) -> str:

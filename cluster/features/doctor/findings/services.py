@@ -4,15 +4,12 @@
 deployments (`cluster.orchestrator.rollout_outcome`), as if it had been deployed ten minutes ago.
 """
 
-import re
 from collections.abc import Iterator, Mapping, Sequence
-from operator import itemgetter
-from typing import Final
+from typing import Final, NamedTuple
 
 from cluster.dispatcher.node_queries import Response
 from cluster.locality.homes import homes_of
 from cluster.model.diagnosis import Finding, NodeDiagnosis, Severity, TaskLimits, finding
-from cluster.model.hooks import IS_RUNNING
 from cluster.model.ids import NodeId, ServiceId, TaskId
 from cluster.model.node import Node
 from cluster.model.stack import Rollout, stack_of
@@ -20,9 +17,9 @@ from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.orchestrator.rollout_outcome import service_facts
 from cluster.store.state import ClusterState
+from stack.engine_api import docker_phrases, phrases
 from stack.engine_api.rollout_rules import (
     MOST_CRASHES,
-    NOT_HEALTHY_YET,
     PAUSED,
     RESTART_LOOP,
     RESTART_LOOP_REMEDY,
@@ -35,22 +32,38 @@ MINUTES: Final = 10
 """Failures of tasks that run again count for so long."""
 
 _ENDS: Final = frozenset({TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED})
-_HAS_REMEDY: Final = re.compile(
-    "`stack (volume|backup|node rm) |--with-registry-auth|pull_policy is never|no room for image"
-    "|keeps the options|still writes to volume|bind source path does not exist"
-    "|network of that name already"
+
+_NEED_NO_ADVICE: Final = (
+    phrases.NEVER_PULLED,
+    phrases.NO_ROOM_FOR_IMAGE,
+    phrases.KEEPS_OPTIONS,
+    phrases.STILL_WRITES,
+    phrases.NETWORK_NAME_TAKEN,
 )
-_REMEDIES: Final = (
-    ("disk nearly full", FREE_SPACE),
-    ("no suitable node", "bring nodes back, add some, or change its placement and reservations"),
-    ("no space left on device", FREE_SPACE),
-    ("pull access denied", "check the image's name, and deploy with --with-registry-auth"),
-    ("No such image", "check the image's name, and deploy with --with-registry-auth"),
-    ("manifest", "check the image's name and tag"),
-)
+_WAYS_OUT: Final = ("`stack volume ", "`stack backup ", "`stack node rm ", "--with-registry-auth")
+"""An error that names one of these commands or options, in whatever words, has its own advice."""
+
+_CHECK_THE_NAME: Final = "check the image's name, and deploy with --with-registry-auth"
+_REMEDIES: Final = {
+    docker_phrases.NO_SUITABLE_NODE: (
+        "bring nodes back, add some, or change its placement and reservations"
+    ),
+    docker_phrases.NO_SPACE: FREE_SPACE,
+    docker_phrases.PULL_DENIED: _CHECK_THE_NAME,
+    docker_phrases.NO_SUCH_IMAGE: _CHECK_THE_NAME,
+    docker_phrases.MANIFEST: "check the image's name and tag",
+}
+"""The advice for a task's error that has one of Docker's phrases; the first that fits counts."""
 
 LARGE_LOG_BYTES: Final = 500_000_000
 """Engines set no limit by default, so a smaller log is no reason to warn."""
+
+
+class _Reported(NamedTuple):
+    """The limits that one node reports for the tasks of a service."""
+
+    node: Node
+    limits: TaskLimits
 
 
 def service_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
@@ -89,26 +102,40 @@ def limit_findings(
     state: ClusterState, responses: Mapping[NodeId, Response[NodeDiagnosis]]
 ) -> Iterator[Finding]:
     """Yield warnings about the limits that nodes report of their tasks."""
-    reported: dict[str, list[tuple[Node, TaskLimits]]] = {}
+    by_service: dict[str, list[_Reported]] = {}
     for node in sorted(state.nodes, key=lambda node: node.shown_name):
-        limits = responses[node.id].content.limits if node.id in responses else {}
-        for service_id, one in limits.items():
+        limits_by_id = responses[node.id].content.limits if node.id in responses else {}
+        for service_id, limits in limits_by_id.items():
             if service := state.service(ServiceId(service_id)):
-                reported.setdefault(service.spec.name, []).append((node, one))
-    for name, found in reported.items():
-        for node, one in found:
-            if one.log_bytes >= LARGE_LOG_BYTES:
-                text = f"service {name}: a log has {one.log_bytes // 1_000_000} MB and no limit"
-                remedy = "deploy it with logging: {options: {max-size: 50m}}"
-                yield finding("warning", "engine", node, text, remedy)
-        files = sorted(
-            ((one.open_files, n) for n, one in found if one.open_files), key=itemgetter(0)
-        )
-        if files and files[0][0] != files[-1][0]:
-            (least, node), (most, other) = files[0], files[-1]
-            text = f"service {name}: may open {least} files here, and {most} on {other.shown_name}"
-            remedy = f"deploy it with ulimits: {{nofile: {least}}}"
+                by_service.setdefault(service.spec.name, []).append(_Reported(node, limits))
+    for name, reports in by_service.items():
+        yield from _large_logs(name, reports)
+        yield from _unequal_open_files(name, reports)
+
+
+def _large_logs(name: str, reports: Sequence[_Reported]) -> Iterator[Finding]:
+    for node, limits in reports:
+        if limits.log_bytes >= LARGE_LOG_BYTES:
+            text = f"service {name}: a log has {limits.log_bytes // 1_000_000} MB and no limit"
+            remedy = "deploy it with logging: {options: {max-size: 50m}}"
             yield finding("warning", "engine", node, text, remedy)
+
+
+def _unequal_open_files(name: str, reports: Sequence[_Reported]) -> Iterator[Finding]:
+    """Warn on the node where a service may open the fewest files, if another allows more."""
+    known = [report for report in reports if report.limits.open_files]
+    if not known:
+        return
+    known.sort(key=lambda report: report.limits.open_files)
+    lowest = known[0]
+    highest = known[-1]
+    least = lowest.limits.open_files
+    most = highest.limits.open_files
+    if least != most:
+        other = highest.node.shown_name
+        text = f"service {name}: may open {least} files here, and {most} on {other}"
+        remedy = f"deploy it with ulimits: {{nofile: {least}}}"
+        yield finding("warning", "engine", lowest.node, text, remedy)
 
 
 def _not_running(state: ClusterState, facts: ServiceFacts) -> Iterator[Finding]:
@@ -119,22 +146,44 @@ def _not_running(state: ClusterState, facts: ServiceFacts) -> Iterator[Finding]:
         return
     last = culprits[-1]
     text = f"{facts.filled} of {facts.wanted or 0} tasks run: {last.error or last.message}"
-    holds = (f"volume {name} {h.hold.reason}" for name, h in homes_of(state).items() if h.hold)
-    severity: Severity = "note" if any(hold in text for hold in holds) else "error"  # as in a drain
+    severity: Severity = "note" if _names_held_volume(state, text) else "error"
     yield _finding(state, facts, severity, text, _remedy(facts, text), culprits)
 
 
+def _names_held_volume(state: ClusterState, error: str) -> bool:
+    """Whether an error names a volume and the reason for its hold, such as a move in a drain."""
+    words = error.split()
+    homes = homes_of(state).items()
+    return any(home.hold and name in words and home.hold.reason in error for name, home in homes)
+
+
 def _is_starting(task: TaskFacts) -> bool:
-    is_free_of_errors = not task.error or task.error.endswith(IS_RUNNING)
-    is_free_of_errors |= task.error.startswith(NOT_HEALTHY_YET)
-    return task.is_present and task.is_wanted and task.is_new and is_free_of_errors
+    """Whether a task is on its way: its error, if any, only says what it waits for."""
+    is_waiting = phrases.STEP_IS_RUNNING.ends(task.error) or phrases.NOT_HEALTHY_YET.begins(
+        task.error
+    )
+    return task.is_present and task.is_wanted and task.is_new and (is_waiting or not task.error)
 
 
 def _remedy(facts: ServiceFacts, text: str) -> str:
-    if "unhealthy container" in text or NOT_HEALTHY_YET in text:  # logs lack the check's output
+    """Return the advice for a finding that quotes a task's error; "" if the error has its own."""
+    if docker_phrases.UNHEALTHY in text or phrases.NOT_HEALTHY_YET.is_in(text):
+        # The logs would not help, as they lack the check's output.
         return "fix what its health check reports, or the check, and deploy again"
-    known = (remedy for sign, remedy in _REMEDIES if sign in text)
-    return "" if _HAS_REMEDY.search(text) else next(known, f"stack logs {facts.name}")
+    if _needs_no_advice(text):
+        return ""
+    if phrases.DISK_NEARLY_FULL.is_in(text):
+        return FREE_SPACE
+    known = (remedy for phrase, remedy in _REMEDIES.items() if phrase in text)
+    return next(known, f"stack logs {facts.name}")
+
+
+def _needs_no_advice(text: str) -> bool:
+    return (
+        any(way_out in text for way_out in _WAYS_OUT)
+        or any(phrase.is_in(text) for phrase in _NEED_NO_ADVICE)
+        or docker_phrases.NO_BIND_SOURCE in text  # the node adds advice to the engine's error
+    )
 
 
 def _finding(

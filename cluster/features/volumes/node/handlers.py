@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
-from cluster.errors import ClusterError, FailedPrecondition
+from cluster.errors import ClusterError, DiskFull
 from cluster.executor.disks import measure, wait_full
 from cluster.features.volumes.node.files import in_thread
 from cluster.features.volumes.node.programs import Send
@@ -46,9 +46,9 @@ async def clean_up(remove: Callable[[], object]) -> None:
 
 
 async def watch_room(directory: Path, volume: str) -> None:
-    """Raise `FailedPrecondition` when the disk of a directory is down to its reserve."""
+    """Raise `DiskFull` when the disk of a directory is down to its reserve."""
     disk = await wait_full(await in_thread(measure, [str(directory)]), slack_bytes=0)
-    raise FailedPrecondition(
+    raise DiskFull(
         f"the disk has no room for volume {volume} ({disk}): free disk space, or choose another"
         " node"
     )

@@ -26,7 +26,7 @@ import msgspec
 from cluster.durable_files import closing_descriptor
 from cluster.engine.directory_trees import remove_tree
 from cluster.engine.volume_directory import mark_of
-from cluster.errors import RUN_AGAIN, FailedPrecondition, Unavailable
+from cluster.errors import RUN_AGAIN, DiskFull, FailedPrecondition, Unavailable
 from cluster.features.volumes.node import files
 from cluster.features.volumes.node.confinement import check_mounts, closed_directory, path_of
 from cluster.model.units import SECOND_NS
@@ -368,7 +368,7 @@ class _Update:
 
     def _check_room(self) -> None:
         if not files.room_at(self._directory):
-            raise FailedPrecondition(
+            raise DiskFull(
                 "the disk has no room for a mirror of the volume",
                 "free disk space, or use --no-mirror",
             )

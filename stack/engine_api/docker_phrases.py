@@ -1,0 +1,75 @@
+"""Lists the phrases of Docker's messages by which our programs recognize a situation.
+
+This module matches text of Docker. The Engine API has no error codes, so Docker's own client reads
+these words too. `stackd` writes them from the same constants when it answers as Docker Swarm does.
+They are not ours to reword. Our own phrases are in `stack.engine_api.phrases`.
+"""
+
+from typing import Final
+
+PAGE_NOT_FOUND: Final = "page not found"
+"""The whole message for a route that the server does not have."""
+
+NO_SUCH_CONTAINER: Final = "No such container"
+NO_SUCH_IMAGE: Final = "No such image"
+CONTAINER_IS_PAUSED: Final = "is paused"
+IN_USE: Final = "in use"
+AMBIGUOUS: Final = "is ambiguous"
+OUT_OF_SEQUENCE: Final = "out of sequence"
+ONLY_LABELS: Final = "only updates to Labels are allowed"
+
+NO_MANAGER: Final = "is not a swarm manager"
+"""What a worker says, and also a node that is in no cluster."""
+
+OF_WORKERS: Final = "Worker nodes can't be used"
+"""What only a worker says."""
+
+NO_SUITABLE_NODE: Final = "no suitable node"
+"""Begins the error of a task that the scheduler cannot place."""
+
+NON_ZERO_EXIT: Final = "task: non-zero exit"
+"""Begins the error of a task whose container has failed, before the exit code."""
+
+UNHEALTHY: Final = "dockerexec: unhealthy container"
+"""The cause in the error of a task that was stopped because its health check failed."""
+
+NO_BIND_SOURCE: Final = "bind source path does not exist"
+PULL_DENIED: Final = "pull access denied"
+MANIFEST: Final = "manifest"
+"""In the errors of a pull for an unknown tag, or for another platform."""
+
+NO_SPACE: Final = "no space left on device"
+
+NO_PROGRAM: Final = ("executable file not found", "no such file or directory: unknown")
+"""What the runtime says if the image lacks the container's command."""
+
+UPDATE_PAUSED: Final = "update paused"
+UPDATE_ROLLED_BACK: Final = "update rolled back"
+UPDATE_COMPLETED: Final = "update completed"
+ROLLBACK_PAUSED: Final = "rollback paused"
+ROLLBACK_COMPLETED: Final = "rollback completed"
+"""These five begin the message of an update's status."""
+
+DUE_TO_TASK: Final = "due to failure or early termination of task"
+"""In the message of an update that has stopped, before the task's ID."""
+
+_UPDATE_STATES: Final = (
+    UPDATE_PAUSED,
+    UPDATE_ROLLED_BACK,
+    UPDATE_COMPLETED,
+    ROLLBACK_PAUSED,
+    ROLLBACK_COMPLETED,
+)
+
+
+def update_cause(message: str) -> str | None:
+    """Return what follows the state in the message of an update; None if it begins with none."""
+    for state in _UPDATE_STATES:
+        if message.startswith(state):
+            return message.removeprefix(state)
+    return None
+
+
+def task_in_update_message(message: str) -> str:
+    """Return the ID of the task that an update has stopped for, if its message names one."""
+    return message.rpartition(" task ")[2]

@@ -1,0 +1,65 @@
+"""Defines the phrases of our own messages that another of our programs has to recognize.
+
+Some facts can travel only as text, such as the error of a task, a warning of the Engine API, or the
+output of a command on another host. The writer puts a `Phrase` into that text, and the reader asks
+the same `Phrase` for it, so the words can be changed here alone. Everywhere else, an error has a
+class or an attribute for what programs need to know.
+"""
+
+from typing import Final
+
+from stack.engine_api import released_phrases as released
+
+
+class Phrase:
+    """Words that ``str()`` writes, and that are also recognized as earlier releases wrote them."""
+
+    def __init__(self, words: str, released_words: tuple[str, ...]) -> None:
+        self._words = words
+        self._known = (words, *released_words)
+
+    def __str__(self) -> str:
+        return self._words
+
+    def is_in(self, message: str) -> bool:
+        """Whether a message has the phrase anywhere."""
+        return any(words in message for words in self._known)
+
+    def begins(self, message: str) -> bool:
+        """Whether a message begins with the phrase."""
+        return message.startswith(self._known)
+
+    def ends(self, message: str) -> bool:
+        """Whether a message ends with the phrase."""
+        return message.endswith(self._known)
+
+
+NOT_HEALTHY_YET: Final = Phrase("not healthy yet: ", released.NOT_HEALTHY_YET)
+"""Begins the error of a task that is starting, before the output of its last failed check."""
+
+STEP_IS_RUNNING: Final = Phrase(" is running", released.STEP_IS_RUNNING)
+"""Ends the error of a task that only waits for one of its hooks, after the hook's name."""
+
+EXITED_WITH: Final = Phrase("exited with", released.EXITED_WITH)
+"""Stands before the exit code of a hook or a health check that has failed."""
+
+DISK_NEARLY_FULL: Final = Phrase("disk nearly full", released.DISK_NEARLY_FULL)
+"""One of the scheduler's reasons why no node suits a task."""
+
+NEVER_PULLED: Final = Phrase("its pull_policy is never", released.NEVER_PULLED)
+NO_ROOM_FOR_IMAGE: Final = Phrase("no room for image", released.NO_ROOM_FOR_IMAGE)
+KEEPS_OPTIONS: Final = Phrase("a volume keeps the options", released.KEEPS_OPTIONS)
+STILL_WRITES: Final = Phrase("still writes to volume", released.STILL_WRITES)
+NETWORK_NAME_TAKEN: Final = Phrase(
+    "has a network of that name already", released.NETWORK_NAME_TAKEN
+)
+"""These five are in errors of tasks to which the doctor has no advice to add."""
+
+RESTORE_COMMAND: Final = Phrase("`stack backup restore ", released.RESTORE_COMMAND)
+"""In the error of a task that waits for a lost volume, if that volume has a backup."""
+
+NOT_SHARED: Final = Phrase("do not share", released.NOT_SHARED)
+"""In the managers' warning about replicas that each have a volume of their own."""
+
+CANNOT_ENCRYPT: Final = Phrase("cannot encrypt", released.CANNOT_ENCRYPT)
+"""In the output of ``stack cluster init --encrypt`` on a host without WireGuard."""
