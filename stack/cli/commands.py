@@ -42,7 +42,7 @@ SECTIONS = {
         "services": ("cli.ls:services", "List the services of a stack."),
         "top": ("features.usage.commands:top", "Show CPU, memory and network usage."),
         "logs": ("cli.logs:stack_logs", "Show the logs of a stack, service or task."),
-        "run": ("cli.run:run", "Run a command in a new container of a service."),
+        "run": ("features.run.commands:run", "Run a command in a new container of a service."),
         "exec": ("cli.exec:exec_", "Run a command in a task, on any node."),
         "cp": ("cli.cp:cp", "Copy files from and to a task, on any node."),
         "attach": ("cli.exec:attach", "Connect to the main process of a task."),

@@ -1,67 +1,30 @@
 """``stack exec`` and ``stack attach``: connect to a process in a task, on whatever node it is."""
 
-import os
-import sys
 import time
 from collections.abc import Callable
 from functools import partial
-from typing import TypeVar
+from typing import Final, TypeVar
 
 import click
-import msgspec
 
-from stack.cli.container_terminal import Session, exit_code
 from stack.cli.task_target import find_target, reaching
 from stack.console.command_context import pass_client
-from stack.console.option_groups import option_group, repeated_option, text_option
+from stack.console.container_terminal import Session, exit_code
+from stack.console.option_groups import text_option
+from stack.console.process_options import Process, process_options
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
-from stack.errors import EngineError, StackError, UsageError
+from stack.engine_api.docker_phrases import CONTAINER_IS_PAUSED
+from stack.errors import EngineError, StackError
 
 T = TypeVar("T")
+
+_PAUSED_POLL_S: Final = 0.5
+_PAUSED_TRIES: Final = 240
+"""Together two minutes, which outlasts the usual pause for a backup or a volume transfer."""
+
 _keys_option = text_option("--detach-keys KEYS", "Keys that detach, such as ctrl-p,ctrl-q.")
-
-
-class Process(msgspec.Struct, frozen=True):
-    """The options that ``stack exec`` and ``stack run`` share."""
-
-    detach: bool
-    env: tuple[str, ...]
-    user: str
-    workdir: str
-    no_tty: bool
-    interactive: bool
-    tty: bool
-
-    def __post_init__(self) -> None:
-        if self.tty and self.no_tty:
-            raise UsageError("--tty and --no-tty contradict each other: leave out one")
-
-    @property
-    def has_terminal(self) -> bool:
-        """Whether the command gets a terminal."""
-        is_one = sys.stdin.isatty() and sys.stdout.isatty()
-        return (self.tty or is_one) and not (self.no_tty or self.detach)
-
-    @property
-    def variables(self) -> list[str]:
-        """Each as NAME=VALUE; one without a value has that of this process, if any."""
-        known = (one for one in self.env if "=" in one or one in os.environ)
-        return [one if "=" in one else f"{one}={os.environ[one]}" for one in known]
-
-
-process_options = option_group(
-    "process",
-    Process,
-    click.option("-d", "--detach", is_flag=True, help="Run the command in the background."),
-    repeated_option("-e, --env NAME[=VALUE]", "Set a variable. Repeatable."),
-    text_option("-u, --user USER[:GROUP]", "Run as this user."),
-    text_option("-w, --workdir PATH", "Run in this directory."),
-    click.option("-T", "--no-tty", "--no-TTY", is_flag=True, help="Do not allocate a terminal."),
-    click.option("-i", "--interactive", is_flag=True, help="Ignored: stdin is always connected."),
-    click.option("-t", "--tty", is_flag=True, help="Allocate a terminal even in a script or pipe."),
-)
 
 
 @click.command("exec", context_settings={"allow_interspersed_args": False})
@@ -112,15 +75,15 @@ def exec_(
 
 def _unpaused(name: str, request: Callable[[], T]) -> T:
     """Send a request, and repeat it for two minutes while the container is paused."""
-    for attempt in range(240):
+    for attempt in range(_PAUSED_TRIES):
         try:
             return request()
         except EngineError as error:
-            if "is paused" not in str(error):
+            if CONTAINER_IS_PAUSED not in str(error):
                 raise
         if not attempt:
             say(f"{name} is paused, probably for a backup or volume transfer: waiting", err=True)
-        time.sleep(0.5)
+        time.sleep(_PAUSED_POLL_S)
     raise StackError(f"{name} is still paused: try again later, or run 'docker unpause' on it")
 
 

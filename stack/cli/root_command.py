@@ -3,7 +3,9 @@
 `stack.cli.commands` has the table of the commands, and `stack.cli.main` runs the group.
 """
 
-from typing import Any
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
 
 import click
 from click.shell_completion import CompletionItem
@@ -20,6 +22,11 @@ from stack.console.command_context import add_server_notes
 from stack.console.terminal import say
 from stack.errors import StackError
 from stack.version import package_version
+
+if TYPE_CHECKING:
+    from stack.engine.client import EngineClient
+    from stack.engine.payloads import Json
+    from stack.features.run.request import ServiceOfFiles
 
 _OF_PROJECT = ("down", "stop", "start", "restart", "pull")
 
@@ -91,6 +98,12 @@ def _complete_contexts(_ctx: object, _param: object, incomplete: str) -> list[Co
     return complete_contexts(incomplete)
 
 
+def _request_from_files(client: EngineClient, service: ServiceOfFiles) -> Json:
+    from stack.cli.single_service import request_from_files  # takes as long as a short run
+
+    return request_from_files(client, service)
+
+
 def _print_version(ctx: click.Context, param: object, value: bool) -> None:  # noqa: ARG001, FBT001
     if value and not ctx.resilient_parsing:
         say(f"stack, version {package_version()}")
@@ -134,3 +147,4 @@ def _print_version(ctx: click.Context, param: object, value: bool) -> None:  # n
 )
 def cli(**_options: object) -> None:
     """The options of ``stack`` itself, which `command_context` reads; `HELP` is its description."""
+    click.get_current_context().obj = _request_from_files  # for `stack.features.run.request`

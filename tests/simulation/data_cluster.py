@@ -62,7 +62,6 @@ from cluster.rpc.messages import SessionRequest, TaskStatusUpdate
 from cluster.store.formats import FORMAT_FEATURES
 from cluster.store.state import ClusterState
 from stack.cli import project_paths
-from stack.cli import run as run_command
 from stack.cli.main import run
 from stack.console import command_context
 from stack.console.output import deploy_output
@@ -72,6 +71,7 @@ from stack.engine import own_node
 from stack.engine.client import EngineClient
 from stack.engine.endpoint import Endpoint
 from stack.engine_api import project_files
+from stack.features.run import commands as run_command
 from tests.compat.memory_node import MemoryNode, counting_ids
 from tests.simulation.data_containers import Container, essence_of
 from tests.simulation.data_hosts import Host

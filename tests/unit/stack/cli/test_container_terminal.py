@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from stack.cli.container_terminal import DetachKeys, exit_code
+from stack.console.container_terminal import DetachKeys, exit_code
 from stack.errors import UsageError
 
 

@@ -1,0 +1,69 @@
+"""Prepares one service of the compose files as ``stack deploy`` would, for ``stack run``."""
+
+import json
+
+from msgspec.structs import replace
+
+from stack.cli.build import built_stack, supply_images
+from stack.cli.deployable import deployable
+from stack.cli.project_paths import create_paths
+from stack.console.image_options import ImageOptions, StackPinning
+from stack.console.project import ProjectOptions, load_project
+from stack.deploy.apply import deployment_request
+from stack.deploy.plan import make_plan
+from stack.deploy.stack_reader import read_stack
+from stack.engine.client import EngineClient
+from stack.engine.payloads import Json
+from stack.engine_api.extensions import dependencies_of
+from stack.errors import StackError
+from stack.features.run.request import ServiceOfFiles, invoke_command
+from stack.translate.stack_spec import StackSpec
+
+
+def request_from_files(client: EngineClient, service: ServiceOfFiles) -> Json:
+    """Return the request that would deploy only this service, and deploy what it depends on."""
+    project = _project_of_only(service)
+    images = ImageOptions("always", service.sends_login)
+    loaded = load_project(project, "")
+    if service.builds_image:
+        wanted = built_stack(client, project, "", images, is_dry=False, judge=lambda *_: None)
+    else:
+        wanted = deployable(loaded, lambda: client, strict=False)
+    if service.deploys_dependencies:
+        _deploy_dependencies(service, wanted)
+    observed = read_stack(client, wanted)
+    if observed.unfilled:
+        raise StackError(f"{service.name} mounts a large directory: run 'stack up -d' first")
+    create_paths(wanted)
+    pinning = StackPinning(
+        images, client, lambda stack: supply_images(client, loaded, stack, lambda: None)
+    )
+    pinned = pinning.pinned(wanted, observed)
+    # Without the deployed services, the plan has the whole spec even if that has not changed.
+    steps = make_plan(pinned, replace(observed, services={}), prune=False)
+    return deployment_request(steps, images.logins(wanted.services))
+
+
+def _project_of_only(service: ServiceOfFiles) -> ProjectOptions:
+    """Return options that load this service alone, with its extra mounts as one more file."""
+    mounts = ""
+    if service.extra_mounts:
+        mounts = json.dumps({"services": {service.name: {"volumes": service.extra_mounts}}})
+    escaped = mounts.replace("$", "$$")
+    return replace(service.project, services=(service.name,), no_deps=True, mounts=escaped)
+
+
+def _deploy_dependencies(service: ServiceOfFiles, wanted: StackSpec) -> None:
+    needed = dependencies_of(wanted.services[0]["Labels"])
+    missing = sorted(needed.keys() - service.deployed)
+    if not missing:
+        return
+    invoke_command(
+        "up",
+        names=tuple(name.removeprefix(f"{wanted.name}_") for name in missing),
+        detach=True,
+        with_login=service.sends_login,
+        files=service.project.files,
+        env_files=service.project.env_files,
+        directory=service.project.directory,
+    )

@@ -1,0 +1,215 @@
+"""``stack run``: runs a command once, in a new container with the settings of a service.
+
+`stack.features.run.request` chooses those settings, and the managers drop what a one-off task must
+not have. This module starts the task, renews its lease, and connects the terminal to it.
+"""
+
+import shlex
+import threading
+import time
+from contextlib import suppress
+from typing import Any, Final
+
+import click
+
+from stack.console.command_context import if_unsupported, pairs, pass_client, print_warnings
+from stack.console.container_terminal import Session, exit_code
+from stack.console.option_groups import repeated_option
+from stack.console.process_options import Process, process_options
+from stack.console.project import source_options
+from stack.console.terminal import say
+from stack.engine.client import EngineClient
+from stack.engine.payloads import Json
+from stack.engine_api.docker_phrases import NO_SUITABLE_NODE, NON_ZERO_EXIT
+from stack.errors import EngineUnreachable, NotFound, StackError, Unavailable, Unschedulable
+from stack.features.run.request import run_request
+
+_RUNS: Final = "/stackyard/runs"
+
+_STATES: Final = (
+    "new",
+    "pending",
+    "assigned",
+    "accepted",
+    "preparing",
+    "ready",
+    "starting",
+    "running",
+    "complete",
+)
+"""The states of a task that does not fail, in their order."""
+
+_RENEWAL_S: Final = 5.0
+"""How often the task's lease is renewed. The managers stop a task whose client has gone."""
+
+_RETRY_PAUSE_S: Final = 1
+_RETRIES: Final = 60
+"""Together a minute without a leader, which is far longer than an election takes."""
+
+
+@click.command(context_settings={"allow_interspersed_args": False})
+@click.argument("service", metavar="SERVICE")
+@click.argument("command", nargs=-1, metavar="[COMMAND [ARG]...]")
+@process_options
+@click.option("--entrypoint", type=shlex.split, metavar="COMMAND", help="Replace the entrypoint.")
+@repeated_option("-l, --label KEY=VALUE", "Label the container. Repeatable.")
+@repeated_option("-v, --volume SOURCE:TARGET", "Add a mount, as in the file. Repeatable.")
+@click.option("--rm", is_flag=True, expose_value=False, help="Ignored: this is the default.")
+@click.option("--no-deps", is_flag=True, help="Do not start the services that it depends on.")
+@click.option("--build", is_flag=True, help="Build the image first.")
+@click.option("--with-registry-auth", "with_login", is_flag=True, help="Send your registry login.")
+@source_options
+@pass_client
+def run(
+    client: EngineClient,
+    command: tuple[str, ...],
+    process: Process,
+    entrypoint: list[str] | None,
+    label: tuple[str, ...],
+    **choice: Any,
+) -> int:
+    """Run a command in a new container of a service, on the node that has its data.
+
+    The container uses the deployed service's settings. With -c, -v or --build, or if SERVICE is not
+    deployed, it uses the compose file instead. 'stack run' exits with the command's exit code.
+    """
+    labels = pairs("--label", label)
+    request = run_request(client, **choice)
+    spec = request["Services"][0]["Spec"]
+    container = spec["TaskTemplate"]["ContainerSpec"]
+    has_own_command = not command and entrypoint is None
+    _apply_options(container, command, process, entrypoint, labels)
+    with if_unsupported(StackError("the server cannot run this: see 'stack cluster upgrade'")):
+        query = {"detach": int(process.detach), "own-command": int(has_own_command)}
+        created = client.request("POST", _RUNS, query, request)
+    path = f"{_RUNS}/{created['ID']}"
+    is_over = threading.Event()
+    keeps_running = False
+    threading.Thread(target=_renew, args=(client.another(), path, is_over), daemon=True).start()
+    try:
+        if has_own_command and not created.get("IsGuarded"):
+            _refuse_second_server(client, spec["Name"], container)
+        task = _wait(client, path, "ready")
+        if not process.detach:
+            return _attend(client, path, task, has_terminal=process.has_terminal)
+        say(_wait(client, path, "running")["Name"])
+        keeps_running = True
+        return 0
+    finally:
+        is_over.set()
+        if not keeps_running:
+            with suppress(StackError), client.another() as fresh:  # else its lease runs out
+                fresh.request("DELETE", path)
+
+
+def _apply_options(
+    container: Json,
+    command: tuple[str, ...],
+    process: Process,
+    entrypoint: list[str] | None,
+    labels: dict[str, str],
+) -> None:
+    """Change the service's container spec as the command line asks."""
+    if entrypoint is not None:
+        container.update(Command=entrypoint or [""], Args=[])
+    # The managers fill in Go templates, but a value from the command line is meant literally.
+    escaped = [variable.replace("{{", '{{"{{"}}') for variable in process.variables]
+    variables = [*container.get("Env", ()), *escaped]
+    by_name = {variable.partition("=")[0]: variable for variable in variables}
+    given = {
+        "Args": command,
+        "User": process.user,
+        "Dir": process.workdir,
+        "Env": list(by_name.values()),
+    }
+    container.update({name: value for name, value in given.items() if value})
+    container.update(TTY=process.has_terminal, OpenStdin=not process.detach)
+    container.setdefault("Labels", {}).update(labels)
+
+
+def _refuse_second_server(client: EngineClient, name: str, container: Json) -> None:
+    """Refuse to run the service's own command on the data that its only task writes to.
+
+    Current managers check this themselves; older ones do not.
+    """
+    writable = (mount for mount in container.get("Mounts") or () if not mount.get("ReadOnly"))
+    paths = ", ".join(mount["Target"] for mount in writable if mount.get("Source"))
+    if not paths:
+        return
+    try:
+        states = [task["Status"]["State"] for task in client.tasks({"service": name})]
+    except NotFound:  # the service is not deployed
+        return
+    if states.count("running") + states.count("starting") == 1:
+        raise StackError(
+            f"{name} already runs its command on the data in {paths}: name a COMMAND,"
+            f" or run 'stack stop {name}' first"
+        )
+
+
+def _attend(client: EngineClient, path: str, task: Json, *, has_terminal: bool) -> int:
+    """Attach before the start, so that no output is lost, and return the exit code."""
+    container = task["Status"]["ContainerStatus"]["ContainerID"]
+    containers = client.containers
+    attached = containers.attach(container, has_input=True)
+    _wait(client, path, "running")
+    session = Session(containers, f"containers/{container}", has_terminal, passes_signals=True)
+    if not session.converse(*attached):
+        raise KeyboardInterrupt
+    with suppress(StackError):
+        code = exit_code(lambda: containers.inspect(container)["State"])
+        if code is not None:
+            return code
+    print_warnings([f"the connection to {task['Name']} was lost: waiting; Ctrl-C stops it"])
+    code = _wait(client, path, "complete")["Status"]["ContainerStatus"]["ExitCode"]
+    raise StackError(f"the command ended with exit code {code}, but input or output may be missing")
+
+
+def _wait(client: EngineClient, path: str, until: str) -> Json:
+    """Return the task once it has reached a state or exited, and say what it waits for."""
+    last_shown = ""
+    while True:
+        task = _ask(client, path, until)
+        if _has_reached(task, until):
+            return task
+        if "NodeID" in task and client.node(task["NodeID"])["Status"]["State"] == "down":
+            raise StackError(f"the node of {task['Name']} is down: check how far the command got")
+        progress = task["Status"].get("Err") or task["Status"]["State"]
+        if progress != last_shown:
+            say(f"{task['Name']}: {progress}", err=True)
+            last_shown = progress
+
+
+def _has_reached(task: Json, wanted_state: str) -> bool:
+    """Whether a task is in a state or past it, or its command has exited.
+
+    Raises:
+        StackError: it will never get there.
+    """
+    name = task["Name"]
+    state = task["Status"]["State"]
+    error = task["Status"].get("Err", "")
+    position = _STATES.index(wanted_state)
+    if error.startswith(NO_SUITABLE_NODE):
+        raise Unschedulable(f"{name} cannot run: {error}")
+    if state in _STATES[position:] or error.startswith(NON_ZERO_EXIT):
+        return True
+    if state not in _STATES[:position]:
+        raise StackError(f"{name}: {error or 'the cluster has stopped it'}")
+    return False
+
+
+def _ask(client: EngineClient, path: str, until: str) -> Json:
+    """Return the task; the leader delays its response for a while if it is not yet `until`."""
+    for _ in range(_RETRIES):
+        with suppress(EngineUnreachable, Unavailable):
+            return dict(client.request("POST", path, {"until": until}))
+        time.sleep(_RETRY_PAUSE_S)
+    raise StackError("no leader has responded for a minute: check how far the command got")
+
+
+def _renew(client: EngineClient, path: str, is_over: threading.Event) -> None:
+    with client:
+        while not is_over.wait(_RENEWAL_S):
+            with suppress(StackError):
+                client.request("POST", path)

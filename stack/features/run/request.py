@@ -1,0 +1,124 @@
+"""Chooses the settings of a one-off task: those of the deployed service, or of the compose files.
+
+Reading the files is the work of the commands that deploy, which lie above the features. So the root
+command hands it down as its context's object, a `FromFiles`.
+"""
+
+import sys
+from collections.abc import Callable, Sequence
+from contextlib import redirect_stdout, suppress
+from typing import NamedTuple
+
+import click
+
+from stack.console.project import ProjectOptions
+from stack.console.project_choice import root_option, stack_here
+from stack.console.service_names import find_service, service_called
+from stack.deploy.stopping import start_spec
+from stack.engine.client import EngineClient
+from stack.engine.payloads import Json, Service
+from stack.engine_api.extensions import dependencies_of
+from stack.engine_api.well_known import STOPPED_CONSTRAINT, STOPPED_LABEL
+from stack.errors import UsageError
+
+
+class ServiceOfFiles(NamedTuple):
+    """A service of the compose files, and what the command line says about preparing it."""
+
+    name: str
+    project: ProjectOptions
+    extra_mounts: tuple[str, ...]
+    builds_image: bool
+    sends_login: bool
+    deploys_dependencies: bool
+    deployed: frozenset[str]  # the names of all services in the cluster
+
+
+FromFiles = Callable[[EngineClient, ServiceOfFiles], Json]
+"""Returns the request that would deploy only this service."""
+
+
+def run_request(
+    client: EngineClient,
+    service: str,
+    project: ProjectOptions,
+    *,
+    no_deps: bool,
+    volume: tuple[str, ...],
+    build: bool,
+    with_login: bool,
+) -> Json:
+    """Return a deployment of one service, and start the stopped services that it depends on."""
+    services = client.services()
+    stack = ""
+    with suppress(UsageError):
+        stack = stack_here()
+    specs = {one["Spec"]["Name"]: one["Spec"] for one in services}
+    needs_files = _names_files(project) or volume or build or with_login
+    found = None if needs_files else _deployed_service(client, services, service, stack)
+    if found:
+        start_spec(found["Spec"])
+        request: Json = {"Services": [{"ID": found["ID"], "Spec": found["Spec"]}]}
+    else:
+        from_files: FromFiles = click.get_current_context().obj
+        wanted = ServiceOfFiles(
+            name=service,
+            project=project,
+            extra_mounts=volume,
+            builds_image=build,
+            sends_login=with_login,
+            deploys_dependencies=not no_deps,
+            deployed=frozenset(specs),
+        )
+        request = from_files(client, wanted)
+    needed = dependencies_of(request["Services"][0]["Spec"]["Labels"]).keys() & specs.keys()
+    stopped = [name for name in needed if _is_stopped(specs[name])]
+    if stopped and not no_deps:
+        invoke_command("start", names=stopped)
+    return request
+
+
+def invoke_command(name: str, **options: object) -> None:
+    """Run another command of ``stack``, and send its output to standard error."""
+    parent = click.get_current_context()
+    root = parent.find_root()
+    assert isinstance(root.command, click.Group)
+    command = root.command.get_command(root, name)
+    assert command is not None
+    ctx = command.make_context(name, [], parent)
+    with ctx, redirect_stdout(sys.stderr):  # standard output belongs to the container
+        ctx.forward(command, **options)
+
+
+def _names_files(project: ProjectOptions) -> bool:
+    """Whether the command line names compose files, files of variables, or their directory."""
+    before_command = root_option("file") or root_option("env_file")
+    return bool(project.files or project.env_files or project.directory or before_command)
+
+
+def _deployed_service(
+    client: EngineClient, services: Sequence[Service], name: str, stack: str
+) -> Service | None:
+    """Return the deployed service that a name means; None if the compose files must supply it.
+
+    `stack` is the project in the current directory, "" if there is none.
+
+    Raises:
+        NotFound: there is neither such a service nor a project.
+        UsageError: the project is not deployed, but another stack has such a service.
+    """
+    if found := service_called(services, name, in_any_stack=not stack):
+        return found
+    if not stack:
+        return find_service(client, name)
+    if any(one["Spec"]["Name"].startswith(f"{stack}_") for one in services):
+        return None
+    if other := service_called(services, name):  # perhaps the same project under another name
+        choices = f"{other['Spec']['Name']}, or 'stack -p {stack} run' for a new stack"
+        raise UsageError(f"stack {stack} is not deployed: write {choices}")
+    return None
+
+
+def _is_stopped(spec: Json) -> bool:
+    """Whether a spec has one of the marks that ``stack stop`` leaves."""
+    return STOPPED_LABEL in str(spec) or STOPPED_CONSTRAINT in str(spec)
