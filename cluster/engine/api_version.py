@@ -1,7 +1,7 @@
-"""Reads versions of the Docker Engine API, and paths that begin with one.
+"""Parses versions of the Docker Engine API, and request paths that begin with one.
 
-`client` moves the paths of requests into what the local engine serves.  `cluster.api.versions`
-decides which versions this daemon serves itself.
+`client` rewrites the path of a request to a version that the local engine serves.
+`cluster.api.versions` decides which versions this daemon serves itself.
 """
 
 import re

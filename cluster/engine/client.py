@@ -14,6 +14,7 @@ import asyncio
 import socket
 from collections.abc import AsyncIterator, Mapping
 from contextlib import ExitStack, asynccontextmanager, suppress
+from http import HTTPStatus
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -58,6 +59,11 @@ class RunningEngine(NamedTuple):
     oldest: ApiVersion
     newest: ApiVersion
     release: str  # as 20.10.24
+
+    def has_versions_of(self, other: RunningEngine) -> bool:
+        """Whether two runs are of the same release, and serve the same API versions."""
+        has_same_api = self.oldest == other.oldest and self.newest == other.newest
+        return has_same_api and self.release == other.release
 
     def has_ended(self) -> bool:
         """Whether this engine is gone, so that another release may run in its place."""
@@ -150,7 +156,7 @@ class EngineClient:
                 connection.connect(str(self.socket))
             response = await self.request("GET", "/version", timeout_s=timeout_s)
             content = response.json()
-            if response.status != 200 or not isinstance(content, dict):
+            if response.status != HTTPStatus.OK or not isinstance(content, dict):
                 raise Unavailable(
                     f"the local Docker Engine at {self.socket} does not report its version "
                     f"(HTTP status {response.status})"
@@ -161,7 +167,7 @@ class EngineClient:
             undo.pop_all()
         running = RunningEngine(connection, oldest, newest, str(content.get("Version", "")))
         known = self._running
-        if known is not None and not known.has_ended() and known[1:] == running[1:]:
+        if known is not None and not known.has_ended() and known.has_versions_of(running):
             running.forget()  # what others remember of this run stays valid
             return content
         if known is not None:
@@ -240,7 +246,7 @@ class EngineClient:
             ClusterError: the engine refused the request; the message says why.
         """
         async with self.stream(method, path, headers=headers, body=body) as response:
-            if response.status >= 400:
+            if response.status >= HTTPStatus.BAD_REQUEST:
                 raise response_error(response.status, await self._read(response))
             yield self.chunks_of(response)
 

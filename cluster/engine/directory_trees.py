@@ -1,6 +1,6 @@
 """Exchanges, syncs and removes the directories with the files of the local engine's volumes.
 
-All of it blocks. The executor and the transfers of volumes use it.
+All functions block. The executor and the transfers of volumes use them.
 """
 
 import ctypes
@@ -14,6 +14,8 @@ from cluster.errors import Unavailable
 
 ENVIRONMENT: Final = {"PATH": os.defpath, "LC_ALL": "C"}
 """Of the programs that work on volumes."""
+
+_SHOWN_ERROR_BYTES: Final = 300  # rm may print a line for each file
 
 _AT_FDCWD: Final = -100
 _RENAME_EXCHANGE: Final = 2
@@ -52,7 +54,8 @@ def remove_tree(path: Path) -> None:
         ("rm", "-rf", "--", path), stderr=subprocess.PIPE, env=ENVIRONMENT, check=False
     )
     if done.returncode:
-        raise Unavailable(f"cannot remove {path}: {done.stderr[:300].decode(errors='replace')}")
+        reason = done.stderr[:_SHOWN_ERROR_BYTES].decode(errors="replace")
+        raise Unavailable(f"cannot remove {path}: {reason}")
 
 
 def _check(result: int, place: Path) -> None:

@@ -14,6 +14,7 @@ import tarfile
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from datetime import datetime
+from http import HTTPStatus
 from pathlib import Path
 from typing import Final
 from urllib.parse import quote, urlencode
@@ -174,9 +175,10 @@ class Engine:
         path = f"/containers/{quote(container, safe='')}/exec"
         content = payload if stdin is None else {**payload, "AttachStdin": True}
         created = await self._client.request("POST", path, content=content)
-        if created.status >= 400:
+        if created.status >= HTTPStatus.BAD_REQUEST:
             raise response_error(created.status, created.body)
-        on_created(exec_id := created.json()["Id"])
+        exec_id = created.json()["Id"]
+        on_created(exec_id)
         path = f"/exec/{exec_id}"
         output = b""
         headers = {"Content-Type": "application/json"}
@@ -197,7 +199,7 @@ class Engine:
                 frames, rest = split_frames(rest + chunk)
                 if write is not None:
                     await write(b"".join(data for stream, data in frames if stream == STDOUT))
-                    frames = [frame for frame in frames if frame[0] != STDOUT]
+                    frames = [(stream, data) for stream, data in frames if stream != STDOUT]
                 output = (output + b"".join(data for _, data in frames))[-_KEPT_OUTPUT_BYTES:]
         inspected = (await self._client.request("GET", f"{path}/json")).json()
         if inspected.get("Running") or inspected.get("ExitCode") is None:
@@ -217,14 +219,17 @@ class Engine:
             try:
                 async with self._client.chunks("GET", url) as chunks:
                     async for chunk in chunks:
-                        if len(data := data + chunk) > _READ_FILE_BYTES:
+                        data += chunk
+                        if len(data) > _READ_FILE_BYTES:
                             break
                 with tarfile.open(fileobj=io.BytesIO(data), mode="r:") as archive:
                     first = archive.next()
             except (NotFound, EngineFailure, tarfile.TarError):  # as for a path below a file
                 return None
-            if first is None or not first.issym():
-                return (first, data[first.offset_data :][: first.size]) if first else None
+            if first is None:
+                return None
+            if not first.issym():
+                return first, data[first.offset_data : first.offset_data + first.size]
             path = posixpath.join(posixpath.dirname(path), first.linkname)
         return None
 

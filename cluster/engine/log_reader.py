@@ -21,7 +21,9 @@ _TIMESTAMP: Final = re.compile(
 )
 
 _FRACTION_AT: Final = len("2026-12-21T18:05:59.")
-_FRACTION_END: Final = _FRACTION_AT + 9
+_FRACTION_DIGITS: Final = 9
+_FRACTION_END: Final = _FRACTION_AT + _FRACTION_DIGITS
+_CACHED_SECONDS: Final = 64  # the lines of a second share its parsed time, in many logs at once
 
 MAX_LINE_BYTES: Final = 64 << 10
 """Bytes without an end of line, as from a progress bar, after which they are passed on."""
@@ -33,8 +35,8 @@ PART_BYTES: Final = 16 << 10
 BATCH_BYTES: Final = 320 << 10
 """The memory of the lines that are passed on together; each batch costs a call to the manager."""
 
-_LINE_OBJECT_BYTES: Final = 200
-_STEP_BYTES: Final = 8 << 10
+_LINE_OBJECT_BYTES: Final = 200  # the memory of a `LogLine` beside its text
+_STEP_BYTES: Final = 8 << 10  # parsed before the size of the batch is checked again
 
 
 class LogReader:
@@ -93,7 +95,10 @@ class LogReader:
     def _parts(self, line: bytes) -> list[bytes]:
         """Split a line where the engine did, which a terminal's log does not show otherwise."""
         parts = []
-        while len(line) > PART_BYTES and (match := _TIMESTAMP.match(line)):
+        while len(line) > PART_BYTES:
+            match = _TIMESTAMP.match(line)
+            if match is None:
+                break
             begin = line.find(b" ", match.end()) + 1 if self._has_details else match.end()
             end = begin + PART_BYTES
             if not _TIMESTAMP.match(line, end):
@@ -112,10 +117,11 @@ class LogReader:
         second = b""
         second_ns = 0
         for stream, content in frames:
+            fraction = content[_FRACTION_AT:_FRACTION_END]
             if (
                 content[:_FRACTION_AT] == second
                 and content[_FRACTION_END:text_at] == end
-                and (fraction := content[_FRACTION_AT:_FRACTION_END]).isdigit()
+                and fraction.isdigit()
             ):
                 line = LogLine(
                     task_id=task_id,
@@ -135,7 +141,7 @@ class LogReader:
         details = ""
         if match is not None:
             second, fraction = match.groups()
-            nanos = int(fraction.ljust(9, b"0")) if fraction else 0
+            nanos = int(fraction.ljust(_FRACTION_DIGITS, b"0")) if fraction else 0
             self._timestamp = Timestamp(_second_ns(second) + nanos)
             content = content[match.end() :]
             if self._has_details:
@@ -152,7 +158,7 @@ class LogReader:
         )
 
 
-@lru_cache(maxsize=64)  # the lines of a second share it
+@lru_cache(maxsize=_CACHED_SECONDS)
 def _second_ns(text: bytes) -> int:
     """Return the nanoseconds from 1970 to ``2026-12-21T18:05:59``; the engine writes UTC."""
     try:

@@ -1,8 +1,9 @@
-"""Hands the data in the engine's own anonymous volumes over to the volumes of their slots.
+"""Moves the data in the engine's own anonymous volumes to the named volumes of their slots.
 
-A container has such volumes if an earlier release has made it, or if ``stack`` has deployed its
-service only since. It runs on undisturbed, and its data moves when it has stopped. Until then
-`node_volumes` reports each volume under its future name. `slot_volumes` holds the slot's lock.
+A container has such volumes if an earlier release created it, or if it is older than the first
+deployment of its service by ``stack``. The container keeps running, and its data moves when it has
+stopped. Until then `node_volumes` reports each volume under its future name. `slot_volumes` calls
+this module while it holds the slot's lock.
 """
 
 import contextlib
@@ -68,7 +69,8 @@ class Adoptions:
         targets = slot_targets(container["HostConfig"], container["Config"].get("Volumes") or ())
         found: dict[str, Json] = {}
         for mount in container["Mounts"] or ():
-            if (target := mount["Destination"]) in targets and is_own(mount["Driver"], None):
+            target = mount["Destination"]
+            if target in targets and is_own(mount["Driver"], None):
                 labels = {**slot_labels(task, task.slot, target), UNADOPTED_LABEL: "true"}
                 name = anonymous_name(task.service_name, task.slot, target)
                 volume = await self._engine.volume(mount["Name"])

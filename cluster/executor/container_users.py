@@ -1,12 +1,12 @@
-"""Finds the user who needs to own what a container has mounted.
+"""Finds the user who needs to own the files that a container has mounted.
 
-`volume_fills` and `read_only_paths` ask. The image is read through a container of its own, which is
-never started: in the task's container, the mounts hide the image's directories.
+`volume_fills` and `read_only_paths` use it. The image is read through a container of its own, which
+is never started: in the task's container, the mounts hide the image's directories.
 """
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Iterable, Mapping
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
 from cluster.engine.engine import Engine
@@ -22,10 +22,19 @@ _VARIABLES: Final = (
     ("USER_ID", "GROUP_ID"),
     ("UID", "GID"),
 )
-"""By these, images that start as root are told which user to become."""
+"""By these, images that start as root learn which user to become."""
 
 _READER: Final = "stackyard-image-reader"  # one name, so that crashes leave one container at most
-_REMEMBERED: Final = 1000
+_REMEMBERED: Final = 1000  # results in the cache; it is emptied when it is full
+_LEAST_FIELDS: Final = 4  # a line of /etc/group has so many, and one of /etc/passwd more
+
+
+class _Row(NamedTuple):
+    """A user in ``/etc/passwd``, or a group in ``/etc/group``."""
+
+    name: str
+    number: str
+    gid: str  # the primary group of a user; it has no meaning for a group
 
 
 class User(NamedTuple):
@@ -57,29 +66,32 @@ class ContainerUsers:
         """
         user = container["Config"].get("User")
         variables = container["Config"].get("Env") or ()
-        told = user_of("", variables, b"", b"")
-        key = container["Image"], user, told, targets, root
+        configured = user_of("", variables, b"", b"")
+        key = container["Image"], user, configured, targets, root
         async with self._reading:
             if key not in self._known:
                 if len(self._known) >= _REMEMBERED:
                     self._known.clear()
                 async with self._reader(container["Image"]):
                     if user:
-                        tables = [await self._content(f"/etc/{one}") for one in ("passwd", "group")]
-                        told = user_of(user, variables, *tables)
+                        passwd = await self._content("/etc/passwd")
+                        group = await self._content("/etc/group")
+                        configured = user_of(user, variables, passwd, group)
                     volumes = sorted(container["Config"].get("Volumes") or ())
-                    self._known[key] = await self._users(targets, volumes, told, root)
+                    self._known[key] = await self._users(targets, volumes, configured, root)
             return self._known[key]
 
     async def _users(
-        self, targets: Iterable[str], volumes: Iterable[str], told: Owner | None, root: Owner
+        self, targets: Iterable[str], volumes: Iterable[str], configured: Owner | None, root: Owner
     ) -> dict[str, User]:
-        of_volumes = [await self._owner(one, told, root) for one in volumes]
-        server = next((one for one in of_volumes if one.uid != root.uid), root)
+        """Return the user of each target; `volumes` are the VOLUMEs of the image."""
+        volume_owners = [await self._owner(volume, configured, root) for volume in volumes]
+        # A server that starts as root usually becomes the owner of its image's volumes.
+        server = next((owner for owner in volume_owners if owner.uid != root.uid), root)
         users = {}
         for target in targets:
-            owner = await self._owner(target, told, root)
-            users[target] = User(owner, server if owner.uid == root.uid else owner)
+            owner = await self._owner(target, configured, root)
+            users[target] = User(of_data=owner, of_keys=server if owner.uid == root.uid else owner)
         return users
 
     @contextlib.asynccontextmanager
@@ -98,31 +110,56 @@ class ContainerUsers:
 
     async def _content(self, path: str) -> bytes:
         file = await self._engine.read_file(_READER, path)
-        return file[1] if file else b""
+        if file is None:
+            return b""
+        _, content = file
+        return content
 
-    async def _owner(self, target: str, told: Owner | None, root: Owner) -> Owner:
-        if told is None and (file := await self._engine.read_file(_READER, target)):
-            told = Owner(file[0].uid, file[0].gid)
-            if told.uid >= root.uid:  # older engines report the numbers on the host
-                return told
-        return told.on_host(root) if told else root
+    async def _owner(self, target: str, configured: Owner | None, root: Owner) -> Owner:
+        """Return the configured user, or else the owner of a path in the image, on the host."""
+        if configured is not None:
+            return configured.on_host(root)
+        file = await self._engine.read_file(_READER, target)
+        if file is None:
+            return root
+        header, _ = file
+        owner = Owner(header.uid, header.gid)
+        is_on_host = owner.uid >= root.uid  # older engines report the numbers on the host
+        return owner if is_on_host else owner.on_host(root)
 
 
 def user_of(user: str, variables: Iterable[str], passwd: bytes, group: bytes) -> Owner | None:
     """Return the user that a container runs as or becomes, None for root or an unknown one."""
-    name, _, group_name = user.partition(":")
-    accounts = _rows(passwd)
-    account = next((row for row in accounts if name in (row[0], row[2])), ["", "", name, "0"])
-    gids = (row[2] for row in _rows(group) if row[0] == group_name)
-    pairs = [(account[2], next(gids, group_name) or account[3])]
-    values = dict(one.partition("=")[::2] for one in variables)
-    pairs += [(values[u], values.get(g) or values[u]) for u, g in _VARIABLES if u in values]
-    for uid, gid in pairs:
+    candidates = [_named_user(user, passwd, group), *_users_in(variables)]
+    for uid, gid in candidates:
         if number := owner_number(uid):
             return Owner(number, owner_number(gid) or 0)
     return None
 
 
-def _rows(table: bytes) -> list[list[str]]:
-    lines = table.decode(errors="replace").splitlines()
-    return [row for line in lines if len(row := line.split(":")) > 3]
+def _named_user(user: str, passwd: bytes, group: bytes) -> tuple[str, str]:
+    """Return the UID and the GID for ``USER[:GROUP]``; a name that is unknown stays as it is."""
+    name, _, group_name = user.partition(":")
+    accounts = (row for row in _rows(passwd) if name in (row.name, row.number))
+    account = next(accounts, _Row(name="", number=name, gid="0"))
+    gids = (row.number for row in _rows(group) if row.name == group_name)
+    return account.number, next(gids, group_name) or account.gid
+
+
+def _users_in(variables: Iterable[str]) -> Iterator[tuple[str, str]]:
+    """Yield each UID and GID that the environment names; without a GID, it is the UID."""
+    values = {}
+    for variable in variables:
+        name, _, value = variable.partition("=")
+        values[name] = value
+    for uid_name, gid_name in _VARIABLES:
+        if uid_name in values:
+            yield values[uid_name], values.get(gid_name) or values[uid_name]
+
+
+def _rows(table: bytes) -> Iterator[_Row]:
+    for line in table.decode(errors="replace").splitlines():
+        fields = line.split(":")
+        if len(fields) >= _LEAST_FIELDS:
+            name, _password, number, gid, *_ = fields
+            yield _Row(name, number, gid)

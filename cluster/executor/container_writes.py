@@ -1,6 +1,7 @@
 """Finds what containers have written to a volume, by comparing it with its `Record`.
 
-`fill_rules` asks. The volume is seen through a `VolumeView`, and only where a question needs it.
+`fill_rules` uses it to decide which files may be delivered. The volume is read through a
+`VolumeView`, and only as far as each answer needs.
 """
 
 import bisect
@@ -56,10 +57,10 @@ class VolumeView(Protocol):
 class _Survey(NamedTuple):
     """What containers have done in one directory, by path."""
 
-    made_files: list[str]
-    made_directories: list[str]
-    changed: list[str]  # or deleted
-    found: list[str]
+    made_files: list[str]  # are not in the record
+    made_directories: list[str]  # are not in the record
+    changed: list[str]  # differ from the record, or were deleted
+    found: list[str]  # equal the project's files, but were there before any delivery of them
     by_name: dict[str, list[str]]  # these files, under each name that they are named after
 
 
@@ -114,7 +115,11 @@ class ContainerWrites:
         return related or survey.changed or survey.made_files or survey.found or made_directories
 
     def is_theirs(self, path: str, origin: Origin) -> bool:
-        """Whether a container has made, changed or deleted a path. Only git dispels a doubt."""
+        """Whether a container has made, changed or deleted a path.
+
+        A file that was found in the volume before its delivery may be a container's. It counts as
+        such unless git tracks it.
+        """
         last = self._record.files.get(path)
         if last is None:
             return self._is_made(path, self._volume.kind(path))
@@ -133,8 +138,9 @@ class ContainerWrites:
 
     def is_mount_point(self, path: str) -> bool:
         """Whether containers need a path to mount it, or to mount something at or below it."""
-        first = bisect.bisect_left(self._mount_points, f"{path}/")
-        return any(one.startswith(f"{path}/") for one in self._mount_points[first : first + 1])
+        prefix = f"{path}/"
+        first = bisect.bisect_left(self._mount_points, prefix)
+        return first < len(self._mount_points) and self._mount_points[first].startswith(prefix)
 
     def below(self, directory: str) -> Iterator[str]:
         """Yield all paths below a directory that a delivery may remove, caches too."""
@@ -156,6 +162,7 @@ class ContainerWrites:
                 yield path, kind
 
     def _is_made(self, path: str, kind: Kind) -> bool:
+        """Whether a container has made a path; the engine's empty mount points do not count."""
         if kind == "missing" or path in self._record.files:
             return False
         if not self.is_mount_point(path):
@@ -173,7 +180,7 @@ class ContainerWrites:
     def _survey(self, directory: str) -> _Survey:
         if directory in self._surveys:
             return self._surveys[directory]
-        survey = _Survey([], [], [], [], {})
+        survey = _Survey(made_files=[], made_directories=[], changed=[], found=[], by_name={})
         for path, kind in sorted(self._listed(directory)):
             is_passed_over = path in self._disregarded or posixpath.basename(path) == _REPOSITORY
             if not is_passed_over and self._is_made(path, kind):

@@ -37,6 +37,7 @@ from stack.engine_api import well_known
 from stack.engine_api.backup_policy import without_policy
 
 CLUSTER_LABEL: Final = "com.stackyard.cluster"
+HAS_START_INTERVAL: Final = ApiVersion(1, 44)
 HAS_SUBPATHS: Final = ApiVersion(1, 45)
 _MOUNT_TARGET: Final = "ContainerSpec.Mounts target"
 
@@ -205,8 +206,9 @@ def _main_endpoint(task: Task, api_version: ApiVersion) -> Json:
 
 def _resources(requirements: ResourceRequirements | None) -> Json:
     """Return the limits; reservations only matter to the scheduler."""
-    if requirements is None or (limits := requirements.limits) is None:
+    if requirements is None or requirements.limits is None:
         return {}
+    limits = requirements.limits
     return kept(Memory=limits.memory_bytes, NanoCpus=limits.nano_cpus, PidsLimit=limits.pids)
 
 
@@ -252,7 +254,7 @@ def _healthcheck(task: Task, check: HealthCheck | None, api_version: ApiVersion)
         return {"Test": ["NONE"]}  # the image's check is for its server, and would end a long run
     if check is None:
         return {}
-    if api_version < ApiVersion(1, 44):
+    if api_version < HAS_START_INTERVAL:
         check = replace(check, start_interval=0)
     return kept(**{**to_builtins(check), "Test": list(check.test)})
 

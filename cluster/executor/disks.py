@@ -1,7 +1,7 @@
-"""Measures the disks of this node, finds those that are down to their reserve, and its shares.
+"""Measures the free space on this node's disks, and lists its mounts of network file systems.
 
-`cluster.model.room` says how large the reserve is. A node reports disks without it as nearly full,
-and `images` pulls only while it is left.
+`cluster.model.room` says how much must stay free. A node reports a disk with less free space as
+nearly full, and `images` pulls only while the reserve is left.
 """
 
 import asyncio
@@ -75,7 +75,8 @@ def measure(directories: Iterable[str]) -> list[Disk]:
     found: dict[int, Disk] = {}
     for directory in directories:
         try:
-            disk, device = os.statvfs(directory), Path(directory).stat().st_dev
+            disk = os.statvfs(directory)
+            device = Path(directory).stat().st_dev
         except OSError:  # it is not on this host, as in a container
             continue
         free = disk.f_bavail * disk.f_frsize
@@ -119,9 +120,10 @@ def network_mounts(table: str) -> tuple[str, ...]:
     volumes, which come and go with containers.
     """
     types = {}  # a later mount hides an earlier one
-    for fields in (line.split(" ") for line in table.splitlines()):
-        directory = re.sub(r"\\([0-7]{3})", lambda found: chr(int(found[1], 8)), fields[1])
-        types[directory] = fields[2]
+    for line in table.splitlines():
+        _, escaped, kind, *_ = line.split(" ")
+        directory = re.sub(r"\\([0-7]{3})", lambda octal: chr(int(octal[1], 8)), escaped)
+        types[directory] = kind
     found = (one for one, kind in types.items() if kind in _NETWORK_TYPES and one != "/")
     return tuple(sorted(one for one in found if not _OF_ENGINE.search(one)))[:MOST_MOUNTS]
 

@@ -1,7 +1,8 @@
 """Runs the health check of a starting container between the engine's own checks.
 
-The engine waits a whole interval before its first check. It knows nothing of these, so their
-failures count for nothing. `container` calls this, and `initialisation` says when it is too early.
+The engine waits a whole interval before its first check. It does not know of these early checks, so
+their failures do not make the container unhealthy. `container` calls this module, and
+`initialisation` detects when a check would pass too early.
 """
 
 import asyncio
@@ -17,6 +18,7 @@ from cluster.clock import SystemClock
 from cluster.engine.api_version import ApiVersion
 from cluster.engine.engine import Engine
 from cluster.errors import ClusterError
+from cluster.executor.create_payload import HAS_START_INTERVAL
 from cluster.executor.hooks import exec_payload
 from cluster.executor.initialisation import has_empty_storage, may_be_initialising
 from cluster.model.spec_struct import Json
@@ -25,7 +27,13 @@ from cluster.task_group import run_beside, wait_at_most
 from stack.engine_api.extensions import Hook
 
 _FIRST_PAUSE_S: Final = 0.2
-_GAP_S: Final = 1.0  # between the end of a check and the engine's next one; also the least for one
+_PAUSE_DIVISOR: Final = 5
+"""A pause grows by a fifth of the time waited so far, so a slow start is checked less often."""
+
+_GAP_S: Final = 1.0
+"""A check must end so long before the engine's next one, and have so much time to spare."""
+
+_KILL_PAUSE_S: Final = _GAP_S / 2  # between the attempts to kill a check that is over its time
 _DEFAULTS_S: Final = {"Interval": 30, "Timeout": 30, "StartPeriod": 0, "StartInterval": 5}
 
 
@@ -54,7 +62,8 @@ async def passes_early(engine: Engine, container: str, fixed_pause_s: float) -> 
             if await _passes(engine, inspected, min(room_s, _seconds(check, "Timeout"))):
                 return True
             took_s = time.monotonic() - tried_s
-        pause_s = fixed_pause_s or _FIRST_PAUSE_S + (time.monotonic() - began_s) / 5
+        if not fixed_pause_s:
+            pause_s = _FIRST_PAUSE_S + (time.monotonic() - began_s) / _PAUSE_DIVISOR
     return False
 
 
@@ -62,11 +71,14 @@ def next_check_s(inspected: Json, version: ApiVersion) -> float:
     """Return the earliest Unix time of the engine's next check; it is past while that runs."""
     state = inspected["State"]
     check = inspected["Config"]["Healthcheck"]
-    last = (state["Health"]["Log"] or [{}])[-1].get("End", started := state["StartedAt"])
-    started_s, last_s = (datetime.fromisoformat(one).timestamp() for one in (started, last))
+    started = state["StartedAt"]
+    results = state["Health"]["Log"]
+    last_end = results[-1].get("End", started) if results else started
+    started_s = datetime.fromisoformat(started).timestamp()
+    last_s = datetime.fromisoformat(last_end).timestamp()
     pause_s = _seconds(check, "Interval")
     period_left_s = started_s + _seconds(check, "StartPeriod") - last_s
-    if period_left_s > 0 and version >= ApiVersion(1, 44):
+    if period_left_s > 0 and version >= HAS_START_INTERVAL:
         pause_s = min(pause_s, period_left_s, _seconds(check, "StartInterval"))
     return last_s + pause_s
 
@@ -74,11 +86,14 @@ def next_check_s(inspected: Json, version: ApiVersion) -> float:
 def check_command(inspected: Json) -> Hook:
     """Return the health check of a container as the command that the engine runs."""
     kind, *words = inspected["Config"]["Healthcheck"]["Test"]
+    if kind != "CMD-SHELL":
+        return Hook(command=tuple(words))
     shell = inspected["Config"].get("Shell") or ("/bin/sh", "-c")
-    return Hook(command=(*(shell if kind == "CMD-SHELL" else ()), *words))
+    return Hook(command=(*shell, *words))
 
 
 def _seconds(check: Json, name: str) -> float:
+    """Return a duration of a health check, or the engine's default where it is 0 or missing."""
     return float(check.get(name, 0) / SECOND_NS or _DEFAULTS_S[name])
 
 
@@ -97,12 +112,13 @@ async def _passes(engine: Engine, inspected: Json, limit_s: float) -> bool:
         await asyncio.sleep(limit_s)
         while True:  # a busy engine may not have started it yet
             await kill()
-            await asyncio.sleep(_GAP_S / 2)
+            await asyncio.sleep(_KILL_PAUSE_S)
 
     payload = exec_payload(check_command(inspected))
     try:
         running = engine.execute(container, payload, on_created=created.append)
-        return (await run_beside(running, limit()))[0] == 0
+        exit_code, _ = await run_beside(running, limit())
     except asyncio.CancelledError:
         await wait_at_most(_GAP_S, kill())
         raise
+    return exit_code == 0

@@ -1,6 +1,7 @@
-"""Says who may use a file of the project on a node: the same users as with a bind mount of it.
+"""Computes the owner and the mode of a project's file on a node.
 
-`project_files` asks for the files that are only read, and `fill_record` for those in volumes.
+The same users get access as with a bind mount of the file. `project_files` uses this for the files
+that are only read, and `fill_record` for those in volumes.
 """
 
 import stat
@@ -50,5 +51,6 @@ def access_of(entry: Entry) -> Access:
         mode = entry.mode & (_DIRECTORY_BITS if is_directory else _FILE_BITS)
     else:
         mode = 0o755 if entry.is_executable or is_directory else 0o644
-        mode &= 0o700 if entry.is_private else 0o777
+        if entry.is_private:
+            mode &= stat.S_IRWXU
     return Access(mode, owner, entry.is_deployers)

@@ -1,7 +1,7 @@
-"""Defines the record of what a volume has got from the project, and how it is stored.
+"""Defines the record of the files that a volume has received from the project, and its encoding.
 
-`fill_rules` decides with it, and `volume_files` keeps it in the volume. Paths are relative to the
-volume's top, which is "".
+`fill_rules` bases its decisions on the record, and `volume_files` stores it with the volume. Paths
+are relative to the volume's top directory, whose own path is "".
 """
 
 import hashlib

@@ -1,4 +1,7 @@
-"""Says in a task's status which changes of the project were withheld; `volume_fills` asks."""
+"""Words the warning in a task's status about changes of the project that were not delivered.
+
+`volume_fills` calls it with the plan of each volume.
+"""
 
 import posixpath
 import shlex
@@ -20,6 +23,7 @@ def warnings_of(
     """Return the warning with its advice, if the container that mounts `subpaths` is affected."""
 
     def typed(paths: Iterable[str]) -> list[str]:
+        """Return paths in the volume as a user types them in the project's directory."""
         inner = (posixpath.join(fill.path, "" if is_file else path) for path in paths)
         valid = (one.encode(errors="replace").decode() for one in inner)
         return [_quoted(shown_path(posixpath.normpath(one))) for one in valid]

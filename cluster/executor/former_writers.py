@@ -1,7 +1,8 @@
-"""Keeps a task from starting beside the container whose volume or path it takes over.
+"""Keeps a task from starting while another container writes to the volume or path it takes over.
 
-That is the container of a compose project, or any other that is no task of this cluster. Two
-databases on one volume destroy it, and neither notices the other, as each has its own process IDs.
+The other container belongs to a compose project, or is any other one that is not a task of this
+cluster. Two databases on one volume destroy its data, and neither notices the other, as each has
+its own process IDs.
 """
 
 import asyncio
@@ -71,8 +72,9 @@ async def _taken_over(engine: Engine, volumes: list[str]) -> list[str]:
     paths = []
     for name in volumes:
         volume = await engine.volume(name)
-        is_of_a_path = PATH_LABEL in (volume.get("Labels") or {})
-        if is_of_a_path and (path := await asyncio.to_thread(source_of, data_directory(volume))):
+        if PATH_LABEL not in (volume.get("Labels") or {}):
+            continue
+        if path := await asyncio.to_thread(source_of, data_directory(volume)):
             paths.append(path)
     return paths
 

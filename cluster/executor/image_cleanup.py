@@ -128,7 +128,9 @@ def _key(name: str) -> str:
     """Return what all names of an image have in common: the digest, the ID, or the tag."""
     if "@" in name:
         return name.partition("@")[2]
-    return f"sha256:{name[-64:]}" if _ID.fullmatch(name) else tagged_name(name)
+    if _ID.fullmatch(name):
+        return f"sha256:{name.removeprefix('sha256:')}"
+    return tagged_name(name)
 
 
 def _is_of_ended_task(container: Json, cluster_id: ClusterId) -> bool:

@@ -177,7 +177,10 @@ class Images:
             NotFound: the engine cannot use it, for example as it is for another platform.
             Unavailable: the engine or the managers cannot be reached.
         """
-        if self.pushed is None or not (name := self.pushed.name_of(image)):
+        if self.pushed is None:
+            return ""
+        name = self.pushed.name_of(image)
+        if not name:
             return ""
         if await self._engine.image_origin(name) is not None:
             return name

@@ -1,8 +1,10 @@
-"""Finds out whether an inspected container may still be setting up its storage; all of it blocks.
+"""Finds out whether an inspected container may still be setting up its storage.
 
 Images of databases set an empty volume up with a temporary server, which runs their init scripts
 and is then stopped. It passes the usual health checks, but it listens only on a Unix socket or on
 loopback. So a container that exposes a TCP port is ready when it listens on another address.
+
+All functions block.
 """
 
 import ipaddress
@@ -16,7 +18,8 @@ from typing import Final
 
 from cluster.model.spec_struct import Json
 
-_LISTENING: Final = "0A"
+_LISTENING: Final = "0A"  # the state of a socket in /proc/net/tcp
+_WORD_DIGITS: Final = 8  # addresses there consist of 32-bit words in this host's byte order
 _NOT_FOR_DATA: Final = re.compile(r"(/var)?/(tmp|run|log|cache|dev)(/|$)")
 _SCRIPTS: Final = "root/docker-entrypoint-initdb.d"
 _ENTRYPOINT: Final = re.compile(rb"(/usr)?(/bin/)?(ba)?sh\0[^\0]{0,99}-entrypoint")
@@ -57,6 +60,7 @@ def is_not_listening(inspected: Json) -> bool:
 
 
 def _storage(inspected: Json) -> list[Json]:
+    """Return the writable mounts that may hold data."""
     in_memory = inspected["HostConfig"].get("Tmpfs") or ()  # those with options
     mounts = [*(inspected["Mounts"] or ()), *({"RW": True, "Destination": at} for at in in_memory)]
     return [one for one in mounts if one["RW"] and not _NOT_FOR_DATA.match(one["Destination"])]
@@ -77,11 +81,20 @@ def _is_empty(mount: Json, created_s: float) -> bool:
 def _open_ports(tables: Path) -> Iterator[str]:
     """Yield the TCP ports of a network namespace that listen beyond loopback; see proc_net(5)."""
     names = ("tcp", "tcp6") if (tables / "tcp6").exists() else ("tcp",)
-    for line in (line for name in names for line in (tables / name).read_text().splitlines()):
-        _, local, _, state, *_ = line.split()
-        if state == _LISTENING:
-            digits, port = local.split(":")  # words of 32 bits, in the byte order of this host
-            words = (int(digits[at : at + 8], 16) for at in range(0, len(digits), 8))
-            address = ipaddress.ip_address(b"".join(struct.pack("=I", word) for word in words))
-            if not (getattr(address, "ipv4_mapped", None) or address).is_loopback:
-                yield str(int(port, 16))
+    for name in names:
+        for line in (tables / name).read_text().splitlines():
+            _, local, _, state, *_ = line.split()
+            if state == _LISTENING:
+                address, port = local.split(":")
+                if not _is_loopback(address):
+                    yield str(int(port, 16))
+
+
+def _is_loopback(digits: str) -> bool:
+    """Whether an address in the hexadecimal form of ``/proc/net/tcp`` is one of loopback."""
+    starts = range(0, len(digits), _WORD_DIGITS)
+    words = (int(digits[start : start + _WORD_DIGITS], 16) for start in starts)
+    address = ipaddress.ip_address(b"".join(struct.pack("=I", word) for word in words))
+    if isinstance(address, ipaddress.IPv6Address) and address.ipv4_mapped is not None:
+        return address.ipv4_mapped.is_loopback
+    return address.is_loopback

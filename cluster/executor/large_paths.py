@@ -1,7 +1,7 @@
-"""Opens the files of an archive, whether it has them itself or names packs on the managers.
+"""Opens the files of a project's archive, which are in the archive or in packs on the managers.
 
-`stack.engine_api.packs` describes the packs, and the registry provides them as `Blobs`. Only those
-of files that are read are fetched, and nothing is written to a disk.
+`stack.engine_api.packs` describes the packs, and the registry provides them as `Blobs`. A pack is
+fetched only when one of its files is read, and nothing is written to a disk.
 """
 
 import asyncio
@@ -39,10 +39,11 @@ from stack.engine_api.project_files import (
     unpack_archive,
 )
 
-RETRY_FOR_S: Final = 60.0
-_PAUSE_S: Final = 1.0
-_FETCH_TIMEOUT_S: Final = 300.0
-_KEPT_PACKS: Final = 2
+RETRY_FOR_S: Final = 60.0  # while the managers do not respond, as during an election
+_PAUSE_S: Final = 1.0  # between those attempts
+_FETCH_TIMEOUT_S: Final = 300.0  # for one pack
+_KEPT_PACKS: Final = 2  # decrypted in memory, because several files may lie in one pack
+_SHOWN_DIGEST_CHARACTERS: Final = len("sha256:") + 12  # as Docker shortens the IDs of images
 _MOST_LISTED: Final = MOST_PATH_ENTRIES + MOST_ENTRIES  # the client adds mount points
 _DAMAGED: Final = "the stored files of the project are damaged: deploy the project again"
 _ABORTED: Final = "the files of the project are no longer being fetched"
@@ -102,12 +103,14 @@ class OpenedFiles:
 
     @functools.cached_property
     def _file_starts(self) -> dict[Stored, int]:
+        """Where each file begins, in bytes, if the contents of all packs are laid end to end."""
         files = [one.stored for one in self.archive.entries if one.stored]
         starts = accumulate((one.size_bytes for one in files), initial=0)
         return dict(zip(files, starts, strict=False))
 
     @functools.cached_property
     def _pack_starts(self) -> list[int]:
+        """Where each pack begins in that sequence; the last number is its end."""
         return list(accumulate((one.size_bytes for one in self._packs), initial=0))
 
     def _chunks(self, stored: Stored) -> Generator[memoryview, None, None]:
@@ -130,6 +133,8 @@ class OpenedFiles:
 
 
 class _Reader(io.RawIOBase):
+    """Presents a sequence of chunks as a file."""
+
     def __init__(self, chunks: Iterator[memoryview]) -> None:
         self._chunks = chunks
         self._rest = memoryview(b"")
@@ -198,8 +203,9 @@ class _Fetcher:
         except TimeoutError:
             raise Unavailable("the managers take too long to send the project's files") from None
         except NotFound:
+            digest = pack.digest[:_SHOWN_DIGEST_CHARACTERS]
             raise FailedPrecondition(
-                f"the managers do not have the project's files ({pack.digest[:19]}): deploy the "
+                f"the managers do not have the project's files ({digest}): deploy the "
                 "project again, which sends them"
             ) from None
 

@@ -147,8 +147,9 @@ def _reaches(host: Json) -> Iterator[tuple[str, str]]:
     """Yield the settings that give access to the node, each after the word that forbids it."""
     if host.get("Privileged"):
         yield "privileged", "privileged containers"
-    mounts = host.get("Mounts", ())
-    yield from (("host-binds", what) for mount in mounts if (what := _reach_of(mount)))
+    for mount in host.get("Mounts", ()):
+        if reach := _reach_of(mount):
+            yield "host-binds", reach
     for option in host.get("SecurityOpt", ()):
         if option.replace(":", "=", 1) not in _CONFINING:
             shown = "seccomp=(own profile)" if "{" in option else option

@@ -122,26 +122,41 @@ class NodeVolumes:
             action = event.get("Action")
             name = str(actor.get("ID", ""))
             if event.get("Type") != "container":
-                if action in {"mount", "unmount"}:
-                    self._contents.look_soon(name)
-                    if action == "mount" and any(one.name == name for one in self._in_place):
-                        yield ""  # the copy of a file has become final
-                elif not _ANONYMOUS.fullmatch(name):
-                    self._contents.forget(name)
-                    yield name if action == "destroy" else ""
+                change = self._on_volume_event(action, name)
+                if change is not None:
+                    yield change
                 continue
             is_plain = CLUSTER_LABEL not in (actor.get("Attributes") or {})
-            if not is_plain or (action != "start" and name not in writing):
-                continue
-            before = writing.get(name)
-            now = await self._inspect_writer(name)
-            if now is None or action in {"die", "destroy"}:
-                writing.pop(name, None)
-            else:
-                writing[name] = now
-            after = writing.get(name)
-            if after != before and any(map(self._is_shown, (before, after))) and self._counts():
+            may_write = action == "start" or name in writing
+            if is_plain and may_write and await self._update_writer(action, name, writing):
                 yield ""
+
+    def _on_volume_event(self, action: str | None, name: str) -> str | None:
+        """Note an event of a volume; return what `changes` yields for it, None for nothing."""
+        if action in {"mount", "unmount"}:
+            self._contents.look_soon(name)
+            is_in_place = any(volume.name == name for volume in self._in_place)
+            # With the first mount, the copy of a file that the volume has taken over is final.
+            return "" if action == "mount" and is_in_place else None
+        if _ANONYMOUS.fullmatch(name):
+            return None
+        self._contents.forget(name)
+        return name if action == "destroy" else ""
+
+    async def _update_writer(
+        self, action: str | None, container: str, writing: dict[str, _Writer]
+    ) -> bool:
+        """Update `writing` after an event of a plain container; return whether a report is due."""
+        before = writing.get(container)
+        inspected = await self._inspect_writer(container)
+        if inspected is None or action in {"die", "destroy"}:
+            writing.pop(container, None)
+        else:
+            writing[container] = inspected
+        after = writing.get(container)
+        if after == before or not (self._is_shown(before) or self._is_shown(after)):
+            return False
+        return self._counts()
 
     def _is_shown(self, writer: _Writer | None) -> bool:
         """Whether a report names a writer; most bind mounts are of no volume's directory."""
@@ -167,12 +182,16 @@ class NodeVolumes:
 
     async def _list_writers(self) -> dict[str, _Writer]:
         """Return the plain containers that run and may write to named volumes or paths, by ID."""
-        return {
-            one["Id"]: writer
-            for one in await self._engine.list_containers({"status": ["running", "paused"]})
-            if CLUSTER_LABEL not in (one.get("Labels") or {})
-            and (writer := _writer(min(one.get("Names") or [one["Id"]], key=len), one))
-        }
+        writers = {}
+        for container in await self._engine.list_containers({"status": ["running", "paused"]}):
+            if CLUSTER_LABEL in (container.get("Labels") or {}):
+                continue
+            name = min(
+                container.get("Names") or [container["Id"]], key=len
+            )  # links add longer ones
+            if writer := _writer(name, container):
+                writers[container["Id"]] = writer
+        return writers
 
 
 def fair_share(volumes: Iterable[NodeVolume]) -> tuple[NodeVolume, ...]:
@@ -188,6 +207,7 @@ def fair_share(volumes: Iterable[NodeVolume]) -> tuple[NodeVolume, ...]:
 
 
 def _writer(name: str, container: Mapping[str, Any]) -> _Writer | None:
+    """Return what a container may write to, None if that is no named volume and no data path."""
     written = [one for one in container.get("Mounts") or () if one.get("RW")]
     names = (one.get("Name") for one in written)
     volumes = frozenset(one for one in names if one and not _ANONYMOUS.fullmatch(one))
@@ -236,8 +256,8 @@ async def check_volumes(
     """
     for mount in payload["HostConfig"].get("Mounts") or ():
         name = mount.get("Source")
-        asks = _asked_by(mount)
-        if mount["Type"] != "volume" or not name or not any(asks):
+        wanted = _asked_by(mount)
+        if mount["Type"] != "volume" or not name or not any(wanted):
             continue
         try:
             volume = await engine.volume(name)
@@ -246,13 +266,16 @@ async def check_volumes(
         if is_own(volume["Driver"], volume["Options"]):
             # The engine would copy the image's files into the mount point of a missing disk.
             await asyncio.to_thread(check_directory, data_directory(volume))
-        has = VolumeSettings(volume["Driver"], volume["Options"] or {}, volume["Labels"] or {})
-        if not (text := difference(has, asks)):
+        actual = VolumeSettings(volume["Driver"], volume["Options"] or {}, volume["Labels"] or {})
+        text = difference(actual, wanted)
+        if not text:
             continue
         service_id = payload["Labels"][SERVICE_ID_LABEL]
         is_old = described(volume).created_at < since_s * SECOND_NS
-        if is_other_data(has, asks) and not await _has_had(engine, service_id, mount, guess=is_old):
-            if has.labels.get(_STACK_LABEL, "") != stack:
+        if is_other_data(actual, wanted) and not await _has_had(
+            engine, service_id, mount, guess=is_old
+        ):
+            if actual.labels.get(_STACK_LABEL, "") != stack:
                 text = "other options"  # the values are not for the users of another stack
             raise FailedPrecondition(f"volume {name} on this node has {text}: {way_out(name)}")
         log.warning("a volume has other options than a task asks for", volume=name, has=text)
@@ -266,14 +289,21 @@ async def _has_had(
     Without any container that has the volume, the result is `guess`.
     """
     filters = {"volume": [mount["Source"]], "label": [f"{SERVICE_ID_LABEL}={service_id}"]}
-    wanted = mount["Source"], _asked_by(mount)[:2]
     containers = await engine.list_containers(filters)
     for container in containers:
         with contextlib.suppress(NotFound):
             mounts = (await engine.inspect(container["Id"]))["HostConfig"].get("Mounts") or ()
-            if any((one.get("Source"), _asked_by(one)[:2]) == wanted for one in mounts):
+            if any(_asks_for_same(other, mount) for other in mounts):
                 return True
     return guess and not containers
+
+
+def _asks_for_same(mount: Mapping[str, Any], other: Mapping[str, Any]) -> bool:
+    """Whether two mounts name one volume with equal drivers and options; labels may differ."""
+    first = _asked_by(mount)
+    second = _asked_by(other)
+    has_same_name = mount.get("Source") == other.get("Source")
+    return has_same_name and first.driver == second.driver and first.options == second.options
 
 
 def _asked_by(mount: Mapping[str, Any]) -> VolumeSettings:

@@ -7,7 +7,7 @@ memory beside the other secrets.
 import posixpath
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from cluster.errors import InvalidArgument
 from cluster.executor.mounted_files import MountedFile
@@ -31,10 +31,13 @@ class MountedTree(NamedTuple):
     spare_bytes: int = 0  # for files that are written while the container runs
 
 
+_PROXY_ROOM_BYTES: Final = 256 * 2**20
+"""The most that the reverse proxy's routes and keys may take; only what is used takes memory."""
+
 _PROXY_TREE = MountedTree(
     (Entry("", "", "directory"), Entry("", "routes", "directory")),
     (ProjectFile(archive="", path="", target=DIRECTORY),),
-    spare_bytes=256 * 2**20,
+    spare_bytes=_PROXY_ROOM_BYTES,
 )
 
 
@@ -46,6 +49,7 @@ def mounted_trees(
     Raises:
         InvalidArgument: an archive lacks a mounted path.
     """
+    # Both are by the archive and the path in the project; a tree has its entries by their paths.
     mounts: defaultdict[tuple[str, str], list[ProjectFile]] = defaultdict(list)
     for mount in extensions_of(task.spec).container.project_files:
         mounts[mount.archive, mount.path].append(mount)
@@ -53,6 +57,7 @@ def mounted_trees(
     for archive in {archive for archive, _ in mounts}:
         for entry in archives[archive].archive.entries:
             trees[archive, entry.top][entry.path] = entry
+    # This says for every target in the container whether a file is mounted there.
     is_file = {one.target: False for one in mounts_of(task.spec)}
     is_file |= {one.target: True for one in files}
     for key, of_path in mounts.items():
@@ -64,8 +69,8 @@ def mounted_trees(
             is_file[mount.target] = found.kind == "file"
     for key, of_path in mounts.items():
         for mount in of_path:
-            for path, kind in _inner_mounts(mount, is_file):
-                _add_mount_point(trees[key], path, is_file=kind)
+            for path, is_inner_file in _inner_mounts(mount, is_file):
+                _add_mount_point(trees[key], path, is_file=is_inner_file)
     own = [
         MountedTree(list(trees[archive, path].values()), of_path, archives[archive].open)
         for (archive, path), of_path in mounts.items()
@@ -74,11 +79,14 @@ def mounted_trees(
 
 
 def _inner_mounts(mount: ProjectFile, is_file: Mapping[str, bool]) -> Iterator[tuple[str, bool]]:
-    """Yield the paths in a tree at which something else is mounted."""
+    """Yield the paths in a tree at which something else is mounted, and whether that is a file."""
+    if is_file[mount.target]:
+        return
     outer = normal_path(mount.target)
-    for target, kind in is_file.items() if not is_file[mount.target] else ():
-        if (inner := normal_path(target)) != outer and is_within(inner, outer):
-            yield posixpath.join(mount.subpath, inner[len(outer) :].lstrip("/")), kind
+    for target, is_inner_file in is_file.items():
+        inner = normal_path(target)
+        if inner != outer and is_within(inner, outer):
+            yield posixpath.join(mount.subpath, inner[len(outer) :].lstrip("/")), is_inner_file
 
 
 def _add_mount_point(tree: dict[str, Entry], path: str, *, is_file: bool) -> None:

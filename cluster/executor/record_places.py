@@ -26,6 +26,7 @@ from cluster.executor.volume_tree import VolumeTree
 
 ATTRIBUTE: Final = "user.stackyard.delivered"
 _ATTRIBUTE_BYTES: Final = 3000  # ext4 has 4 KiB for all attributes of a directory
+_HASH_DIGITS: Final = 16  # of a directory's path, in the name of its stored record
 
 
 class RecordPlace:
@@ -70,7 +71,7 @@ class RecordPlace:
 
     def _beside(self) -> Path:
         """Return a name for this directory alone, as the volume may take over another one."""
-        directory = hashlib.sha256(bytes(self._top.readlink())).hexdigest()[:16]
+        directory = hashlib.sha256(bytes(self._top.readlink())).hexdigest()[:_HASH_DIGITS]
         return self._top.with_name(f"{RECORD_FILE}-{directory}")
 
     def _inside(self) -> bytes:

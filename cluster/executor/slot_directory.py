@@ -1,7 +1,7 @@
-"""Changes which directory is the data of one volume of a slot, without losing a written one.
+"""Exchanges the data directory of a slot's volume, without losing a directory that has data.
 
-`slot_volumes` and `adoptions` call it while they hold the lock of the slot. `slot_files` touches
-the files.
+`slot_volumes` and `adoptions` call it while they hold the lock of the slot. `slot_files` does the
+work on the disk, and explains what a former directory is.
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""Tells the image's files in a slot's volume from written ones, and replaces them; it all blocks.
+"""Detects whether a slot's volume has only its image's files, and replaces those files.
 
 A record beside the volume's data describes what the image gave. Whatever differs from it counts as
 written, and so do files without a record. Owners and modes are not compared, as entrypoints change
@@ -6,6 +6,8 @@ them. `slot_volumes` decides when the files are replaced.
 
 A container that still runs at that time keeps its directory, which becomes a *former* one beside
 the data. So two containers never share files of which one may become the first writer.
+
+All functions block. Their argument `top` is the directory with the files of a volume.
 """
 
 import contextlib
@@ -88,14 +90,18 @@ def record(top: Path, image: str, mount_points: Set[str], like: Path | None = No
 
 
 def seal(top: Path, image: str, mount_points: Set[str]) -> None:
-    """Record files that an image has just given; cut short by a power cut, they would stay."""
+    """Write the files that an image has just given to the disk, and then record them.
+
+    Otherwise a power cut could leave incomplete files, which would count as written and stay.
+    """
     paths = list(islice(_entries(top), _SYNCED_ONE_BY_ONE + 1))
     if len(paths) > _SYNCED_ONE_BY_ONE:
         write_out(top)
     else:
-        for entry in (one for _, one in paths if one.is_file(follow_symlinks=False)):
-            with closing_descriptor(os.open(entry, os.O_RDONLY)) as descriptor:
-                os.fsync(descriptor)
+        for _, entry in paths:
+            if entry.is_file(follow_symlinks=False):
+                with closing_descriptor(os.open(entry, os.O_RDONLY)) as descriptor:
+                    os.fsync(descriptor)
     record(top, image, mount_points)
 
 
@@ -179,7 +185,8 @@ def _is_empty(top: Path) -> bool:
 
 def _described(top: Path, image: str, mount_points: Set[str], most: int | None = None) -> Given:
     """Describe a directory, but give up after `most` entries; their order does not matter."""
-    entries = total = 0
+    entries = 0
+    total = 0  # the XOR of the hashes of all entries
     for line in _lines(top, mount_points):
         entries += 1
         total ^= int.from_bytes(hashlib.blake2b(line, digest_size=_DIGEST_BYTES).digest())

@@ -1,6 +1,6 @@
 """Decides where a container gets a volume of its slot in place of an anonymous one.
 
-It is pure. `slot_volumes` asks, with the request that `create_payload` has made.
+`slot_volumes` calls it with the request that `create_payload` has made. All functions are pure.
 """
 
 import posixpath

@@ -1,14 +1,14 @@
 """Opens the archives of a task's project files, and works with them outside the event loop.
 
-`read_only_paths` and `volume_fills` use it. An archive may come from any token, so the files of a
-whole task are limited.
+`read_only_paths` and `volume_fills` use it. Any holder of a deploy token can send an archive, so
+the number and the size of a task's files are limited.
 """
 
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from typing import TypeVar
+from typing import Final, TypeVar
 
 from cluster.errors import InvalidArgument
 from cluster.executor.large_paths import Blobs, OpenedFiles, opened_files
@@ -22,7 +22,10 @@ T = TypeVar("T")
 Archives = Mapping[str, OpenedFiles]
 """By the target of their secret; "" is an archive without entries."""
 
-_threads = ThreadPoolExecutor(8, "project-files")
+_MOST_THREADS: Final = 8
+"""They are not asyncio's default threads, since each may wait for a download for minutes."""
+
+_threads = ThreadPoolExecutor(_MOST_THREADS, "project-files")
 
 
 @contextlib.asynccontextmanager
@@ -68,9 +71,10 @@ async def in_thread(work: Callable[[], T], archives: Archives) -> T:
 
 
 async def _unpacked(task: Task, source: TaskSource, target: str) -> Archive:
-    for one in task.spec.container_spec.secrets if task.spec.container_spec else ():
-        if one.file is not None and one.file.name == target:
-            data = source.secret(SecretId(one.secret_id), one.secret_name).data
-            with InvalidArgument.wraps(f"secret {one.secret_name}", ValueError):
+    secrets = task.spec.container_spec.secrets if task.spec.container_spec else ()
+    for secret in secrets:
+        if secret.file is not None and secret.file.name == target:
+            data = source.secret(SecretId(secret.secret_id), secret.secret_name).data
+            with InvalidArgument.wraps(f"secret {secret.secret_name}", ValueError):
                 return await asyncio.wrap_future(_threads.submit(unpack_archive, data))
     raise InvalidArgument(f"the service has no secret with the target {target}")

@@ -1,7 +1,8 @@
-"""Writes and removes the files of a volume for `volume_files`, as safely as `volume_tree` reads.
+"""Writes and removes the files of a volume for `volume_files`, without following symbolic links.
 
-New content is first written to a hidden directory. So a full disk or a slow download changes
-nothing, and the files then take their places within a moment.
+Paths are opened through `volume_tree`. New content is first written to a hidden staging directory.
+So a full disk or a slow download changes nothing, and the files are then renamed into their places
+within a moment.
 """
 
 import contextlib
@@ -24,7 +25,7 @@ Opener = Callable[[Entry], BinaryIO]
 """Opens the content of a file of an archive."""
 
 _SYNCED_ONE_BY_ONE: Final = 100  # for more files, it is faster to write out the whole file system
-_SPARE_BLOCKS: Final = 2
+_SPARE_BLOCKS: Final = 2  # must be free, beyond its size, before a file is overwritten in place
 
 _libc = ctypes.CDLL(None, use_errno=True)
 
@@ -63,7 +64,8 @@ class Staging:
 
     def add(self, path: str, entry: Entry, open_content: Opener) -> None:
         """Write the content for a path."""
-        name = self._names[path] = str(len(self._names))
+        name = str(len(self._names))
+        self._names[path] = name
         if entry.kind == "link":
             os.symlink(entry.content, name, dir_fd=self._directory)
             return
@@ -90,14 +92,14 @@ class Staging:
         if wanted.is_directory:
             make_directory(self._tree, path)
         if path not in self._names:
-            with self._tree.opened(path) as one:
-                self._set_access(one, path, wanted, last, present)
+            with self._tree.opened(path) as descriptor:
+                self._set_access(descriptor, path, wanted, last, present)
             return
         name = self._names[path]
         if not stat.S_ISLNK(os.lstat(name, dir_fd=self._directory).st_mode):
             is_regular = present is not None and stat.S_ISREG(present.st_mode)
-            with VolumeTree(self._directory).opened(name) as one:
-                self._set_access(one, path, wanted, last, present if is_regular else None)
+            with VolumeTree(self._directory).opened(name) as descriptor:
+                self._set_access(descriptor, path, wanted, last, present if is_regular else None)
         with self._tree.parent(path) as (directory, last_name):
             os.rename(name, last_name, src_dir_fd=self._directory, dst_dir_fd=directory)
 
@@ -105,8 +107,8 @@ class Staging:
         """Write into a file that running containers have mounted: they would not see a new one."""
         with (
             VolumeTree(self._directory).reading(self._names.pop(path)) as content,
-            self._tree.opened(path) as one,
-            open(name_of(one), "r+b") as file,  # noqa: PTH123
+            self._tree.opened(path) as descriptor,
+            open(name_of(descriptor), "r+b") as file,  # noqa: PTH123
         ):
             room = os.fstatvfs(file.fileno())
             needed_bytes = os.fstat(content.fileno()).st_size + _SPARE_BLOCKS * room.f_frsize
@@ -125,7 +127,11 @@ class Staging:
         last: Delivered | None,
         present: os.stat_result | None,
     ) -> None:
-        """Keep the owner and the mode that containers have chosen, unless the project's changed."""
+        """Set the owner and the mode of the open file that is to be at `path`.
+
+        Those that containers have chosen stay, unless the project has changed its own since the
+        `last` delivery. `present` is the status of what is at the path now.
+        """
         with self._tree.parent(path) as (directory, _):
             parent = os.fstat(directory)
         access = wanted.access
@@ -164,7 +170,10 @@ def remove(tree: VolumeTree, path: str) -> None:
     kind = tree.kind(path)
     if kind != "missing":
         with tree.parent(path) as (directory, name):
-            (os.rmdir if kind == "directory" else os.unlink)(name, dir_fd=directory)
+            if kind == "directory":
+                os.rmdir(name, dir_fd=directory)
+            else:
+                os.unlink(name, dir_fd=directory)
 
 
 def write_out(tree: VolumeTree, paths: list[str]) -> None:
@@ -176,8 +185,8 @@ def write_out(tree: VolumeTree, paths: list[str]) -> None:
     for path in paths:
         with (
             unless_gone(),
-            tree.opened(path) as one,
-            closing_descriptor(os.open(name_of(one), os.O_RDONLY)) as readable,
+            tree.opened(path) as descriptor,
+            closing_descriptor(os.open(name_of(descriptor), os.O_RDONLY)) as readable,
         ):
             os.fsync(readable)
 
@@ -194,4 +203,6 @@ def _owner_of(status: os.stat_result) -> Owner:
 
 def _shared(mode: int, like: os.stat_result) -> int:
     """Return a mode with which the group may write if it may write to `like`."""
-    return mode | (like.st_mode & stat.S_IWGRP if mode & stat.S_IRGRP else 0)
+    if not mode & stat.S_IRGRP:
+        return mode
+    return mode | (like.st_mode & stat.S_IWGRP)

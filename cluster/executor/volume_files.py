@@ -1,7 +1,8 @@
-"""Delivers a project's files to a volume as `fill_rules` decides, and says what a volume has.
+"""Delivers a project's files to a volume as `fill_rules` decides, and reports what a volume holds.
 
 `volume_tree` reads the files, `volume_changes` writes them, and `record_places` keeps the record.
-Everything here blocks, and raises `OSError`.
+All functions block, and raise `OSError`. Their argument `top` is the directory with the files of a
+volume.
 """
 
 import contextlib
@@ -86,13 +87,20 @@ class VolumeFiles:
         self.tree = tree
         self._root = root
         self._stored = stored
-        self.record = record = stored.read()
+        self.record = stored.read()
+        self._recover()
+
+    def _recover(self) -> None:
+        """Bring the record up to date with the changes that a crash has interrupted."""
+        record = self.record
+        tree = self.tree
         for path, begun in record.pending.items():
             if begun is None and tree.kind(path) == "missing":
                 record.files.pop(path, None)
             elif begun is not None and _is_new(begun, record, path) and tree.has(path, begun):
                 record.files[path] = begun
-        if record.torn and (last := record.files.get(record.torn)):
+        if record.torn and record.torn in record.files:  # it may have been written in part
+            last = record.files[record.torn]
             status = tree.status(record.torn)
             size_bytes = status.st_size if status else 0
             digest = tree.digest(record.torn)
@@ -110,7 +118,7 @@ class VolumeFiles:
         if plan.changes:
             entries = files_of(delivery.archive.entries, delivery.path)
             with staging_in(self.tree, self._root) as staging:
-                while lacking := [path for path in self._new_files(plan) if path not in staging]:
+                while lacking := self._unstaged_files(plan, staging):
                     for path in lacking:
                         staging.add(path, entries[path], open_content)
                     staging.sync()
@@ -131,18 +139,25 @@ class VolumeFiles:
                 staging.put(path, delivered(entry), None)
             self.record.files[path] = delivered(entry)
 
-    def _new_files(self, plan: Plan) -> Iterator[str]:
+    def _unstaged_files(self, plan: Plan, staging: Staging) -> list[str]:
+        """Return the files and links whose new content is neither in the volume nor staged."""
+        lacking = []
         for path, wanted in plan.changes.items():
-            if wanted is not None and not wanted.is_directory and not self.tree.has(path, wanted):
-                yield path
+            if wanted is None or wanted.is_directory:
+                continue
+            if not self.tree.has(path, wanted) and path not in staging:
+                lacking.append(path)
+        return lacking
 
     def _carry_out(self, plan: Plan, staging: Staging) -> None:
         """Make the changes. One that a container has got in the way of at the last moment stays."""
         self.record.pending = plan.changes
         self.save()
         writes = ContainerWrites(self.record, self.tree)
-        removals = sorted((path for path, one in plan.changes.items() if not one), reverse=True)
-        for path in (*removals, *sorted(plan.changes.keys() - removals)):
+        removals = [path for path, wanted in plan.changes.items() if wanted is None]
+        removals.sort(reverse=True)  # the files in a directory before the directory
+        additions = sorted(plan.changes.keys() - removals)
+        for path in (*removals, *additions):
             is_file = self.tree.kind(path) == "file" and path not in plan.forced
             is_taken = is_file and not is_cache(path) and writes.is_theirs(path, "tracked")
             if is_taken or not self._change(path, plan.changes[path], staging):

@@ -1,4 +1,7 @@
-"""Lets a feature take part in the life of containers, for the sake of their volumes."""
+"""Defines the hooks by which a feature acts on volumes when containers start and end.
+
+`container` calls them.
+"""
 
 from collections.abc import Callable
 

@@ -1,6 +1,7 @@
-"""Lets the users of containers work with a volume of a project's path; `volume_fills` asks.
+"""Sets the owners in the volume of a project's path, so that the containers' users can use it.
 
-What has an owner in the project keeps it, as with a bind mount. The rest belongs to root at first.
+`volume_fills` calls it before a container starts. A file that has an owner in the project keeps
+that owner, as with a bind mount. The other files belong to root at first.
 """
 
 import os
@@ -60,23 +61,27 @@ class VolumeOwners:
         self._take_from_root(path, user)
 
     def _take_from_root(self, path: str, user: Owner) -> None:
-        for name, status in self._each([] if self._keeps_owner(path) else [path]):
+        if self._keeps_owner(path):
+            return
+        for name, status in self._each([path]):
             if status.st_uid in self._roots:
                 os.chown(name, *user)
 
     def _share(self, path: str, user: Owner) -> None:
+        """Let a further user write to the delivered files at a path, as owner, group or other."""
         paths = {path, *(one for one in self._record.files if lies_in(one, [path]))}
         for name, status in self._each(one for one in paths if not self._keeps_owner(one)):
-            mode = stat.S_IMODE(status.st_mode) & 0o1777
+            mode = stat.S_IMODE(status.st_mode) & ~(stat.S_ISUID | stat.S_ISGID)
             if status.st_uid in self._roots:
                 os.chown(name, *user)
             elif status.st_uid == user.uid or not mode & stat.S_IROTH:
                 continue  # PostgreSQL refuses a directory that others may use
             elif not mode & stat.S_IWGRP:
                 os.chown(name, -1, user.gid)
-                os.chmod(name, mode | (mode & 0o700) >> 3)  # noqa: PTH101
+                owner_bits_for_group = (mode & stat.S_IRWXU) >> 3
+                os.chmod(name, mode | owner_bits_for_group)  # noqa: PTH101
             elif status.st_gid != user.gid and stat.S_ISDIR(status.st_mode):
-                os.chmod(name, mode | 0o007)  # noqa: PTH101, S103 - a third user
+                os.chmod(name, mode | stat.S_IRWXO)  # noqa: PTH101, S103 - a third user
 
     def _keeps_owner(self, path: str) -> bool:
         """Whether the project has said whose a path is: it is private, or another user's."""

@@ -1,7 +1,8 @@
-"""Reads the files of a volume while containers may change them; it is the disk's `VolumeView`.
+"""Reads the files of a volume safely while containers may change them.
 
-This process is root. So every path is opened name by name without following links, and only regular
-files are read. Everything here blocks, and raises `OSError`.
+`VolumeTree` implements the `VolumeView` of `container_writes` on the disk. This process is root, so
+every path is opened name by name without following links, and only regular files are read. All
+functions block, and raise `OSError`.
 """
 
 import contextlib
@@ -70,8 +71,8 @@ class VolumeTree:
             closing_descriptor(os.open(name, ENTER, dir_fd=parent)) as opened,
             os.scandir(opened) as listing,
         ):
-            for one in listing:
-                yield one.name, "directory" if one.is_dir(follow_symlinks=False) else "file"
+            for entry in listing:
+                yield entry.name, "directory" if entry.is_dir(follow_symlinks=False) else "file"
 
     def status(self, path: str) -> os.stat_result | None:
         """Return the status of what is at a path, None for nothing."""
@@ -88,29 +89,29 @@ class VolumeTree:
 
     def digest(self, path: str) -> bytes:
         """Return the digest of what is at a path; it is empty for what no archive can hold."""
-        with unless_gone(), self._held(path) as one:
-            status = os.fstat(one)
+        with unless_gone(), self._held(path) as descriptor:
+            status = os.fstat(descriptor)
             if stat.S_ISDIR(status.st_mode):
                 return DIRECTORY
             if stat.S_ISLNK(status.st_mode):
-                return digest_of("link", os.readlink(b"", dir_fd=one))
+                return digest_of("link", os.readlink(b"", dir_fd=descriptor))
             if stat.S_ISREG(status.st_mode):
-                return _digest_of_file(one, status)
+                return _digest_of_file(descriptor, status)
         return b""
 
     @contextlib.contextmanager
     def reading(self, path: str) -> Iterator[BinaryIO]:
         """Yield a regular file."""
-        with self.opened(path) as one, open(name_of(one), "rb") as file:  # noqa: PTH123
+        with self.opened(path) as descriptor, open(name_of(descriptor), "rb") as file:  # noqa: PTH123
             yield file
 
     @contextlib.contextmanager
     def opened(self, path: str) -> Iterator[int]:
         """Yield the descriptor of a file or directory, "" for the top, without access to it."""
-        with self._held(path) as one:
-            if stat.S_IFMT(os.fstat(one).st_mode) not in (stat.S_IFREG, stat.S_IFDIR):
+        with self._held(path) as descriptor:
+            if stat.S_IFMT(os.fstat(descriptor).st_mode) not in (stat.S_IFREG, stat.S_IFDIR):
                 raise OSError(errno.ELOOP, "it is a link or a special file", path)
-            yield one
+            yield descriptor
 
     @contextlib.contextmanager
     def parent(self, path: str) -> Iterator[tuple[int, str]]:
@@ -135,9 +136,11 @@ class VolumeTree:
     def _held(self, path: str) -> Iterator[int]:
         with (
             self.parent(path) as (directory, name),
-            closing_descriptor(os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=directory)) as one,
+            closing_descriptor(
+                os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=directory)
+            ) as descriptor,
         ):
-            yield one
+            yield descriptor
 
 
 def name_of(descriptor: int) -> str:
