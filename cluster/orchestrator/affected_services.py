@@ -36,7 +36,8 @@ class ServiceKeys:
 
     def keys_of(self, change: Change, state: ClusterState) -> Iterable[str]:
         keys: set[str] = set()
-        match item := change.item:
+        item = change.item
+        match item:
             case Service():
                 keys = {one.id for one in (item, *_dependents(state, item.spec.name))}
             case Task() if isinstance(change, Deleted) or not _is_under_way(state, item):
@@ -99,6 +100,7 @@ class SlotKeys(ServiceKeys, ABC):
 
 
 def _is_under_way(state: ClusterState, task: Task) -> bool:
+    """Whether a task is only on its way to running, so that no decision depends on its change."""
     is_to_go = task.is_restarted or task.is_moving or not task.is_wanted
     service = state.service(task.service_id) if task.status.state is TaskState.NEW else None
     if service and dependencies_of(service.spec.labels):

@@ -99,15 +99,19 @@ def dependents_among(
         for name in dependencies_of(service.spec.labels).keys() & by_name.keys():
             direct.setdefault(by_name[name], []).append(service.id)
     found: dict[ServiceId, tuple[ServiceId, ...]] = {}
-    passed_on: dict[ServiceId, set[ServiceId]] = {}
+    passed_on: dict[ServiceId, set[ServiceId]] = {}  # what the dependencies of each must wait for
     with suppress(CycleError):
-        for one in TopologicalSorter(direct).static_order():
-            before = {other for each in direct.get(one, ()) for other in passed_on[each]}
-            found[one] = tuple(sorted(before))
-            tasks = state.tasks_of_service(one)
-            is_alive = any(not task.status.state.is_terminal for task in tasks)
-            serves = any(task.is_serving for task in tasks)
-            passed_on[one] = ({one} if is_alive else set()) | (set() if serves else before)
+        for service_id in TopologicalSorter(direct).static_order():
+            before: set[ServiceId] = set()
+            for dependent in direct.get(service_id, ()):
+                before |= passed_on[dependent]
+            found[service_id] = tuple(sorted(before))
+            tasks = state.tasks_of_service(service_id)
+            passed_on[service_id] = set()
+            if any(not task.status.state.is_terminal for task in tasks):
+                passed_on[service_id].add(service_id)
+            if not any(task.is_serving for task in tasks):
+                passed_on[service_id] |= before
     return found
 
 

@@ -63,13 +63,13 @@ def _must_go(state: ClusterState, service: Service, task: Task, places: TaskPlac
     update = service.update_status
     volumes = places.volumes
     is_updated = update is not None and update.state in {"completed", "rollback_completed"}
-    return (
-        task.is_restarted
-        or task.is_moving
-        or node.spec.availability == "drain"
-        or not node_fits(placement.constraints, node)
-        or (is_updated and OutdatedCheck(state, service)(task))
-        or bool(volumes.hold_on(task))
-        or any(volumes.home_of(name) not in (None, node.id) for name in volumes.bound_volumes(task))
-        or places.is_misplaced(task)
-    )
+    if task.is_restarted or task.is_moving:
+        return True
+    if node.spec.availability == "drain" or not node_fits(placement.constraints, node):
+        return True
+    if is_updated and OutdatedCheck(state, service)(task):
+        return True
+    if volumes.hold_on(task):  # one of its volumes is being transferred
+        return True
+    homes = (volumes.home_of(name) for name in volumes.bound_volumes(task))
+    return any(home not in (None, node.id) for home in homes) or places.is_misplaced(task)

@@ -6,6 +6,7 @@
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence, Set
 from itertools import islice, zip_longest
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -68,31 +69,41 @@ class ReplicatedServices(SlotKeys):
         new_id: NewId,
         without: Collection[TaskId] = (),
     ) -> Plan:
+        """Plan all slots of a service, as if the tasks in `without` did not exist."""
         tasks = [t for t in state.tasks_of_service(stored.id) if t.id not in without]
         service = stored
         removed = list[Slot]()
         reconciler = SlotReconciler(state, service, now, new_id)
         updates = is_in_progress(stored.update_status) or fails_completed_update(stored, tasks)
         settled = set[int]() if updates else reconciler.settled_slots(tasks)
-        every = group(task for task in tasks if task.slot not in settled)
-        is_surplus = len(settled) + len(every) > stored.spec.replicas
-        if updates or is_surplus or any(map(reconciler.is_all_outdated, every.values())):
-            settled, every = set(), group(tasks)  # these decisions depend on all slots
-            service = with_failure_action(state, stored, every.values(), now)
+        by_key = group(task for task in tasks if task.slot not in settled)
+        is_surplus = len(settled) + len(by_key) > stored.spec.replicas
+        if updates or is_surplus or any(map(reconciler.is_all_outdated, by_key.values())):
+            settled = set()  # these decisions depend on all slots
+            by_key = group(tasks)
+            service = with_failure_action(state, stored, by_key.values(), now)
             reconciler = SlotReconciler(state, service, now, new_id)
-            removed = _surplus([s for s in every.values() if s.tasks], service, state, reconciler)
+            removed = _surplus([s for s in by_key.values() if s.tasks], service, state, reconciler)
         for slot in removed:
             slot.set_all_desired(TaskState.REMOVE, now)
-        slots = [slot for slot in every.values() if slot.tasks]
+        slots = [slot for slot in by_key.values() if slot.tasks]
         number_missing = service.spec.replicas - len(slots) - len(settled)
-        slots += _missing(service, every, settled, min(number_missing, MAX_NEW_SLOTS))
+        slots += _missing(service, by_key, settled, min(number_missing, MAX_NEW_SLOTS))
         slots.sort(key=lambda slot: slot.key)
         update = RollingUpdate(service, reconciler, now)
         plan = update.reconcile(stored, slots, kept=removed)
         if removed and service.spec.replicas == 1:
-            claims = filter(None, [with_remaining(state, service, slots[0].stored)])
-            plan = replace(plan, update=(*plan.update, *claims))
+            with_homes = with_remaining(state, service, slots[0].stored)
+            if with_homes is not None:
+                plan = replace(plan, update=(*plan.update, with_homes))
         return replace(plan, wake_at=now) if number_missing > MAX_NEW_SLOTS else plan
+
+
+class _Placed(NamedTuple):
+    """A slot with a running task, and where that task is in the tree of spread preferences."""
+
+    slot: Slot
+    branches: tuple[str, ...]  # its node's value for each label, and last the ID of the node
 
 
 def _surplus(
@@ -121,8 +132,15 @@ def _surplus(
             return [slot for slot in slots if slot is not at_home[0]]
     if service.anonymous_targets:
         return list(slots[service.spec.replicas :])
+    return _evenly_spread_first(slots, service, state, reconciler)[service.spec.replicas :]
+
+
+def _evenly_spread_first(
+    slots: Sequence[Slot], service: Service, state: ClusterState, reconciler: SlotReconciler
+) -> list[Slot]:
+    """Order slots so that the first ones are spread evenly; those that do not run come last."""
     labels = (service.spec.task_template.placement or Placement()).spread_over
-    placed: list[tuple[Slot, tuple[str, ...]]] = []
+    placed: list[_Placed] = []
     unplaced: list[Slot] = []
     for slot in slots:
         running = slot.running
@@ -131,30 +149,30 @@ def _surplus(
             continue
         node = state.node(running.node_id)
         values = (attribute(node, label) if node else "" for label in labels)
-        placed.append((slot, (*values, running.node_id)))
-    return [*_in_turn(placed), *unplaced][service.spec.replicas :]
+        placed.append(_Placed(slot, (*values, running.node_id)))
+    return [*_in_turn(placed), *unplaced]
 
 
-def _in_turn(placed: Sequence[tuple[Slot, tuple[str, ...]]]) -> list[Slot]:
-    """Order slots, with their branch at each level, so that the first ones are spread evenly."""
-    if not placed[1:] or not placed[0][1]:
-        return [slot for slot, _ in placed]
-    branches: defaultdict[str, list[tuple[Slot, tuple[str, ...]]]] = defaultdict(list)
-    for slot, (branch, *rest) in placed:
-        branches[branch].append((slot, tuple(rest)))
-    turns = zip_longest(*map(_in_turn, branches.values()))
-    return [
-        slot for turn in turns for slot in sorted(filter(None, turn), key=lambda slot: slot.key)
-    ]
+def _in_turn(placed: Sequence[_Placed]) -> list[Slot]:
+    """Order slots by taking one from each branch in turn, at every level of the tree."""
+    if len(placed) <= 1 or not placed[0].branches:
+        return [entry.slot for entry in placed]
+    by_branch: defaultdict[str, list[_Placed]] = defaultdict(list)
+    for entry in placed:
+        by_branch[entry.branches[0]].append(_Placed(entry.slot, entry.branches[1:]))
+    ordered: list[Slot] = []
+    for turn in zip_longest(*map(_in_turn, by_branch.values())):
+        ordered += sorted(filter(None, turn), key=lambda slot: slot.key)
+    return ordered
 
 
 def _missing(
-    service: Service, every: Mapping[SlotKey, Slot], settled: Set[int], number_missing: int
+    service: Service, by_key: Mapping[SlotKey, Slot], settled: Set[int], number_missing: int
 ) -> list[Slot]:
     """Return empty slots, the free ones that come first in `slot_order`.
 
     The number of a removed slot is free at once: the new task waits until the old one has stopped.
     """
     unsettled = (n for n in slot_order(service) if n not in settled)
-    free = (n for n in unsettled if n not in every or not every[n].tasks)
-    return [every.get(n) or Slot(n, ()) for n in islice(free, max(0, number_missing))]
+    free = (n for n in unsettled if n not in by_key or not by_key[n].tasks)
+    return [by_key.get(n) or Slot(n, ()) for n in islice(free, max(0, number_missing))]

@@ -16,6 +16,7 @@ times at which tasks ended are those of the nodes, whose clocks should agree wit
 """
 
 from collections.abc import Iterable
+from typing import Final
 
 from cluster.model.service import DEFAULT_RESTART_DELAY_NS, RestartPolicy
 from cluster.model.spec_struct import ObjectStruct
@@ -39,6 +40,9 @@ MAX_BACKOFF_NS = 60 * SECOND_NS
 
 MIN_BACKOFF_NS = SECOND_NS // 2
 """The value to double when the policy has no delay."""
+
+_MOST_DOUBLINGS: Final = 16
+"""The delay reaches its limit long before this; it only keeps the number small."""
 
 
 class RestartDecision(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -109,7 +113,7 @@ def backoff_ns(delay_ns: DurationNs, failures_before: int) -> DurationNs:
     if failures_before <= FAILURES_BEFORE_BACKOFF:
         return delay_ns
     step_ns = max(delay_ns, MIN_BACKOFF_NS)
-    doublings = min(failures_before - FAILURES_BEFORE_BACKOFF, 16)
+    doublings = min(failures_before - FAILURES_BEFORE_BACKOFF, _MOST_DOUBLINGS)
     return max(delay_ns, min(MAX_BACKOFF_NS, step_ns << doublings))
 
 

@@ -1,6 +1,6 @@
-"""Turns the nodes, tasks and homes of a backup into those with which a restored cluster begins.
+"""Adjusts the nodes, tasks and homes of volumes in a backup for the start of a restored cluster.
 
-Nothing that the backup has observed is believed: tasks may have ended, and data may have moved.
+No observation in the backup is trusted, because tasks may have ended and data may have moved.
 `node_return` takes back the tasks that still run, and `cluster.locality.restored` says when a home
 can be trusted again. `cluster.daemon.cluster_init` adds the new manager and its keys.
 """
@@ -43,14 +43,7 @@ def begin_restored(tx: Transaction) -> None:
     assert backup.cluster is not None
     has_data = bool(homes or backup.cluster.path_homes or storage_map(backup).groups)
     for node in sorted(backup.nodes, key=lambda node: node.id):
-        if node.manager_status is None and "manager" not in (node.role, node.spec.role):
-            tx.update(_unheard(node, tx.now, has_left=node.status.has_left))
-            continue
-        drop_node(tx, node)
-        if has_data:
-            spec = replace(node.spec, role="worker")
-            worker = replace(node, spec=spec, role="worker", manager_status=None, manager_addr="")
-            tx.create(_unheard(worker, tx.now, has_left=True))
+        _restore_node(tx, node, has_data=has_data)
     assert tx.state.cluster is not None
     tx.update(
         replace(
@@ -62,7 +55,21 @@ def begin_restored(tx: Transaction) -> None:
     )
 
 
+def _restore_node(tx: Transaction, node: Node, *, has_data: bool) -> None:
+    """Mark a worker down, or remove a manager; with `has_data` that returns as a worker."""
+    is_manager = node.manager_status is not None or "manager" in (node.role, node.spec.role)
+    if not is_manager:
+        tx.update(_unheard(node, tx.now, has_left=node.status.has_left))
+        return
+    drop_node(tx, node)
+    if has_data:
+        spec = replace(node.spec, role="worker")
+        worker = replace(node, spec=spec, role="worker", manager_status=None, manager_addr="")
+        tx.create(_unheard(worker, tx.now, has_left=True))
+
+
 def _unheard(node: Node, now: Timestamp, *, has_left: bool) -> Node:
+    """Return a node as down, and as one whose report of volumes is awaited if it can send any."""
     status = NodeStatus(
         state="down", message=RESTORED, addr=node.status.addr, since=now, has_left=has_left
     )
@@ -83,8 +90,9 @@ def _unrecorded_homes(state: ClusterState, now: Timestamp) -> dict[str, VolumeHo
     places = VolumePlaces(state, now)
     nodes: defaultdict[str, set[NodeId]] = defaultdict(set)
     for task in state.tasks:
-        for name in places.bound_volumes(task) if task.is_active and task.node_id else ():
-            nodes[name].add(task.node_id)
+        if task.is_active and task.node_id:
+            for name in places.bound_volumes(task):
+                nodes[name].add(task.node_id)
     only = {name: state.node(min(ids)) for name, ids in nodes.items() if len(ids) == 1}
     return {
         name: VolumeHome(node_id=node.id, node_name=node.shown_name)

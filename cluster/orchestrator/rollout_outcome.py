@@ -83,7 +83,7 @@ def evaluate_rollout(state: ClusterState, stack: str, rollout: Rollout, now: Tim
 def late_failure(
     state: ClusterState, service: Service, rollout: Rollout, now: Timestamp
 ) -> Failure | None:
-    """Return why a deployment fails after all that has succeeded by early health checks."""
+    """Return why a deployment fails after all, whose tasks had passed only early health checks."""
     is_in_doubt = any(
         rollout.began_at <= task.meta.created_at <= rollout.steady_since < task.status.timestamp
         and now < after(task.status.timestamp, rollout.timeout_ns)
@@ -101,7 +101,8 @@ def has_failed(state: ClusterState, services: Iterable[Service]) -> bool:
     That is unknown while a task waits after losing its node, as others may fail for lack of it.
     """
     ever = Rollout(revision=0, former=0, began_at=Timestamp(0), timeout_ns=0, stable_ns=0)
-    is_failing = has_lost_node = False
+    is_failing = False
+    has_lost_node = False
     for service in services:
         if is_paused(service.update_status):
             return True
@@ -121,7 +122,7 @@ def service_facts(
     if is_scheduled(state, service):
         return ServiceFacts(name=service.spec.name, tasks=(), wanted=0)
     present = sorted(present_tasks(state, service), key=lambda task: task.meta.created_at)
-    is_present = {task.id for task in present}
+    present_ids = {task.id for task in present}
     known = sorted(state.tasks_of_service(service.id), key=lambda task: task.meta.created_at)
     policy = service.spec.task_template.restart_policy or RestartPolicy()
     update, message = _update(service.update_status, rollout)
@@ -135,7 +136,7 @@ def service_facts(
                 error=task.status.error,
                 message=task.status.message,
                 is_wanted=task.is_wanted,
-                is_present=task.id in is_present,
+                is_present=task.id in present_ids,
                 is_new=task.status.timestamp >= rollout.began_at,
             )
             for task in known
@@ -149,8 +150,11 @@ def service_facts(
         update_message=message,
         waits=bool(unmet_dependencies(state, service)),
     )
-    if service.spec.mode_name == "global" and (ended := ended_places(facts.tasks, facts.restart)):
-        facts = facts._replace(wanted=len(ended | {t.place for t in known if t.is_wanted}))
+    if service.spec.mode_name == "global":
+        ended = ended_places(facts.tasks, facts.restart)
+        if ended:
+            wanted = {task.place for task in known if task.is_wanted}
+            facts = facts._replace(wanted=len(ended | wanted))
     if not facts.is_unplaced:
         return facts
     since = _unplaced_since(state, facts, rollout)
@@ -161,7 +165,7 @@ def _update(status: UpdateStatus | None, rollout: Rollout) -> tuple[str, str]:
     """Return state and message of a service's update; of an earlier one only that it goes on."""
     if status is not None and status.since >= rollout.began_at:
         return status.state, status.message
-    return "updating" if is_in_progress(status) else "", ""
+    return ("updating", "") if is_in_progress(status) else ("", "")
 
 
 def _unplaced_since(state: ClusterState, service: ServiceFacts, rollout: Rollout) -> Timestamp:
@@ -194,4 +198,7 @@ def _wanted(state: ClusterState, service: Service, present: list[Task]) -> int |
     if not spec.is_global:
         return spec.total_completions if spec.is_job else spec.replicas
     every = present if spec.is_job else state.tasks_of_service(service.id)
-    return len({task.place for task in every if task.is_wanted}) or (0 if spec.is_stopped else None)
+    places = {task.place for task in every if task.is_wanted}
+    if places or spec.is_stopped:
+        return len(places)
+    return None

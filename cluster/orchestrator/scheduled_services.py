@@ -1,6 +1,6 @@
-"""Decides whose schedule the cluster follows, and describes such a service as a job.
+"""Decides which services the cluster runs on a schedule, and describes such a service as a job.
 
-The reconcilers of the four modes leave these services to `schedules`.
+The reconcilers of the four modes leave these services to `cluster.features.cron`.
 """
 
 from typing import Final
@@ -49,15 +49,16 @@ def has_swarm_cronjob(state: ClusterState, spec: ServiceSpec) -> bool:
     for others only with a bind mount, such as that of the engine's socket.
     """
     for other in state.services.find("swarm-cronjob", ""):
-        if other.spec.replicas:
-            stack = stack_of(other.spec.labels)
-            container = other.spec.task_template.container_spec
-            if (
-                stack == stack_of(spec.labels)
-                or (container is not None and any(m.type == "bind" for m in container.mounts))
-                or not any(not one.is_read_only and one.covers(stack) for one in state.tokens)
-            ):
-                return True
+        if not other.spec.replicas:
+            continue
+        stack = stack_of(other.spec.labels)
+        container = other.spec.task_template.container_spec
+        has_bind = container is not None and any(mount.type == "bind" for mount in container.mounts)
+        if stack == stack_of(spec.labels) or has_bind:
+            return True
+        is_of_token = any(not token.is_read_only and token.covers(stack) for token in state.tokens)
+        if not is_of_token:
+            return True
     return False
 
 

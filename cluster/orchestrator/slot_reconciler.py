@@ -25,7 +25,6 @@ if the node returns first. `rolling_update` decides when an outdated task that r
 
 import functools
 from collections.abc import Iterable
-from dataclasses import dataclass, field
 
 from cluster.locality.anonymous import has_written
 from cluster.locality.task_places import TaskPlaces
@@ -52,20 +51,24 @@ stopped.
 _AT_ONCE = Timestamp(0)
 
 
-@dataclass(eq=False, repr=False)
 class SlotReconciler:
     """Reconciles the slots of one service; `wake_times` are the times to reconcile again."""
 
-    state: ClusterState
-    service: Service
-    now: Timestamp
-    new_id: NewId
-    only_prepares: bool = field(default=False, kw_only=True)  # tasks are made, but do not run yet
-
-    def __post_init__(self) -> None:
-        state = self.state
-        service = self.service
-        now = self.now
+    def __init__(
+        self,
+        state: ClusterState,
+        service: Service,
+        now: Timestamp,
+        new_id: NewId,
+        *,
+        only_prepares: bool = False,
+    ) -> None:
+        """Plan for one moment; with `only_prepares`, new tasks are made but do not run yet."""
+        self.state = state
+        self.service = service
+        self.now = now
+        self.new_id = new_id
+        self.only_prepares = only_prepares
         self.wake_times: list[Timestamp] = []
         self.is_outdated = OutdatedCheck(state, service)
         self._places = TaskPlaces(state, now)
@@ -296,6 +299,7 @@ class SlotReconciler:
             slot.set_desired(replacement, self._goal, self.now)
 
     def _may_stop(self, slot: Slot, old: Task, replacement: Task) -> bool:
+        """Whether an old task of a slot is shut down now, given how far its replacement is."""
         state = replacement.status.state
         if state is TaskState.RUNNING or old.status.state is not TaskState.RUNNING:
             return True
@@ -313,7 +317,7 @@ class SlotReconciler:
         """Whether the service asks for that order, and the storage of a slot allows it."""
         if not self._asks_start_first or any(has_written(self.state, one) for one in slot.active):
             return False
-        number = slot.key if isinstance(slot.key, int) else 0
+        number = slot.key if isinstance(slot.key, int) else 0  # a global service has no numbers
         return not self._places.volumes.has_one_writer(self.service, number)
 
 

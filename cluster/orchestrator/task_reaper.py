@@ -55,10 +55,7 @@ class TaskReaper:
     def keys_of(self, change: Change, state: ClusterState) -> Iterable[str]:
         match change.item:
             case Task() as task:
-                is_due = not task.is_active or (
-                    isinstance(change, Created)
-                    and state.tasks_of_service(task.service_id, task.place)[1:]
-                )
+                is_due = not task.is_active or _has_got_history(change, task, state)
                 return _keys_of(state, task) if is_due else ()
             case Service() as service:
                 return (service.id,)
@@ -89,13 +86,15 @@ class TaskReaper:
             reaping.remove_together([task for task in tasks if not _is_kept_run(task)])
         else:
             reaping.remove_each(t for t in tasks if t.desired_state is TaskState.REMOVE)
-            cluster = state.cluster
-            limit = cluster.task_history_limit if cluster else DEFAULT_TASK_HISTORY
-            number = Counter(task.place for task in tasks)  # most slots have no history
-            crowded = {place for place, count in number.items() if count > max(limit, 1)}
-            for slot in group(task for task in tasks if task.place in crowded).values():
-                reaping.trim(slot, limit)
+            reaping.trim_history(tasks)
         return reaping.plan()
+
+
+def _has_got_history(change: Change, task: Task, state: ClusterState) -> bool:
+    """Whether a change has created the task in a slot that has others already."""
+    if not isinstance(change, Created):
+        return False
+    return len(state.tasks_of_service(task.service_id, task.place)) > 1
 
 
 def _keys_of(state: ClusterState, task: Task) -> tuple[str, ...]:
@@ -186,7 +185,16 @@ class _Reaping:
         else:
             self.remove_each(removed)
 
-    def trim(self, slot: Slot, limit: int) -> None:
+    def trim_history(self, tasks: list[Task]) -> None:
+        """Trim each slot that has more tasks than the cluster's history limit."""
+        cluster = self._state.cluster
+        limit = cluster.task_history_limit if cluster else DEFAULT_TASK_HISTORY
+        counts = Counter(task.place for task in tasks)  # most slots have no history
+        crowded = {place for place, count in counts.items() if count > max(limit, 1)}
+        for slot in group(task for task in tasks if task.place in crowded).values():
+            self._trim(slot, limit)
+
+    def _trim(self, slot: Slot, limit: int) -> None:
         """Delete the oldest ended tasks of a slot beyond the limit, which is negative for all."""
         latest = slot.latest
         if latest is None or limit < 0:
@@ -220,6 +228,7 @@ class _Reaping:
         )
 
     def _is_awaited(self, task: Task) -> bool:
+        """Whether a task of a node that is down stays: it is not replaced, or has data there."""
         service = self._state.service(task.service_id)
         if service is None:
             return False
@@ -231,6 +240,7 @@ class _Reaping:
         return task
 
     def _is_over(self, task: Task) -> bool:
+        """Whether no node will report on a task: it ended, had no node, or its node is lost."""
         state = task.status.state
         has_begun = not state.is_terminal and state >= TaskState.ASSIGNED
         return not (has_begun and self.is_present(task.node_id))

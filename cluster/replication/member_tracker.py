@@ -92,14 +92,13 @@ class MemberTracker:
         if core.soft.role is not Role.LEADER:
             return frozenset()
         reachable = self.reachable()
-        return frozenset(
-            learner
-            for learner in core.conf.learners
-            if learner in reachable
-            and core.is_caught_up(learner)
-            and (target := self._targets.get(learner)) is not None
-            and target.was_reached
-        )
+        ready = set()
+        for learner in core.conf.learners:
+            target = self._targets.get(learner)
+            has_reached_target = target is not None and target.was_reached
+            if learner in reachable and core.is_caught_up(learner) and has_reached_target:
+                ready.add(learner)
+        return frozenset(ready)
 
     def lagging(self) -> tuple[ManagerLag, ...]:
         """Return the members that have lacked a committed entry for `MAX_LAG_S`."""

@@ -80,12 +80,12 @@ class SegmentReader:
         for offset, kind, ends_batch, payload in self._records():
             batch.append((offset, kind, payload))
             if ends_batch:
-                content.last_written = [
-                    entry for record in batch if (entry := self._add(content, *record))
-                ]
+                added = [self._add(content, *record) for record in batch]
+                content.last_written = [entry for entry in added if entry]
                 batch.clear()
                 self.batches += 1
-                self.last_batch_at, self.end = self.end, offset + size_on_disk(payload)
+                self.last_batch_at = self.end
+                self.end = offset + size_on_disk(payload)
         bad_at = self.end + sum(size_on_disk(payload) for _, _, payload in batch)
         is_clean = not batch and not self._data[bad_at:].strip(b"\0")
         if is_clean:
