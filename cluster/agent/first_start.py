@@ -1,10 +1,8 @@
-"""Decides how long a task may take to pass its first health check, and words why it has not; pure.
+"""Decides how long a task may take to pass its first health check, and explains why it has not.
 
-Docker Compose leaves an unhealthy container running, so files seldom have a `start_period`. A
-database that is stopped while it creates or recovers its files may never start, so `task_runner`
-waits longer for a container with a volume.
-
-This module matches text of shells and of the programs that health checks run.
+Docker Compose leaves an unhealthy container running, so compose files seldom have a `start_period`.
+A database that is stopped while it creates or recovers its files may never start, so `task_runner`
+waits longer for a container with a volume. All functions are pure.
 """
 
 import re

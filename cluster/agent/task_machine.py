@@ -22,8 +22,8 @@ Everything here is pure; `Unavailable` errors never arrive, as the runner repeat
 
 import enum
 import itertools
-from collections.abc import Mapping
-from typing import NamedTuple
+from collections.abc import Mapping, Sequence
+from typing import Final, NamedTuple
 
 from cluster.model.observed_container import ObservedContainer
 from cluster.model.task_state import TaskState
@@ -68,7 +68,7 @@ class DesiredState(enum.Enum):
 
 
 class ContainerState(enum.Enum):
-    """The state of the container, in the order of the steps in `_ROWS`."""
+    """The state of the container, as far as the next step depends on it."""
 
     ABSENT = "absent"
     CREATED = "created"
@@ -111,43 +111,142 @@ def next_step(
 
 _AFTER_START = (Step.AWAIT_HEALTH, Step.REPORT_RUNNING)
 
-_O = ObservedState
-_D = DesiredState
-_S = Step
-_WANTED = (_D.READY, _D.RUNNING)
-_ALIVE = (_O.BEFORE_READY, _O.READY, _O.STARTING, _O.RUNNING)
-
-# The steps for a container that runs: while it is starting, when it is running, and if unhealthy.
-_COMING_UP = (_S.AWAIT_HEALTH, _S.REPORT_RUNNING, _S.STOP_UNHEALTHY)
-_WATCHED = (_S.WATCH, _S.WATCH, _S.STOP_UNHEALTHY)
-_STOPPED = (_S.STOP, _S.STOP, _S.STOP)
-
-# Observed states, desired states, and the steps if the container is absent, created, runs, ended.
-_ROWS = (
-    # A container that is further on than the state was started by an agent that ended before it
-    # could save the state.
-    ((_O.BEFORE_READY,), _WANTED, (_S.PREPARE, _S.PREPARE, *_COMING_UP, _S.REPORT_END)),
-    ((_O.READY,), (_D.READY,), (_S.PREPARE, _S.HOLD, *_COMING_UP, _S.REPORT_END)),
-    ((_O.READY,), (_D.RUNNING,), (_S.PREPARE, _S.START, *_COMING_UP, _S.REPORT_END)),
-    ((_O.STARTING,), _WANTED, (_S.REPORT_END, _S.START, *_COMING_UP, _S.REPORT_END)),
-    ((_O.RUNNING,), _WANTED, (_S.REPORT_END, _S.REPORT_END, *_WATCHED, _S.REPORT_END)),
-    (
-        _ALIVE,
-        (_D.SHUTDOWN,),
-        (_S.REPORT_SHUTDOWN, _S.REPORT_SHUTDOWN, *_STOPPED, _S.REPORT_SHUTDOWN),
-    ),
-    (_ALIVE, (_D.REMOVE,), (_S.REPORT_SHUTDOWN, _S.REMOVE, *_STOPPED, _S.REMOVE)),
-    # A stopped container keeps its logs until its task leaves the node. One that runs although its
-    # task has ended, because a user started it, would be a duplicate.
-    ((_O.ENDED,), (*_WANTED, _D.SHUTDOWN), (_S.IDLE, _S.IDLE, *_STOPPED, _S.IDLE)),
-    ((_O.ENDED,), (_D.REMOVE,), (_S.IDLE, _S.REMOVE, *_STOPPED, _S.REMOVE)),
+_WANTED = (DesiredState.READY, DesiredState.RUNNING)
+_ALIVE = (
+    ObservedState.BEFORE_READY,
+    ObservedState.READY,
+    ObservedState.STARTING,
+    ObservedState.RUNNING,
 )
 
-TABLE: Mapping[tuple[ObservedState, DesiredState, ContainerState], Step] = {
-    (observed, desired, container): step
-    for all_observed, all_desired, steps in _ROWS
-    for observed, desired in itertools.product(all_observed, all_desired)
-    for container, step in zip(ContainerState, steps, strict=True)
+_EXIT_CODE_OF_SIGKILL: Final = 137
+"""This is reported for an unhealthy container whose own exit code is unknown."""
+
+_Case = tuple[ObservedState, DesiredState, ContainerState]
+
+
+def _cases(
+    *,
+    observed: Sequence[ObservedState],
+    desired: Sequence[DesiredState],
+    absent: Step,
+    created: Step,
+    starting: Step,
+    running: Step,
+    unhealthy: Step,
+    ended: Step,
+) -> dict[_Case, Step]:
+    """Expand one row of `TABLE`, which names a step for each state of the container."""
+    steps = {
+        ContainerState.ABSENT: absent,
+        ContainerState.CREATED: created,
+        ContainerState.STARTING: starting,
+        ContainerState.RUNNING: running,
+        ContainerState.UNHEALTHY: unhealthy,
+        ContainerState.ENDED: ended,
+    }
+    return {
+        (observed_state, desired_state, container): step
+        for observed_state, desired_state in itertools.product(observed, desired)
+        for container, step in steps.items()
+    }
+
+
+TABLE: Mapping[_Case, Step] = {
+    # A container that is further on than the state was started by an agent that ended before it
+    # could save the state.
+    **_cases(
+        observed=(ObservedState.BEFORE_READY,),
+        desired=_WANTED,
+        absent=Step.PREPARE,
+        created=Step.PREPARE,
+        starting=Step.AWAIT_HEALTH,
+        running=Step.REPORT_RUNNING,
+        unhealthy=Step.STOP_UNHEALTHY,
+        ended=Step.REPORT_END,
+    ),
+    **_cases(
+        observed=(ObservedState.READY,),
+        desired=(DesiredState.READY,),
+        absent=Step.PREPARE,
+        created=Step.HOLD,
+        starting=Step.AWAIT_HEALTH,
+        running=Step.REPORT_RUNNING,
+        unhealthy=Step.STOP_UNHEALTHY,
+        ended=Step.REPORT_END,
+    ),
+    **_cases(
+        observed=(ObservedState.READY,),
+        desired=(DesiredState.RUNNING,),
+        absent=Step.PREPARE,
+        created=Step.START,
+        starting=Step.AWAIT_HEALTH,
+        running=Step.REPORT_RUNNING,
+        unhealthy=Step.STOP_UNHEALTHY,
+        ended=Step.REPORT_END,
+    ),
+    **_cases(
+        observed=(ObservedState.STARTING,),
+        desired=_WANTED,
+        absent=Step.REPORT_END,
+        created=Step.START,
+        starting=Step.AWAIT_HEALTH,
+        running=Step.REPORT_RUNNING,
+        unhealthy=Step.STOP_UNHEALTHY,
+        ended=Step.REPORT_END,
+    ),
+    **_cases(
+        observed=(ObservedState.RUNNING,),
+        desired=_WANTED,
+        absent=Step.REPORT_END,
+        created=Step.REPORT_END,
+        starting=Step.WATCH,
+        running=Step.WATCH,
+        unhealthy=Step.STOP_UNHEALTHY,
+        ended=Step.REPORT_END,
+    ),
+    **_cases(
+        observed=_ALIVE,
+        desired=(DesiredState.SHUTDOWN,),
+        absent=Step.REPORT_SHUTDOWN,
+        created=Step.REPORT_SHUTDOWN,
+        starting=Step.STOP,
+        running=Step.STOP,
+        unhealthy=Step.STOP,
+        ended=Step.REPORT_SHUTDOWN,
+    ),
+    **_cases(
+        observed=_ALIVE,
+        desired=(DesiredState.REMOVE,),
+        absent=Step.REPORT_SHUTDOWN,
+        created=Step.REMOVE,
+        starting=Step.STOP,
+        running=Step.STOP,
+        unhealthy=Step.STOP,
+        ended=Step.REMOVE,
+    ),
+    # A stopped container keeps its logs until its task leaves the node. One that runs although its
+    # task has ended, because a user started it, would be a duplicate.
+    **_cases(
+        observed=(ObservedState.ENDED,),
+        desired=(*_WANTED, DesiredState.SHUTDOWN),
+        absent=Step.IDLE,
+        created=Step.IDLE,
+        starting=Step.STOP,
+        running=Step.STOP,
+        unhealthy=Step.STOP,
+        ended=Step.IDLE,
+    ),
+    **_cases(
+        observed=(ObservedState.ENDED,),
+        desired=(DesiredState.REMOVE,),
+        absent=Step.IDLE,
+        created=Step.REMOVE,
+        starting=Step.STOP,
+        running=Step.STOP,
+        unhealthy=Step.STOP,
+        ended=Step.REMOVE,
+    ),
 }
 """Every case: (observed state, desired state, container) -> step."""
 
@@ -164,7 +263,7 @@ def reports_before(step: Step, state: TaskState) -> tuple[Report, ...]:
         passed = [TaskState.ACCEPTED, TaskState.PREPARING]
     elif step in {Step.START, Step.POST_START, Step.AWAIT_HEALTH}:
         passed = [TaskState.STARTING]
-    return tuple(Report(one, one.spelled, "") for one in passed if one > state)
+    return tuple(Report(later, later.spelled, "") for later in passed if later > state)
 
 
 def report_of_success(step: Step, container: ObservedContainer | None) -> Report | None:
@@ -208,7 +307,7 @@ def report_of_exit(container: ObservedContainer | None) -> Report:
 
 def _unhealthy(container: ObservedContainer | None) -> Report:
     exit_code = container.exit_code if container is not None else None
-    code = 137 if exit_code is None else exit_code
+    code = _EXIT_CODE_OF_SIGKILL if exit_code is None else exit_code
     error = _non_zero_exit(code, UNHEALTHY) if code else f"task: stopped: {UNHEALTHY}"
     return Report(TaskState.FAILED, None, error)
 
