@@ -9,6 +9,7 @@ follower that needs compacted entries gets a *snapshot*, and nothing else meanwh
 from collections import deque
 from dataclasses import dataclass, field
 from enum import Enum
+from typing import NamedTuple
 
 
 class SendMode(Enum):
@@ -17,6 +18,13 @@ class SendMode(Enum):
     PROBE = "probe"
     REPLICATE = "replicate"
     SNAPSHOT = "snapshot"
+
+
+class _Inflight(NamedTuple):
+    """A message with entries to which the follower has not replied."""
+
+    last_index: int
+    size_bytes: int
 
 
 @dataclass(slots=True, eq=False)
@@ -33,8 +41,7 @@ class Progress:
     recent_active: bool = False  # it has replied since the last check of the quorum
     slack: int = 0  # ticks by which its election timeout is longer because of a slow link
     in_transit: bool = False  # the transport still carries entries, so a missing reply is no loss
-    # Last index and size of each message without a reply.
-    _inflight: deque[tuple[int, int]] = field(default_factory=deque)
+    _inflight: deque[_Inflight] = field(default_factory=deque)
     _inflight_bytes: int = 0
     _window: int = field(init=False)
 
@@ -81,7 +88,7 @@ class Progress:
         if self.mode is SendMode.REPLICATE:
             if entry_count:
                 self.next = last_index + 1
-                self._inflight.append((last_index, size_bytes))
+                self._inflight.append(_Inflight(last_index, size_bytes))
                 self._inflight_bytes += size_bytes
         else:
             self.probe_sent = True
@@ -95,7 +102,7 @@ class Progress:
             if self.mode is SendMode.REPLICATE:
                 self._window = min(self._window + 1, self.max_inflight)
         self.next = max(self.next, index + 1)
-        while self._inflight and self._inflight[0][0] <= index:
+        while self._inflight and self._inflight[0].last_index <= index:
             self._free_oldest()
         return has_advanced
 
@@ -134,8 +141,7 @@ class Progress:
 
     def _free_oldest(self) -> None:
         """Remove the oldest message from the window."""
-        _, size_bytes = self._inflight.popleft()
-        self._inflight_bytes -= size_bytes
+        self._inflight_bytes -= self._inflight.popleft().size_bytes
 
     def _enter(self, mode: SendMode) -> None:
         self.mode = mode

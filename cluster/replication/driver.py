@@ -40,7 +40,7 @@ import asyncio
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol, TypeVar
 
 import msgspec
 
@@ -114,6 +114,13 @@ class DriverOptions(msgspec.Struct, frozen=True, kw_only=True):
     kept_entries: int = 500  # stay in memory after a snapshot, for slow followers
 
 
+class _Waiter(NamedTuple):
+    """A caller that waits until the log is applied up to an index."""
+
+    wanted_index: int
+    future: asyncio.Future[int]
+
+
 class Driver:
     """Runs one Raft member; the module's docstring says how to use it."""
 
@@ -146,8 +153,8 @@ class Driver:
         self._is_stopped = False
         self._failures = asyncio.Queue[Exception]()  # that callers have met; `run` raises the first
         self._reads: dict[int, asyncio.Future[int]] = {}
-        self._waiting_for_apply: deque[tuple[int, asyncio.Future[int]]] = deque()
-        self._waiting_for_index: list[tuple[int, asyncio.Future[int]]] = []
+        self._waiting_for_apply: deque[_Waiter] = deque()  # confirmed reads, in order
+        self._waiting_for_index: list[_Waiter] = []  # the callers of `wait_applied`
         self._conf_changes: list[tuple[int, asyncio.Future[None]]] = []
         self.tracker = MemberTracker(core)
         self._machine_of_write: StateMachine | None = None  # set while a `Ready` is processed
@@ -253,7 +260,7 @@ class Driver:
         if self._core.log.applied >= index:
             return
         future: asyncio.Future[int] = asyncio.get_running_loop().create_future()
-        waiting = (index, future)
+        waiting = _Waiter(index, future)
         self._waiting_for_index.append(waiting)
         try:
             await future
@@ -490,7 +497,9 @@ class Driver:
         for index, future in self._conf_changes:
             if index == entry.index and not future.done():
                 future.set_result(None)
-        self._conf_changes = [item for item in self._conf_changes if not item[1].done()]
+        self._conf_changes = [
+            (index, future) for index, future in self._conf_changes if not future.done()
+        ]
 
     def _change_role(self, soft: SoftState, machine: StateMachine) -> None:
         log.info("raft role", role=soft.role.value, term=soft.term, leader=soft.leader)
@@ -505,11 +514,11 @@ class Driver:
         for state in states:
             future = self._reads.pop(state.number, None)
             if future is not None:
-                self._waiting_for_apply.append((state.index, future))
+                self._waiting_for_apply.append(_Waiter(state.index, future))
 
     def _release_reads(self) -> None:
         applied = self._core.log.applied
-        while self._waiting_for_apply and self._waiting_for_apply[0][0] <= applied:
+        while self._waiting_for_apply and self._waiting_for_apply[0].wanted_index <= applied:
             index, future = self._waiting_for_apply.popleft()
             if not future.done():
                 future.set_result(index)

@@ -11,7 +11,6 @@ import itertools
 import math
 from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass, field
 from typing import Final
 
 import msgspec
@@ -62,15 +61,16 @@ MAX_SMALL_BYTES: Final = 64 << 10
 MAX_QUEUED: Final = 4096
 
 
-@dataclass(eq=False, repr=False)
 class Connection:
     """A connection to a member, opened on demand and replaced when its address changes."""
 
-    _address: Callable[[], str]
-    _connect: Callable[[str], NodeChannel]
-    _channel: NodeChannel | None = None
-    _old: list[NodeChannel] = field(default_factory=list)
-    is_stale: bool = False  # open a new one before the next call
+    def __init__(self, address: Callable[[], str], connect: Callable[[str], NodeChannel]) -> None:
+        """Open nothing yet; `address` returns the member's current one, "" while it is unknown."""
+        self._address = address
+        self._connect = connect
+        self._channel: NodeChannel | None = None
+        self._old: list[NodeChannel] = []
+        self.is_stale = False  # open a new one before the next call
 
     def get(self) -> NodeChannel:
         """Return the channel for the next call.
@@ -99,29 +99,51 @@ class Connection:
 
     async def close(self) -> None:
         """Close all channels."""
-        for channel in (*self._old, *([self._channel] if self._channel else [])):
+        channels = list(self._old)
+        if self._channel is not None:
+            channels.append(self._channel)
+        for channel in channels:
             await channel.close()
         self._channel = None
         self._old.clear()
 
 
-@dataclass(eq=False, repr=False)
 class MemberLink:
     """The queues of messages to one member; `run` makes the calls that deliver them."""
 
-    _ids: tuple[int, int]  # the Raft IDs of this member and of the other one
-    _own_addr: str  # host:port
-    _member: Driver  # of this manager
-    _address: Callable[[], str]  # of the other member, "" while unknown
-    _connect: Callable[[str], NodeChannel]  # with this manager's certificate
-    _on_superseded: Callable[[], None]  # the other member is of a newer generation of the group
-    _on_contested: Callable[[], None]  # called instead if this member is to stay
+    def __init__(
+        self,
+        *,
+        own_id: int,
+        raft_id: int,
+        own_addr: str,
+        member: Driver,
+        address: Callable[[], str],
+        connect: Callable[[str], NodeChannel],
+        on_superseded: Callable[[], None],
+        on_contested: Callable[[], None],
+    ) -> None:
+        """Start with empty queues.
 
-    def __post_init__(self) -> None:
+        Args:
+            own_id: the Raft ID of this member.
+            raft_id: the Raft ID of the other member.
+            own_addr: host:port of this member.
+            member: this manager's member, which gets the replies.
+            address: returns the other member's address, "" while it is unknown.
+            connect: opens a connection with this manager's certificate.
+            on_superseded: called if the other member is of a newer generation of the group.
+            on_contested: called instead if this member is to stay.
+        """
+        self._own_id = own_id
+        self._raft_id = raft_id
+        self._own_addr = own_addr
+        self._member = member
+        self._on_superseded = on_superseded
+        self._on_contested = on_contested
         self.chunk_sizer = ChunkSizer()  # for this link, also for snapshots
-        self._own_id, self._raft_id = self._ids
-        self._connection = Connection(self._address, self._connect)
-        self._bulk_connection = Connection(self._address, self._connect)  # for what is large
+        self._connection = Connection(address, connect)
+        self._bulk_connection = Connection(address, connect)  # for large batches
         self._small: deque[Message] = deque(maxlen=MAX_QUEUED)
         self._small_wake = asyncio.Event()
         self._entries: deque[AppendEntries] = deque()
@@ -133,7 +155,7 @@ class MemberLink:
         self._numbers = itertools.count(1)
         self._failures = 0
         self._is_busy = False  # see `BUSY_CALL_TIMEOUT_S`
-        self._is_failing = False
+        self._is_bulk_failing = False  # the last large batch was not delivered
         self._last_reply_s = 0.0
         self._overdue_at_s = math.inf
         self._round_trips_s: deque[float] = deque(maxlen=KEPT_ROUND_TRIPS)
@@ -170,7 +192,8 @@ class MemberLink:
 
     def replace_connections(self) -> None:
         """Open new connections before the next call."""
-        self._connection.is_stale = self._bulk_connection.is_stale = True
+        self._connection.is_stale = True
+        self._bulk_connection.is_stale = True
 
     def probe(self) -> None:
         """Make a call, even without messages: it opens the connection, or shows that none opens."""
@@ -236,21 +259,7 @@ class MemberLink:
             request = RaftBatch(messages=batch, sender_addr=self._own_addr)
             response = await channel.call(methods.RAFT_MESSAGES, request, timeout_s=timeout_s)
         except ClusterError as error:
-            if isinstance(error, Superseded):
-                self._on_superseded()
-            elif isinstance(error, NotConnected):
-                self._member.report_refused(self._raft_id)
-            elif isinstance(error, Contested):
-                self._on_contested()
-            has_later_reply = self._last_reply_s > began_s  # so only this call has failed
-            if not has_later_reply and (channel is None or await self._connection.drop(channel)):
-                self._record_failure(str(error))
-                self._drop_entries()
-                self._is_busy = False
-                if channel is not None and isinstance(error, DeadlineExceeded):
-                    with contextlib.suppress(NotConnected):
-                        await channel.reach()
-                        self._is_busy = self._failures > 0  # unless it has replied meanwhile
+            await self._handle_failure(error, channel, began_s)
             return False
         self._last_reply_s = asyncio.get_running_loop().time()
         self._overdue_at_s = math.inf
@@ -262,6 +271,28 @@ class MemberLink:
             self._member.tracker.record_progress()
         self._step_all(response.messages)
         return True
+
+    async def _handle_failure(
+        self, error: ClusterError, channel: NodeChannel | None, began_s: float
+    ) -> None:
+        """Act on the failure of a small call, which began at `began_s` on `channel`, if any."""
+        if isinstance(error, Superseded):
+            self._on_superseded()
+        elif isinstance(error, NotConnected):
+            self._member.report_refused(self._raft_id)
+        elif isinstance(error, Contested):
+            self._on_contested()
+        if self._last_reply_s > began_s:
+            return  # a reply has come since, so only this call has failed
+        if channel is not None and not await self._connection.drop(channel):
+            return  # the channel has been replaced already
+        self._record_failure(str(error))
+        self._drop_entries()
+        self._is_busy = False
+        if channel is not None and isinstance(error, DeadlineExceeded):
+            with contextlib.suppress(NotConnected):
+                await channel.reach()
+                self._is_busy = self._failures > 0  # unless it has replied meanwhile
 
     def _record_failure(self, error: str) -> None:
         if not self._failures:
@@ -315,12 +346,12 @@ class MemberLink:
         except ClusterError as error:
             if channel is not None:
                 await self._bulk_connection.drop(channel)
-            if not self._is_failing:
+            if not self._is_bulk_failing:
                 log.warning("raft entries not delivered", member=self._raft_id, error=str(error))
-            self._is_failing = True
+            self._is_bulk_failing = True
             self._drop_entries()
         else:
-            self._is_failing = False
+            self._is_bulk_failing = False
 
     async def _send_in_chunks(self, channel: NodeChannel, batch: tuple[Message, ...]) -> None:
         loop = asyncio.get_running_loop()

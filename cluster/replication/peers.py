@@ -182,15 +182,17 @@ class RaftPeers:
     def _link_to(self, group: TaskGroup, raft_id: int) -> MemberLink:
         link = self._links.get(raft_id)
         if link is None:
-            link = self._links[raft_id] = MemberLink(
-                (self._raft_id, raft_id),
-                self._own_addr,
-                self._member,
-                lambda: self.address_of(raft_id),
-                self._connect,
-                self._on_superseded,
-                lambda: self._on_contested(self._book.owner_of(raft_id)),
+            link = MemberLink(
+                own_id=self._raft_id,
+                raft_id=raft_id,
+                own_addr=self._own_addr,
+                member=self._member,
+                address=lambda: self.address_of(raft_id),
+                connect=self._connect,
+                on_superseded=self._on_superseded,
+                on_contested=lambda: self._on_contested(self._book.owner_of(raft_id)),
             )
+            self._links[raft_id] = link
             group.create_task(link.run(), name=f"raft to {raft_id}")
         return link
 

@@ -16,7 +16,16 @@ async def test_a_member_is_missing_before_a_long_call_to_it_has_timed_out(monkey
         return Mock(messages=())
 
     channel = AsyncMock(call=call)
-    link = MemberLink((1, 2), "a:1", Mock(), lambda: "b:1", lambda _: channel, Mock(), Mock())
+    link = MemberLink(
+        own_id=1,
+        raft_id=2,
+        own_addr="a:1",
+        member=Mock(),
+        address=lambda: "b:1",
+        connect=lambda _: channel,
+        on_superseded=Mock(),
+        on_contested=Mock(),
+    )
     assert not link.is_failing
     async with asyncio.TaskGroup() as group:
         group.create_task(link._call((), 60))
