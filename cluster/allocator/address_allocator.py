@@ -22,6 +22,8 @@ from cluster.store.state import ClusterState
 MAX_TRIES: Final = 1 << 20
 """Limit of addresses that one search tries."""
 
+_CACHED_ADDRESSES: Final = 65536  # the same addresses are parsed in every pass
+
 
 class NoFreeAddress(FailedPrecondition):
     """All addresses of a network are in use."""
@@ -127,8 +129,11 @@ class AddressAllocator:
         known = self._requested.get(network.id)
         if known is None:
             services = self._state.services.find("network", network.id)
-            named = (fixed_addresses(s.spec).get(network.spec.name, "") for s in services)
-            known = self._requested[network.id] = {_number(a) for a in named if a}
+            named = (
+                fixed_addresses(service.spec).get(network.spec.name, "") for service in services
+            )
+            known = {_number(address) for address in named if address}
+            self._requested[network.id] = known
             known.update(map(_number, blocked_ipv4(self._state, network)))
         return known
 
@@ -154,6 +159,7 @@ def with_prefix_length(network: Network, address: str) -> str:
 
 
 def _held(state: ClusterState, network: Network) -> Iterator[int]:
+    """Yield the addresses of the network itself, of its services and of its plain containers."""
     assert network.allocation is not None
     subnet = ipaddress.IPv4Network(network.allocation.subnet)
     yield int(subnet.network_address)
@@ -163,15 +169,16 @@ def _held(state: ClusterState, network: Network) -> Iterator[int]:
         for address in (config.auxiliary_addresses or {}).values():
             if ":" not in address:
                 yield _number(address)
-    ips = (
-        i for one in state.services.find("address", network.id) for i in one.endpoint.virtual_ips
-    )
-    yield from (_number(i.address.partition("/")[0]) for i in ips if i.network_id == network.id)
+    for service in state.services.find("address", network.id):
+        for virtual_ip in service.endpoint.virtual_ips:
+            if virtual_ip.network_id == network.id:
+                yield _number(virtual_ip.address.partition("/")[0])
     for attachment in state.attachments.find("network", network.id):
         yield _number(attachment.address.partition("/")[0])
 
 
 def _indexed(state: ClusterState, network: Network) -> Iterator[str]:
+    """Yield the addresses of tasks and nodes, which `_is_held` finds by the state's indexes."""
     for task in state.tasks.find("network", network.id):
         yield from (a.address for a in task.networks if a.network_id == network.id)
         if task.stay is not None:
@@ -180,6 +187,6 @@ def _indexed(state: ClusterState, network: Network) -> Iterator[str]:
         yield from (node.ingress_address for node in state.nodes if node.ingress_address)
 
 
-@lru_cache(maxsize=65536)  # the same addresses are parsed in every pass
+@lru_cache(maxsize=_CACHED_ADDRESSES)
 def _number(address: str) -> int:
     return int(ipaddress.IPv4Address(address))

@@ -236,10 +236,12 @@ def _address(
     wanted = named.get(network.spec.name)
     if service is None or fixed_address_problem(service.spec):
         wanted = None
-    if (ipv6 := ipv6_subnet(network)) is not None and (
-        wanted6 := named_by(task.spec, network.spec.name) or (wanted and ipv6.address_of(wanted))
-    ):
-        addresses.reserve_ipv6(network, wanted6, task.service_id, f"task {task.name}")
+    if (ipv6 := ipv6_subnet(network)) is not None:
+        wanted6 = named_by(task.spec, network.spec.name)
+        if not wanted6 and wanted:
+            wanted6 = ipv6.address_of(wanted)
+        if wanted6:
+            addresses.reserve_ipv6(network, wanted6, task.service_id, f"task {task.name}")
     if not wanted or service is None:
         return addresses.allocate(network, f"task {task.name}")
     place = NetworkAttachment(network_id=network.id, address=with_prefix_length(network, wanted))

@@ -1,7 +1,8 @@
-"""Keeps the IPv6 addresses that users name apart from those that are computed.
+"""Prevents conflicts between the IPv6 addresses that users choose and those that are computed.
 
-Only IPv4 addresses are allocated (`cluster.model.ipv6`). `address_allocator` leaves out those that
-would lead to a named IPv6 address, and a named one must not be in use.
+Only IPv4 addresses are allocated, and IPv6 addresses are computed from them (`cluster.model.ipv6`).
+`address_allocator` skips each IPv4 address that would lead to a chosen IPv6 address, and a chosen
+address must not be in use.
 """
 
 import ipaddress

@@ -31,8 +31,8 @@ class Released:
     """
 
     def __init__(self, changes: Iterable[tuple[Service, ServiceSpec]] = ()) -> None:
-        self._after = ClusterState().services
-        self._keys: set[str] = set()
+        self._after = ClusterState().services  # an empty table with the indexes of services
+        self._keys: set[str] = set()  # the ports that those services have before their change
         for service, spec in changes:
             known = _known_ports(service, spec)
             kept = tuple(one for one in known if one.published_port and one.publish_mode != "host")
@@ -57,8 +57,9 @@ class Released:
         tunnels = tunnel_ports(state) if protocol == "udp" else {}
         for number in range(FIRST_DYNAMIC_PORT, LAST_DYNAMIC_PORT + 1):
             key = f"{number}/{protocol}"
-            ids = given.get(key, ())
-            if number in tunnels or (ids and service.id not in ids and key not in self._keys):
+            holder_ids = given.get(key, ())
+            is_of_others = bool(holder_ids) and service.id not in holder_ids
+            if number in tunnels or (is_of_others and key not in self._keys):
                 continue  # most are passed over here, without a search
             users = self.holders(state, "port", key) + self.holders(state, "host port", key)
             if all(one.id == service.id for one in users):
@@ -157,7 +158,9 @@ def _reserved(service: Service) -> set[tuple[str, bool]]:
 def _check_free(
     state: ClusterState, released: Released, service_id: ServiceId, number: int, port: PortConfig
 ) -> None:
-    for index in ("port",) if port.publish_mode == "host" else ("port", "host port"):
+    # Ports in host mode may be equal: the scheduler keeps their tasks on different nodes.
+    indexes = ("port",) if port.publish_mode == "host" else ("port", "host port")
+    for index in indexes:
         holders = released.holders(state, index, port_key(port))
         if other := next((one for one in holders if one.id != service_id), None):
             kind = "an ingress port" if index == "port" else "a host-published port"

@@ -34,6 +34,8 @@ INGRESS_SUBNET: Final = "10.255.0.0/16"
 _MIN_DATA_PORT: Final = 1024
 _MAX_DATA_PORT: Final = 49151
 
+_CACHED_SUBNETS: Final = 4096  # each new network is compared with all others
+
 
 def allocated(state: ClusterState, network: Network) -> Network:
     """Return the network with VNI, subnet and gateway; the VNI says whether it is encrypted.
@@ -167,7 +169,7 @@ def _taken(state: ClusterState, network: Network) -> list[tuple[Network, ipaddre
     ]
 
 
-@functools.lru_cache(maxsize=4096)
+@functools.lru_cache(maxsize=_CACHED_SUBNETS)
 def _subnet(text: str) -> ipaddress.IPv4Network:
     return ipaddress.IPv4Network(text)
 
@@ -211,7 +213,9 @@ def _shortest(network: Network) -> int:
     config = ipv6_config(network.spec)
     if not config.subnet or not _wants_ipv6(network):
         return 0
-    return ipaddress.IPv6Network(config.ip_range or config.subnet, strict=False).prefixlen - 96
+    ipv6_range = ipaddress.IPv6Network(config.ip_range or config.subnet, strict=False)
+    host_bits = ipaddress.IPV6LENGTH - ipv6_range.prefixlen
+    return ipaddress.IPV4LENGTH - host_bits
 
 
 def _free_subnet(
@@ -237,7 +241,7 @@ def _free_subnet(
     ).naming_no_others()
 
 
-@functools.lru_cache(maxsize=4096)  # each new network is compared with all others
+@functools.lru_cache(maxsize=_CACHED_SUBNETS)
 def _first_and_last(text: str) -> tuple[int, int]:
     subnet = _subnet(text)
     return int(subnet.network_address), int(subnet.broadcast_address)

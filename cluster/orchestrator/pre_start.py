@@ -29,6 +29,7 @@ from cluster.orchestrator.update_failures import is_rollback
 from cluster.store.state import ClusterState
 
 _SAMPLE = 32
+"""How many tasks `has_surely_begun` looks at, so that its cost does not grow with a service."""
 
 
 def steps_of_next_task(state: ClusterState, service: Service) -> tuple[int, ...]:
@@ -49,13 +50,17 @@ def has_surely_begun(state: ClusterState, service: Service) -> bool:
     This is a shortcut for large services: after False, callers look at all tasks.
     """
     is_outdated = OutdatedCheck(state, service)
-    return any(
-        task.job_iteration == service.job_iteration
-        if service.spec.is_job
-        else (task.is_active or task.spec_version == service.spec_version) and not is_outdated(task)
-        for task in islice(state.tasks.each("service", service.id), _SAMPLE)
-        if task.status.state > TaskState.NEW and not is_first_task(task)
-    )
+    for task in islice(state.tasks.each("service", service.id), _SAMPLE):
+        if task.status.state <= TaskState.NEW or is_first_task(task):
+            continue
+        if service.spec.is_job:
+            is_current = task.job_iteration == service.job_iteration
+        else:
+            may_be_current = task.is_active or task.spec_version == service.spec_version
+            is_current = may_be_current and not is_outdated(task)
+        if is_current:
+            return True
+    return False
 
 
 def may_run_steps(node: Node, begun: Collection[NodeId]) -> bool:

@@ -195,12 +195,12 @@ class RollingUpdate:
         status = task.status
         if task.spec_version != self._service.spec_version:
             return False
-        return update_failures.ended_for_good(task) or (
-            bool(task.running_since)
-            and status.state.is_terminal
-            and status.timestamp
-            > after(task.running_since, update_failures.monitor_ns(self._config))
-        )
+        if update_failures.ended_for_good(task):
+            return True
+        if not task.running_since or not status.state.is_terminal:
+            return False
+        monitored_until = after(task.running_since, update_failures.monitor_ns(self._config))
+        return status.timestamp > monitored_until
 
 
 def _is_stuck_alone(slot: Slot) -> bool:

@@ -131,14 +131,22 @@ def _new_failures(service: Service, status: UpdateStatus, slots: Iterable[Slot])
     known = {slot.place for slot in status.failed_slots}
     longest_ns = monitor_ns(policy_in_force(service))
     found = []
-    for slot in (one for one in slots if str(one.key) not in known):
+    for slot in slots:
+        if str(slot.key) in known:
+            continue
         for task in slot.tasks:
-            is_new = task.spec_version == service.spec_version
-            is_new &= not 0 < status.completed_at < task.meta.created_at
-            if is_new and task.meta.created_at >= status.since and _failed_early(task, longest_ns):
+            if _is_of_update(task, service, status) and _failed_early(task, longest_ns):
                 found.append(task)
                 break
     return found
+
+
+def _is_of_update(task: Task, service: Service, status: UpdateStatus) -> bool:
+    """Whether a task has the current spec, and was created while the update was in progress."""
+    created_at = task.meta.created_at
+    is_after_completion = 0 < status.completed_at < created_at
+    is_during_update = created_at >= status.since and not is_after_completion
+    return task.spec_version == service.spec_version and is_during_update
 
 
 def ended_for_good(task: Task) -> bool:

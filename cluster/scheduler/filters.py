@@ -81,7 +81,12 @@ FILTERS: list[Filter] = []
 def _filter(
     name: str, applies: Callable[[Requirements], object], refusal: str, *, is_static: bool = True
 ) -> Callable[[Condition], None]:
-    return lambda accepts: FILTERS.append(Filter(name, applies, accepts, refusal, is_static))
+    """Return a decorator that adds a condition to `FILTERS`; `Filter` explains the arguments."""
+
+    def register(accepts: Condition) -> None:
+        FILTERS.append(Filter(name, applies, accepts, refusal, is_static))
+
+    return register
 
 
 @_filter("ready", lambda _: True, "{} not available for new tasks")
@@ -100,8 +105,8 @@ def _has_devices(load: NodeLoad, requirements: Requirements, allowance: Allowanc
     """The devices of `gpus` and `reservations.devices` are free."""
     if requirements.shared_devices:
         description = load.node.description
-        has = amounts_of(description.resources.generic_resources) if description else NO_GENERIC
-        if not {*requirements.shared_devices} <= {*has.numbers, *has.names}:
+        present = amounts_of(description.resources.generic_resources) if description else NO_GENERIC
+        if not set(requirements.shared_devices) <= {*present.numbers, *present.names}:
             return False
     return load.generic.covers(requirements.devices, allowance.generic)
 
@@ -129,15 +134,15 @@ def _has_plugins(load: NodeLoad, requirements: Requirements, _: Allowance) -> bo
     description = load.node.description
     if description is None:
         return False
-    has = {(p.type, p.name) for p in description.engine.plugins}
-    # as in Docker Swarm, an engine that does not list log drivers is assumed to have any
-    lists_log_drivers = any(kind == "Log" for kind, _ in has)
-    return all(
-        (kind, name) in has
-        or (kind, f"{name}:latest") in has
-        or (kind == "Log" and not lists_log_drivers)
-        for kind, name in requirements.node.plugins
-    )
+    installed = {(plugin.type, plugin.name) for plugin in description.engine.plugins}
+    lists_log_drivers = any(kind == "Log" for kind, _ in installed)
+    for kind, name in requirements.node.plugins:
+        # As in Docker Swarm, an engine that does not list log drivers is assumed to have any.
+        is_assumed = kind == "Log" and not lists_log_drivers
+        is_installed = (kind, name) in installed or (kind, f"{name}:latest") in installed
+        if not (is_installed or is_assumed):
+            return False
+    return True
 
 
 @_filter("networks", lambda r: r.node.needs_networks, "stack-netd does not run on {}")
@@ -214,10 +219,11 @@ def _has_platform(load: NodeLoad, requirements: Requirements, _: Allowance) -> b
 @_filter("host ports", lambda r: r.ports, "host-mode port already in use on {}", is_static=False)
 def _has_host_ports(load: NodeLoad, requirements: Requirements, allowance: Allowance) -> bool:
     """The host-mode ports are free."""
-    return all(
-        not (users := load.ports.get(port)) or users == {allowance.slot}
-        for port in requirements.ports
-    )
+    for port in requirements.ports:
+        users = load.ports.get(port)
+        if users and users != {allowance.slot}:
+            return False
+    return True
 
 
 @_filter(  # the typo is Docker Swarm's
@@ -287,9 +293,9 @@ class Pipeline:
         return f"{NO_SUITABLE_NODE} ({reasons})" if reasons else NO_SUITABLE_NODE
 
 
-def _fits(wanted: Platform, has: Platform) -> bool:
-    has_os = wanted.os.lower() in ("", has.os.lower())
-    return has_os and _architecture(wanted) in ("", _architecture(has))
+def _fits(wanted: Platform, actual: Platform) -> bool:
+    has_os = wanted.os.lower() in ("", actual.os.lower())
+    return has_os and _architecture(wanted) in ("", _architecture(actual))
 
 
 def _architecture(platform: Platform) -> str:

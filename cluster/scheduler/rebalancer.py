@@ -61,25 +61,21 @@ class Rebalancer:
             return NOTHING
         marked = state.tasks.find("move", "")
         moving = [task for task in marked if task.is_active]
-        left = tuple(replace(task, is_moving=False) for task in moving)
+        unmarked = tuple(replace(task, is_moving=False) for task in moving)
         if not _is_requested(cluster):
-            return Plan(update=left)
+            return Plan(update=unmarked)
         progress = _progress(cluster)
         for task in moving:
             if why := _failure(state, task):
                 stopped = replace(progress, state="stopped", moved=progress.moved - 1, message=why)
-                return _progress_plan(cluster, stopped, left)
+                return _progress_plan(cluster, stopped, unmarked)
         if moving or any(_awaits_replacement(state, task) for task in marked):
             return _progress_plan(cluster, progress, [])
         return self._next(state, cluster, progress)
 
     def _next(self, state: ClusterState, cluster: Cluster, progress: Rebalancing) -> Plan:
-        services = [
-            s
-            for s in state.services
-            if s.spec.mode_name == "replicated" and s.timetable is None
-            if not s.nodes_with_paths and not _is_held(state, s)
-        ]
+        """Plan the next move, or a wait for unsettled services, or the end of the rebalancing."""
+        services = [service for service in state.services if _may_move(state, service)]
         settled = [s for s in services if is_settled(state, s)]
         if (moving := task_to_move(state, settled, self._cache)) is not None:
             message = f"moving a task of {moving.service_name}"
@@ -90,6 +86,13 @@ class Rebalancer:
             message = f"waiting until all tasks of {waiting.service_name} run"
             return _progress_plan(cluster, replace(progress, message=message), [])
         return _progress_plan(cluster, replace(progress, state="done", message=""), [])
+
+
+def _may_move(state: ClusterState, service: Service) -> bool:
+    """Whether a service is replicated, has no schedule, and is not bound to nodes by its data."""
+    if service.spec.mode_name != "replicated" or service.timetable is not None:
+        return False
+    return not service.nodes_with_paths and not _is_held(state, service)
 
 
 def _is_held(state: ClusterState, service: Service) -> bool:
