@@ -1,10 +1,11 @@
-"""Translates what the local Docker Engine refuses into the errors of `cluster.errors`.
+"""Translates the error responses of the local Docker Engine into the errors of `cluster.errors`.
 
-`client` and `sdk_calls` raise them, and the small listing of ``stack-netd``
-(`cluster.network.engine_listing`).
+`client` and `sdk_calls` raise them. ``stack-netd`` uses this module too, in
+`cluster.network.engine_listing`.
 """
 
 from collections.abc import Mapping
+from http import HTTPStatus
 from typing import Any, Final
 
 import msgspec
@@ -37,7 +38,8 @@ class EngineFailure(errors.ClusterError):
 def response_error(status: int, body: bytes) -> errors.ClusterError:
     """Return the error for a response with a status of 400 or higher."""
     message = response_message(status, body)
-    if status == 500 and any(sign in message for sign in _SIGNS_OF_A_RESTART):
+    is_internal = status == HTTPStatus.INTERNAL_SERVER_ERROR
+    if is_internal and any(sign in message for sign in _SIGNS_OF_A_RESTART):
         return errors.Unavailable(message)
     return _KINDS.get(status, EngineFailure)(message)
 

@@ -9,6 +9,7 @@ import re
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass, field
+from http import HTTPStatus
 from typing import Any, Final
 
 import msgspec
@@ -21,6 +22,7 @@ from cluster.executor.create_payload import CLUSTER_LABEL
 from cluster.executor.forwarded_ports import EnterNetwork, connect_inside
 from cluster.model.container_request import ACTIONS, EXEC_ACTIONS, ContainerRequest, is_privileged
 from cluster.model.ids import ClusterId
+from cluster.model.network_view import SHORT_ID
 from stack.engine_api.docker_phrases import NO_SUCH_CONTAINER
 from stack.engine_api.well_known import TASK_ID_LABEL
 
@@ -30,7 +32,13 @@ _VERSION: Final = re.compile(r"[0-9]{1,3}\.[0-9]{1,3}")
 _VALUE: Final = re.compile(r"[ -~]*")
 _UPGRADES: Final = ("tcp", "websocket")
 _HEADERS: Final = re.compile(r"content-type|accept|origin|sec-websocket-[a-z]+", re.IGNORECASE)
-_KEPT_IDS: Final = 4096
+_KEPT_IDS: Final = 4096  # of containers and commands that were checked; the oldest is forgotten
+_HIGHEST_PORT: Final = 65535
+
+# A message quotes at most so many characters of an invalid request.
+_SHOWN_UPGRADE: Final = 20
+_SHOWN_TEXT: Final = 40
+_SHOWN_ID: Final = 64
 
 
 @dataclass(eq=False, repr=False)
@@ -65,7 +73,7 @@ class ContainerAccess:
             opening = await self._forward(request, sent)
         elif request.upgrade:
             if request.upgrade.lower() not in _UPGRADES:
-                raise InvalidArgument(f"cannot upgrade to {request.upgrade[:20]!r}")
+                raise InvalidArgument(f"cannot upgrade to {request.upgrade[:_SHOWN_UPGRADE]!r}")
             headers.append(("Upgrade", request.upgrade))
             opening = upgraded_exchange(
                 self._client, request.method, path, headers=headers, body=body, sent=sent
@@ -82,8 +90,9 @@ class ContainerAccess:
     ) -> AbstractAsyncContextManager[Answer]:
         """Connect to a port of the container; without an upgrade only check that it is allowed."""
         port = re.fullmatch(r"port=([1-9][0-9]{0,4})", request.query)
-        if not port or int(port[1]) > 65535:
-            raise InvalidArgument(f"invalid query {request.query[:40]!r}: expected port=1 to 65535")
+        if not port or int(port[1]) > _HIGHEST_PORT:
+            query = request.query[:_SHOWN_TEXT]
+            raise InvalidArgument(f"invalid query {query!r}: expected port=1 to {_HIGHEST_PORT}")
         found = await self._inspect("containers", request.container_id, NO_SUCH_CONTAINER)
         settings = found["NetworkSettings"]
         if not settings.get("SandboxKey") or "host" in (settings.get("Networks") or ()):
@@ -98,8 +107,9 @@ class ContainerAccess:
         actions = EXEC_ACTIONS if request.exec_id else ACTIONS
         reach = actions.get((request.method, request.action))
         if reach is None:
+            action = request.action[:_SHOWN_TEXT]
             raise PermissionDenied(
-                f"this node does not accept {request.method} {request.action[:40]} from others"
+                f"this node does not accept {request.method} {action} from others"
             )
         if reach == "enters" and "exec" in self._forbidden:
             raise PermissionDenied(
@@ -139,18 +149,19 @@ class ContainerAccess:
     async def _check_exec(self, exec_id: str) -> None:
         if exec_id in self._checked:
             return
-        found = await self._inspect("exec", exec_id, f"No such exec instance: {exec_id[:64]}")
+        missing = f"No such exec instance: {exec_id[:_SHOWN_ID]}"
+        found = await self._inspect("exec", exec_id, missing)
         await self._check_container(str(found.get("ContainerID")))
         self._remember(exec_id)
 
     async def _check_container(self, container_id: str) -> None:
         if container_id in self._checked:
             return
-        missing = f"{NO_SUCH_CONTAINER}: {container_id[:64]}"
+        missing = f"{NO_SUCH_CONTAINER}: {container_id[:_SHOWN_ID]}"
         found = await self._inspect("containers", container_id, missing)
         labels = (found.get("Config") or {}).get("Labels") or {}
         if labels.get(CLUSTER_LABEL) != self._cluster_id or TASK_ID_LABEL not in labels:
-            raise PermissionDenied(f"container {container_id[:12]} does not belong to a task")
+            raise PermissionDenied(f"container {container_id[:SHORT_ID]} does not belong to a task")
         self._remember(container_id)
 
     async def _inspect(self, kind: str, object_id: str, missing: str) -> dict[str, Any]:
@@ -158,7 +169,7 @@ class ContainerAccess:
             raise NotFound(missing)
         path = await self._client.path_for(f"/{kind}/{object_id}/json")
         response = await self._client.request("GET", path)
-        if response.status >= 400:
+        if response.status >= HTTPStatus.BAD_REQUEST:
             raise response_error(response.status, response.body)
         found: dict[str, Any] = response.json()
         return found

@@ -6,7 +6,7 @@ a container must not silently lack what its service demands.
 """
 
 import base64
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
 from msgspec import to_builtins
@@ -92,22 +92,10 @@ def stop_grace_s(task: Task) -> float:
 
 
 def _refuse_unsupported(task: Task, spec: ContainerSpec, api_version: ApiVersion) -> None:
-    privileges = spec.privileges or Privileges()
-    wanted = {
-        f"TaskTemplate.Runtime {task.spec.runtime!r}": task.spec.runtime not in {"", "container"},
-        "ContainerSpec.Privileges.CredentialSpec": privileges.credential_spec,
-        f"ContainerSpec.Isolation {spec.isolation!r}": spec.isolation not in {"", "default"},
-        **{
-            f"ContainerSpec.Mounts type {mount.type!r}": mount.type
-            not in {"bind", "volume", "tmpfs"}
-            for mount in spec.mounts
-        },
-    }
-    for what, is_wanted in wanted.items():
-        if is_wanted:
-            raise Unimplemented(
-                f"{what}: not supported by this version; remove it from the service"
-            )
+    if unsupported := next(_unsupported_settings(task, spec), ""):
+        raise Unimplemented(
+            f"{unsupported}: not supported by this version; remove it from the service"
+        )
     container = extensions_of(task.spec).container
     filled = {one.volume for one in container.volume_fills} | {""}  # see `volume_fills`
     for what, needed in (*_needs_newer_api(spec, filled), *newer_settings(container)):
@@ -115,6 +103,19 @@ def _refuse_unsupported(task: Task, spec: ContainerSpec, api_version: ApiVersion
             raise Unimplemented(
                 f"{what}: needs an engine with API {needed}; this node's engine has {api_version}"
             )
+
+
+def _unsupported_settings(task: Task, spec: ContainerSpec) -> Iterator[str]:
+    """Yield the names of a task's settings that this version cannot run on any engine."""
+    if task.spec.runtime not in {"", "container"}:
+        yield f"TaskTemplate.Runtime {task.spec.runtime!r}"
+    if spec.privileges is not None and spec.privileges.credential_spec:
+        yield "ContainerSpec.Privileges.CredentialSpec"
+    if spec.isolation not in {"", "default"}:
+        yield f"ContainerSpec.Isolation {spec.isolation!r}"
+    for mount in spec.mounts:
+        if mount.type not in {"bind", "volume", "tmpfs"}:
+            yield f"ContainerSpec.Mounts type {mount.type!r}"
 
 
 def _needs_newer_api(spec: ContainerSpec, filled: set[str]) -> Iterable[tuple[str, ApiVersion]]:
@@ -308,8 +309,10 @@ def _tmpfs_options(mount: Mount) -> str:
     options = mount.tmpfs_options
     assert options is not None
     words = ["ro"] if mount.read_only else []
-    words += [f"size={options.size_bytes}"] if options.size_bytes else []
-    words += [f"mode={options.mode:o}"] if options.mode else []
+    if options.size_bytes:
+        words.append(f"size={options.size_bytes}")
+    if options.mode:
+        words.append(f"mode={options.mode:o}")
     return ",".join((*words, *("=".join(option) for option in options.options)))
 
 

@@ -21,7 +21,7 @@ from cluster.executor.network_payload import network_request
 from cluster.executor.shared_calls import SharedCalls
 from cluster.log import log
 from cluster.model.ids import ClusterId, NetworkId
-from cluster.model.network_view import DRIVER_NAME, NETWORK_OPTION, NetworkView
+from cluster.model.network_view import DRIVER_NAME, NETWORK_OPTION, SHORT_ID, NetworkView
 from cluster.model.port_guard import ContainerGuards
 from cluster.model.task import Task
 from stack.engine_api.phrases import NETWORK_NAME_TAKEN
@@ -108,10 +108,11 @@ class EngineNetworks:
         may stay; the new one gets a unique name.
         """
         if not _is_ours(former):
+            short_id = former["Id"][:SHORT_ID]
             raise FailedPrecondition(
                 f"network {network.name}: this node's engine {NETWORK_NAME_TAKEN} "
-                f"({former['Id'][:12]}); remove it there, with 'docker compose down' "
-                f"(without -v) or 'docker network rm {former['Id'][:12]}'"
+                f"({short_id}); remove it there, with 'docker compose down' "
+                f"(without -v) or 'docker network rm {short_id}'"
             )
         try:
             await self._remove(former["Id"])

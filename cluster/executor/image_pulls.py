@@ -1,7 +1,8 @@
-"""Lets the engine pull an image only while its disk keeps the reserve.
+"""Lets the engine pull an image only while its disk keeps the reserve of free space.
 
-Nobody knows before how much a pull takes: layers are compressed, and some are here already. So the
-disk is watched (`disks`), and the pull is broken off. `images` decides what is pulled.
+The space that a pull needs is unknown in advance, because layers are compressed and some are
+already present. So the disk is watched (`disks`), and the pull is aborted when it reaches the
+reserve. `images` decides what is pulled.
 """
 
 import asyncio

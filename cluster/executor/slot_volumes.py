@@ -79,7 +79,9 @@ class SlotVolumes:
             return payload
         if is_step(task.id):
             shared = slot_volumes_of(task, await self._engine.inspect(_owners_name(task)))
-            targets = [one for one in slot_targets(payload["HostConfig"], shared) if one in shared]
+            targets = [
+                target for target in slot_targets(payload["HostConfig"], shared) if target in shared
+            ]
         else:
             of_image = await self._engine.image_volumes(payload["Image"])
             targets = slot_targets(payload["HostConfig"], of_image)
@@ -92,9 +94,10 @@ class SlotVolumes:
         found: dict[str, int] = {}
         for target in targets:
             for slot in possible_slots(task):
+                name = anonymous_name(task.service_name, slot, target)
                 with contextlib.suppress(NotFound):
-                    one = await self._directory(anonymous_name(task.service_name, slot, target))
-                    if await one.is_written() and not await one.users():
+                    directory = await self._directory(name)
+                    if await directory.is_written() and not await directory.users():
                         found.setdefault(target, slot)
         return found
 
@@ -109,7 +112,8 @@ class SlotVolumes:
         container: Json = {"Mounts": ()}
         if keeps_anonymous(task.service_labels):
             container = await self._engine.inspect(container_id)
-        if not (names := slot_volumes_of(task, container)) or container["State"]["Running"]:
+        names = slot_volumes_of(task, container)
+        if not names or container["State"]["Running"]:
             yield
             return
         async with self._locked(task):
@@ -118,24 +122,29 @@ class SlotVolumes:
             yield
 
     async def _make_ready(self, task: Task, container: Json, names: Mapping[str, str]) -> None:
+        """Renew each of the volumes `names` that is unwritten, and is in use or of another image.
+
+        Raises:
+            Unavailable: another task still runs with a volume that is written.
+        """
         await self._adopt_before(task, names)
         owner = await self._engine.inspect(_owners_name(task)) if is_step(task.id) else container
         stale: dict[str, SlotDirectory] = {}
         for target, name in names.items():
-            one = await self._directory(name)
-            _check_owner(task, one.volume)
-            await one.settle()
-            users = await one.users()
-            if await one.is_written():
+            directory = await self._directory(name)
+            _check_owner(task, directory.volume)
+            await directory.settle()
+            users = await directory.users()
+            if await directory.is_written():
                 if users and not is_step(task.id):  # a step works beside them, as on named volumes
-                    raise _waiting(users[0]["Names"][0].lstrip("/").rpartition(".")[0], name)
+                    raise _waiting(_task_name(users[0]), name)
                 continue
-            given = await to_end(slot_files.given_to, one.top)
+            given = await to_end(slot_files.given_to, directory.top)
             if users or given is None or given.image != owner["Image"]:
-                stale[target] = one
+                stale[target] = directory
                 continue
             points = given.mount_points | mount_points(container, target)
-            await to_end(slot_files.record, one.top, given.image, points)
+            await to_end(slot_files.record, directory.top, given.image, points)
         if stale:
             await self._renew(task, container, owner, stale)
 
@@ -144,15 +153,15 @@ class SlotVolumes:
     ) -> None:
         """Give unwritten volumes the files of `owner`'s image, for the start of `container`."""
         async with self._images.copied(owner, stale, uncopied_targets(task)) as fresh:
-            for target, one in stale.items():
+            for target, directory in stale.items():
                 points = mount_points(container, target)
                 await to_end(slot_files.seal, fresh[target], owner["Image"], points)
-                users = await one.users()
-                if await one.is_written():
-                    raise Unavailable(f"volume {one.name} has just been written to")
+                users = await directory.users()
+                if await directory.is_written():
+                    raise Unavailable(f"volume {directory.name} has just been written to")
                 if users:
-                    await to_end(slot_files.leave_to, one.top, users[0]["Id"])
-                await to_end(slot_files.trade, one.top, fresh[target])
+                    await to_end(slot_files.leave_to, directory.top, users[0]["Id"])
+                await to_end(slot_files.trade, directory.top, fresh[target])
 
     async def _adopt_before(self, task: Task, names: Mapping[str, str]) -> None:
         """Adopt what former containers of the slot have, or wait for them if it is written."""
@@ -195,7 +204,8 @@ class SlotVolumes:
             names = slot_volumes_of(task, await self._engine.inspect(task.container_name))
             async with self._locked(task):
                 for name in names.values():
-                    await (await self._directory(name)).settle(has_failed=True)
+                    directory = await self._directory(name)
+                    await directory.settle(has_failed=True)
 
     def tidy_soon(self, task: Task) -> None:
         """Note that a task's container was found, has ended or was removed."""
@@ -218,10 +228,11 @@ class SlotVolumes:
                 await asyncio.sleep(RETRY_PAUSE_S)
 
     async def _tidy(self) -> None:
+        """Adopt the volumes of changed containers, and remove unused ones without data."""
         changed = self._changed
         self._changed = set()
         try:
-            for task in [one for one in self._inherited.values() if one.id in changed]:
+            for task in [task for task in self._inherited.values() if task.id in changed]:
                 await self.release(task)
         except ClusterError:
             self._changed |= changed
@@ -229,13 +240,13 @@ class SlotVolumes:
         kept = list(filter(is_slot_volume, await self._engine.list_volumes()))
         unused = await self._engine.unused_volumes() if kept else ()
         for volume in kept:
-            one = SlotDirectory(self._engine, volume)
+            directory = SlotDirectory(self._engine, volume)
             labels = volume["Labels"]
             async with self._lock(labels[SERVICE_LABEL], labels.get(SLOT_LABEL, "")):
-                await one.settle()
-                if one.name in unused and await to_end(slot_files.is_spare, one.top):
+                await directory.settle()
+                if directory.name in unused and await to_end(slot_files.is_spare, directory.top):
                     with contextlib.suppress(NotFound, FailedPrecondition):  # as it is used again
-                        await self._engine.remove_volume(one.name)
+                        await self._engine.remove_volume(directory.name)
 
     async def note_made(self, task: Task, payload: Json) -> None:
         """Note the volumes that the engine has made for a create request."""
@@ -244,8 +255,8 @@ class SlotVolumes:
             if is_anonymous(mount.get("Source", ""), labels):
                 async with self._locked(task):
                     with contextlib.suppress(ClusterError, OSError):  # the start reports it
-                        one = await self._directory(mount["Source"])
-                        await to_end(slot_files.note_made, one.top)
+                        directory = await self._directory(mount["Source"])
+                        await to_end(slot_files.note_made, directory.top)
 
     async def _directory(self, name: str) -> SlotDirectory:
         return SlotDirectory(self._engine, await self._engine.volume(name))
@@ -281,6 +292,12 @@ def _check_owner(task: Task, volume: Json) -> None:
             f"volume {volume['Name']} on this node was not made for this service",
             f"rename the service, or run `stack volume rm {volume['Name']}`",
         )
+
+
+def _task_name(container: Json) -> str:
+    """Return the name of a listed container without the ID of its task, which comes last."""
+    name: str = container["Names"][0]
+    return name.lstrip("/").rpartition(".")[0]
 
 
 def _waiting(writer: str, volume: str) -> Unavailable:
