@@ -27,7 +27,9 @@ from cluster.network.netlink_socket import (
 )
 
 SUBSYSTEM = 1 << 8
-GET, DELETE, GET_STATISTICS = (SUBSYSTEM | n for n in (1, 2, 5))
+GET = SUBSYSTEM | 1
+DELETE = SUBSYSTEM | 2
+GET_STATISTICS = SUBSYSTEM | 5
 HEADER = netfilter_header()
 
 TUPLE_ORIG = 1
@@ -52,13 +54,14 @@ PROTO_SRC_PORT = 2
 PROTO_DST_PORT = 3
 
 HALF_CLOSED_TIMEOUT_S = 3600
+_KERNELS_HALF_CLOSED_TIMEOUT_S = 60  # any other value was chosen by somebody, and stays
 
 
 def keep_half_closed(namespace: str) -> None:
     """Track half-closed connections longer than the default minute; rules must be loaded."""
     setting = Path("/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_close_wait")
     with inside(namespace), suppress(OSError):  # then only late responses are lost
-        if int(setting.read_text()) == 60:
+        if int(setting.read_text()) == _KERNELS_HALF_CLOSED_TIMEOUT_S:
             setting.write_text(str(HALF_CLOSED_TIMEOUT_S))
 
 
@@ -109,7 +112,8 @@ class Conntrack:
 
     def _listing(self, filters: bytes) -> list[Connection]:
         dumped = self._socket.dump(GET, self._header + filters)
-        return [found for body in dumped if (found := _connection(body, self._family))]
+        parsed = (_connection(body, self._family) for body in dumped)
+        return [connection for connection in parsed if connection is not None]
 
     def count(self) -> int:
         """Return how many connections this namespace has, of all families."""

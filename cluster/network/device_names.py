@@ -9,6 +9,7 @@ from typing import Final
 from cluster.errors import InvalidArgument
 
 NAMESPACE_PREFIX: Final = "stknet-"
+_NETWORK_ID_CHARACTERS: Final = 8  # in a namespace's name, which the next release must find
 TUNNEL: Final = "vx0"
 """The vxlan device in each network's namespace."""
 
@@ -40,7 +41,7 @@ VXLAN_OVERHEAD_V6_BYTES: Final = 70
 
 def namespace_name(network_id: str) -> str:
     """Return the name of a network's namespace."""
-    return NAMESPACE_PREFIX + network_id[:8]
+    return NAMESPACE_PREFIX + network_id[:_NETWORK_ID_CHARACTERS]
 
 
 def tunnel_mac(index: int) -> str:

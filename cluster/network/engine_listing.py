@@ -1,10 +1,10 @@
 """Lists the local engine's networks and containers' endpoints, for `netd_process`.
 
-That compares them with those it knows. The engine removes a container even if its network driver
-did not respond, so endpoints that it no longer lists are orphaned. It describes networks and
-endpoints to a driver only once; what this process has lost is read back from here, and also which
-firewall the engine uses. Never call this while handling a call of the engine: it may hold locks
-that a listing needs.
+`netd_process` compares them with those that it knows. The engine removes a container even if its
+network driver did not respond, so endpoints that it no longer lists are orphaned. The engine
+describes networks and endpoints to a driver only once, so those that this process has lost are read
+back here. This module also finds out which firewall the engine uses. Never call it while handling a
+call of the engine, which may hold locks that a listing needs.
 
 ``stack-netd`` starts before the engine and stays small, so it does without `cluster.engine.client`
 and its aiohttp.
@@ -14,7 +14,8 @@ from __future__ import annotations
 
 import contextlib
 import ipaddress
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from http import HTTPStatus
 from pathlib import Path
 from typing import Any, Final, TypeVar
 from urllib.parse import quote
@@ -35,8 +36,6 @@ from cluster.network.device_names import INTERFACE_OPTION
 from cluster.network.stored_state import EngineEndpoint, EnginePort, StoredState
 
 TIMEOUT_S: Final = 20.0
-_OK: Final = 200
-_NOT_FOUND: Final = 404
 _MAY_BE_STARTING: Final = ("created", "restarting")
 
 Found = TypeVar("Found")
@@ -94,13 +93,12 @@ async def engine_listing(engine_socket: Path) -> Listing:
     """
     networks = await _get(engine_socket, "/networks", list[_Network])
     containers = await _members(engine_socket, networks)
-    awaited = {  # engines list a network by ID, or by the name given when the container was created
-        key
-        for container in containers
-        if container.State in _MAY_BE_STARTING
-        for name, endpoint in container.NetworkSettings.Networks.items()
-        for key in (name, endpoint.NetworkID)
-    }
+    awaited: set[str] = set()
+    for container in containers:
+        if container.State in _MAY_BE_STARTING:
+            # Engines list a network by ID, or by the name given when the container was created.
+            for name, endpoint in container.NetworkSettings.Networks.items():
+                awaited |= {name, endpoint.NetworkID}
     return Listing(
         endpoints=frozenset(
             endpoint.EndpointID
@@ -164,24 +162,23 @@ def _endpoints(container: _Container, networks: dict[str, str]) -> dict[str, Eng
             mac=endpoint.MacAddress,
             interface=options.get(INTERFACE_OPTION, ""),
             sandbox=container.NetworkSettings.SandboxKey,
-            ports=_ports(container.HostConfig) if is_gateway else (),
+            ports=tuple(_ports(container.HostConfig)) if is_gateway else (),
         )
     return found
 
 
-def _ports(config: _HostConfig) -> tuple[EnginePort, ...]:
-    return tuple(
-        EnginePort(
-            protocol=protocol,
-            published_port=int(binding.HostPort),
-            target_port=int(target),
-            host_ip=binding.HostIp,
-        )
-        for key, bindings in (config.PortBindings or {}).items()
-        for target, _, protocol in [key.partition("/")]
-        for binding in bindings or ()
-        if binding.HostPort.isdecimal()
-    )
+def _ports(config: _HostConfig) -> Iterator[EnginePort]:
+    """Yield the bindings of a container that name a port of the host."""
+    for key, bindings in (config.PortBindings or {}).items():
+        target, _, protocol = key.partition("/")
+        for binding in bindings or ():
+            if binding.HostPort.isdecimal():
+                yield EnginePort(
+                    protocol=protocol,
+                    published_port=int(binding.HostPort),
+                    target_port=int(target),
+                    host_ip=binding.HostIp,
+                )
 
 
 async def _get(engine_socket: Path, path: str, kind: type[Found]) -> Found:
@@ -191,9 +188,9 @@ async def _get(engine_socket: Path, path: str, kind: type[Found]) -> Found:
         status, body = await single_request(engine_socket, "GET", path, timeout_s=TIMEOUT_S)
     except OSError as error:
         raise unreachable(str(engine_socket), error) from error
-    if status != _OK:
+    if status != HTTPStatus.OK:
         message = f"{place}: {response_message(status, body)}"
-        raise (NotFound if status == _NOT_FOUND else Unavailable)(message)
+        raise NotFound(message) if status == HTTPStatus.NOT_FOUND else Unavailable(message)
     with Unavailable.wraps(place, msgspec.DecodeError):
         return msgspec.json.decode(body, type=kind)
 

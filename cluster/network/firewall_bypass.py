@@ -31,6 +31,8 @@ FAR_AWAY: Final = {"IPv4": "198.51.100.1", "IPv6": "2001:db8::1"}
 
 ALL_OF: Final = {"IPv4": "0.0.0.0", "IPv6": "::"}  # noqa: S104 - what a service may say
 
+_CLIENT_PORT: Final = 50_000  # any ephemeral port stands for a client's
+
 
 def bypassed_firewalls(order: DiagnosisOrder) -> tuple[BypassedFirewall, ...]:
     """Compare the ports of an order with the firewall in the namespace of the calling thread."""
@@ -70,7 +72,7 @@ def bypassed(
         "protocol": (port.protocol,),
         "iif": (device,),
         "saddr": ("outside",),
-        "sport": (50_000,),
+        "sport": (_CLIENT_PORT,),
         "daddr": (ipaddress.ip_address(address),),
         "dport": (port.port,),
         "original port": (port.port,),

@@ -1,8 +1,8 @@
-"""Tells what the listed rules of a host's firewall do with an outside client's first packet.
+"""Evaluates the rules of a host's firewall for the first packet of an outside client.
 
-`cluster.network.firewall_bypass` reads the listings. Rules of iptables and of nftables become the
-same values. A condition that is not understood may hold or not, and both ways are followed: so a
-packet counts as dropped only if it certainly is.
+`cluster.network.firewall_bypass` reads the listings. Rules of iptables and of nftables are parsed
+into the same values. A condition that is not understood may or may not hold, and both cases are
+followed. So a packet counts as dropped only if it certainly is.
 """
 
 import ipaddress

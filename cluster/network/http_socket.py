@@ -10,6 +10,7 @@ import contextlib
 import os
 import stat
 from collections.abc import AsyncIterator, Awaitable, Callable
+from http import HTTPStatus
 from pathlib import Path
 from typing import Final
 
@@ -101,6 +102,7 @@ async def _serve_connection(
         words = lines[0].split(" ")
         if len(words) != 3:
             return
+        method, path, version = words
         headers = {
             name.strip().lower(): value.strip()
             for name, _, value in (line.partition(":") for line in lines[1:] if line)
@@ -108,8 +110,8 @@ async def _serve_connection(
         body = await _body(reader, headers)
         if body is None:
             return
-        response = await _respond(Request(words[0], words[1], body), handle)
-        is_persistent = headers.get("connection", "").lower() != "close" and words[2] == "HTTP/1.1"
+        response = await _respond(Request(method, path, body), handle)
+        is_persistent = headers.get("connection", "").lower() != "close" and version == "HTTP/1.1"
         writer.write(
             f"HTTP/1.1 {response.status} {REASONS.get(response.status, 'Error')}\r\n"
             f"Content-Type: {response.content_type}\r\n"
@@ -142,10 +144,10 @@ async def _respond(request: Request, handle: Handler) -> Response:
     try:
         return await handle(request)
     except ClusterError as error:
-        return _error(400, str(error))
+        return _error(HTTPStatus.BAD_REQUEST, str(error))
     except Exception as error:  # it must not end other connections
         log.exception("request failed", method=request.method, path=request.path)
-        return _error(500, f"{request.method} {request.path}: {error}")
+        return _error(HTTPStatus.INTERNAL_SERVER_ERROR, f"{request.method} {request.path}: {error}")
 
 
 def _error(status: int, text: str) -> Response:

@@ -40,6 +40,8 @@ from stack.engine_api.extensions import EVERY_ADDRESS
 UPLINK_MAC = "02:4e:ff:00:00:02"
 UPLINK_MTU_BYTES = 65535
 """At least that of any link of the host, so that no packet is too large for the uplink."""
+_SHARE_OF_OPEN_FILES = 0.5
+"""The sockets of published ports may take this share of the process's open files."""
 UDP = socket.IPPROTO_UDP
 PROTOCOLS = {"tcp": socket.IPPROTO_TCP, "udp": UDP}
 
@@ -56,7 +58,7 @@ class Ingress:
         self._host_rules = host_rules
         self._overlay = overlay
         self._reservations = PortReservations()
-        self._listeners = PortReservations(6)
+        self._listeners = PortReservations(version=6)
         self._relay: PortRelay | None = None
         self._applied6: str | None = None  # "" while no task has an IPv6 address
         self._rules = Nftables(overlay.name)
@@ -117,7 +119,7 @@ class Ingress:
         `host_mode` are the ports that only this node publishes, for its own containers.
         """
         ports, unserved = ingress_rules.plan_ports(ingress, host_mode)
-        surplus = ingress_rules.beyond_share(ports, file_limit() // 2)
+        surplus = ingress_rules.beyond_share(ports, int(file_limit() * _SHARE_OF_OPEN_FILES))
         ports = {key: rule for key, rule in ports.items() if key not in surplus}
         unavailable = self._reservations.reserve(ports)
         self._port_problems = [*unserved, *sorted(set(surplus.values())), *unavailable.values()]
@@ -130,9 +132,20 @@ class Ingress:
         self._port_problems += without_ipv6.values()
         needed = [_guard(rule, has_ipv6=key not in without_ipv6) for key, rule in guarded.items()]
         guards.follow(view, filter(None, needed), keeps_old=True)
-        self._changes += 1
-        turn = f"{view.own_index} {self._changes}"
         has_changed = self._applied is None or self._applied.ports != wanted.ports
+        self._load_namespace_rules(wanted, view.own_index)
+        self._load_host_rules(wanted.ports)
+        may_be_stale = self.half_open.follow(ingress.network.tasks) or has_changed
+        if may_be_stale:
+            self._delete_stale(ingress, wanted.ports)
+        self._delete_unpublished(wanted.ports, has_ended=may_be_stale)
+        self._apply_ipv6(ingress, wanted, without_ipv6)
+        guards.follow(view, filter(None, needed))
+
+    def _load_namespace_rules(self, wanted: ingress_rules.IngressRules, own_index: int) -> None:
+        """Load the whole table of the ingress namespace, or only what has changed in it."""
+        self._changes += 1
+        turn = f"{own_index} {self._changes}"
         if self._applied is None:
             self._rules.run(ingress_rules.render_ingress(wanted, turn))
             keep_half_closed(self._overlay.name)
@@ -143,17 +156,14 @@ class Ingress:
             self._applied = None  # until the change has succeeded
             self._rules.run(text)
         self._applied = wanted
-        # The host's rules do not depend on tasks, so they seldom change.
-        host_text = ingress_rules.render_host(wanted.ports, self._bridges)
-        if self._applied_host != host_text:
-            self._host_rules.run(host_text)
-            self._applied_host = host_text
-            self._delete_early_flows(wanted.ports)
-        if may_be_stale := self.half_open.follow(ingress.network.tasks) or has_changed:
-            self._delete_stale(ingress, wanted.ports)
-        self._delete_unpublished(wanted.ports, has_ended=may_be_stale)
-        self._apply_ipv6(ingress, wanted, without_ipv6)
-        guards.follow(view, filter(None, needed))
+
+    def _load_host_rules(self, ports: Mapping[str, ingress_rules.PortRule]) -> None:
+        """Load the host's table if it has changed, which is rare: it does not depend on tasks."""
+        text = ingress_rules.render_host(ports, self._bridges)
+        if self._applied_host != text:
+            self._host_rules.run(text)
+            self._applied_host = text
+            self._delete_early_flows(ports)
 
     def verify(self) -> None:
         """Restore the uplink, and check the rules: if they are gone, `apply` loads them again."""

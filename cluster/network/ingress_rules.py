@@ -138,17 +138,22 @@ def beyond_share(ports: Mapping[str, PortRule], sockets: int) -> dict[str, str]:
     They are the last ports of the stacks that need most.
     """
     needed: Counter[str] = Counter()
-    ranked = []
+    ranked = []  # each port comes after the sockets that its stack needs up to it, to sort by
     for key, rule in ports.items():
         count = len(rule.host_ips or EVERY_ADDRESS)
         needed[rule.stack] += count
         ranked.append((needed[rule.stack], key, rule.stack, count))
-    return {
-        key: f"some ports of {stack} are not published on this node, as they need {needed[stack]}"
-        " sockets: publish fewer, or allow stack-netd more open files (LimitNOFILE=)"
-        for _, key, stack, count in sorted(ranked)
-        if (sockets := sockets - count) < 0
-    }
+    reasons = {}
+    sockets_left = sockets
+    for _, key, stack, count in sorted(ranked):
+        sockets_left -= count
+        if sockets_left < 0:
+            reasons[key] = (
+                f"some ports of {stack} are not published on this node, as they need "
+                f"{needed[stack]} sockets: publish fewer, or allow stack-netd more open files "
+                "(LimitNOFILE=)"
+            )
+    return reasons
 
 
 def plan_rules(ingress: IngressView, view: NodeView, ports: Mapping[str, PortRule]) -> IngressRules:
@@ -284,8 +289,12 @@ def render_ingress_change(have: IngressRules, wanted: IngressRules, turn: str) -
     lines = change_chains(_chains(have), _chains(wanted), turn)
     if have.peers != wanted.peers:
         lines += _change_peers(have.peers, wanted.peers)
-    for verb, one, other in (("delete", have, wanted), ("add", wanted, have)):
-        lines += [element(verb, "https_entry", a) for a in one.entry if a not in other.entry]
+    for verb, addresses, others in (
+        ("delete", have.entry, wanted.entry),
+        ("add", wanted.entry, have.entry),
+    ):
+        changed = [address for address in addresses if address not in others]
+        lines += [element(verb, "https_entry", address) for address in changed]
     return "".join(f"{line}\n" for line in lines)
 
 
@@ -400,12 +409,14 @@ def chain_name(key: str) -> str:
 
 
 def _change_peers(have: tuple[int, ...], wanted: tuple[int, ...]) -> list[str]:
+    """Return the commands that give each node, by its index, a conntrack zone and a mark."""
     zones = ", ".join(f"{tunnel_mac(i)} : {i}" for i in wanted)
-    rule = f'add rule ip {TABLE} zones iifname "{{}}" ct original zone set {{}}'.format
+    own_zone = f'iifname "{UPLINK_INSIDE}" ct original zone set {OWN_ZONE}'
+    peer_zones = f'iifname "{TUNNEL}" ct original zone set ether saddr map {{ {zones} }}'
     return [
         f"flush chain ip {TABLE} zones",
-        rule(UPLINK_INSIDE, OWN_ZONE),
-        rule(TUNNEL, f"ether saddr map {{ {zones} }}") if zones else "",
+        f"add rule ip {TABLE} zones {own_zone}",
+        f"add rule ip {TABLE} zones {peer_zones}" if zones else "",
         *(element("delete", "entries", tunnel_mac(i)) for i in {*have} - {*wanted}),
         *(element("add", "entries", f"{tunnel_mac(i)} : {i}") for i in {*wanted} - {*have}),
     ]

@@ -1,7 +1,7 @@
-"""Checks whether this kernel has what the networks of a cluster are made of, by making it.
+"""Checks that this kernel supports the parts of a cluster's networks, by creating each of them.
 
-``stackd install`` calls it. Everything is made in a network namespace of its own, which is removed
-afterwards.
+``stackd install`` calls it. Everything is created in a network namespace of its own, which is
+removed afterwards.
 """
 
 from collections.abc import Callable
@@ -9,6 +9,7 @@ from contextlib import closing
 from typing import Final
 
 from cluster.errors import FailedPrecondition
+from cluster.model.network_view import DEFAULT_DATA_PORT
 from cluster.network import namespaces
 from cluster.network.balancer_rules import Balancing, Chain, render_table
 from cluster.network.device_names import ROUTER_MAC, tunnel_mac
@@ -20,6 +21,9 @@ NAMESPACE: Final = "stackyard-check"
 _REMEDY: Final = (
     "install the kernel modules of the distribution (linux-modules-extra, kernel-modules)"
 )
+
+_LINK_MTU_BYTES: Final = 1500  # no packet is sent, so any usual sizes will do
+_TUNNEL_MTU_BYTES: Final = 1400
 
 
 def kernel_problems() -> list[str]:
@@ -54,12 +58,18 @@ def _check_all() -> list[str]:
 
 def _make_link() -> None:
     with closing(Netlink(NAMESPACE)) as netlink:
-        netlink.add_veth_pair("stk0", "stk1", NAMESPACE, 1500, peer_mac=ROUTER_MAC)
+        netlink.add_veth_pair("stk0", "stk1", NAMESPACE, _LINK_MTU_BYTES, peer_mac=ROUTER_MAC)
 
 
 def _make_tunnel() -> None:
     with closing(Netlink(NAMESPACE)) as netlink:
-        tunnel = Tunnel(vni=1, own_address="127.0.0.1", port=4789, mac=tunnel_mac(1), mtu=1400)
+        tunnel = Tunnel(
+            vni=1,
+            own_address="127.0.0.1",
+            port=DEFAULT_DATA_PORT,
+            mac=tunnel_mac(1),
+            mtu=_TUNNEL_MTU_BYTES,
+        )
         netlink.add_tunnel(tunnel, netlink)
 
 

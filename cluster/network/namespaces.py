@@ -19,7 +19,13 @@ NAMESPACES: Final = Path("/run/netns")
 CLONE_NEWNET: Final = 0x40000000
 MS_BIND: Final = 4096
 MNT_DETACH: Final = 2
-_FSOPEN, _FSCONFIG, _FSMOUNT, _CLOEXEC, _CREATE = 430, 431, 432, 1, 6  # Linux 5.2
+
+# The system calls of the mount API of Linux 5.2, and their arguments.
+_FSOPEN: Final = 430
+_FSCONFIG: Final = 431
+_FSMOUNT: Final = 432
+_CLOEXEC: Final = 1
+_CREATE: Final = 6
 
 _libc = ctypes.CDLL("libc.so.6", use_errno=True)
 
@@ -108,11 +114,13 @@ def write_sysctls(name: str, values: dict[tuple[str, ...], int]) -> None:
 def write_device_setting(name: str, device: str, setting: str, value: int) -> None:
     """Write a file of /sys/class/net in a namespace, through a sysfs that is attached nowhere."""
     with inside(name), ExitStack() as opened:
-        opened.callback(os.close, context := _check(_libc.syscall(_FSOPEN, b"sysfs", _CLOEXEC)))
+        context = _check(_libc.syscall(_FSOPEN, b"sysfs", _CLOEXEC))
+        opened.callback(os.close, context)
         _check(_libc.syscall(_FSCONFIG, context, _CREATE, None, None, 0))
-        opened.callback(os.close, root := _check(_libc.syscall(_FSMOUNT, context, _CLOEXEC, 0)))
-        path = f"class/net/{device}/{setting}"
-        opened.callback(os.close, file := os.open(path, os.O_WRONLY, dir_fd=root))
+        root = _check(_libc.syscall(_FSMOUNT, context, _CLOEXEC, 0))
+        opened.callback(os.close, root)
+        file = os.open(f"class/net/{device}/{setting}", os.O_WRONLY, dir_fd=root)
+        opened.callback(os.close, file)
         os.write(file, str(value).encode())
 
 

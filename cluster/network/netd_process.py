@@ -14,6 +14,7 @@ import os
 import random
 import socket
 from concurrent.futures import ThreadPoolExecutor
+from http import HTTPStatus
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
@@ -25,7 +26,7 @@ from cluster.log import log
 from cluster.model.diagnosis import DiagnosisOrder, NetworkDiagnosis
 from cluster.model.encryption import NodeKey
 from cluster.model.network_counters import NameCounts
-from cluster.model.network_view import NodeView
+from cluster.model.network_view import SHORT_ID, NodeView
 from cluster.model.port_guard import ContainerGuards
 from cluster.network.engine_listing import (
     Listing,
@@ -129,7 +130,7 @@ class NetworkProcess:
     async def _control(self, request: Request, network: NodeNetwork, dns: DnsServer) -> Response:
         match request.method, request.path:
             case "GET", "/_ping":
-                return Response(200, b'"OK"')
+                return Response(HTTPStatus.OK, b'"OK"')
             case "PUT", "/view":
                 view = _decoded(request, NodeView, "view")
                 problems = await self._call(network.set_view, view)
@@ -140,10 +141,10 @@ class NetworkProcess:
                 guards = _decoded(request, ContainerGuards, "guards")
                 await self._drop_guards(network)
                 await self._call(network.guards.guard, guards)
-                return Response(200, b"{}")
+                return Response(HTTPStatus.OK, b"{}")
             case "GET", "/settled":
                 await self._wait_settled(network)
-                return Response(200, b"{}")
+                return Response(HTTPStatus.OK, b"{}")
             case "GET", "/view":
                 return _json(network.state.view)
             case "GET" | "PUT", "/key":
@@ -166,7 +167,8 @@ class NetworkProcess:
                 return _json(replace(counters, networks=tuple(named)))
             case _:
                 known = "PUT /view, GET /settled, GET /view, GET /key, GET /status, GET /counters"
-                return _json({"message": f"unknown request: use {known} or POST /diagnosis"}, 404)
+                message = f"unknown request: use {known} or POST /diagnosis"
+                return _json({"message": message}, HTTPStatus.NOT_FOUND)
 
     async def _diagnose(self, order: DiagnosisOrder, network: NodeNetwork) -> NetworkDiagnosis:
         orphans = await self._call(network.orphans)
@@ -223,7 +225,8 @@ class NetworkProcess:
     async def _verify(self, network: NodeNetwork, dns: DnsServer) -> None:
         thoroughly = True
         while True:
-            if (firewall := network.firewall) and firewall.awaits_engine:
+            firewall = network.firewall
+            if firewall and firewall.awaits_engine:
                 with contextlib.suppress(Unavailable):
                     # when the engine responds, it has created its rules
                     await firewall_backend(self._engine_socket)
@@ -291,10 +294,10 @@ class NetworkProcess:
         listed = await engine_listing(self._engine_socket)
         unlisted = listed.lacks(endpoints, frozenset(state.engine_networks))
         for endpoint_id in sorted(unlisted.endpoints & self._missing.endpoints):
-            log.info("removed an orphaned endpoint", endpoint=endpoint_id[:12])
+            log.info("removed an orphaned endpoint", endpoint=endpoint_id[:SHORT_ID])
             await self._call(network.remove_endpoint, endpoint_id)
         for network_id in sorted(unlisted.networks & self._missing.networks):
-            log.info("removed an orphaned engine network", network=network_id[:12])
+            log.info("removed an orphaned engine network", network=network_id[:SHORT_ID])
             await self._call(network.remove_engine_network, network_id)
         self._missing = unlisted
 
@@ -327,5 +330,5 @@ def _decoded(request: Request, kind: type[T], what: str) -> T:
         return msgspec.json.decode(request.body, type=kind)
 
 
-def _json(value: Any, status: int = 200) -> Response:
+def _json(value: Any, status: int = HTTPStatus.OK) -> Response:
     return Response(status, msgspec.json.encode(value))

@@ -18,6 +18,8 @@ EXCLUSIVE = 0x200
 CREATE = 0x400
 NESTED: Final = 0x8000
 
+_MESSAGE_HEADER_BYTES: Final = 16  # struct nlmsghdr
+_ATTRIBUTE_HEADER_BYTES: Final = 4  # struct nlattr
 _ERROR = 2
 _DONE = 3
 _INTERRUPTED: Final = 0x10
@@ -55,7 +57,9 @@ class NetlinkSocket:
         return found
 
     def _exchange(self, request: int, how: int, content: bytes) -> tuple[list[bytes], bool]:
-        self._socket.send(struct.pack("=IHHII", 16 + len(content), request, how, 0, 0) + content)
+        """Send a message; return the responses, and whether a change has interrupted a dump."""
+        length = _MESSAGE_HEADER_BYTES + len(content)
+        self._socket.send(struct.pack("=IHHII", length, request, how, 0, 0) + content)
         found: list[bytes] = []
         seen = 0
         while True:
@@ -71,9 +75,9 @@ class NetlinkSocket:
 def messages(data: bytes) -> Iterator[tuple[int, int, bytes]]:
     """Yield kind, flags and content of each received message."""
     position = 0
-    while position + 16 <= len(data):
+    while position + _MESSAGE_HEADER_BYTES <= len(data):
         length, kind, flags = struct.unpack_from("=IHH", data, position)
-        yield kind, flags, data[position + 16 : position + length]
+        yield kind, flags, data[position + _MESSAGE_HEADER_BYTES : position + length]
         position += (length + 3) & ~3
 
 
@@ -84,7 +88,9 @@ def netfilter_header(family: int = socket.AF_INET) -> bytes:
 
 def attribute(kind: int, value: bytes) -> bytes:
     """Return an attribute of a message."""
-    return struct.pack("=HH", 4 + len(value), kind) + value + b"\0" * (-len(value) % 4)
+    header = struct.pack("=HH", _ATTRIBUTE_HEADER_BYTES + len(value), kind)
+    padding = bytes(-len(value) % 4)  # to a multiple of four bytes
+    return header + value + padding
 
 
 def attributes(data: bytes, position: int = 0) -> dict[int, bytes]:
@@ -94,9 +100,9 @@ def attributes(data: bytes, position: int = 0) -> dict[int, bytes]:
 
 def in_order(data: bytes, position: int = 0) -> Iterator[tuple[int, bytes]]:
     """Yield kind and value of the attributes from a position on; those of a list have one kind."""
-    while position + 4 <= len(data):
+    while position + _ATTRIBUTE_HEADER_BYTES <= len(data):
         length, kind = struct.unpack_from("=HH", data, position)
-        if length < 4:
+        if length < _ATTRIBUTE_HEADER_BYTES:
             break
-        yield kind & _TYPE_MASK, data[position + 4 : position + length]
+        yield kind & _TYPE_MASK, data[position + _ATTRIBUTE_HEADER_BYTES : position + length]
         position += (length + 3) & ~3

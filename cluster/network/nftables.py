@@ -29,7 +29,8 @@ from cluster.network.netlink_socket import (
 CHANGES_GROUP: Final = 1 << 6  # NFNLGRP_NFTABLES as a mask
 _GET_TABLE = 10 << 8 | 1
 _TABLE_NAME = 1
-_JSON, _TERSE = 1 << 4, 1 << 11  # output flags of nftables/libnftables.h
+_JSON: Final = 1 << 4  # this and the next are output flags of nftables/libnftables.h
+_TERSE: Final = 1 << 11
 _FAMILIES: Final = {"inet": 1, "ip": 2, "ip6": 10}
 _FD_SETSIZE: Final = 1024
 _NOTHING: Final = os.open(os.devnull, os.O_RDONLY)

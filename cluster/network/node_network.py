@@ -31,8 +31,10 @@ tunnels of encrypted networks run through WireGuard (`underlay`). `close` leaves
 place, so containers stay connected while `stack-netd` restarts.
 """
 
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -43,7 +45,7 @@ from cluster.model.diagnosis import DiagnosisOrder
 from cluster.model.encryption import ENCRYPTION_OVERHEAD_BYTES, NodeKey, is_encrypted, vxlan_id
 from cluster.model.ipv6 import Ipv6Subnet
 from cluster.model.network_counters import NodeCounters
-from cluster.model.network_view import IngressView, NetworkView, NodeView, by_family
+from cluster.model.network_view import SHORT_ID, IngressView, NetworkView, NodeView, by_family
 from cluster.network import namespaces, stored_state, underlay_plan
 from cluster.network.balancer import Balancer
 from cluster.network.balancer_rules import without_table
@@ -67,6 +69,13 @@ HOST: Final = "host"
 """The key of problems that concern the whole node."""
 
 _UNDERLAY: Final = "wireguard"
+
+
+class _TunnelEnd(NamedTuple):
+    """This node's end of the plain tunnels, or of the encrypted ones."""
+
+    view: NodeView  # with the addresses that the nodes have for this kind of tunnel
+    mtu: int
 
 
 class NodeNetwork:
@@ -129,40 +138,29 @@ class NodeNetwork:
 
     def reconcile(self) -> dict[str, str]:
         """Apply the stored view and return the problems as `set_view` does."""
-        view = self.state.view
-        if view is None:
+        stored = self.state.view
+        if stored is None:
             return {}
         self._problems = {}
-        self._attempt(HOST, lambda: self._apply_tunnel_filter(view))
-        source, mtu = tunnel_end(self._host, view.own_address)
-        view = replace(view, own_address=source)
+        self._attempt(HOST, lambda: self._apply_tunnel_filter(stored))
+        source, mtu = tunnel_end(self._host, stored.own_address)
+        view = replace(stored, own_address=source)
         surroundings = replace(view, networks=(), ingress=None, revision=0), mtu
         if surroundings != self._surroundings:
             self._surroundings = surroundings
             self._settled.clear()
         encrypted: list[str] = [network.id for network in underlay_plan.encrypted_networks(view)]
-        ends = {False: (view, mtu)}  # of the tunnels, by whether they are encrypted
-        if encrypted or self._probes_encryption:
-            ends[True] = underlay_plan.inner_view(view), mtu - ENCRYPTION_OVERHEAD_BYTES
+        needs_underlay = bool(encrypted) or self._probes_encryption
+        ends = {False: _TunnelEnd(view, mtu)}  # by whether the tunnels are encrypted
+        if needs_underlay:
+            ends[True] = _TunnelEnd(underlay_plan.inner_view(view), mtu - ENCRYPTION_OVERHEAD_BYTES)
             self._attempt(
                 _UNDERLAY, lambda: self.underlay.apply(underlay_plan.plan_underlay(view, mtu))
             )
-        for network in view.networks:
-            if self._settled.get(network.id) != network:
-                end = ends[is_encrypted(network.vni)]
-                self._attempt(network.id, lambda n=network, e=end: self._apply_network(n, *e))
-        if (ingress := view.ingress) is not None:
-            end = ends[is_encrypted(ingress.network.vni)]
-            self._attempt(ingress.network.id, lambda: self._apply_ingress(ingress, *end))
-        elif self._ingress is not None:
-            self._ingress.remove()
-            self._ingress = None
-        self._attempt(HOST, lambda: self.guards.follow(view, None if ingress else ()))
-        for network_id in self._overlays.keys() - {network.id for network in view.all_networks}:
-            self._attempt(network_id, lambda i=network_id: self._remove_network(i))
+        self._apply_networks(view, ends)
         if problem := self._problems.pop(_UNDERLAY, ""):
             self._problems.update(dict.fromkeys(encrypted or [HOST], problem))
-        if not (encrypted or self._probes_encryption):
+        if not needs_underlay:
             self._attempt(HOST, self.underlay.remove)
         return dict(self._problems)
 
@@ -249,7 +247,7 @@ class NodeNetwork:
         """
         for endpoint_id, endpoint in self.state.endpoints.items():
             if endpoint.engine_network == engine_network:
-                log.info("removed an orphaned endpoint", endpoint=endpoint_id[:12])
+                log.info("removed an orphaned endpoint", endpoint=endpoint_id[:SHORT_ID])
                 self._delete_endpoint(endpoint_id)
         kept = {k: v for k, v in self.state.engine_networks.items() if k != engine_network}
         self._save(engine_networks=kept)
@@ -265,8 +263,8 @@ class NodeNetwork:
         if found is None:
             self._save(is_partial=True)
             raise NotFound(
-                f"engine network {engine_network[:12]} is not known yet; it is being read from the"
-                " engine: try again"
+                f"engine network {engine_network[:SHORT_ID]} is not known yet; it is being read"
+                " from the engine: try again"
             )
         return found
 
@@ -292,7 +290,7 @@ class NodeNetwork:
             if taken and other_id != endpoint_id:
                 if other.is_joined and self._has_link(other_id, other):
                     raise InvalidArgument(
-                        f"address {endpoint.address} is in use by endpoint {other_id[:12]}"
+                        f"address {endpoint.address} is in use by endpoint {other_id[:SHORT_ID]}"
                     )
                 self._delete_endpoint(other_id)
                 break
@@ -363,8 +361,10 @@ class NodeNetwork:
             if order.has_encryption:
                 self._probes_encryption = True
                 self.reconcile()
-                inner = underlay_plan.inner_order(order), mtu - ENCRYPTION_OVERHEAD_BYTES
-                self._probes.append(ProbeNetwork(self._host, *inner, self.underlay.open()))
+                inner_order = underlay_plan.inner_order(order)
+                inner_mtu = mtu - ENCRYPTION_OVERHEAD_BYTES
+                probe = ProbeNetwork(self._host, inner_order, inner_mtu, self.underlay.open())
+                self._probes.append(probe)
         except BaseException:
             self.close_probe()
             raise
@@ -395,16 +395,35 @@ class NodeNetwork:
 
     # ---- internal
 
+    def _apply_networks(self, view: NodeView, ends: dict[bool, _TunnelEnd]) -> None:
+        """Apply the view's changed networks, its ingress and its guards; remove other networks."""
+        for network in view.networks:
+            if self._settled.get(network.id) != network:
+                end = ends[is_encrypted(network.vni)]
+                self._attempt(network.id, partial(self._apply_network, network, end.view, end.mtu))
+        ingress = view.ingress
+        if ingress is not None:
+            end = ends[is_encrypted(ingress.network.vni)]
+            self._attempt(
+                ingress.network.id, partial(self._apply_ingress, ingress, end.view, end.mtu)
+            )
+        elif self._ingress is not None:
+            self._ingress.remove()
+            self._ingress = None
+        self._attempt(HOST, lambda: self.guards.follow(view, None if ingress else ()))
+        for network_id in self._overlays.keys() - {network.id for network in view.all_networks}:
+            self._attempt(network_id, partial(self._remove_network, network_id))
+
     def _apply_network(self, network: NetworkView, view: NodeView, mtu: int) -> None:
         self._settled.pop(network.id, None)
         overlay = self._ensure_overlay(network)
         tunnel = plan_tunnel(network, view, mtu)
         overlay.apply(plan_overlay(network, view), tunnel, strict=True, ipv6=network.ipv6)
-        for one in by_family(network):
-            family = "ip6" if ":" in one.gateway else "ip"
+        for of_family in by_family(network):
+            family = "ip6" if ":" in of_family.gateway else "ip"
             if (network.id, family) not in self._balancers:
                 self._balancers[network.id, family] = Balancer(overlay.name, family)
-            self._balancers[network.id, family].apply(one, view.own_index)
+            self._balancers[network.id, family].apply(of_family, view.own_index)
         self._settled[network.id] = network
 
     def _apply_ingress(self, ingress: IngressView, view: NodeView, mtu: int) -> None:
@@ -440,7 +459,8 @@ class NodeNetwork:
             self._host_rules.run(text or without_table("inet"))
             self._tunnel_filter = text
 
-    def _attempt(self, key: str, act: Any) -> None:
+    def _attempt(self, key: str, act: Callable[[], object]) -> None:
+        """Run `act`, and record its failure as the problem of a network's ID or of `HOST`."""
         try:
             act()
         except Exception as error:  # noqa: BLE001 - it must not stop the other networks
@@ -549,7 +569,9 @@ class NodeNetwork:
     def _endpoint(self, endpoint_id: str) -> EngineEndpoint:
         found = self.state.endpoints.get(endpoint_id)
         if found is None:
-            raise NotFound(f"endpoint {endpoint_id[:12]} is unknown: start the container again")
+            raise NotFound(
+                f"endpoint {endpoint_id[:SHORT_ID]} is unknown: start the container again"
+            )
         return found
 
     def _save(self, **changes: Any) -> None:

@@ -31,6 +31,8 @@ ROUTER_SYSCTLS: dict[tuple[str, ...], int] = {
     ("net", "ipv6", "conf", "default", "disable_ipv6"): 1,
 }
 
+_LARGEST_PACKET_BYTES: Final = 65535  # of IP; the MTU of a loopback device is larger
+
 
 def tunnel_end(host: Netlink, address: str, wanted_mtu: int = 0) -> tuple[str, int]:
     """Return the address from which this node's tunnels send, and their MTU in bytes.
@@ -40,16 +42,18 @@ def tunnel_end(host: Netlink, address: str, wanted_mtu: int = 0) -> tuple[str, i
     """
     source = address
     size = host.mtu_at(address) if address else None
-    if address and size is None and (own := host.source_address_to(address)):
-        source = own
-        size = host.mtu_at(own)
+    if address and size is None:  # no link of this host has the address
+        own = host.source_address_to(address)
+        if own:
+            source = own
+            size = host.mtu_at(own)
     overhead = (
         device_names.VXLAN_OVERHEAD_V6_BYTES
         if ":" in source
         else device_names.VXLAN_OVERHEAD_V4_BYTES
     )
     largest = max(DEFAULT_MTU_BYTES, wanted_mtu + overhead)
-    return source, min(size or DEFAULT_MTU_BYTES, largest, 65535) - overhead
+    return source, min(size or DEFAULT_MTU_BYTES, largest, _LARGEST_PACKET_BYTES) - overhead
 
 
 def with_ipv6(device: str) -> dict[tuple[str, ...], int]:

@@ -9,6 +9,7 @@ import asyncio
 import ipaddress
 from collections.abc import Callable
 from concurrent.futures import Executor
+from http import HTTPStatus
 from typing import Any, Final
 
 import msgspec
@@ -71,18 +72,20 @@ class Plugin:
     async def handle(self, request: Request) -> Response:
         """Handle one call; the engine shows the member ``Err`` of the response to the user."""
         if request.path == "/_ping":
-            return Response(200, b'"OK"')
+            return Response(HTTPStatus.OK, b'"OK"')
         method = self._methods.get(request.path.removeprefix("/"))
         if method is None:
-            return _respond(404, {"Err": f"{DRIVER_NAME}: {request.path} is not supported"})
+            return _respond(
+                HTTPStatus.NOT_FOUND, {"Err": f"{DRIVER_NAME}: {request.path} is not supported"}
+            )
         arguments = msgspec.json.decode(request.body) if request.body.strip() else {}
         loop = asyncio.get_running_loop()
         try:
             result = await loop.run_in_executor(self._thread, method, arguments)
         except Exception as error:  # noqa: BLE001 - reported to the engine and its user
             log.warning("network driver call failed", method=request.path, error=str(error))
-            return _respond(500, {"Err": f"{DRIVER_NAME}: {error}"})
-        return _respond(200, result or {})
+            return _respond(HTTPStatus.INTERNAL_SERVER_ERROR, {"Err": f"{DRIVER_NAME}: {error}"})
+        return _respond(HTTPStatus.OK, result or {})
 
     def _create_network(self, call: dict[str, Any]) -> None:
         options = (call.get("Options") or {}).get(GENERIC) or {}

@@ -1,8 +1,8 @@
-"""Keeps the host's rules that refuse published ports to all but their allowed sources.
+"""Maintains the host's rules that refuse published ports to all but their allowed sources.
 
-`cluster.network.node_network` has one `PortGuards`; the rules come from `port_guard_rules`. Those
-of ports in mode host are in a file of their own: nobody could send them again if they were lost
-with a damaged view.
+`cluster.network.node_network` has one `PortGuards`; the rules come from `port_guard_rules`. The
+guards of ports in mode host are stored in a file of their own, because nobody could send them again
+if they were lost with a damaged view.
 """
 
 from collections.abc import Iterable, Mapping

@@ -59,9 +59,19 @@ UNSENT_BYTES: Final = 1 << 17
 _BATCH: Final = 32  # datagrams of one socket, before the others get their turn
 _RESET: Final = struct.pack("ii", 1, 0)  # SO_LINGER: on, zero seconds
 _TCP_CLOSE: Final = b"\x07"  # the first byte of TCP_INFO
-_IP_MTU_DISCOVER, _IPV6_TRANSPARENT = 10, 75  # of linux/in.h and linux/in6.h
+_IP_MTU_DISCOVER: Final = 10  # of linux/in.h
+_IPV6_TRANSPARENT: Final = 75  # of linux/in6.h
+_BUFFER_BYTES: Final = 1 << 18  # the most that is passed on in one step
+_ANCILLARY_BYTES: Final = 64  # room for the in6_pktinfo of a datagram
+_CLIENT_PREFIX_BYTES: Final = 8  # a /64
+_EXPIRY_CHECKS: Final = 4  # how often flows are checked within `FLOW_TIMEOUT_S`
+_UNANSWERED_BYTES: Final = 1 << 12
+"""A flow keeps about this much of its first datagrams, in case its task refuses IPv6."""
 
 Address = tuple[Any, ...]
+
+_FlowKey = tuple[socket.socket, Address, bytes]
+"""The listener, the client, and the address that the client has called, as an in6_pktinfo."""
 
 
 class Target(NamedTuple):
@@ -91,8 +101,8 @@ class PortRelay:
         self._connections = Shares()
         self._of_clients: WeakValueDictionary[bytes, Shares] = WeakValueDictionary()  # by /64
         self._flows_of_stacks: Counter[str] = Counter()
-        self._flows: OrderedDict[tuple[socket.socket, Address, bytes], _Flow] = OrderedDict()
-        self._buffer = memoryview(bytearray(1 << 18))
+        self._flows: OrderedDict[_FlowKey, _Flow] = OrderedDict()  # the longest silent first
+        self._buffer = memoryview(bytearray(_BUFFER_BYTES))
         self._over_limit = 0
         self._direct: dict[socket.socket, str] = {}  # connections over IPv6, with their task
         self._tasks: frozenset[str] = frozenset()
@@ -190,7 +200,7 @@ class PortRelay:
     ) -> None:
         ends = [connection]
         is_complete = False
-        network = ipaddress.IPv6Address(client[0]).packed[:8]
+        network = ipaddress.IPv6Address(client[0]).packed[:_CLIENT_PREFIX_BYTES]
         of_client = self._of_clients.setdefault(network, Shares())
         limit = 0 if is_reserved(connection.fileno()) else MAX_CONNECTIONS
         try:
@@ -198,14 +208,15 @@ class PortRelay:
                 of_client.place(target.stack, MAX_CONNECTIONS_OF_CLIENT),
                 self._connections.place(target.stack, limit),
             ):
-                ends.append(await self._connect(client, target, task))
-                if ends[1].family == socket.AF_INET6:
-                    self._direct[ends[1]] = task
+                inner = await self._connect(client, target, task)
+                ends.append(inner)
+                if inner.family == socket.AF_INET6:
+                    self._direct[inner] = task
                 await self._carry(ends)
             is_complete = True
         except OverShareError:
             self._over_limit += 1
-            if self._over_limit.bit_count() == 1:  # ever more seldom
+            if self._over_limit.bit_count() == 1:  # at each power of two, so ever more seldom
                 facts = {"stack": target.stack, "client": client[0], "refused": self._over_limit}
                 log.warning("too many IPv6 connections", **facts)
         except OSError:
@@ -213,7 +224,10 @@ class PortRelay:
         finally:
             for end in ends:
                 self._direct.pop(end, None)
-                (socket.socket.close if is_complete else _reset)(end)
+                if is_complete:
+                    end.close()
+                else:
+                    _reset(end)
 
     async def _connect(self, client: Address, target: Target, task: str) -> socket.socket:
         if task:
@@ -289,22 +303,29 @@ class PortRelay:
         self._loop.add_reader(listener, self._from_clients, listener)
         try:
             while True:
-                await asyncio.sleep(FLOW_TIMEOUT_S / 4)
-                limit = time.monotonic() - FLOW_TIMEOUT_S
-                while self._flows and (oldest := next(iter(self._flows.values()))).used_at < limit:
-                    self._end_flow(oldest)
+                await asyncio.sleep(FLOW_TIMEOUT_S / _EXPIRY_CHECKS)
+                self._end_silent_flows()
         finally:
             self._loop.remove_reader(listener)
             for flow in [flow for key, flow in self._flows.items() if key[0] is listener]:
                 self._end_flow(flow)
 
+    def _end_silent_flows(self) -> None:
+        expired_before = time.monotonic() - FLOW_TIMEOUT_S
+        while self._flows:
+            oldest = next(iter(self._flows.values()))
+            if oldest.used_at >= expired_before:
+                break
+            self._end_flow(oldest)
+
     def _from_clients(self, listener: socket.socket) -> None:
         for _ in range(_BATCH):
             try:
-                size, notes, _, client = listener.recvmsg_into([self._buffer], 64)
+                size, notes, _, client = listener.recvmsg_into([self._buffer], _ANCILLARY_BYTES)
             except OSError:
                 return
-            called = notes[0][2][:16] + bytes(4)  # in6_pktinfo: the address; any device
+            _level, _kind, pktinfo = notes[0]
+            called = pktinfo[:16] + bytes(4)  # in6_pktinfo: the address; any device
             key = listener, client, called
             with contextlib.suppress(OSError):  # lost, as datagrams may be
                 flow = self._flows.get(key) or self._new_flow(
@@ -312,23 +333,25 @@ class PortRelay:
                 )
                 self._to_task(flow, self._buffer[:size])
 
-    def _new_flow(self, key: tuple[socket.socket, Address, bytes], task: str) -> _Flow:
+    def _new_flow(self, key: _FlowKey, task: str) -> _Flow:
         if len(self._flows) >= MAX_FLOWS:
             ((largest, _),) = self._flows_of_stacks.most_common(1)
             self._end_flow(next(flow for flow in self._flows.values() if flow.stack == largest))
-        target = self._targets[key[0]]
-        with _towards(self._host, socket.SOCK_DGRAM, key[1], target, task) as (inner, place):
+        listener, client, _ = key
+        target = self._targets[listener]
+        with _towards(self._host, socket.SOCK_DGRAM, client, target, task) as (inner, place):
             if is_reserved(inner.fileno()):
                 raise OSError("no descriptor is left")
             inner.connect(place)
-        flow = self._flows[key] = _Flow(key, inner, target.stack, task, [] if task else None)
+        flow = _Flow(key, inner, target.stack, task, unanswered=[] if task else None)
+        self._flows[key] = flow
         self._flows_of_stacks[flow.stack] += 1
         self._loop.add_reader(inner, self._from_task, flow)
         return flow
 
     def _to_task(self, flow: _Flow, datagram: bytes | memoryview) -> None:
         self._touch(flow)
-        if flow.unanswered is not None and sum(map(len, flow.unanswered)) < 1 << 12:
+        if flow.unanswered is not None and sum(map(len, flow.unanswered)) < _UNANSWERED_BYTES:
             flow.unanswered = [*flow.unanswered[-_BATCH:], bytes(datagram)]
         try:
             flow.inner.send(datagram)
@@ -357,7 +380,8 @@ class PortRelay:
         """End a flow; if its task has refused IPv6, send over IPv4 what it has not answered."""
         self._end_flow(flow)
         if flow.task:
-            port = self._targets[flow.key[0]].target_port
+            listener, _, _ = flow.key
+            port = self._targets[listener].target_port
             self._refused[flow.task, port, socket.SOCK_DGRAM] = time.monotonic()
             with contextlib.suppress(OSError):
                 inner = self._new_flow(flow.key, "").inner
@@ -378,7 +402,7 @@ class PortRelay:
 class _Flow(msgspec.Struct, eq=False):
     """The datagrams of one client to one address and port of the host."""
 
-    key: tuple[socket.socket, Address, bytes]
+    key: _FlowKey
     inner: socket.socket
     stack: str
     task: str
@@ -410,11 +434,13 @@ async def _ready(watched: socket.socket, *, to_write: bool = False) -> None:
     loop = asyncio.get_running_loop()
     is_ready = asyncio.Event()
     descriptor = watched.fileno()
-    (loop.add_writer if to_write else loop.add_reader)(descriptor, is_ready.set)
+    watch = loop.add_writer if to_write else loop.add_reader
+    unwatch = loop.remove_writer if to_write else loop.remove_reader
+    watch(descriptor, is_ready.set)
     try:
         await is_ready.wait()
     finally:
-        (loop.remove_writer if to_write else loop.remove_reader)(descriptor)
+        unwatch(descriptor)
 
 
 async def _cancel(tasks: set[asyncio.Task[None]]) -> None:

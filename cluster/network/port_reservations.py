@@ -3,12 +3,19 @@
 import errno
 import socket
 from collections.abc import Mapping
-from typing import Final
+from typing import Final, NamedTuple
 
 from cluster.network.ingress_rules import PortRule
 
 FREEBIND: Final = 15  # IP_FREEBIND of linux/in.h
-_Binding = tuple[str, str, int]  # protocol, address, port
+
+
+class _Binding(NamedTuple):
+    """Where a socket is bound."""
+
+    protocol: str
+    address: str  # "" for all addresses
+    port: int
 
 
 class PortReservations:
@@ -48,14 +55,19 @@ class PortReservations:
             try:
                 into[binding] = _open(self._version, *binding)
             except OSError as error:
-                if error.errno == errno.EAFNOSUPPORT and not binding[1]:
+                if error.errno == errno.EAFNOSUPPORT and not binding.address:
                     continue  # a kernel without IPv6
-                at = binding[1] if self._version == 4 else f"[{binding[1] or '::'}]"
                 problems[key] = (
-                    f"port {at and f'{at}:'}{binding[2]}/{binding[0]} cannot be published on this"
+                    f"port {self._shown(binding)} cannot be published on this"
                     f" node: {error.strerror}; stop what listens there, or publish another port"
                 )
         return problems
+
+    def _shown(self, binding: _Binding) -> str:
+        """Return a binding as ``80/tcp``, ``10.0.0.1:80/tcp`` or ``[::]:80/tcp``."""
+        address = binding.address if self._version == 4 else f"[{binding.address or '::'}]"
+        port = f"{binding.port}/{binding.protocol}"
+        return f"{address}:{port}" if address else port
 
     def sockets(self, ports: Mapping[str, PortRule]) -> dict[socket.socket, PortRule]:
         """Return the sockets that these ports have."""
@@ -68,9 +80,9 @@ class PortReservations:
 
     def _bindings(self, ports: Mapping[str, PortRule]) -> dict[_Binding, str]:
         return {
-            (p.protocol, address, p.published_port): key
-            for key, p in ports.items()
-            for address in p.addresses(self._version)
+            _Binding(rule.protocol, address, rule.published_port): key
+            for key, rule in ports.items()
+            for address in rule.addresses(self._version)
         }
 
 

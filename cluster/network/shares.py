@@ -17,6 +17,7 @@ class Shares:
     """The places that each stack holds below one limit; for one event loop."""
 
     def __init__(self) -> None:
+        # The places of each stack, oldest first; each is a timeout by which it can be taken away.
         self._held: dict[str, dict[asyncio.Timeout, None]] = {}
 
     @contextlib.asynccontextmanager
@@ -32,7 +33,8 @@ class Shares:
             largest = max(self._held.values(), key=len, default=own)
             if len(largest) <= len(own) + 1:
                 raise OverShareError
-            largest.popitem()[0].reschedule(0)
+            newest, _ = largest.popitem()
+            newest.reschedule(0)  # its holder is interrupted
         async with asyncio.timeout(None) as place:
             self._held.setdefault(stack, own)[place] = None
             try:

@@ -5,9 +5,10 @@ vxlan devices of encrypted networks have their UDP socket in this namespace, who
 WireGuard's. So no rule has to keep plain text in or other hosts out: there is no other way, also
 while the device is missing. The namespace exists only while the node has such a network.
 
-A node's next key is a peer ahead of its use, one with which no handshake succeeds: a peer has an
-address to itself, so packets under the next key would be dropped while the former has it. They wait
-in their sender's queue instead, until `follow_keys` sees the attempt and moves the address.
+When another node announces its next key, that key is added as a peer with which no handshake
+succeeds. WireGuard gives an address to only one peer, so packets under the next key would be
+dropped while the former key has the address. Without a handshake they wait in their sender's queue
+instead, until `follow_keys` sees the attempt and moves the address.
 """
 
 import errno
@@ -32,7 +33,11 @@ LAST_PACKETS_S: Final = 2.0
 """How long the peer with a node's former key stays at least, to send what it has queued. It has no
 address by then, so nothing is accepted from it."""
 
-_WATCH_S, _CLOSE_POLL_S, _SLOW_POLL_S = 30.0, 0.005, 1.0  # a node may fail before it uses its key
+_WATCH_S: Final = 30.0
+"""How long a next key is polled for closely; its node may fail before it uses the key."""
+
+_CLOSE_POLL_S: Final = 0.005  # packets under the next key wait until the poll sees the handshake
+_SLOW_POLL_S: Final = 1.0
 
 
 class Underlay:
@@ -102,7 +107,8 @@ class Underlay:
         has_ended = any(end_s < time.monotonic() for end_s in self._former.values())
         if is_fit and plan == self._applied and not has_ended:
             return
-        before, self._applied = self._applied, None  # until the change has succeeded
+        before = self._applied
+        self._applied = None  # until the change has succeeded
         if not is_fit or inside.addresses() != {plan.inner_address}:
             wireguard.create_device(self._host, inside, plan.mtu)
             inside.add_address(wireguard.DEVICE, plan.inner_address, _INNER_PREFIX)
@@ -150,7 +156,8 @@ class Underlay:
         expected = set(before.next_keys if before is not None else ())
         unwanted = {*known, *expected, *self._former} - {*plan.peers, *plan.next_keys}
         for public in unwanted:
-            if (peer := known.get(public)) is not None and peer.inner_address in addresses:
+            peer = known.get(public)
+            if peer is not None and peer.inner_address in addresses:
                 self._former[public] = now_s + LAST_PACKETS_S
         self._former = {
             one: self._former[one] for one in unwanted if self._former.get(one, 0) > now_s

@@ -58,11 +58,7 @@ def plan_underlay(view: NodeView, mtu: int) -> UnderlayPlan:
         and is_encrypted(view.ingress.network.vni)
         and any(task.node_index == view.own_index for task in view.ingress.network.tasks)
     )
-    others = {
-        key: node
-        for node in view.nodes
-        if node.index != view.own_index and (key := key_bytes(node.public_key))
-    }
+    others = _others_by_key(view)
     return UnderlayPlan(
         inner_address=tunnel_address(view.own_index),
         port=view.encryption_port,
@@ -76,12 +72,29 @@ def plan_underlay(view: NodeView, mtu: int) -> UnderlayPlan:
             )
             for key, node in others.items()
         },
-        next_keys={
-            coming: key
-            for key, node in others.items()
-            if (coming := key_bytes(node.next_public_key)) and coming not in others
-        },
+        next_keys=_announced_keys(others),
     )
+
+
+def _others_by_key(view: NodeView) -> dict[bytes, PeerNode]:
+    """Return the other nodes that have a valid public key, by that key."""
+    others = {}
+    for node in view.nodes:
+        if node.index == view.own_index:
+            continue
+        if key := key_bytes(node.public_key):
+            others[key] = node
+    return others
+
+
+def _announced_keys(others: Mapping[bytes, PeerNode]) -> dict[bytes, bytes]:
+    """Return the next keys that no node uses yet, each with the key that it is to replace."""
+    announced = {}
+    for key, node in others.items():
+        next_key = key_bytes(node.next_public_key)
+        if next_key and next_key not in others:
+            announced[next_key] = key
+    return announced
 
 
 def with_keys_in_use(plan: UnderlayPlan, in_use: Container[bytes]) -> UnderlayPlan:
@@ -113,13 +126,15 @@ def retain_keys(new: NodeView, old: NodeView) -> NodeView:
     if not any(encrypted_networks(new)):
         return new
     known = {node.node_id: node for node in old.nodes}
-    nodes = tuple(
-        node
-        if node.public_key or (last := known.get(node.node_id)) is None
-        else replace(node, public_key=last.public_key, next_public_key=last.next_public_key)
-        for node in new.nodes
-    )
+    nodes = tuple(_with_keys(node, known.get(node.node_id)) for node in new.nodes)
     return replace(new, nodes=nodes, encryption_port=new.encryption_port or old.encryption_port)
+
+
+def _with_keys(node: PeerNode, last: PeerNode | None) -> PeerNode:
+    """Return a node with the keys that it had in the last view, if it has none now."""
+    if node.public_key or last is None:
+        return node
+    return replace(node, public_key=last.public_key, next_public_key=last.next_public_key)
 
 
 def _inside(nodes: tuple[PeerNode, ...]) -> tuple[PeerNode, ...]:

@@ -6,11 +6,12 @@ identifier, so a query with other flags, options or letter case is sent again.
 
 import struct
 from collections import OrderedDict
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
 from cluster.network.names import dns_message
+from cluster.network.names.dns_message import QUESTION_FIELDS_BYTES, RECORD_FIELDS_BYTES
 
 MAX_BYTES: Final = 1 << 20
 MAX_RESPONSE_BYTES: Final = 4096
@@ -19,6 +20,19 @@ ENTRY_BYTES: Final = 600
 
 MAX_TTL_S: Final = 86400
 MAX_NEGATIVE_TTL_S: Final = 3600
+
+_LARGEST_VALID_TTL_S: Final = 2**31 - 1  # a larger one counts as 0 (RFC 2181, section 8)
+_POINTER: Final = 0xC0  # a length from here on begins a pointer of two bytes, which ends a name
+_IDENTIFIER_BYTES: Final = 2
+_TTL_OFFSET: Final = 4  # behind the type and the class of a record
+_MINIMUM_BYTES: Final = 4  # the last field of an SOA record, its TTL for negative responses
+
+
+class Ttls(NamedTuple):
+    """The TTLs in a response, and for how long they allow it to be cached."""
+
+    fields: tuple[tuple[int, int], ...]  # the position behind the identifier, and the TTL there
+    lifetime_s: int
 
 
 class _Entry(msgspec.Struct, frozen=True):
@@ -58,9 +72,11 @@ class ResponseCache:
         complete = b"\0\0" + response
         if len(response) > MAX_RESPONSE_BYTES or not _is_response_to(b"\0\0" + query, complete):
             return
-        if (found := record_ttls(complete)) and found[1] > 0:
+        ttls = record_ttls(complete)
+        if ttls is not None and ttls.lifetime_s > 0:
             size = len(response) + len(query) + ENTRY_BYTES
-            self._new.add((resolver, query), _Entry(response, now, size, *found))
+            entry = _Entry(response, now, size, ttls.fields, ttls.lifetime_s)
+            self._new.add((resolver, query), entry)
 
 
 class _Entries:
@@ -83,8 +99,8 @@ class _Entries:
         return entry
 
 
-def record_ttls(response: bytes) -> tuple[tuple[tuple[int, int], ...], int] | None:
-    """Return the TTLs with their positions behind the identifier, and the lifetime in seconds.
+def record_ttls(response: bytes) -> Ttls | None:
+    """Return the TTLs of a complete response.
 
     Returns:
         None if the response must not be cached: it is truncated, damaged, an error, or negative
@@ -92,27 +108,28 @@ def record_ttls(response: bytes) -> tuple[tuple[tuple[int, int], ...], int] | No
     """
     try:
         _, flags, questions, answers, authorities, additional = struct.unpack_from("!6H", response)
-        code = flags & 15
+        code = flags & dns_message.CODE_MASK
         if flags & dns_message.TRUNCATED or code not in {dns_message.NOERROR, dns_message.NXDOMAIN}:
             return None
         position = dns_message.HEADER_BYTES
         for _ in range(questions):
-            position = _behind_name(response, position) + 4
+            position = _behind_name(response, position) + QUESTION_FIELDS_BYTES
         ttls: list[tuple[int, int]] = []
-        negative_ttl_s, kinds = None, set()
+        negative_ttl_s = None
+        kinds = set()  # the types of the answers
         for number in range(answers + authorities + additional):
             position = _behind_name(response, position)
             kind, _, ttl_s, size = struct.unpack_from("!HHIH", response, position)
             if kind != dns_message.OPT:
-                ttl_s = ttl_s if ttl_s < 1 << 31 else 0
-                ttls.append((position + 2, ttl_s))
-            position += 10 + size
+                ttl_s = ttl_s if ttl_s <= _LARGEST_VALID_TTL_S else 0
+                ttls.append((position + _TTL_OFFSET - _IDENTIFIER_BYTES, ttl_s))
+            position += RECORD_FIELDS_BYTES + size
             if position > len(response):
                 return None
             if number < answers:
                 kinds.add(kind)
             elif number < answers + authorities and kind == dns_message.SOA:
-                (minimum_s,) = struct.unpack_from("!I", response, position - 4)
+                (minimum_s,) = struct.unpack_from("!I", response, position - _MINIMUM_BYTES)
                 negative_ttl_s = min(ttl_s, minimum_s, MAX_NEGATIVE_TTL_S)
     except (IndexError, struct.error):
         return None
@@ -122,12 +139,12 @@ def record_ttls(response: bytes) -> tuple[tuple[tuple[int, int], ...], int] | No
         if negative_ttl_s is None:
             return None
         lifetime_s = min(lifetime_s, negative_ttl_s)
-    return tuple(ttls), min(lifetime_s, MAX_TTL_S)
+    return Ttls(tuple(ttls), min(lifetime_s, MAX_TTL_S))
 
 
 def _behind_name(data: bytes, position: int) -> int:
     while length := data[position]:
-        if length >= 0xC0:
+        if length >= _POINTER:
             return position + 2
         position += 1 + length
     return position + 1
@@ -136,14 +153,13 @@ def _behind_name(data: bytes, position: int) -> int:
 def _is_response_to(query: bytes, response: bytes) -> bool:
     """Whether a response has the question of the query, the only one."""
     try:
-        end = _behind_name(query, dns_message.HEADER_BYTES) + 4
+        end = _behind_name(query, dns_message.HEADER_BYTES) + QUESTION_FIELDS_BYTES
     except IndexError:
         return False
-    is_response = bool(response[2] & dns_message.RESPONSE >> 8) and response[4:6] == b"\0\1"
-    return (
-        is_response
-        and response[dns_message.HEADER_BYTES : end] == query[dns_message.HEADER_BYTES : end]
-    )
+    is_response = bool(response[2] & dns_message.RESPONSE >> 8)  # in the first byte of the flags
+    has_one_question = response[4:6] == b"\0\1"
+    question = slice(dns_message.HEADER_BYTES, end)
+    return is_response and has_one_question and response[question] == query[question]
 
 
 def _aged(entry: _Entry, age_s: int) -> bytes:

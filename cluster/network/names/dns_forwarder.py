@@ -17,7 +17,12 @@ from typing import Final
 from weakref import WeakValueDictionary
 
 from cluster.network.names.dns_cache import ResponseCache
-from cluster.network.names.dns_message import HEADER_BYTES, NOERROR
+from cluster.network.names.dns_message import (
+    CODE_MASK,
+    HEADER_BYTES,
+    NOERROR,
+    QUESTION_FIELDS_BYTES,
+)
 from cluster.network.shares import Shares
 
 PORT: Final = 53
@@ -56,7 +61,8 @@ class Forwarder:
     ) -> bytes | None:
         """Return the response to a query, None if no resolver responds or too many queries wait."""
         servers = self.servers()
-        if servers and not over_tcp and (cached := self._cached(servers[0], query)):
+        cached = self._cached(servers[0], query) if servers and not over_tcp else None
+        if cached:
             return cached
         own = self._quotas.setdefault((stack, client), _Quota())
         with contextlib.suppress(OSError):
@@ -83,7 +89,8 @@ class Forwarder:
     async def _ask_in_order(self, query: bytes, *, over_tcp: bool) -> bytes | None:
         ask = _over_tcp if over_tcp else _over_udp
         for server in self.servers():
-            if not over_tcp and (cached := self._cached(server, query)):
+            cached = None if over_tcp else self._cached(server, query)
+            if cached:
                 return cached
             with contextlib.suppress(OSError, asyncio.IncompleteReadError):
                 async with asyncio.timeout(RESPONSE_TIMEOUT_S):
@@ -151,10 +158,12 @@ def _is_response_to(query: bytes, response: bytes) -> bool:
     """Whether a response has a query's identifier, and its question or an error without any."""
     if len(response) < HEADER_BYTES or response[:2] != query[:2]:
         return False
-    end = query.find(0, HEADER_BYTES) + 5  # behind the name, its type and its class
+    end = query.find(0, HEADER_BYTES) + 1 + QUESTION_FIELDS_BYTES  # of the question
     if response[HEADER_BYTES:end].lower() == query[HEADER_BYTES:end].lower():
         return True
-    return response[4:6] == b"\0\0" and response[3] & 15 != NOERROR
+    has_no_question = response[4:6] == b"\0\0"
+    code = response[3] & CODE_MASK  # in the second byte of the flags
+    return has_no_question and code != NOERROR
 
 
 async def _over_tcp(server: str, query: bytes) -> bytes:

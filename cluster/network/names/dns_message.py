@@ -24,6 +24,10 @@ NXDOMAIN = 3
 NOTIMP = 4
 
 HEADER_BYTES: Final = 12
+QUESTION_FIELDS_BYTES: Final = 4  # type and class, behind the name of a question
+RECORD_FIELDS_BYTES: Final = 10  # type, class, TTL and length, behind the name of a record
+LONGEST_LABEL_BYTES: Final = 63
+LONGEST_NAME_BYTES: Final = 253
 PLAIN_LIMIT_BYTES: Final = 512
 EDNS_LIMIT_BYTES: Final = 1232  # fits every path, also through a tunnel
 TCP_LIMIT_BYTES: Final = 65535
@@ -36,7 +40,12 @@ RECURSION_DESIRED = 0x0100
 RECURSION_AVAILABLE = 0x0080
 CHECKING_DISABLED = 0x0010
 OPCODE_MASK: Final = 0x7800
+CODE_MASK: Final = 0x000F
 POINTER_TO_QUESTION: Final = b"\xc0\x0c"
+_OPT_START: Final = b"\x00\x00\x29"  # the root's name and the type OPT; the client's limit follows
+_OPT_BYTES: Final = 1 + RECORD_FIELDS_BYTES
+_ANSWER_START_BYTES: Final = len(POINTER_TO_QUESTION) + RECORD_FIELDS_BYTES
+_SOA_TIMERS_S: Final = (60, 60, 3600)  # refresh, retry and expire; no secondary server reads them
 OWNER: Final = b"\x09stackyard\x00"
 ADDRESS_BYTES: Final = {A: 4, AAAA: 16}
 _RECORD_STARTS: Final = {
@@ -71,19 +80,20 @@ def parse_query(data: bytes) -> Query | None:
         position = HEADER_BYTES
         labels = []
         while length := data[position]:
-            if length > 63:
+            if length > LONGEST_LABEL_BYTES:
                 return None
             labels.append(data[position + 1 : position + 1 + length])
             position += 1 + length
-        end = position + 5
+        end = position + 1 + QUESTION_FIELDS_BYTES
         if end > len(data):
             return None
         (kind,) = struct.unpack_from("!H", data, position + 1)
         has_edns = False
         limit = PLAIN_LIMIT_BYTES
-        if additional and data[end : end + 3] == b"\x00\x00\x29":
-            (size,) = struct.unpack_from("!H", data, end + 3)
-            has_edns, limit = True, min(max(size, PLAIN_LIMIT_BYTES), EDNS_LIMIT_BYTES)
+        if additional and data.startswith(_OPT_START, end):
+            (size,) = struct.unpack_from("!H", data, end + len(_OPT_START))
+            has_edns = True
+            limit = min(max(size, PLAIN_LIMIT_BYTES), EDNS_LIMIT_BYTES)
     except (IndexError, struct.error):
         return None
     name = b".".join(labels).lower()
@@ -100,8 +110,9 @@ def asked_for(query: Query, addresses: tuple[bytes, ...] | None) -> tuple[bytes,
 
 def address_response(query: Query, addresses: Sequence[bytes], limit: int) -> bytes:
     """Return a response with the addresses in this order, truncated (TC) if they do not all fit."""
-    room = limit - HEADER_BYTES - len(query.question) - (11 if query.has_edns else 0)
-    fitting = addresses[: room // (12 + max(map(len, addresses), default=0))]
+    room = limit - HEADER_BYTES - len(query.question) - (_OPT_BYTES if query.has_edns else 0)
+    record_bytes = _ANSWER_START_BYTES + max(map(len, addresses), default=0)
+    fitting = addresses[: room // record_bytes]
     records = [_RECORD_STARTS[len(address)] + address for address in fitting]
     return _message(query, TRUNCATED if len(fitting) < len(addresses) else NOERROR, records)
 
@@ -115,7 +126,7 @@ def pointer_response(query: Query, name: bytes) -> bytes:
 
 def negative_response(query: Query, code: int, serial: int) -> bytes:
     """Return a response without such a name (NXDOMAIN), or without such a record (NOERROR)."""
-    values = struct.pack("!5I", serial & 0xFFFFFFFF, 60, 60, 3600, TTL_S)
+    values = struct.pack("!5I", serial & 0xFFFFFFFF, *_SOA_TIMERS_S, TTL_S)
     data = OWNER + OWNER + values
     record = b"\x00" + struct.pack("!HHIH", SOA, IN, TTL_S, len(data)) + data
     return _message(query, code, (), record)
@@ -128,7 +139,9 @@ def error_response(query: Query, code: int) -> bytes:
 
 def can_be_encoded(name: bytes) -> bool:
     """Whether a dotted name keeps the limits of RFC 1035, 2.3.4, which Docker's names need not."""
-    return len(name) <= 253 and all(0 < len(label) <= 63 for label in name.split(b"."))
+    if len(name) > LONGEST_NAME_BYTES:
+        return False
+    return all(0 < len(label) <= LONGEST_LABEL_BYTES for label in name.split(b"."))
 
 
 def encode_name(name: bytes) -> bytes:

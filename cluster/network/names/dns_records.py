@@ -92,17 +92,16 @@ def build_directory(view: network_view.NodeView, before: Directory | None = None
         for task in network.tasks:
             if task.node_index == view.own_index:
                 local.setdefault(task.task_id, []).append((network.id, task))
-    clients = {
-        (network_id, address): _client(
-            zones,
-            (network_id, *sorted({other for other, _ in members} - {network_id})),
-            zones[network_id].stacks.get(task.service_id, ""),
-            has_resolvers=task.has_resolvers,
-        )
-        for members in local.values()
-        for network_id, task in members
-        for address in _addresses_of(task, zones[network_id].view)
-    }
+    clients = {}
+    for members in local.values():  # one task, with its endpoint in each of its networks
+        networks = {network_id for network_id, _ in members}
+        for network_id, task in members:
+            search_order = (network_id, *sorted(networks - {network_id}))
+            stack = zones[network_id].stacks.get(task.service_id, "")
+            for address in _addresses_of(task, zones[network_id].view):
+                clients[network_id, address] = _client(
+                    zones, search_order, stack, has_resolvers=task.has_resolvers
+                )
     return Directory(zones=zones, clients=clients, own_index=view.own_index, serial=view.revision)
 
 
@@ -264,7 +263,7 @@ def _reverse(zones: tuple[Zone, ...], name: bytes, *, may_forward: bool) -> Look
 
 
 def _reversed_address(name: bytes) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
-    parts = name.split(b".")[-3::-1]
+    parts = name.split(b".")[-3::-1]  # reversed, and without "in-addr.arpa" or "ip6.arpa"
     try:
         if name.endswith(REVERSE_SUFFIX):
             return ipaddress.IPv4Address(b".".join(parts).decode())

@@ -63,8 +63,13 @@ class DnsServer:
         self._directory = build_directory(view, self._directory)
         problems: dict[str, str] = {}
         gateways = {(network.id, network.gateway) for network in view.networks}
-        gateways.update((n.id, n.ipv6.gateway) for n in view.networks if n.ipv6 is not None)
-        wanted = {(i, gateway, namespaces.identity(namespace_name(i))) for i, gateway in gateways}
+        for network in view.networks:
+            if network.ipv6 is not None:
+                gateways.add((network.id, network.ipv6.gateway))
+        wanted = {
+            (network_id, gateway, namespaces.identity(namespace_name(network_id)))
+            for network_id, gateway in gateways
+        }
         for place in self._listeners.keys() - wanted:
             self._listeners.pop(place).close()
         for network_id in self._counters.keys() - self._directory.zones.keys():
@@ -92,7 +97,8 @@ class DnsServer:
                 listener.bind((gateway, PORT))
             opened.enter_context(self.serving_udp(datagrams, network_id))
             serve = functools.partial(self.serve_tcp, network_id)
-            opened.callback((await listen(asyncio.start_server, serve, sock=streams)).close)
+            server = await listen(asyncio.start_server, serve, sock=streams)
+            opened.callback(server.close)
             return opened.pop_all()
 
     @contextlib.contextmanager
@@ -197,9 +203,9 @@ class DnsServer:
         counter = self._counters[network_id]
         counter["questions"] += 1
         if not query.is_plain:
-            return dns_message.error_response(
-                query, dns_message.NOTIMP if query.flags & 0x7800 else dns_message.FORMERR
-            )
+            has_other_opcode = query.flags & dns_message.OPCODE_MASK
+            code = dns_message.NOTIMP if has_other_opcode else dns_message.FORMERR
+            return dns_message.error_response(query, code)
         found = look_up(directory, network_id, client, query.name)
         if found.exists:
             if found.pointer and query.kind in {dns_message.PTR, dns_message.ANY}:

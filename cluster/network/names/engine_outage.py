@@ -34,6 +34,8 @@ RULES: Final = """table ip {table} {{
     }}
 }}"""
 
+_READ_BYTES: Final = 1 << 16  # the events are dropped; only the end of their stream matters
+
 
 async def answer_without_engine(
     engine_socket: Path, network: NodeNetwork, dns: DnsServer, call: Callable[..., Awaitable[Any]]
@@ -57,13 +59,12 @@ async def answer_without_engine(
                 reader, writer = await asyncio.open_unix_connection(engine_socket)
                 with contextlib.closing(writer):
                     writer.write(RARE_EVENTS)
-                    while await reader.read(1 << 16):
+                    while await reader.read(_READ_BYTES):
                         await opened.aclose()
                         tried.clear()
             for endpoint in network.state.endpoints.values():
-                if (
-                    endpoint.is_joined and endpoint.sandbox not in tried and not endpoint.is_gateway
-                ):  # ingress: no names
+                has_names = endpoint.is_joined and not endpoint.is_gateway  # ingress has none
+                if has_names and endpoint.sandbox not in tried:
                     tried.add(endpoint.sandbox)
                     try:
                         await redirect(endpoint)
