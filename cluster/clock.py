@@ -1,12 +1,16 @@
-"""The clock from which all decisions take the time; tests pass one that they control.
+"""Defines the clock from which all decisions take the time, and the pause before a retry.
 
-Beside it is the pause before a retry.
+Tests pass a clock that they control.
 """
 
 import time
-from typing import Protocol
+from typing import Final, Protocol
 
 from cluster.model.units import SECOND_NS, DurationNs, Timestamp
+
+_FIRST_PAUSE_NS: Final = SECOND_NS // 10
+_LONGEST_PAUSE_NS: Final = 10 * SECOND_NS
+_MOST_DOUBLINGS: Final = 16  # this only keeps the number small after many failures
 
 
 class Clock(Protocol):
@@ -33,4 +37,5 @@ class SystemClock:
 
 def pause_ns(failures: int) -> DurationNs:
     """Return the pause after one or more failures in a row: 0.1 s, doubling up to 10 s."""
-    return min(10 * SECOND_NS, SECOND_NS // 10 << min(failures - 1, 16))
+    doublings = min(failures - 1, _MOST_DOUBLINGS)
+    return min(_LONGEST_PAUSE_NS, _FIRST_PAUSE_NS << doublings)

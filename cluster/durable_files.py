@@ -15,8 +15,11 @@ import os
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Final
 
 from cluster.errors import FailedPrecondition, FatalStorageError
+
+_PID_BYTES: Final = 32  # more than the process ID in a lock file takes
 
 TEMPORARY_SUFFIX = ".tmp"
 
@@ -118,7 +121,7 @@ class DirectoryLock:
         try:
             fcntl.flock(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            holder = os.pread(self._descriptor, 32, 0).decode(errors="replace").strip()
+            holder = os.pread(self._descriptor, _PID_BYTES, 0).decode(errors="replace").strip()
             os.close(self._descriptor)
             raise FailedPrecondition(
                 f"{directory}: in use by another process (pid {holder or 'unknown'}); "

@@ -101,7 +101,12 @@ def logfmt_line(timestamp: str, level: str, event: str, fields: Mapping[str, obj
 def _logfmt(key: str, value: object) -> str:
     if value is True:
         return key
-    text = "" if value is None else "false" if value is False else str(value)
+    if value is None:
+        text = ""
+    elif value is False:
+        text = "false"
+    else:
+        text = str(value)
     is_quoted = any(letter in text for letter in ' ="')
     if is_quoted:
         text = text.replace("\\", "\\\\")

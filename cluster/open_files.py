@@ -6,6 +6,9 @@ Servers close a new client connection if its descriptor `is_reserved`.
 import resource
 from typing import Final
 
+_FILES_PER_RESERVED: Final = 4  # so at most a quarter of a low limit is reserved
+_FILES_WITHOUT_LIMIT: Final = 1 << 20  # the most that Linux allows a process by default
+
 _MAX_RESERVED: Final = 256
 
 
@@ -20,11 +23,11 @@ def is_reserved(descriptor: int, *, for_administrators: bool = False) -> bool:
             these.
     """
     limit = file_limit()
-    reserved = min(_MAX_RESERVED, limit // 4)
+    reserved = min(_MAX_RESERVED, limit // _FILES_PER_RESERVED)
     return descriptor >= limit - (reserved // 2 if for_administrators else reserved)
 
 
 def file_limit() -> int:
     """Return the current limit of open files of this process."""
     limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    return limit if limit != resource.RLIM_INFINITY else 1 << 20
+    return limit if limit != resource.RLIM_INFINITY else _FILES_WITHOUT_LIMIT

@@ -29,6 +29,8 @@ from cluster.model.token import DeployToken
 from cluster.rpc.attempt_limit import AttemptLimit
 from cluster.store.audit_log import printable
 
+_CACHED_USERS: Final = 64  # looking up a user may ask a directory service
+
 FORWARDED: Final = "X-Stackyard-Forwarded"
 """Names the node that forwarded a request; the audit log trusts it from this process only."""
 
@@ -172,7 +174,7 @@ def _common_name(transport: Any) -> str:
     return str(names[-1]) if names else "without a name"
 
 
-@functools.lru_cache(maxsize=64)
+@functools.lru_cache(maxsize=_CACHED_USERS)
 def _user_name(uid: int) -> str:
     try:
         return pwd.getpwuid(uid).pw_name

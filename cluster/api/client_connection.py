@@ -38,6 +38,7 @@ from cluster.api.tls_protocol import UNAUTHENTICATED_CLIENT
 from cluster.engine.client import EngineClient
 from cluster.errors import InvalidArgument, PermissionDenied
 from cluster.log import log
+from cluster.model.units import KIB_BYTES, MIB_BYTES
 from cluster.open_files import is_reserved
 from cluster.task_group import TaskGroup
 from stack.engine_api.cookies import cookie_value
@@ -178,8 +179,8 @@ class ClientConnection(asyncio.Protocol):
             self._transport.write(
                 _error(
                     "431 Request Header Fields Too Large",
-                    f"the header exceeds {_MAX_HEAD_BYTES >> 10} KiB: authenticate with a shorter"
-                    " request first",
+                    f"the header exceeds {_MAX_HEAD_BYTES // KIB_BYTES} KiB: authenticate with a"
+                    " shorter request first",
                 )
             )
             self._transport.close()
@@ -302,7 +303,7 @@ class Upgrade:
             InvalidArgument: its body is too long.
         """
         if self._is_too_long:
-            raise InvalidArgument(f"the body exceeds {_MAX_BODY_BYTES >> 20} MiB")
+            raise InvalidArgument(f"the body exceeds {_MAX_BODY_BYTES // MIB_BYTES} MiB")
         return self.head.with_first_line(first_line) + self._body
 
     def hold(self, data: bytes) -> None:

@@ -9,6 +9,7 @@ import gzip
 import hashlib
 from collections.abc import Mapping
 from functools import cached_property
+from http import HTTPStatus
 from pathlib import Path
 from typing import Final
 
@@ -16,6 +17,8 @@ from aiohttp import web
 
 from cluster.api.error_response import message_response
 from stack.engine_api.docker_phrases import PAGE_NOT_FOUND
+
+_TAG_DIGITS: Final = 32  # of a file's hash, enough to tell its versions apart
 
 ROOT: Final = "/ui/"
 """Where the dashboard is."""
@@ -57,7 +60,7 @@ class DashboardFile:
     def __init__(self, path: Path) -> None:
         self.body = path.read_bytes()
         self.content_type = _TYPES[path.suffix]
-        self.tag = f'"{hashlib.sha256(self.body).hexdigest()[:32]}"'
+        self.tag = f'"{hashlib.sha256(self.body).hexdigest()[:_TAG_DIGITS]}"'
 
     @cached_property
     def squeezed(self) -> bytes:
@@ -78,13 +81,15 @@ class DashboardFiles:
     def answer(self, http: web.BaseRequest) -> web.Response:
         """Return a file, or a 404 for any path that is not in the table."""
         if http.method not in {"GET", "HEAD"}:
-            return message_response(405, "the files of the dashboard can only be read")
+            return message_response(
+                HTTPStatus.METHOD_NOT_ALLOWED, "the files of the dashboard can only be read"
+            )
         path = http.rel_url.raw_path
         if path == ROOT.rstrip("/"):
-            return web.Response(status=308, headers={"Location": ROOT})
+            return web.Response(status=HTTPStatus.PERMANENT_REDIRECT, headers={"Location": ROOT})
         file = self._files.get(path.removeprefix(ROOT) or "index.html")
         if file is None:
-            return message_response(404, PAGE_NOT_FOUND)
+            return message_response(HTTPStatus.NOT_FOUND, PAGE_NOT_FOUND)
         headers = {
             **SECURITY_HEADERS,
             "Cache-Control": "no-cache",  # kept, but asked for each time: 304 after no upgrade
@@ -92,7 +97,7 @@ class DashboardFiles:
             "Vary": "Accept-Encoding",
         }
         if file.tag in http.headers.get("If-None-Match", ""):
-            return web.Response(status=304, headers=headers)
+            return web.Response(status=HTTPStatus.NOT_MODIFIED, headers=headers)
         headers["Content-Type"] = file.content_type
         body = file.body
         if "gzip" in http.headers.get("Accept-Encoding", ""):

@@ -14,6 +14,7 @@ are not the dashboard's, since no browser adds that header by itself.
 
 import hashlib
 import hmac
+from http import HTTPStatus
 from typing import Final
 
 from aiohttp import web
@@ -83,7 +84,9 @@ def sign_in(response: web.Response, token: str) -> None:
 
 def signed_out() -> web.Response:
     """Return the response that lets the browser forget the token."""
-    return web.Response(status=204, headers={"Set-Cookie": f"{COOKIE}=; Max-Age=0; {_ATTRIBUTES}"})
+    return web.Response(
+        status=HTTPStatus.NO_CONTENT, headers={"Set-Cookie": f"{COOKIE}=; Max-Age=0; {_ATTRIBUTES}"}
+    )
 
 
 def has_tls(http: web.BaseRequest) -> bool:

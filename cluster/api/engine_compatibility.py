@@ -9,6 +9,7 @@ version 1.44 (`versions`), so what they would do for an engine that is older is 
 import re
 from collections.abc import Iterator, Mapping
 from functools import partial
+from http import HTTPStatus
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import quote
@@ -56,7 +57,8 @@ async def adapt_request(engine: ApiVersion, request: ApiRequest) -> Json:
     check_parameters(engine, request.method, request.path, request.query)
     others: Json = {}
     if request.method == "POST" and request.path in _REWRITTEN:
-        body = suited = await request.body()
+        body = await request.body()
+        suited = body
         if request.path == "/containers/create":
             suited, others = split_endpoints(engine, body)
         suited = body_for(engine, request.path, suited)
@@ -136,11 +138,14 @@ async def create_in_networks(
         content = msgspec.Raw(await request.body())
         send = partial(client.request, timeout_s=None)
         created = await send("POST", f"/v{engine}/containers/create?{query}", content=content)
-        for name, settings in others.items() if created.status == 201 else ():
+        if created.status != HTTPStatus.CREATED:
+            return raw_json_response(created.body, status=created.status)
+        for name, settings in others.items():
             container = created.json()["Id"]
             wanted = {"Container": container, "EndpointConfig": settings}
             path = f"/v{engine}/networks/{quote(name, safe='')}/connect"
-            if (connected := await send("POST", path, content=wanted)).status >= 300:
+            connected = await send("POST", path, content=wanted)
+            if connected.status >= HTTPStatus.MULTIPLE_CHOICES:
                 await send("DELETE", f"/v{engine}/containers/{container}?force=1&v=1")
                 return raw_json_response(connected.body, status=connected.status)
     return raw_json_response(created.body, status=created.status)

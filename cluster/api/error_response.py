@@ -4,6 +4,7 @@ The Docker client shows a message only if the content type is exactly ``applicat
 character set behind it, the client prints the raw body instead.
 """
 
+from http import HTTPStatus
 from typing import Any
 
 import msgspec
@@ -38,7 +39,10 @@ _STATUS: tuple[tuple[type[errors.ClusterError], int], ...] = (
 
 def error_response(error: errors.ClusterError) -> web.Response:
     """Return the response that reports an error; a Docker client sees its kind by the status."""
-    status = next((status for kind, status in _STATUS if isinstance(error, kind)), 500)
+    status = next(
+        (status for kind, status in _STATUS if isinstance(error, kind)),
+        HTTPStatus.INTERNAL_SERVER_ERROR,
+    )
     return message_response(status, str(error))
 
 
@@ -47,12 +51,12 @@ def message_response(status: int, message: str) -> web.Response:
     return json_response({"message": message}, status=status)
 
 
-def json_response(content: Any, *, status: int = 200) -> web.Response:
+def json_response(content: Any, *, status: int = HTTPStatus.OK) -> web.Response:
     """Return `content` as JSON, the content type without a character set."""
     return raw_json_response(msgspec.json.encode(content), status=status)
 
 
-def raw_json_response(body: bytes, *, status: int = 200) -> web.Response:
+def raw_json_response(body: bytes, *, status: int = HTTPStatus.OK) -> web.Response:
     """Return JSON that is already encoded."""
     return web.Response(status=status, body=body, headers={"Content-Type": JSON})
 
@@ -95,6 +99,6 @@ async def sent(response: web.StreamResponse, http: web.BaseRequest) -> web.Strea
     return stream
 
 
-def empty_response(status: int = 200) -> web.Response:
+def empty_response(status: int = HTTPStatus.OK) -> web.Response:
     """Return a response without a body."""
     return web.Response(status=status)

@@ -10,6 +10,7 @@ import math
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import contextmanager
+from http import HTTPStatus
 from typing import Any, Final
 
 import aiohttp
@@ -151,13 +152,12 @@ async def serve_events(
     path = await engine.path_for(request.http.raw_path)
     with events.subscribe() as (past, queue):
         async with engine.stream("GET", path) as answer:
-            if answer.status != 200:
+            if answer.status != HTTPStatus.OK:
                 content_type = {"Content-Type": answer.headers.get("Content-Type", "")}
                 body = await answer.read()
                 return web.Response(status=answer.status, body=body, headers=content_type)
-            since, until = (
-                read_timestamp(one, request.query.get(one)) for one in ("since", "until")
-            )
+            since = read_timestamp("since", request.query.get("since"))
+            until = read_timestamp("until", request.query.get("until"))
             end = math.inf if until is None else until
             kind = _content_type(request) or answer.headers.get("Content-Type", "application/json")
             response = web.StreamResponse(headers={"Content-Type": kind})
@@ -165,8 +165,10 @@ async def serve_events(
             lines = lines_of(answer.content.iter_any())  # whole, so that streams can be merged
             if redact is not None:
                 lines = (redact(line) async for line in lines)
-            asked = [] if since is None and until is None else past
-            earlier = [e for e in asked if (since or 0) <= e.at <= end and e.fits(filters)]
+            earlier = []
+            if since is not None or until is not None:  # otherwise only new events are wanted
+                start = since or 0
+                earlier = [one for one in past if start <= one.at <= end and one.fits(filters)]
             try:
                 if end <= clock.now():
                     await _write_past(response, earlier, lines)
@@ -194,11 +196,11 @@ async def _write(response: web.StreamResponse, line: bytes) -> None:
 
 
 async def _write_past(
-    response: web.StreamResponse, earlier: list[ClusterEvent], engines: AsyncIterator[bytes]
+    response: web.StreamResponse, earlier: list[ClusterEvent], engine_lines: AsyncIterator[bytes]
 ) -> None:
     """Write the past events of both streams in the order of time."""
     lines = [(int(event.at), event.line()) for event in earlier]
-    lines += [(_time_of(line), line) async for line in engines]
+    lines += [(_time_of(line), line) async for line in engine_lines]
     for _, line in sorted(lines, key=lambda entry: entry[0]):
         await _write(response, line)
 
@@ -207,7 +209,7 @@ async def _write_both(
     response: web.StreamResponse,
     earlier: list[ClusterEvent],
     later: AsyncIterator[ClusterEvent],
-    engines: AsyncIterator[bytes],
+    engine_lines: AsyncIterator[bytes],
     close: Callable[[], None],
 ) -> None:
     """Write past events, then new ones until the engine's stream ends."""
@@ -221,7 +223,7 @@ async def _write_both(
 
     async with TaskGroup() as group:
         writing = group.create_task(write_cluster())
-        async for line in engines:
+        async for line in engine_lines:
             await _write(response, line)
         writing.cancel()
 

@@ -19,6 +19,7 @@ from typing import Any, Final
 from urllib.parse import urlsplit
 
 from cluster.errors import PermissionDenied
+from cluster.model.units import QUOTED_CHARACTERS
 
 _OTHER_SITES: Final = ("cross-site", "same-site")
 _OF_BROWSERS: Final = ("Origin", "Sec-Fetch-Site", "Accept-Language")
@@ -37,7 +38,8 @@ def check_page(field: Callable[[str], str], transport: Any, *, has_effect: bool)
     site = field("Sec-Fetch-Site")
     if any(map(field, _OF_BROWSERS)) and not _has_https(field) and _is_misled(host, transport):
         raise PermissionDenied(
-            f"Host: {host[:80]} is not this machine: use localhost, also in a proxy's Host header"
+            f"Host: {host[:QUOTED_CHARACTERS]} is not this machine: use localhost, also in a"
+            " proxy's Host header"
         )
     is_upgrade = bool(field("Upgrade"))
     if not has_effect and not is_upgrade:
@@ -47,8 +49,10 @@ def check_page(field: Callable[[str], str], transport: Any, *, has_effect: bool)
             raise PermissionDenied("the request comes from another page")
         return  # also behind a proxy, whose own page has another Origin
     # Over plain HTTP browsers do not send Sec-Fetch-Site, and Chromium never does for WebSockets.
+    if not origin or is_origin_of(host, origin):
+        return
     # Dashboards pass the Origin of their own page on, and open WebSockets themselves.
-    if not origin or is_origin_of(host, origin) or (_is_unix(transport) and not is_upgrade):
+    if _is_unix(transport) and not is_upgrade:
         return
     if asked := field("X-Forwarded-Host"):
         is_own = any(_is_host_of(name.strip(), origin) for name in asked.split(","))
@@ -56,8 +60,8 @@ def check_page(field: Callable[[str], str], transport: Any, *, has_effect: bool)
         is_own = not is_upgrade and any(map(field, _OF_PROXIES))
     if not is_own:
         raise PermissionDenied(
-            f"Origin: the request comes from another page, {origin[:80]}: if a proxy passes it on, "
-            "let it remove this header"
+            f"Origin: the request comes from another page, {origin[:QUOTED_CHARACTERS]}: if a "
+            "proxy passes it on, let it remove this header"
         )
 
 

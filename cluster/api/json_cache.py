@@ -1,11 +1,13 @@
 """Caches the JSON of stored objects: clients that watch a deployment list them again and again."""
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 
 from cluster.store.change import StoredObject
+
+_ENTRIES_PER_OBJECT: Final = 4  # an object may be cached in several variants
 
 _SPARE_ENTRIES = 256
 
@@ -35,7 +37,7 @@ class JsonCache:
 
     def trim(self, count: int) -> None:
         """Empty the cache if it holds far more than `count` objects, most of them deleted ones."""
-        if len(self._entries) > 4 * count + _SPARE_ENTRIES:
+        if len(self._entries) > _ENTRIES_PER_OBJECT * count + _SPARE_ENTRIES:
             self._entries.clear()
 
 

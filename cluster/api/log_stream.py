@@ -25,6 +25,8 @@ from cluster.model.units import Timestamp
 from stack.engine_api.log_frames import encode_frame
 from stack.engine_api.well_known import NODE_ID_LABEL, SERVICE_ID_LABEL, TASK_ID_LABEL
 
+_LATEST_TIMESTAMP_NS: Final = 2**63 - 1  # what a signed integer of 64 bits holds
+
 _FRAMES: Final = "application/vnd.docker.multiplexed-stream"
 _RAW: Final = "application/vnd.docker.raw-stream"
 _FRAMES_SINCE: Final = ApiVersion(1, 42)
@@ -51,7 +53,9 @@ async def stream_logs(
         nonlocal unfinished
         parts = []
         for task, lines in arrived:
-            added, details = None, b""  # the lines of a container share them
+            # The lines of a container share their details, so these are encoded only on a change.
+            added = None
+            details = b""
             for line in lines:
                 content = line.data
                 if task.id != unfinished:
@@ -96,7 +100,7 @@ def _options(query: Mapping[str, str]) -> LogOptions:
 
 def _since(text: str) -> Timestamp:
     since = read_timestamp("since", text) or Timestamp(0)
-    if since >= 1 << 63:
+    if since > _LATEST_TIMESTAMP_NS:
         raise InvalidArgument(f"invalid since {text!r}: expected seconds since 1970")
     return since
 

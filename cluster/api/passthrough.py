@@ -4,6 +4,7 @@ In lists of containers it applies the filter ``is-task``, as the engine does not
 """
 
 import re
+from http import HTTPStatus
 
 import aiohttp
 import msgspec
@@ -93,7 +94,7 @@ async def list_containers(engine: EngineClient, request: ApiRequest) -> web.Stre
     query["filters"] = msgspec.json.encode(values).decode()
     limit = "" if wants_tasks else query.pop("limit", "")
     answer = await engine.request("GET", await engine.path_for(request.path_with(query)))
-    if answer.status == 200 and not wants_tasks:
+    if answer.status == HTTPStatus.OK and not wants_tasks:
         containers = [c for c in answer.json() if TASK_ID_LABEL not in (c.get("Labels") or {})]
         if re.fullmatch("[0-9]{1,9}", limit) and int(limit):
             containers = containers[: int(limit)]

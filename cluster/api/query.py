@@ -1,9 +1,13 @@
 """Reads the parameters in a request's query; invalid ones raise `InvalidArgument`."""
 
 from collections.abc import Mapping
+from typing import Final
 
 from cluster.errors import InvalidArgument
 from cluster.model.units import Timestamp
+
+_LARGEST_NUMBER: Final = 10**15 - 1  # unless the caller names a limit
+_NANOSECOND_DIGITS: Final = 9
 
 _LENIENT_FALSE = frozenset({"", "0", "no", "false", "none"})
 _STRICT_TRUE = frozenset({"1", "t", "T", "TRUE", "true", "True"})
@@ -48,7 +52,7 @@ def object_version(query: Mapping[str, str], kind: str) -> int:
 
 
 def read_number(
-    name: str, text: str, expected: str, *, low: int = 0, high: int = 10**15 - 1
+    name: str, text: str, expected: str, *, low: int = 0, high: int = _LARGEST_NUMBER
 ) -> int:
     """Read a whole number; `expected` says in an error what is allowed."""
     if text.isascii() and text.isdigit() and len(text) <= _MOST_DIGITS and low <= int(text) <= high:
@@ -61,7 +65,7 @@ def read_timestamp(name: str, text: str | None) -> Timestamp | None:
     if not text:
         return None
     seconds, _, fraction = text.partition(".")
-    digits = f"{seconds}{fraction[:9].ljust(9, '0')}"
+    digits = seconds + fraction[:_NANOSECOND_DIGITS].ljust(_NANOSECOND_DIGITS, "0")
     if not (digits.isascii() and digits.isdigit() and len(seconds) <= _MOST_DIGITS):
         raise InvalidArgument(f"invalid {name} {text!r}: expected seconds since 1970")
     return Timestamp(int(digits))

@@ -1,7 +1,7 @@
 """Relays a client's upgraded connection to the container of another node.
 
-It is to `RemoteContainers` what `engine_relay` is to the local engine: each direction ends by
-itself, and neither side sends faster than the other receives.
+It works through `RemoteContainers`, in the way that `engine_relay` does with the local engine: each
+direction ends by itself, and neither side sends faster than the other receives.
 """
 
 from __future__ import annotations

@@ -1,12 +1,12 @@
-"""The table of routes: one row holds all that is specific to a route.
+"""Finds the route of a request in a table, where one row holds all that is specific to a route.
 
 `routes` declares the rows beside their handlers, and `request_handler` looks them up for each
 request. A row says whose path it is, what the audit log calls a request, and whether a deploy token
 or the dashboard may send it. What a row leaves out is the strict choice: a route is closed to both
 until it says otherwise, and one that writes must name its action in the audit log.
 
-A route with such a name has an effect, whatever its method, and `RouteTable.has_effect` is what all
-guards ask: against pages of other sites, for the dashboard's sessions, and for read-only tokens.
+A route that names an action counts as a change, whatever its method. The guards against pages of
+other sites, for the dashboard's sessions and for read-only tokens all ask `RouteTable.has_effect`.
 
 A path that belongs to the cluster but is not in the table is "page not found", as is a wrong
 method; every other path belongs to the local engine.

@@ -6,6 +6,7 @@ again when the state has changed, and the engine is asked at most every `ENGINE_
 
 import asyncio
 from collections.abc import Iterable
+from http import HTTPStatus
 from typing import Any, Final
 
 from cluster.api.convert.metrics import cluster_metrics
@@ -60,6 +61,6 @@ class ScrapeCache:
                     self._commit = (await client.running(), str(version.get("GitCommit") or ""))
         except (ClusterError, TimeoutError):
             return None
-        if answer.status != 200 or not isinstance(info, dict):
+        if answer.status != HTTPStatus.OK or not isinstance(info, dict):
             return None
         return {**info, "GitCommit": self._commit[1]}

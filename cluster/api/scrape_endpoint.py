@@ -6,6 +6,7 @@ authenticates, so each one is counted as unauthenticated for as long as its one 
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from http import HTTPStatus
 from typing import Final
 
 from aiohttp import web
@@ -25,7 +26,9 @@ def only_metrics(handle: HttpHandler) -> HttpHandler:
         if (http.method, http.rel_url.raw_path) == ("GET", PATH):
             response = await handle(http)
         else:
-            response = web.Response(status=404, text=f"this address serves {PATH} only\n")
+            response = web.Response(
+                status=HTTPStatus.NOT_FOUND, text=f"this address serves {PATH} only\n"
+            )
         response.force_close()
         return response
 

@@ -66,7 +66,8 @@ class TlsProtocol(asyncio.BufferedProtocol):
     _make_inner: Callable[[], asyncio.Protocol]  # returns the protocol behind TLS
 
     def __post_init__(self) -> None:
-        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
         self._tls = self._context.wrap_bio(self._incoming, self._outgoing, server_side=True)
         self.unauthenticated: UnauthenticatedClient | None = None
         self._inner: asyncio.Protocol | None = None

@@ -1,10 +1,10 @@
 """Limits how much of a manager's memory the requests with deploy tokens take at the same time.
 
-A token's holder could send large bodies and keep back their last bytes, or ask for long lists and
-not read them. So a request first takes what its body needs from what its token may have, and from
-what all tokens may have together. Where there is no room it waits, and is refused after some time.
-Requests of administrators take nothing from it. `commands.token_quota` limits what stays in the
-state.
+A token's holder could send large bodies and hold back their last bytes, or ask for long lists and
+not read them. So each token has a budget of memory, and all tokens share another one. A request
+first reserves room for its body in both. If there is none it waits, and is refused after some time.
+
+Requests of administrators are not counted. `commands.token_quota` limits what stays in the state.
 """
 
 from __future__ import annotations
@@ -26,10 +26,10 @@ OF_ONE_TOKEN: Final = 40 << 20
 OF_ALL_TOKENS: Final = 48 << 20
 
 MOST_OF_A_REQUEST: Final = 36 << 20
-"""Enough for the most files of a project. A larger one gets this much, beside small ones only."""
+"""Enough for the largest upload of project files. A request that needs more reserves this much."""
 
 OF_ONE_REQUEST: Final = 256 << 10
-"""What each takes at least: its connection reads that much ahead."""
+"""What each request takes at least: its connection reads that much ahead."""
 
 OF_ONE_LOG: Final = 1 << 20
 """What a log takes whose client does not read it."""

@@ -20,15 +20,21 @@ from cluster.model.token import DeployToken
 
 T = TypeVar("T")
 
-SHARE: Final = 0.25
-BURST_S: Final = 10.0
-TRANSACTION_S: Final = 5.0
+SHARE: Final = 0.25  # of the manager's time, which one token may use in the long run
+BURST_S: Final = 10.0  # the CPU time that a token may use before it has to wait
+TRANSACTION_S: Final = 5.0  # the CPU time of one transaction
+
+_INTERRUPT_AGAIN_S: Final = 0.02  # a signal that arrives inside a library is ignored
 
 _FREE_STEP_S: Final = 0.002  # a followed log must not use up the time for deployments
 
 
 class TokenTime:
-    """The CPU time that each token has used lately."""
+    """The CPU time that each token has used lately.
+
+    Used time is a debt, which is repaid at the rate `SHARE`. Only the moment at which each token
+    is free of debt is kept.
+    """
 
     def __init__(self) -> None:
         self._repaid_at_s: defaultdict[TokenId, float] = defaultdict(float)
@@ -36,8 +42,11 @@ class TokenTime:
     async def wait(self, token: DeployToken) -> None:
         """Wait until a token is within its share; raise `Unavailable` if that takes too long."""
         deadline_s = time.monotonic() + WAIT_S
-        while (due_s := self._repaid_at_s[token.id] - BURST_S / SHARE) > time.monotonic():
+        while True:
+            due_s = self._repaid_at_s[token.id] - BURST_S / SHARE
             wait_s = due_s - time.monotonic()
+            if wait_s <= 0:
+                return
             if due_s > deadline_s:
                 raise Unavailable(
                     f"the requests of token {token.name} have used more than {SHARE:.0%} of the"
@@ -58,7 +67,8 @@ class TokenTime:
             except StopIteration as end:
                 return end.value  # type: ignore[no-any-return]
             finally:
-                if (used_s := time.thread_time() - cpu_s) > _FREE_STEP_S:
+                used_s = time.thread_time() - cpu_s
+                if used_s > _FREE_STEP_S:
                     since_s = max(self._repaid_at_s[token.id], began_s)
                     self._repaid_at_s[token.id] = since_s + used_s / SHARE
             try:
@@ -84,7 +94,7 @@ def within_time(token: DeployToken, work: Callable[[], T]) -> T:
             raise _Overdue
 
     signal.signal(signal.SIGVTALRM, interrupt)
-    signal.setitimer(signal.ITIMER_VIRTUAL, TRANSACTION_S, 0.02)
+    signal.setitimer(signal.ITIMER_VIRTUAL, TRANSACTION_S, _INTERRUPT_AGAIN_S)
     try:
         try:
             return work()

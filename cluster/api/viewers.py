@@ -13,6 +13,8 @@ from cluster.model.ids import ServiceId
 from cluster.model.task import Task
 from cluster.store.state import ClusterState
 
+_TAG_BYTES: Final = 8  # random, so that a tag from before a restart matches nothing
+
 _KEPT: Final = 32
 """How many clients are remembered; one that is not gets everything again."""
 
@@ -57,7 +59,7 @@ class Viewers:
             if len(self._seen) < _KEPT and now_s - memory.at_s < _KEPT_S:
                 break
             del self._seen[tag]
-        new = secrets.token_hex(8)
+        new = secrets.token_hex(_TAG_BYTES)
         self._seen[new] = _Memory(caller, seen, now_s)
         return new
 

@@ -2,13 +2,15 @@
 
 import base64
 import hashlib
-from typing import cast
+from typing import Final, cast
 
 import msgspec
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, utils
 
 from cluster.model.spec_struct import Json
+
+_NUMBER_BYTES: Final = 32  # of a coordinate on the curve P-256, and of each half of a signature
 
 
 class AccountKey:
@@ -19,7 +21,8 @@ class AccountKey:
             "ec.EllipticCurvePrivateKey", serialization.load_pem_private_key(pem, None)
         )
         point = self._key.public_key().public_numbers()
-        x, y = (base64url(number.to_bytes(32)) for number in (point.x, point.y))
+        x = base64url(point.x.to_bytes(_NUMBER_BYTES))
+        y = base64url(point.y.to_bytes(_NUMBER_BYTES))
         self.public = {"crv": "P-256", "kty": "EC", "x": x, "y": y}
         self.thumbprint = base64url(hashlib.sha256(msgspec.json.encode(self.public)).digest())
 
@@ -28,7 +31,9 @@ class AccountKey:
         head = base64url(msgspec.json.encode({"alg": "ES256", **header}))
         body = "" if payload is None else base64url(msgspec.json.encode(payload))
         der = self._key.sign(f"{head}.{body}".encode(), ec.ECDSA(hashes.SHA256()))
-        signature = b"".join(number.to_bytes(32) for number in utils.decode_dss_signature(der))
+        signature = b"".join(
+            number.to_bytes(_NUMBER_BYTES) for number in utils.decode_dss_signature(der)
+        )
         return {"protected": head, "payload": body, "signature": base64url(signature)}
 
 

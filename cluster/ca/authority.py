@@ -24,6 +24,9 @@ from cluster.model.ids import ClusterId, NodeId
 from cluster.model.node import Role
 from cluster.model.units import SECOND_NS, DurationNs, Timestamp
 
+_MIN_KEY_BITS: Final = 256  # no key may be weaker than those that the cluster makes itself
+_SITE_VALIDITY_DAYS: Final = 90  # as long as Let's Encrypt gives to a web server
+
 BACKDATE_NS: Final = 3600 * SECOND_NS
 """Certificates are valid from an hour before they are signed, since the clocks of nodes differ."""
 
@@ -57,7 +60,8 @@ def imported_root_ca(cert_pem: str, key_pem: str, now: Timestamp) -> RootCa:
     """
     try:
         certificate = x509.load_pem_x509_certificate(cert_pem.encode())
-        public_key, is_authority = certificate.public_key(), _may_sign(certificate)
+        public_key = certificate.public_key()
+        is_authority = _may_sign(certificate)
     except _UNREADABLE as error:
         raise InvalidArgument(
             "CAConfig.SigningCACert: not readable as a PEM certificate"
@@ -68,7 +72,7 @@ def imported_root_ca(cert_pem: str, key_pem: str, now: Timestamp) -> RootCa:
         raise InvalidArgument(
             "CAConfig.SigningCAKey: not readable as a PEM key without passphrase"
         ) from error
-    if not isinstance(key, ec.EllipticCurvePrivateKey) or key.curve.key_size < 256:
+    if not isinstance(key, ec.EllipticCurvePrivateKey) or key.curve.key_size < _MIN_KEY_BITS:
         raise InvalidArgument("CAConfig.SigningCAKey: must be an ECDSA key of at least 256 bits")
     if public_key != key.public_key():
         raise InvalidArgument("CAConfig.SigningCAKey: is not the key of SigningCACert")
@@ -187,7 +191,7 @@ class Authority:
     def sign_site(self, csr_pem: str, domain: str, now: Timestamp) -> str:
         """Sign a web server's certificate for 90 days, and return it as PEM."""
         begins = _date(Timestamp(now - BACKDATE_NS))
-        ends = _date(now) + datetime.timedelta(days=90)
+        ends = _date(now) + datetime.timedelta(days=_SITE_VALIDITY_DAYS)
         issuer = self._certificate.subject
         key = _requested_key(csr_pem)
         return self._signed(
@@ -210,7 +214,10 @@ def _requested_key(csr_pem: str) -> ec.EllipticCurvePublicKey:
         is_signed = isinstance(public_key, ec.EllipticCurvePublicKey) and request.is_signature_valid
     except _UNREADABLE as error:
         raise InvalidArgument("the certificate request is not readable as PEM") from error
-    if not isinstance(public_key, ec.EllipticCurvePublicKey) or public_key.curve.key_size < 256:
+    if (
+        not isinstance(public_key, ec.EllipticCurvePublicKey)
+        or public_key.curve.key_size < _MIN_KEY_BITS
+    ):
         raise InvalidArgument(
             "the certificate request's key must be an ECDSA key of at least 256 bits"
         )

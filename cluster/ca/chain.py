@@ -10,6 +10,9 @@ from typing import Final
 from cryptography import x509
 from cryptography.hazmat.primitives import serialization
 
+_CACHED_SIGNATURES: Final = 4096  # the certificates of nodes are checked again and again
+_CACHED_ISSUERS: Final = 64  # a cluster has few roots
+
 _BLOCK: Final = re.compile(r"-----BEGIN CERTIFICATE-----\r?\n[^-]*+-----END CERTIFICATE-----\r?\n?")
 _MAX_CHAIN_LENGTH: Final = 16
 
@@ -29,7 +32,7 @@ def digest_of(certificate_pem: str) -> str:
     return hashlib.sha256(certificate.public_bytes(serialization.Encoding.DER)).hexdigest()
 
 
-@functools.lru_cache(maxsize=4096)
+@functools.lru_cache(maxsize=_CACHED_SIGNATURES)
 def is_signed_by(certificate_pem: str, issuer_pem: str) -> bool:
     """Return whether a certificate names the issuer and is signed with the issuer's key.
 
@@ -71,7 +74,7 @@ def _leads_to(leaf: str, between: Sequence[str], roots: Sequence[str], depth: in
     )
 
 
-@functools.lru_cache(maxsize=64)
+@functools.lru_cache(maxsize=_CACHED_ISSUERS)
 def issuer_info(certificate_pem: str) -> tuple[str, str]:
     """Return an issuer's subject and public key in the form of the Engine API: DER in base64.
 

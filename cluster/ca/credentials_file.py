@@ -79,7 +79,8 @@ class CredentialsFile:
         return credentials
 
     def _decrypted(self, key_pem: str) -> str:
-        for wrapping in self._lock.keys if self._lock else ():
+        keys = self._lock.keys if self._lock else ()
+        for wrapping in keys:
             if (clear := decrypted_key(key_pem, wrapping)) is not None:
                 return clear
         raise self._damaged("its private key cannot be decrypted with the node key")

@@ -12,6 +12,8 @@ from cluster.model.node import Role
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.units import SECOND_NS, Timestamp
 
+_CACHED_SITE_CERTIFICATES: Final = 4096  # parsing is slow, and the same files are read often
+
 ROLE_NAMES: Final[dict[Role, str]] = {"manager": "swarm-manager", "worker": "swarm-worker"}
 """The roles in certificates, as organizational unit and DNS name."""
 
@@ -70,17 +72,18 @@ class SiteCertificate(NamedTuple):
     lifetime_s: int
 
 
-@lru_cache(maxsize=4096)
+@lru_cache(maxsize=_CACHED_SITE_CERTIFICATES)
 def read_site_certificate(pem: bytes) -> SiteCertificate | None:
     """Return the first certificate in a file; None if there is none for names."""
     try:
         certificate = x509.load_pem_x509_certificate(pem)
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
         issuer = certificate.issuer.get_attributes_for_oid(x509.NameOID.COMMON_NAME)
+        ends = certificate.not_valid_after_utc
         return SiteCertificate(
             [name.lower() for name in names.get_values_for_type(x509.DNSName)],
             str(issuer[0].value) if issuer else "",
-            int((ends := certificate.not_valid_after_utc).timestamp()),
+            int(ends.timestamp()),
             int((ends - certificate.not_valid_before_utc).total_seconds()),
         )
     except Exception:  # noqa: BLE001 - it comes from outside, and the library raises many kinds

@@ -5,6 +5,7 @@ It runs on the leader, signs with `authority` and records each certificate in th
 """
 
 import functools
+from typing import Final
 
 import msgspec
 
@@ -27,6 +28,8 @@ from cluster.store.audit_log import record, record_old_certificate
 from cluster.store.encryption import refuse_old_manager
 from cluster.store.formats import refuse_older_reader
 from cluster.store.transaction import ClusterStore, Transaction
+
+_LONGEST_ADDRESS: Final = 45  # characters of an IPv6 address; an error repeats no more
 
 
 class CertificateIssuer:
@@ -134,7 +137,8 @@ class CertificateIssuer:
         return await self._store.update(work)
 
 
-_authority = functools.lru_cache(maxsize=2)(Authority)
+_CACHED_ROOTS: Final = 2  # the old and the new one during a rotation
+_authority = functools.lru_cache(maxsize=_CACHED_ROOTS)(Authority)
 
 
 def certify(cluster: Cluster, node: Node, csr_pem: str, now: Timestamp) -> tuple[Node, Issued]:
@@ -172,9 +176,9 @@ def _check_family(tx: Transaction, address: str) -> None:
     used = tx.state.nodes.index("family")
     if address and used and family_of(address) not in used:
         raise FailedPrecondition(
-            f"this node's address {address[:45]!r} is {family_of(address)}, but {ONE_FAMILY}, and"
-            f" these use {min(used)}: give it an {min(used)} address, and name that with"
-            " --advertise-addr (or --data-path-addr, if you give one)"
+            f"this node's address {address[:_LONGEST_ADDRESS]!r} is {family_of(address)}, but"
+            f" {ONE_FAMILY}, and these use {min(used)}: give it an {min(used)} address, and name"
+            " that with --advertise-addr (or --data-path-addr, if you give one)"
         )
 
 

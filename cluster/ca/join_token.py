@@ -16,6 +16,8 @@ from cluster.model.ids import id_from_int
 from cluster.model.node import Role
 from cluster.model.spec_struct import ObjectStruct
 
+_SECRET_BYTES: Final = 16  # random ones, as in the tokens of Docker Swarm
+
 _PREFIX: Final = "SWMTKN-1-"
 _DIGEST_DIGITS: Final = 50
 _SECRET_DIGITS: Final = 25
@@ -37,7 +39,7 @@ class JoinToken(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
 def new_join_token(root_ca_pem: str) -> str:
     """Create a token with a new secret for the cluster with this root."""
-    secret = int.from_bytes(secrets.token_bytes(16), "big")
+    secret = int.from_bytes(secrets.token_bytes(_SECRET_BYTES), "big")
     return join_token_of(root_ca_pem, id_from_int(secret, _SECRET_DIGITS))
 
 

@@ -7,6 +7,10 @@ from cluster.ca.authority import BACKDATE_NS
 from cluster.ca.identity import NodeIdentity
 from cluster.model.units import SECOND_NS, Timestamp
 
+_ATTEMPTS_PER_VALIDITY: Final = 8  # at least so many attempts fit into the life of a certificate
+_MOST_DOUBLINGS: Final = 16  # of the delay; this only keeps the power from overflowing
+_LEAST_SHARE_OF_DELAY: Final = 0.5  # the rest is random, so that nodes do not all ask at once
+
 _EARLIEST: Final = 0.5
 _LATEST: Final = 0.8
 _FIRST_RETRY_S: Final = 5.0
@@ -37,7 +41,7 @@ def pause_before(due: Timestamp, now: Timestamp) -> float:
 def longest_delay_s(identity: NodeIdentity) -> float:
     """Return a delay between attempts that leaves several of them before a certificate expires."""
     validity_s = (identity.not_after - identity.not_before - BACKDATE_NS) / SECOND_NS
-    return max(_FIRST_RETRY_S, validity_s / 8)
+    return max(_FIRST_RETRY_S, validity_s / _ATTEMPTS_PER_VALIDITY)
 
 
 def retry_delay_s(failures: int, rng: Random) -> float:
@@ -45,5 +49,5 @@ def retry_delay_s(failures: int, rng: Random) -> float:
 
     It doubles from 5 s to an hour; up to half of it is randomly subtracted.
     """
-    longest = min(_FIRST_RETRY_S * 2.0 ** min(failures - 1, 16), _MAX_RETRY_S)
-    return longest * rng.uniform(0.5, 1.0)
+    longest = min(_FIRST_RETRY_S * 2.0 ** min(failures - 1, _MOST_DOUBLINGS), _MAX_RETRY_S)
+    return longest * rng.uniform(_LEAST_SHARE_OF_DELAY, 1.0)

@@ -1,5 +1,7 @@
 """Updates the settings, join tokens and unlock key of the cluster."""
 
+from typing import Final
+
 import msgspec
 
 from cluster.errors import InvalidArgument, Unavailable
@@ -11,6 +13,8 @@ from cluster.store.encryption import refuse_published_port
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import ENCRYPT_LABEL, ENCRYPTION_PORT_LABEL
+
+_QUOTED_PORT_CHARACTERS: Final = 20  # of a label that is no port
 
 CLUSTER_NAME = "default"
 _MIN_CERT_EXPIRY_NS = 3_600 * SECOND_NS
@@ -54,9 +58,10 @@ def check_encryption_port(spec: ClusterSpec, data_port: int) -> None:
     taken = data_port or DEFAULT_DATA_PORT
     port = encryption_port(spec.labels)
     text = spec.labels.get(ENCRYPTION_PORT_LABEL, str(port))
-    if (ENCRYPTION_PORT_LABEL in spec.labels or encrypts_all(spec.labels)) and port in {0, taken}:
+    is_needed = ENCRYPTION_PORT_LABEL in spec.labels or encrypts_all(spec.labels)
+    if is_needed and port in {0, taken}:
         raise InvalidArgument(
-            f"Labels[{ENCRYPTION_PORT_LABEL}]: {text[:20]!r}: give a"
+            f"Labels[{ENCRYPTION_PORT_LABEL}]: {text[:_QUOTED_PORT_CHARACTERS]!r}: give a"
             f" UDP port from 1024 to 65535 other than {taken}, which plain networks use"
         )
 

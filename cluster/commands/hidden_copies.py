@@ -1,7 +1,7 @@
-"""Warns when replicas that had a volume of a path on each node are gathered on one.
+"""Warns when a change moves all replicas of a service to one node, away from some of their files.
 
-The files in the volumes of the other nodes then vanish from the application. `storage_warnings`
-adds these warnings to those of each change.
+Each node may have had its own volume for a path of the project. The files in the volumes of the
+other nodes then vanish from the application. `storage_warnings` adds these warnings to its own.
 """
 
 from collections.abc import Iterator
@@ -17,7 +17,7 @@ from cluster.model.volume_mounts import is_of_path
 from cluster.store.state import ClusterState
 from stack.engine_api.wording import name_some
 
-_NAMED: Final = 5
+_NAMED: Final = 5  # how many nodes a warning names
 
 
 def hidden_copies(state: ClusterState, service: Service, former: Service | None) -> Iterator[str]:
@@ -39,6 +39,7 @@ def hidden_copies(state: ClusterState, service: Service, former: Service | None)
 
 
 def _bound_paths(service: Service) -> set[str]:
+    """Return the volumes that stand for paths of the project, and keep the tasks on one node."""
     uses = (use for use in uses_of(service) if use.is_binding and is_of_path(use.mount))
     return {use.storage.name for use in uses}
 

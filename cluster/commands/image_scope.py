@@ -1,9 +1,8 @@
 """Decides which stacks use an image that a user has pushed to the cluster.
 
-What an administrator has pushed counts for all, and what a deploy token has pushed for the stacks
-of that token. So no other stack runs a token's image in place of a public one.
-
-`token_scope` limits deploy tokens to their stacks in all else.
+An image that an administrator has pushed is used by all stacks. One that was pushed with a deploy
+token is used only by the stacks of that token, so no other stack runs it in place of a public one.
+`token_scope` has the other limits of deploy tokens.
 """
 
 from collections.abc import Callable, Iterable
@@ -59,7 +58,8 @@ def pinned(
     The client's `token` may look up only images with the names of its stacks. An update with the
     same image as in the `former` spec leaves it as it is.
     """
-    if not spec.image or "@" in spec.image or (former and former.image == spec.image):
+    is_unchanged = former is not None and former.image == spec.image
+    if not spec.image or "@" in spec.image or is_unchanged:
         return spec
     found = newest_for(state, named, spec.image, (stack_of(spec.labels),))
     if found is None or not found.token:

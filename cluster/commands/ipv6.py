@@ -1,4 +1,4 @@
-"""What IPv6 adds to the commands `networks` and `service_validation`."""
+"""Checks and completes the IPv6 settings of networks and services, for their commands."""
 
 from collections.abc import Iterator
 
@@ -21,7 +21,9 @@ def check_managers(state: ClusterState, spec: NetworkSpec) -> None:
     Raises:
         FailedPrecondition: the network has IPv6, which a manager's views would leave out.
     """
-    for node in state.nodes if spec.enable_ipv6 and not spec.ingress else ():
+    if not spec.enable_ipv6 or spec.ingress:
+        return
+    for node in state.nodes:
         if node.role == "manager" and node.description and not node.supports(FEATURE):
             raise (
                 FailedPrecondition(
@@ -62,9 +64,14 @@ def unused_addresses(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
 
 
 def _named(state: ClusterState, spec: ServiceSpec) -> Iterator[tuple[Network, str]]:
-    settings = decode_extensions(spec.labels).networks
-    for joined in spec.task_template.networks if settings else ():
+    """Yield each network in which a spec asks for a fixed IPv6 address, with that address."""
+    by_network = decode_extensions(spec.labels).networks
+    if not by_network:
+        return
+    for joined in spec.task_template.networks:
         network = state.network(NetworkId(joined.target)) or state.network_by_name(joined.target)
-        said = settings.get(network.spec.name) if network is not None else None
-        if network is not None and said is not None and said.ipv6_address:
-            yield network, said.ipv6_address
+        if network is None:
+            continue
+        settings = by_network.get(network.spec.name)
+        if settings is not None and settings.ipv6_address:
+            yield network, settings.ipv6_address

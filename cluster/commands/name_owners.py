@@ -1,7 +1,7 @@
 """Tells which names belong to stacks that a deploy token does not cover.
 
-`token_scope` asks for volumes and services. Their names begin with the stack's, and they need not
-exist yet.
+`token_scope` asks this about the names of volumes and services. Such a name begins with the name of
+its stack, so it has an owner even if the object does not exist yet.
 """
 
 import re
@@ -18,6 +18,8 @@ from cluster.model.stack import plain_name, stack_of
 from cluster.model.token import DeployToken
 from cluster.model.volume_mounts import volumes_of_service
 from cluster.store.state import ClusterState
+
+_SEARCHED_CHARACTERS: Final = 256  # of a name; this bounds the work for one with many underscores
 
 _ASIDE: Final = re.compile(r"-aside-\d{8}-\d{6}$")
 
@@ -37,7 +39,9 @@ class OtherStacks:
         that exist and those of the token.
         """
         owner = max(self._stacks_in(name), key=len, default="")
-        return owner if owner and not self._token.covers_name(name, longer_than=len(owner)) else ""
+        if not owner or self._token.covers_name(name, longer_than=len(owner)):
+            return ""
+        return owner
 
     def owner_of_volume(self, volume: str) -> str:
         """Return the stack that may own a volume, as `owner_of_name` does.
@@ -69,7 +73,10 @@ class OtherStacks:
         return min((one for one in found if volume.startswith(f"{one}_")), default="")
 
     def _stacks_in(self, name: str) -> set[str]:
-        return self._services.keys() & {name[: one.start()] for one in re.finditer("_", name[:256])}
+        """Return the known stacks whose name, followed by an underscore, begins `name`."""
+        underscores = re.finditer("_", name[:_SEARCHED_CHARACTERS])
+        prefixes = {name[: underscore.start()] for underscore in underscores}
+        return self._services.keys() & prefixes
 
     def may_depend(self, name: str) -> bool:
         """Whether a service of the token may wait for another one, which need not exist yet.

@@ -39,7 +39,8 @@ def create_network(tx: Transaction, spec: NetworkSpec, network_id: NetworkId) ->
         FailedPrecondition: its subnet overlaps another one, or no subnet is free.
         Unimplemented: a driver other than overlay.
     """
-    if spec.ingress and (other := ingress_network(tx.state)) is not None:
+    other = ingress_network(tx.state) if spec.ingress else None
+    if other is not None:
         raise AlreadyExists(f"ingress network ({other.id}) is already present: remove it first")
     refuse(network_problems(spec))
     check_managers(tx.state, spec)

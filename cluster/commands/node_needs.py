@@ -36,7 +36,7 @@ from stack.engine_api.host_paths import is_within, normal_path
 from stack.engine_api.rollout_rules import RolloutFailure
 from stack.engine_api.wording import name_some
 
-_NAMED: Final = 3
+_NAMED: Final = 3  # how many nodes a message names
 _HELD: Final = " (its data keeps it there: see `stack volume move` and `stack volume use`)"
 
 
@@ -50,12 +50,22 @@ class Lack(NamedTuple):
     path: str = ""
 
 
+class _NodesByAnswer(NamedTuple):
+    """The sorted names of the nodes that have a path, that lack it, and that have not said."""
+
+    present: list[str]
+    missing: list[str]
+    unknown: list[str]
+
+
 class _Need(NamedTuple):
+    """What one service needs of its nodes."""
+
     service: Service
     nodes: list[Node]  # that may get its tasks
     reason: str  # why its storage allows no others
     paths: dict[str, str]  # each with its member
-    starts_tasks: bool
+    starts_tasks: bool  # at once, so that the deployment fails if they cannot run
 
 
 class NodeNeeds:
@@ -78,20 +88,18 @@ class NodeNeeds:
         numbers = {path: number for number, path in enumerate(self.paths)}
         for need in self._needs:
             yield from self._of_devices(need)
-            for path in (one for one in need.paths if one in numbers):
-                by_state: dict[str, list[str]] = {"present": [], "missing": [], "unknown": []}
-                for node in (one for one in need.nodes if one.spec.availability == "active"):
-                    report = reports.get(node.id)
-                    found = report.states[numbers[path]] if report else "unknown"
-                    by_state[found].append(node.shown_name)
-                if by_state["missing"]:
-                    yield self._of_path(need, path, *map(sorted, by_state.values()))
+            for path in need.paths:
+                if path not in numbers:  # it did not fit into the query
+                    continue
+                answers = _answers_about(numbers[path], need.nodes, reports)
+                if answers.missing:
+                    yield self._of_path(need, path, answers)
 
     def _need(self, before: ClusterState, service: Service) -> _Need:
         spec = service.spec
         former = before.service(service.id)
         paths: dict[str, str] = {}
-        for number, run in enumerate(runs_of(spec)):
+        for number, run in enumerate(runs_of(spec)):  # its own container, then `pre_start` steps
             for path, member in _paths_of(run.spec, self._places.volumes):
                 paths.setdefault(path, f"{PLACE}.pre_start[{number - 1}]" if number else member)
         placement = spec.task_template.placement or Placement()
@@ -100,16 +108,22 @@ class NodeNeeds:
         if nodes and not spec.is_global and is_single(spec):
             place = self._places.place_of(self._task(service))
             if bound := [node for node in nodes if node.id in place.nodes]:
-                nodes, reason = bound, _HELD if len(bound) < len(nodes) else ""
-        is_kept = (
-            former and _has_tasks(former.spec) and former.spec.task_template == spec.task_template
+                if len(bound) < len(nodes):
+                    reason = _HELD
+                nodes = bound
+        keeps_tasks = (
+            former is not None
+            and _has_tasks(former.spec)
+            and former.spec.task_template == spec.task_template
         )
-        return _Need(service, nodes, reason, paths, not is_kept and not schedule_of(spec.labels))
+        starts_tasks = not keeps_tasks and not schedule_of(spec.labels)
+        return _Need(service, nodes, reason, paths, starts_tasks)
 
     def _task(self, service: Service) -> Task:
         return new_task(service, 1, "", now=self._now)
 
     def _of_devices(self, need: _Need) -> Iterator[Lack]:
+        """Yield a lack if it is known that none of a service's nodes has its devices."""
         member = _device_member(need.service.spec)
         if not member or not need.nodes:
             return
@@ -118,25 +132,26 @@ class NodeNeeds:
             if node.description is None:
                 return
             declared = node.description.resources.generic_resources
-            has = amounts_of(declared)
-            has_kinds = {*wanted.shared_devices} <= {*has.numbers, *has.names}
+            offered = amounts_of(declared)
+            has_kinds = {*wanted.shared_devices} <= {*offered.numbers, *offered.names}
             if has_kinds and GenericPool(declared).covers(wanted.generic):
                 return
         amounts = dict.fromkeys(wanted.shared_devices, "1") | dict(wanted.generic.numbers)
         asked = [f"{kind}={number}" for kind, number in amounts.items()]
         asked += [f"{kind} {', '.join(names)}" for kind, names in wanted.generic.names.items()]
+        first_kind = next(iter({**amounts, **wanted.generic.names}))
         text = (
             f"no node for this service has {' and '.join(asked)}{need.reason}: remove the request, "
             "or declare the devices on a node that has them, as in "
-            f"`stackd --generic-resource {next(iter({**amounts, **wanted.generic.names}))}=2`"
+            f"`stackd --generic-resource {first_kind}=2`"
         )
         yield Lack(
             need.service.spec.name, member, text, "unschedulable" if need.starts_tasks else ""
         )
 
-    def _of_path(
-        self, need: _Need, path: str, present: list[str], missing: list[str], unknown: list[str]
-    ) -> Lack:
+    def _of_path(self, need: _Need, path: str, answers: _NodesByAnswer) -> Lack:
+        """Describe a path that some nodes lack, with the advice that suits their number."""
+        present, missing, unknown = answers
         text = f"{path} does not exist on {name_some(missing, _NAMED)}"
         effect = "where tasks fail"
         if not need.service.spec.is_global:
@@ -165,7 +180,9 @@ class NodeNeeds:
         """Whether the deployment may create a path: by a container of its stack, or as a volume."""
         stack = stack_of(need.service.spec.labels)
         path = normal_path(path)
-        for other in (one for one in self._state.services if stack_of(one.spec.labels) == stack):
+        for other in self._state.services:
+            if stack_of(other.spec.labels) != stack:
+                continue
             template = other.spec.task_template
             if other.id == need.service.id and not extensions_of(template).pre_start:
                 continue
@@ -176,7 +193,7 @@ class NodeNeeds:
                 return True
             if is_within(path, "/dev") and extensions_of(template).container.privileged:
                 return True  # it may load a driver
-        return "/volumes/" in path and "/_data" in path
+        return "/volumes/" in path and "/_data" in path  # where engines keep their volumes
 
 
 def paths_to_find(state: ClusterState, specs: Iterable[ServiceSpec]) -> tuple[str, ...]:
@@ -193,13 +210,38 @@ def record_paths(
     reports: Mapping[NodeId, PathsReport],
 ) -> None:
     """Store with each named service the nodes that have all its paths, unless none lacks one."""
-    found = {node: dict(zip(paths, one.states, strict=True)) for node, one in reports.items()}
+    state_by_path = {
+        node: dict(zip(paths, report.states, strict=True)) for node, report in reports.items()
+    }
     for service in filter(None, map(tx.state.service_by_name, names)):
         needed = paths_to_find(tx.state, [service.spec])
-        states = {node: {of.get(path) for path in needed} for node, of in found.items()}
-        having = sorted(node for node, own in states.items() if own == {"present"})
-        is_lacking = any("missing" in own for own in states.values())
+        having = []
+        is_lacking = False
+        for node, states in state_by_path.items():
+            answers = {states.get(path) for path in needed}
+            if answers == {"present"}:
+                having.append(node)
+            if "missing" in answers:
+                is_lacking = True
+        having.sort()
         tx.update(replace(service, nodes_with_paths=tuple(having) if is_lacking else ()))
+
+
+def _answers_about(
+    number: int, nodes: Iterable[Node], reports: Mapping[NodeId, PathsReport]
+) -> _NodesByAnswer:
+    """Sort the active nodes by what they have said about the path with this number in the query."""
+    names: dict[str, list[str]] = {"present": [], "missing": [], "unknown": []}
+    for node in nodes:
+        if node.spec.availability == "active":
+            report = reports.get(node.id)
+            answer = report.states[number] if report else "unknown"
+            names[answer].append(node.shown_name)
+    return _NodesByAnswer(
+        present=sorted(names["present"]),
+        missing=sorted(names["missing"]),
+        unknown=sorted(names["unknown"]),
+    )
 
 
 def _one_query(paths: Iterable[str]) -> tuple[str, ...]:
@@ -221,7 +263,9 @@ def _paths_of(spec: ServiceSpec, volumes: VolumePlaces) -> Iterator[tuple[str, s
         if mount.type == "bind" and not is_created and "{{" not in mount.source:
             yield mount.source, f"{CONTAINER}.Mounts[{number}]"
         driver = mount.volume_options.driver_config if mount.volume_options else None
-        options = driver.options or {} if driver and driver.name in {"", "local"} else {}
+        options: Mapping[str, str] = {}
+        if driver and driver.name in {"", "local"}:
+            options = driver.options or {}
         is_bind = "bind" in options.get("o", "") and options.get("device", "").startswith("/")
         if is_bind and not volumes.reported_on(mount.source):  # one that exists keeps its options
             member = f"{CONTAINER}.Mounts[{number}].VolumeOptions.DriverConfig.Options.device"

@@ -38,6 +38,8 @@ from cluster.store.change import NOTHING, Change, Deleted, Plan
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 
+_ID_BYTES: Final = 16  # of the hash of a name, from which the reserving object gets its ID
+
 KEPT_STACKS: Final = 100
 KEPT_BYTES: Final = 32 << 20
 """Size of all archived stacks, with their secrets and configs; the newest one always stays."""
@@ -96,7 +98,7 @@ def delete_archive(tx: Transaction, name: str) -> None:
 def reserve_name(tx: Transaction, name: str) -> None:
     """Reserve the name of a removed stack, as its volumes may still exist."""
     if tx.state.stack_by_name(archived_name(name)) is None:
-        number = int.from_bytes(hashlib.sha256(name.encode()).digest()[:16])
+        number = int.from_bytes(hashlib.sha256(name.encode()).digest()[:_ID_BYTES])
         tx.create(Stack(id=StackId(id_from_int(number)), meta=Meta(), name=archived_name(name)))
 
 
@@ -122,7 +124,8 @@ class RemovedStacks:
         """Delete archives after a day, and the oldest ones beyond the limits."""
         names = [one for one in state.stacks if is_archived(one.name)]
         names.sort(key=lambda one: -one.meta.created_at)
-        removed = [revisions for one in names if (revisions := state.revisions_of(one.name))]
+        archives = (state.revisions_of(stack.name) for stack in names)
+        removed = [revisions for revisions in archives if revisions]
         removed.sort(key=lambda one: -one[-1].meta.updated_at)
         surplus: list[Stack | StackRevision] = list(names[KEPT_NAMES:])
         wake_at: Timestamp | None = None
@@ -130,7 +133,8 @@ class RemovedStacks:
         for number, revisions in enumerate(removed):
             due = after(revisions[-1].meta.updated_at, ARCHIVE_RETENTION_NS)
             size += sum(len(msgspec.msgpack.encode(one)) for one in revisions)
-            if due <= now or number >= KEPT_STACKS or (number and size > KEPT_BYTES):
+            is_too_large = number > 0 and size > KEPT_BYTES  # the newest may have any size
+            if due <= now or number >= KEPT_STACKS or is_too_large:
                 surplus += revisions
             else:
                 wake_at = due  # the last one is the oldest

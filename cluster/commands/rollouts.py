@@ -95,7 +95,8 @@ class Rollouts:
         """Plan the next step of a stack's deployment."""
         tx = Transaction(state, now)
         stack = state.stack_by_name(key)
-        if stack and (held := stack.rollout) and held.state == "held" and held.former:
+        held = stack.rollout if stack else None
+        if held and held.state == "held" and held.former:
             for service in services_of_stack(state, key):
                 if failed := rollout_outcome.late_failure(state, service, held, now):
                     wake_at = _roll_back(tx, key, held, failed, new_id)

@@ -1,8 +1,8 @@
 """Keeps a renamed service from writing to its storage beside the service that it replaces.
 
-The managers see no renames, only a service that begins to write where one writes that the files no
-longer name. `stacks` removes that one in the same transaction, or refuses the deployment; the
-scheduler then lets the new task wait until the old one has stopped.
+The managers cannot see a rename. They see a service that begins to write to the storage of an old
+one, which the compose files no longer name. `stacks` removes the old one in the same transaction,
+or refuses the deployment. The scheduler then lets the new task wait until the old one has stopped.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -43,21 +43,33 @@ class SecondWriter(NamedTuple):
         return f"services {self.old.spec.name} and {self.new} both write to {self.storage}"
 
 
+class _Mention(NamedTuple):
+    """Says that a service was part of a `SecondWriter` with these properties."""
+
+    service: str
+    is_new: bool
+    is_refused: bool
+
+
 def second_writers(
     state: ClusterState, unnamed: Iterable[Service], specs: Iterable[ServiceSpec]
 ) -> Iterator[SecondWriter]:
     """Yield where services with these specs would write beside one that the files do not name.
 
-    Many services may have the same storage, so a pair comes only if it says more of one of them.
+    Many services may have the same storage. So a pair is left out if both of its services were
+    already in pairs with the same `is_new` and `is_refused`.
     """
     writing = [(one, _written_now(state, one)) for one in unnamed if not _has_ended(state, one)]
     writers = PathIndex((storage, old) for old, written in writing for storage in written)
-    said: set[tuple[str, bool, bool]] = set()
-    examples: dict[object, Collection[Service]] = {}  # suffice once all writers have been named
-    for spec in specs if writing else ():
+    if not writing:
+        return
+    mentioned: set[_Mention] = set()
+    # Once all old writers have been named for a case, a global and a replicated one stand for them.
+    examples: dict[object, Collection[Service]] = {}
+    for spec in specs:
         present = state.service_by_name(spec.name)
         known = PathIndex((one, one) for one in (written_by(present) if present else ()))
-        for storage in sorted(written_by(_with(spec, present))):
+        for storage in sorted(written_by(_stand_in(spec, present))):
             is_new = not known.find(storage)
             is_global = spec.is_global
             case = storage, is_new, is_global
@@ -65,9 +77,11 @@ def second_writers(
             examples[case] = {old.spec.is_global: old for old in olds}.values()
             for old in olds:
                 is_refused = not (is_global and old.spec.is_global)
-                pair = (old.spec.name, is_new, is_refused), (spec.name, is_new, is_refused)
-                if not said.issuperset(pair):
-                    said.update(pair)
+                mentions = {
+                    _Mention(name, is_new, is_refused) for name in (old.spec.name, spec.name)
+                }
+                if not mentions <= mentioned:
+                    mentioned |= mentions
                     yield SecondWriter(old, spec.name, storage, is_new, is_refused)
 
 
@@ -88,15 +102,20 @@ def half_renamed(revisions: Sequence[StackRevision], number: int) -> str:
     Earlier releases started the new service, recorded that, and only then pruned the old one.
     """
     by_number = {one.number: one for one in revisions}
-    former, revision, after = (by_number.get(number + step) for step in (-1, 0, 1))
+    former = by_number.get(number - 1)
+    revision = by_number.get(number)
+    after = by_number.get(number + 1)
     if former is None or revision is None or after is None or after.message != PRUNED:
         return ""
     kept = {spec.name for spec in after.services}
-    known = {spec.name: written_by(_with(spec)) for spec in former.services}
+    known = {spec.name: written_by(_stand_in(spec)) for spec in former.services}
     pruned = {name: written for name, written in known.items() if name not in kept}
-    for spec in (one for one in revision.services if one.name in kept):
-        for storage in sorted(written_by(_with(spec)) - known.get(spec.name, set())):
-            for old in (one.name for one in revision.services if one.name in pruned):
+    staying = [spec for spec in revision.services if spec.name in kept]
+    pruned_names = [spec.name for spec in revision.services if spec.name in pruned]
+    for spec in staying:
+        newly_written = written_by(_stand_in(spec)) - known.get(spec.name, set())
+        for storage in sorted(newly_written):
+            for old in pruned_names:
                 if any(map(storage.overlaps, pruned[old])):
                     return f"services {old} and {spec.name} both write to {storage}"
     return ""
@@ -115,8 +134,10 @@ def written_by(service: Service) -> set[Storage]:
     for mount in mounts_of(spec.task_template):
         if mount.read_only or not mount.source or "{{" in mount.source:
             continue
-        if mount.type == "bind" and may_hold_data(path := normal_path(mount.source)):
-            found.add(Storage("path", path, stack_of(spec.labels)))
+        if mount.type == "bind":
+            path = normal_path(mount.source)
+            if may_hold_data(path):
+                found.add(Storage("path", path, stack_of(spec.labels)))
         elif mount.type == "volume" and not has_own_data(mount) and not is_temporary(mount):
             found.add(Storage("volume", mount.source))
     return found
@@ -132,7 +153,7 @@ def _written_now(state: ClusterState, service: Service) -> set[Storage]:
     tasks = state.tasks_of_service(service.id)
     templates = {task.spec_version: task.spec for task in tasks if task.is_active}
     specs = (replace(service.spec, task_template=one) for one in templates.values())
-    return written_by(service).union(*(written_by(_with(spec, service)) for spec in specs))
+    return written_by(service).union(*(written_by(_stand_in(spec, service)) for spec in specs))
 
 
 def _has_ended(state: ClusterState, service: Service) -> bool:
@@ -142,6 +163,7 @@ def _has_ended(state: ClusterState, service: Service) -> bool:
     return is_done and service.timetable is None and not any(task.is_active for task in tasks)
 
 
-def _with(spec: ServiceSpec, present: Service | None = None) -> Service:
+def _stand_in(spec: ServiceSpec, present: Service | None = None) -> Service:
+    """Return a stand-in for a service with this spec, with the ID of the `present` one."""
     service_id = present.id if present is not None else ServiceId("new")
     return Service(id=service_id, meta=Meta(), spec=spec, spec_version=0, follows_storage=True)

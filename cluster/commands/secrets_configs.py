@@ -1,4 +1,4 @@
-"""Creates, updates and removes secrets and configs, which `files` calls files.
+"""Creates, updates and removes secrets and configs; the code calls both of them files.
 
 Docker's client deploys a stack by updating each file by name. Docker Swarm rejects new content
 there. Here the update rotates the file:

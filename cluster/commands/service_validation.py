@@ -89,9 +89,10 @@ def check_references(state: ClusterState, spec: ServiceSpec) -> None:
 
 def _without_settings_of_removed_ports(spec: ServiceSpec, former: ServiceSpec) -> ServiceSpec:
     """Take removed ports out of the extension label, unless a new port may be replacing one."""
-    ports = ((one.endpoint_spec or EndpointSpec()).ports for one in (former, spec))
-    before, now = (set(map(numbers_of, some)) for some in ports)
-    if not now < before:
+    before = {numbers_of(port) for port in former.ports}
+    now = {numbers_of(port) for port in spec.ports}
+    are_only_removed = now < before
+    if not are_only_removed:
         return spec
     extensions = decode_extensions(spec.labels)
     removed = before - now
@@ -209,7 +210,9 @@ def _network_id(state: ClusterState, text: str, place: str) -> str:
 
 
 def _check_hooks(state: ClusterState, template: TaskSpec) -> None:
-    for node in state.nodes if has_hooks(template) else ():
+    if not has_hooks(template):
+        return
+    for node in state.nodes:
         if node.role == "manager" and node.description and not node.supports(FEATURE):
             raise FailedPrecondition(
                 f"{PLACE}: manager {node.shown_name} does not support pre_start, "
@@ -219,8 +222,9 @@ def _check_hooks(state: ClusterState, template: TaskSpec) -> None:
 
 def _check_guards(state: ClusterState, template: TaskSpec) -> None:
     """Refuse what an older manager would drop from the stored service (decision 0030)."""
-    is_guarded = any(port.allow for port in extensions_of(template).ports)
-    for node in state.nodes if is_guarded else ():
+    if not any(port.allow for port in extensions_of(template).ports):
+        return
+    for node in state.nodes:
         if node.role == "manager" and node.description and not node.supports(PORTS):
             raise FailedPrecondition(
                 f"{PLACE}: manager {node.shown_name} does not support x-allow, and would lose it"
@@ -237,5 +241,8 @@ def check_fixed_addresses(state: ClusterState, spec: ServiceSpec) -> None:
     networks = [state.network(NetworkId(one.target)) for one in spec.task_template.networks]
     subnets = {one.spec.name: one.allocation.subnet for one in networks if one and one.allocation}
     refuse(subnet_problems(spec, subnets))
-    of_ipv6 = {one.spec.name: part.subnet for one in networks if one and (part := ipv6_subnet(one))}
+    of_ipv6 = {}
+    for network in filter(None, networks):
+        if ipv6 := ipv6_subnet(network):
+            of_ipv6[network.spec.name] = ipv6.subnet
     refuse(subnet_problems(spec, of_ipv6))

@@ -83,6 +83,7 @@ def _ports_on_older_nodes(state: ClusterState, spec: ServiceSpec) -> Iterator[st
 
 
 def _open_beside_restricted(spec: ServiceSpec) -> Iterator[str]:
+    """Warn of each port that has an allow list, but is published a second time without a limit."""
     settings = port_settings_of(spec.labels)
     guarded = {(one.target, one.protocol) for one in settings if one.allow}
     limited = {numbers_of(one) for one in settings if set(one.host_ips) - set(EVERY_ADDRESS)}
@@ -96,10 +97,13 @@ def _open_beside_restricted(spec: ServiceSpec) -> Iterator[str]:
 
 
 def _unencrypted_ingress(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
+    """Warn if a service has an encrypted network, but gets requests through a plain ingress."""
     own = (state.network(NetworkId(one.target)) for one in spec.task_template.networks)
-    ports = spec.ports
-    ways = ["from the reverse proxy"] if routes_of(spec.labels) else []
-    ways += ["to its published ports"] if any(p.publish_mode != "host" for p in ports) else []
+    ways = []
+    if routes_of(spec.labels):
+        ways.append("from the reverse proxy")
+    if any(port.publish_mode != "host" for port in spec.ports):
+        ways.append("to its published ports")
     is_expected = ways and any(network and network.is_encrypted for network in own)
     if is_expected and not any(one.spec.ingress and one.is_encrypted for one in state.networks):
         yield (
@@ -152,13 +156,13 @@ def _unsupported_by_engines(state: ClusterState, spec: ServiceSpec) -> Iterator[
     if check is None or not check.start_interval:
         return
     constraints = template.placement.constraints if template.placement is not None else ()
-    older = sorted(
-        node.shown_name
-        for node in state.nodes
-        if node_fits(constraints, node)
-        and (version := release(node.engine_version)) is not None
-        and version < HAS_START_INTERVAL
-    )
+    older = []
+    for node in state.nodes:
+        if node_fits(constraints, node):
+            version = release(node.engine_version)
+            if version is not None and version < HAS_START_INTERVAL:
+                older.append(node.shown_name)
+    older.sort()
     if older:
         yield (
             "TaskTemplate.ContainerSpec.Healthcheck.StartInterval: needs Docker Engine 25 or "

@@ -6,6 +6,7 @@ transaction. The orchestrator makes the tasks afterwards.
 
 import contextlib
 from collections.abc import Collection
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
@@ -34,6 +35,8 @@ from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.rollout_rules import REQUESTED_ROLLBACK
 from stack.engine_api.volume_options import way_out
+
+_SUFFIX_CHARACTERS: Final = 4  # random ones, after a generated name that is taken
 
 
 class Credentials(msgspec.Struct, frozen=True, kw_only=True):
@@ -283,14 +286,12 @@ def _is_intermediate(tx: Transaction, service: Service) -> bool:
         return False
     monitor_start = tx.now - update_failures.monitor_ns(update_failures.policy_in_force(service))
     tasks = tx.state.tasks_of_service(service.id)
-    return bool(tasks) and not any(
-        task.spec_version == service.spec_version
-        and (
-            task.status.state is TaskState.COMPLETE
-            or (task.status.state is TaskState.RUNNING and task.running_since <= monitor_start)
-        )
-        for task in tasks
-    )
+    for task in tasks:
+        has_completed = task.status.state is TaskState.COMPLETE
+        has_lasted = task.status.state is TaskState.RUNNING and task.running_since <= monitor_start
+        if task.spec_version == service.spec_version and (has_completed or has_lasted):
+            return False
+    return bool(tasks)
 
 
 def _check_volumes(state: ClusterState, spec: ServiceSpec, before: ServiceSpec | None) -> None:
@@ -330,5 +331,5 @@ def _auth_for(service: Service, credentials: Credentials) -> RegistryAuth | None
 def _free_name(state: ClusterState, new_id: NewId) -> str:
     name = name_from_id(new_id())
     while state.service_by_name(name) is not None:
-        name = f"{name_from_id(new_id())}_{new_id()[:4]}"
+        name = f"{name_from_id(new_id())}_{new_id()[:_SUFFIX_CHARACTERS]}"
     return name

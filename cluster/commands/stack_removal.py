@@ -1,6 +1,6 @@
 """Removes many objects of a stack in one transaction, for `stack rm` and `stack deploy --prune`.
 
-Each object is checked as by `services`, `secrets_configs` and `networks` for a request of its own.
+`services`, `secrets_configs` and `networks` check each object as if it were removed by itself.
 """
 
 from collections.abc import Iterable, Iterator

@@ -49,7 +49,8 @@ def record_revision(tx: Transaction, name: str, new_id: NewId, *, message: str, 
     tx.create(replace(revision, message=message, author=author))
     tx.update(replace(stack, revision=revision.number))
     first_kept = max(0, len(revisions) + 1 - KEPT_REVISIONS)
-    if not set(revision.secrets) <= {one for old in revisions for one in old.secrets}:
+    known_secrets = {secret_id for old in revisions for secret_id in old.secrets}
+    if not known_secrets.issuperset(revision.secrets):  # only a new secret can add project files
         first_kept = max(first_kept, _first_that_fits(tx.state, stack, [*revisions, revision]))
     for old in revisions[:first_kept]:
         tx.delete(old)
@@ -146,6 +147,7 @@ def has_services(state: ClusterState, name: str) -> bool:
 
 
 def _present(state: ClusterState, name: str, number: int, revision_id: RevisionId) -> StackRevision:
+    """Return a revision that describes the stack as it is now."""
     services = sorted(services_of_stack(state, name), key=lambda one: one.spec.name)
     specs = [one.spec for one in services]
     networks = [n for n in state.networks if stack_of(n.spec.labels) == name]

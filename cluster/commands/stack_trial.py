@@ -97,7 +97,9 @@ def _tried(
         except OutOfSequence:
             return  # a deployment reads the service again
         except ClusterError as error:
-            if not (isinstance(error, NotFound) and lacking - {"service"}):  # else it follows
+            # That a refused network, secret or config is missing afterwards is no further refusal.
+            is_consequence = isinstance(error, NotFound) and lacking - {"service"}
+            if not is_consequence:
                 text = message_of(error).removeprefix(f"{error.place}: ")
                 refusal = Refusal(error.place, text, isinstance(error, PermissionDenied))
                 refusals.setdefault((kind, called), refusal)

@@ -40,8 +40,9 @@ def spec_warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
         return
     uses = list(uses_of(service))
     if not is_single(spec) and not _is_pinned(state, spec):
-        for use in (one for one in uses if one.storage.kind == "volume" and not one.is_binding):
-            if is_renewable(state, use.storage.name):
+        for use in uses:
+            is_on_each_node = use.storage.kind == "volume" and not use.is_binding
+            if not is_on_each_node or is_renewable(state, use.storage.name):
                 continue
             yield (
                 f"the tasks of service {spec.name} {NOT_SHARED} {use.storage}: each node has its"
@@ -74,14 +75,11 @@ def change_warnings(
     services = list(filter(None, map(state.service_by_name, names)))
     removed = _removed_services(before, {stack_of(one.spec.labels) for one in services})
     not_back = [one for name, one in removed.items() if state.service_by_name(name) is None]
-    at_target: dict[str, list[Service]] = {}
-    for old in (*unnamed, *not_back) if unnamed is not None else ():
-        for target, use in _by_target(old).items():
-            if use.is_written:
-                at_target.setdefault(target, []).append(old)
+    replaceable = _writers_by_target((*unnamed, *not_back)) if unnamed is not None else {}
 
     @functools.cache
     def neighbours(storage: Storage, stack: str) -> list[Service]:
+        """Return the services with this storage that a service of `stack` may not know of."""
         users = storage_map(state).group_of(storage).services
         if storage.kind == "volume" and is_renewable(state, storage.name):
             return []
@@ -95,8 +93,8 @@ def change_warnings(
         yield from unused_backups(state, service, live)
         yield from hidden_volumes(state, service, former)
         yield from hidden_copies(state, service, live)
-        olds = (at_target.get(target, [])[:_MOST_REPLACED] for target in _by_target(service))
-        for old in [former] if former else {one.id: one for some in olds for one in some}.values():
+        predecessors = [former] if former else _possible_predecessors(service, replaceable)
+        for old in predecessors:
             yield from _replaced_storage(state, service, old)
         yield from _other_writers(service, live, neighbours)
 
@@ -120,7 +118,9 @@ def anonymous_warnings(before: ClusterState, state: ClusterState, name: str) -> 
                 f"service {name} has an anonymous volume at {target}, so {when} starts it "
                 f"with an empty one: to keep its data, name the volume, as in `data:{target}`"
             )
-    for target, use in _by_target(service).items() if is_replaced else ():
+    if not is_replaced:
+        return
+    for target, use in _by_target(service).items():
         if target in had:
             yield (
                 f"service {name} gets {use.storage} at {target}: the data of the anonymous volume"
@@ -128,12 +128,35 @@ def anonymous_warnings(before: ClusterState, state: ClusterState, name: str) -> 
             )
 
 
+def _writers_by_target(services: Iterable[Service]) -> dict[str, list[Service]]:
+    """Return for each path in a container the services that write to lasting storage there."""
+    writers: dict[str, list[Service]] = {}
+    for service in services:
+        for target, use in _by_target(service).items():
+            if use.is_written:
+                writers.setdefault(target, []).append(service)
+    return writers
+
+
+def _possible_predecessors(
+    new: Service, writers_by_target: Mapping[str, list[Service]]
+) -> list[Service]:
+    """Return the services that a new one may replace, since they write at one of its targets."""
+    found: dict[ServiceId, Service] = {}
+    for target in _by_target(new):
+        for old in writers_by_target.get(target, [])[:_MOST_REPLACED]:
+            found[old.id] = old
+    return list(found.values())
+
+
 def _removed_services(state: ClusterState, stacks: Iterable[str]) -> dict[str, Service]:
-    """Return by name the services that those of the stacks which were removed had last."""
+    """Return by name the services in the last revision of each of `stacks` that was removed."""
     found = {}
     for stack in filter(None, stacks):
         revisions = [one for one in state.revisions_of(archived_name(stack)) if one.services]
-        for spec in revisions[-1].services if revisions else ():
+        if not revisions:
+            continue
+        for spec in revisions[-1].services:
             found[spec.name] = Service(
                 id=ServiceId(spec.name),
                 meta=Meta(),
@@ -145,38 +168,53 @@ def _removed_services(state: ClusterState, stacks: Iterable[str]) -> dict[str, S
 
 
 def _replaced_storage(state: ClusterState, service: Service, old: Service) -> Iterator[str]:
-    """Name storage that takes the place of other storage, at its target or instead of it."""
-    had = _by_target(old)
-    has = _by_target(service)
-    known = {use.storage for use in had.values()}
-    kept = {use.storage for use in has.values()}
+    """Warn of each mount of `service` that takes the place of storage in which `old` has data.
+
+    A mount takes that place if it has the same target, or if it starts empty while the same
+    service gives up a target.
+    """
+    old_uses = _by_target(old)
+    new_uses = _by_target(service)
+    known = {use.storage for use in old_uses.values()}
+    kept = {use.storage for use in new_uses.values()}
     left = {
         target: use.storage
-        for target, use in had.items()
+        for target, use in old_uses.items()
         if use.is_written and _is_left(state, use.storage, old, service, kept)
     }
-    is_same = old.spec.name == service.spec.name
-    elsewhere = [one for target, one in left.items() if target not in has and is_same]
+    is_same_service = old.spec.name == service.spec.name
+    given_up = [storage for target, storage in left.items() if target not in new_uses]
     recorded = state.cluster.anonymous_volumes.values() if state.cluster is not None else ()
-    anonymous = {one.target for one in recorded if one.service == service.spec.name}
-    for target, new in ((target, use.storage) for target, use in has.items()):
+    anonymous = {volume.target for volume in recorded if volume.service == service.spec.name}
+    for target, use in new_uses.items():
+        new = use.storage
         is_empty = new not in known and not _may_have_data(state, new)
-        may_replace = is_empty and normal_path(target) not in anonymous
-        former = left.get(target) or (elsewhere[0] if elsewhere and may_replace else None)
+        may_be_moved = is_same_service and is_empty and normal_path(target) not in anonymous
+        former = left.get(target)
+        if former is None and may_be_moved and given_up:
+            former = given_up[0]
         if former is None:
             continue
-        is_filled = any(one.volume == new.name for one in _fills(service))
-        gets = f"starts with an empty {new}" if is_empty and not is_filled else f"gets {new}"
-        owner = "" if is_same else f" of service {old.spec.name}"
+        is_filled = any(fill.volume == new.name for fill in _fills(service))
+        starts_empty = is_empty and not is_filled
+        gets = f"starts with an empty {new}" if starts_empty else f"gets {new}"
+        owner = "" if is_same_service else f" of service {old.spec.name}"
         text = f"service {service.spec.name} {gets} at {target}; the data{owner} stays in {former}"
-        if old_path := next((f.path for f in _fills(old) if f.volume == former.name), ""):
-            text += f". To keep using it, mount {shown_path(old_path)} there, as before"
-        elif is_empty and not is_filled and former.kind == "volume":  # a path takes no `name`
-            use = next(use for use in had.values() if use.storage == former)
-            source = use.mount.source if use.is_of_slot else former.name
-            if ".Service." not in source:  # else the same template gives another name
-                text += f". To keep using it, set `name: {source}` at the volume"
-        yield text
+        yield text + _advice_to_keep(old, former, starts_empty=starts_empty)
+
+
+def _advice_to_keep(old: Service, storage: Storage, *, starts_empty: bool) -> str:
+    """Return a further sentence on how to go on using the storage of `old`; "" if there is none."""
+    old_path = next((fill.path for fill in _fills(old) if fill.volume == storage.name), "")
+    if old_path:
+        return f". To keep using it, mount {shown_path(old_path)} there, as before"
+    if not starts_empty or storage.kind != "volume":  # a path takes no `name`
+        return ""
+    use = next(use for use in _by_target(old).values() if use.storage == storage)
+    source = use.mount.source if use.is_of_slot else storage.name
+    if ".Service." in source:  # the same template would give another name
+        return ""
+    return f". To keep using it, set `name: {source}` at the volume"
 
 
 def _is_left(

@@ -102,7 +102,8 @@ def _needed_permissions(spec: ServiceSpec) -> _Needed:
     if not template.networks and all(port.publish_mode == "host" for port in ports):
         setting = "no network of its stack, and so the nodes' own network bridge"
         yield "host-namespaces", setting, place
-    if (driver := template.log_driver) is not None and driver.name not in _LOCAL_LOGS:
+    driver = template.log_driver
+    if driver is not None and driver.name not in _LOCAL_LOGS:
         yield "log-drivers", f"the log driver {driver.name}", "TaskTemplate.LogDriver.Name"
     for number, published in enumerate(port.published_port for port in ports):
         if published in _SYSTEM_PORTS:

@@ -10,7 +10,7 @@ has a copy of its service's template, labels and ports.
 import functools
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -24,6 +24,7 @@ from cluster.model.service import Service
 from cluster.model.stack import stack_of
 from cluster.model.timetable import schedule_of
 from cluster.model.token import DeployToken
+from cluster.model.units import KIB_BYTES, MIB_BYTES
 from cluster.model.volume_mounts import all_mounts, mounts_of, slots_of
 from cluster.orchestrator.scheduled_services import tasks_of_run
 from cluster.store.change import Change, Deleted, StoredObject
@@ -59,11 +60,20 @@ WRITES_OF_A_TASK: Final = 8
 """About how often a task is written to the log, from its creation to its deletion."""
 
 _FREE_HISTORY_BYTES: Final = 4096  # of each ended task, so that ordinary services pay for none
-_COPIES: Final = 3
+_SPECS_WRITTEN_BY_A_RUN: Final = 4  # the present and the previous one, at its start and at its end
+_COPIES: Final = 3  # of an object in memory: the value, the log entry and the snapshot
 _MEMBER_BYTES: Final = 80
 """What a small member takes, for example a label; measured."""
 
-_MOST_KNOWN: Final = 20_000
+_MOST_KNOWN: Final = 20_000  # sizes that `Sizes` remembers
+
+
+class _Quota(NamedTuple):
+    """How much a token's stacks have of something, how much they may have, and its name."""
+
+    used: int
+    limit: int
+    name: str
 
 
 class Sizes:
@@ -78,7 +88,8 @@ class Sizes:
         if key not in self._known:
             if len(self._known) > _MOST_KNOWN:
                 self._known.clear()
-            members = sum(map(msgspec.json.encode(item).count, (b",", b"{", b"[")))
+            as_json = msgspec.json.encode(item)
+            members = as_json.count(b",") + as_json.count(b"{") + as_json.count(b"[")
             self._known[key] = encoded_bytes(item) * _COPIES + members * _MEMBER_BYTES
         return self._known[key]
 
@@ -109,12 +120,12 @@ def check_quota(tx: Transaction, before: ClusterState, token: DeployToken, sizes
     """
     if all(isinstance(change, Deleted) for change in tx.changes):
         return
-    now = _taken(tx.state, token, sizes)
-    if all(count <= limit for count, limit, _ in now):
+    quotas = _taken(tx.state, token, sizes)
+    if all(quota.used <= quota.limit for quota in quotas):
         return
-    for (count, limit, what), (former, *_) in zip(now, _taken(before, token, sizes), strict=True):
-        if count > limit and count > former:
-            raise _exceeded(token, count, limit, what)
+    for quota, former in zip(quotas, _taken(before, token, sizes), strict=True):
+        if quota.used > quota.limit and quota.used > former.used:
+            raise _exceeded(token, quota.used, quota.limit, quota.name)
 
 
 def limit_mounts(tx: Transaction, token: DeployToken) -> None:
@@ -138,28 +149,43 @@ def _exceeded(token: DeployToken, count: int, limit: int, what: str) -> Permissi
     ).naming_no_others()
 
 
-def _taken(state: ClusterState, token: DeployToken, sizes: Sizes) -> list[tuple[int, int, str]]:
-    """Return for each quota how much a token's stacks have, the limit, and its name."""
+def _taken(state: ClusterState, token: DeployToken, sizes: Sizes) -> list[_Quota]:
+    """Measure a token's stacks against each quota."""
     own = [item for stack, item in _items_of_stacks(state) if token.covers(stack)]
     services = [item for item in own if isinstance(item, Service)]
     size = sum(map(sizes.of, own)) + _COPIES * _bytes_of_tasks(state, token, services)
     routes = [route for one in services for route in routes_of(one.spec.labels)]
-    runs = [(one, runs_a_minute(s.text)) for one in services if (s := schedule_of(one.spec.labels))]
-    written = sum(count * _bytes_of_run(state, one) for one, count in runs)
+    runs = 0
+    run_bytes = 0
+    for service in services:
+        if schedule := schedule_of(service.spec.labels):
+            count = runs_a_minute(schedule.text)
+            runs += count
+            run_bytes += count * _bytes_of_run(state, service)
+    path_bytes = _bytes_of_paths(state, token)
     return [
-        (len(own), MOST_OBJECTS, "objects"),
-        (sum(map(_wanted_tasks, services)), MOST_TASKS, "tasks"),
-        (-(-size >> 20), MOST_MIB, "MiB of the managers' memory"),
-        (sum(map(_ports, services)), MOST_PORTS, "published ports, counted for each address"),
-        (sum(map(_sources, services)), MOST_SOURCES, "allowed sources of ports"),
-        (_volumes(state, token, services), MOST_VOLUMES, "volumes"),
-        (sum(map(_mounts, services)), MOST_MOUNTS, "mounts"),
-        (-(-_bytes_of_paths(state, token) >> 10), MOST_KIB_OF_PATHS, "KiB of records of paths"),
-        (len({route.name for route in routes}), MOST_DOMAINS, "domains"),
-        (len(routes), MOST_ROUTES, "paths of domains"),
-        (sum(count for _, count in runs), MOST_RUNS, "runs of cron jobs a minute"),
-        (-(-written >> 20), MOST_MIB_OF_RUNS, "MiB of cron jobs' settings written a minute"),
+        _Quota(len(own), MOST_OBJECTS, "objects"),
+        _Quota(sum(map(_wanted_tasks, services)), MOST_TASKS, "tasks"),
+        _Quota(_rounded_up(size, MIB_BYTES), MOST_MIB, "MiB of the managers' memory"),
+        _Quota(sum(map(_ports, services)), MOST_PORTS, "published ports, counted for each address"),
+        _Quota(sum(map(_sources, services)), MOST_SOURCES, "allowed sources of ports"),
+        _Quota(_volumes(state, token, services), MOST_VOLUMES, "volumes"),
+        _Quota(sum(map(_mounts, services)), MOST_MOUNTS, "mounts"),
+        _Quota(_rounded_up(path_bytes, KIB_BYTES), MOST_KIB_OF_PATHS, "KiB of records of paths"),
+        _Quota(len({route.name for route in routes}), MOST_DOMAINS, "domains"),
+        _Quota(len(routes), MOST_ROUTES, "paths of domains"),
+        _Quota(runs, MOST_RUNS, "runs of cron jobs a minute"),
+        _Quota(
+            _rounded_up(run_bytes, MIB_BYTES),
+            MOST_MIB_OF_RUNS,
+            "MiB of cron jobs' settings written a minute",
+        ),
     ]
+
+
+def _rounded_up(size_bytes: int, unit_bytes: int) -> int:
+    """Return a size in whole units, of which the last may be incomplete."""
+    return (size_bytes + unit_bytes - 1) // unit_bytes
 
 
 def _bytes_of_tasks(state: ClusterState, token: DeployToken, services: Iterable[Service]) -> int:
@@ -177,7 +203,8 @@ def _bytes_of_tasks(state: ClusterState, token: DeployToken, services: Iterable[
     for service in services:
         size = _task_bytes(service)
         policy = service.spec.task_template.restart_policy
-        ended = max(DEFAULT_TASK_HISTORY - 1, (policy.max_attempts or 0) if policy else 0)
+        attempts = (policy.max_attempts or 0) if policy else 0
+        ended = max(DEFAULT_TASK_HISTORY - 1, attempts)  # the ended tasks that a slot keeps
         size += ended * max(0, size - _FREE_HISTORY_BYTES)
         found[service.id] = max(found[service.id], _copies(state, service) * size)
     return found.total()
@@ -191,7 +218,8 @@ def _bytes_of_paths(state: ClusterState, token: DeployToken) -> int:
 def _bytes_of_run(state: ClusterState, service: Service) -> int:
     """Count a run's tasks, and the service with both its specs at the run's start and end."""
     tasks = _copies(state, service) * _task_bytes(service) * WRITES_OF_A_TASK
-    return tasks + 4 * max(map(encoded_bytes, (service.spec, service.previous_spec)))
+    larger_spec = max(encoded_bytes(service.spec), encoded_bytes(service.previous_spec))
+    return tasks + _SPECS_WRITTEN_BY_A_RUN * larger_spec
 
 
 def _task_bytes(service: Service) -> int:

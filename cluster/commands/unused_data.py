@@ -28,7 +28,8 @@ def unused_backups(state: ClusterState, service: Service, live: Service | None) 
         kept = (one for node in state.nodes.find("copy", name) for one in node.backups)
         usable = [one for one in kept if one.volume == name and not one.is_damaged]
         saved = offsite.saved.get(name) if offsite is not None else None
-        if not (usable or (saved and saved.at)) or not _starts_empty(state, name):
+        has_snapshots = saved is not None and bool(saved.at)
+        if not (usable or has_snapshots) or not _starts_empty(state, name):
             continue
         text = f"volume {name} starts empty, although it has"
         if usable:
@@ -50,12 +51,17 @@ def hidden_volumes(state: ClusterState, service: Service, former: Service | None
     """Name the new mounts that hide what the service has written to an anonymous volume."""
     had = {normal_path(one.target) for one in _named_mounts(former)}
     new = [one for one in _named_mounts(service) if normal_path(one.target) not in had]
-    for volume in _written_anonymous(state, service) if new else ():
+    if not new:
+        return
+    for volume in _written_anonymous(state, service):
         target = normal_path(volume.labels.get(TARGET_LABEL, ""))
         if target in had:  # it was hidden before
             continue
-        for mount in (one for one in new if is_within(normal_path(one.target), target)):
-            if normal_path(mount.target) == target or _is_lasting(state, mount):
+        for mount in new:
+            mounted_at = normal_path(mount.target)
+            if not is_within(mounted_at, target):
+                continue
+            if mounted_at == target or _is_lasting(state, mount):
                 yield _hidden(service, volume, mount)
 
 

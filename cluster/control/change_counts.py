@@ -71,13 +71,15 @@ class ChangeCounts:
                 case Task():
                     self._record_task(old, item)
                 case Service(update_status=UpdateStatus(state=end)) if end in ENDS_OF_UPDATES:
-                    if not (old and old.update_status and old.update_status.state == end):
+                    had_ended = old and old.update_status and old.update_status.state == end
+                    if not had_ended:
                         self.updates[end] += 1
                 case Stack(rollout=Rollout(state=result)) if result in ENDS_OF_ROLLOUTS:
-                    if not (old and old.rollout and old.rollout.state == result):
+                    had_ended = old and old.rollout and old.rollout.state == result
+                    if not had_ended:
                         self.rollouts[ENDS_OF_ROLLOUTS[result]] += 1
-                case StackRevision():
-                    self.deployments += old is None
+                case StackRevision() if old is None:
+                    self.deployments += 1
 
     def _record_task(self, old: StoredObject | None, task: Task) -> None:
         if not isinstance(old, Task) or old.status.state is task.status.state:

@@ -45,6 +45,7 @@ from cluster.model.ids import NewId
 from cluster.model.stack import stack_of
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
+from cluster.model.token import DeployToken
 from cluster.model.units import SECOND_NS, Timestamp, after
 from cluster.orchestrator.restart_policy import ended_by_itself
 from cluster.rpc.write_limit import WriteLimit
@@ -285,20 +286,31 @@ def with_limited_restarts(
     ended = {(task.place, task.spec_version) for task in tasks if ended_by_itself(task)}
     created = list(plan.create)
     for number, task in enumerate(plan.create):
-        if isinstance(task, Task) and (task.restarts or (task.place, task.spec_version) in ended):
-            stack = stack_of(task.service_labels)
-            covering = (one for one in state.tokens if one.covers(stack))
-            # The narrowest pays: a token for all stacks must not make them wait for each other.
-            token = max(covering, key=lambda one: min(map(len, one.stacks)), default=None)
-            if token is None:
-                continue
-            wait_s = rates.wait_s(token.id, monotonic_s)
-            rates.record(token.id, WRITES_OF_A_TASK * encoded_bytes(task), monotonic_s)
-            if wait_s and (due := after(now, int(wait_s * SECOND_NS))) > task.start_after:
-                log.warning("too many restarts, delaying", token=token.name, task=task.name)
-                created[number] = replace(task, desired_state=TaskState.READY, start_after=due)
-                plan = replace(plan, wake_at=min(due, plan.wake_at or due))
+        if not isinstance(task, Task):
+            continue
+        is_restart = task.restarts or (task.place, task.spec_version) in ended
+        token = _paying_token(state, task) if is_restart else None
+        if token is None:
+            continue
+        wait_s = rates.wait_s(token.id, monotonic_s)
+        rates.record(token.id, WRITES_OF_A_TASK * encoded_bytes(task), monotonic_s)
+        due = after(now, int(wait_s * SECOND_NS))
+        if wait_s and due > task.start_after:
+            log.warning("too many restarts, delaying", token=token.name, task=task.name)
+            created[number] = replace(task, desired_state=TaskState.READY, start_after=due)
+            plan = replace(plan, wake_at=min(due, plan.wake_at or due))
     return replace(plan, create=tuple(created))
+
+
+def _paying_token(state: ClusterState, task: Task) -> DeployToken | None:
+    """Return the narrowest deploy token that covers a task's stack, None if none covers it.
+
+    A token for all stacks must not make them wait for each other. The narrowest token is the one
+    whose shortest pattern of stack names is the longest.
+    """
+    stack = stack_of(task.service_labels)
+    covering = (token for token in state.tokens if token.covers(stack))
+    return max(covering, key=lambda token: min(map(len, token.stacks)), default=None)
 
 
 def _changes_of(plan: Plan) -> tuple[Change, ...]:

@@ -16,12 +16,16 @@ from cluster.daemon.config import DEFAULT_PORT
 from cluster.daemon.state_dir import Membership
 from cluster.errors import InvalidArgument
 from cluster.model.address_family import ONE_FAMILY
+from cluster.model.units import MAX_PORT
 
 _SIOCGIFADDR = 0x8915
 _ENGINE_INTERFACES = ("docker", "br-", "veth", "stk", "lo")  # the engine's, stack-netd's, loopback
 _IPV6_ADDRESSES = Path("/proc/net/if_inet6")
 _NOT_LASTING = 0x01 | 0x08 | 0x20  # IFA_F_TEMPORARY, IFA_F_DADFAILED, IFA_F_DEPRECATED
-_IPV6_ADDR_PREFERENCES, _IPV6_PREFER_SRC_PUBLIC = 72, 2  # RFC 5014: no temporary address
+_IPV6_ADDR_PREFERENCES = 72  # a socket option of RFC 5014
+_IPV6_PREFER_SRC_PUBLIC = 2  # its value that avoids temporary addresses
+_LONGEST_INTERFACE_NAME = 15
+_ADDRESS_IN_IFREQ = slice(20, 24)  # where the kernel's `struct ifreq` has an IPv4 address
 
 
 class NodeAddresses(NamedTuple):
@@ -130,10 +134,11 @@ def address_towards(remote: str) -> str:
         for family, *_, target in preferred:
             with contextlib.suppress(OSError):
                 return _source_towards(family, target)
-        is_ipv6 = last[0] == socket.AF_INET6
+        family, *_, target = last
+        is_ipv6 = family == socket.AF_INET6
         if all((":" in ip) != is_ipv6 for _, ip in own_addresses()):
             remedy = f"this machine has no IPv{6 if is_ipv6 else 4} address; {ONE_FAMILY}"
-        return _source_towards(last[0], last[-1])
+        return _source_towards(family, target)
     except OSError as error:
         raise InvalidArgument(
             f"manager address {remote!r} cannot be reached from here: {error.strerror or error};"
@@ -267,7 +272,7 @@ def _split(addr: str, default_port: int) -> tuple[str, int]:
         port = rest.removeprefix(":") or port
     elif addr.count(":") == 1:
         host, _, port = addr.partition(":")
-    if not host or not port.isdecimal() or not 0 < int(port) < 65536:
+    if not host or not port.isdecimal() or not 0 < int(port) <= MAX_PORT:
         raise InvalidArgument(
             f"invalid address {addr!r}: write HOST or HOST:PORT with a port from 1 to 65535"
         )
@@ -302,11 +307,13 @@ def _interface_ipv4(name: str) -> str | None:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         try:
             answer = fcntl.ioctl(
-                probe.fileno(), _SIOCGIFADDR, struct.pack("256s", name.encode()[:15])
+                probe.fileno(),
+                _SIOCGIFADDR,
+                struct.pack("256s", name.encode()[:_LONGEST_INTERFACE_NAME]),
             )
         except OSError:
             return None
-    return socket.inet_ntoa(answer[20:24])
+    return socket.inet_ntoa(answer[_ADDRESS_IN_IFREQ])
 
 
 def _interface_ipv6(name: str) -> str | None:

@@ -44,11 +44,11 @@ async def diagnose_managers(
     others = [raft_id for raft_id in managers if raft_id != own_id]
     checks = await results_of(_check(managers[raft_id], connect) for raft_id in others)
     errors = dict(zip(others, checks, strict=True))
-    found = [
-        manager_error(node.id, node.shown_name, f"does not respond as a manager: {error}", _START)
-        for raft_id, node in managers.items()
-        if (error := errors.get(raft_id))
-    ]
+    found = []
+    for raft_id, node in managers.items():
+        if error := errors.get(raft_id):
+            text = f"does not respond as a manager: {error}"
+            found.append(manager_error(node.id, node.shown_name, text, _START))
     responding = {own_id, *(raft_id for raft_id, error in errors.items() if not error)}
     count = len(responding.intersection(voters))
     needed = majority(len(voters))
@@ -59,7 +59,8 @@ async def diagnose_managers(
     )
     if count >= needed:
         remedy = "retry in a few seconds; if that does not help, see the managers' logs"
-    node_id, name = (own.id, own.shown_name) if own else (NodeId(""), "")
+    node_id = own.id if own else NodeId("")
+    name = own.shown_name if own else ""
     return (*found, manager_error(node_id, name, text + NOT_CHECKED, remedy))
 
 

@@ -1,7 +1,7 @@
 """Adds to the standard library what the daemons use and a Python built for old systems lacks.
 
-Such are conda-forge's builds. `main` and `netd` call this; scripts/package makes this file the
-``sitecustomize`` of the packages' interpreter: so it imports next to nothing.
+The builds of conda-forge are of that kind. `main` and `netd` call this module. scripts/package also
+makes it the ``sitecustomize`` of the packages' interpreter, so it imports next to nothing.
 """
 
 import _socket

@@ -20,7 +20,8 @@ class ReliableTimeout(timeouts.Timeout):  # type: ignore[misc] # it is final for
     async def __aenter__(self) -> ReliableTimeout:
         task = asyncio.current_task()
         assert task is not None
-        self._owner, self._cancelled_before = task, task.cancelling()
+        self._owner = task
+        self._cancelled_before = task.cancelling()
         await super().__aenter__()
         return self
 

@@ -209,11 +209,13 @@ def config_of(settings: Settings) -> config.DaemonConfig:
 
 def command_arguments(settings: Settings) -> list[str]:
     """Return the arguments that give these options."""
-    return [
-        word
-        for name, values in settings.items()
-        for word in ([name] if not values else [part for one in values for part in (name, one)])
-    ]
+    arguments = []
+    for name, values in settings.items():
+        if not values:  # a flag
+            arguments.append(name)
+        for value in values:
+            arguments += [name, value]
+    return arguments
 
 
 def _texts(value: Any) -> tuple[str, ...]:

@@ -14,6 +14,9 @@ from cluster.daemon.old_python import fix_timeouts
 from cluster.log import configure_logging
 from cluster.task_group import TaskGroup
 
+_USUAL_FULL_EVERY: Final = 10  # collections of the middle generation; Python's own default
+_RARE_FULL_EVERY: Final = 100
+
 _ARENA_MAX: Final = -8
 """``M_ARENA_MAX`` of ``malloc.h``."""
 
@@ -71,7 +74,8 @@ def pace_collections() -> None:
     With 2,000 nodes, each blocks the event loop for half a second and finds almost no garbage.
     """
     young, middle, _ = gc.get_threshold()
-    gc.set_threshold(young, middle, 100 if sys.getallocatedblocks() > _LARGE_HEAP_BLOCKS else 10)
+    is_large = sys.getallocatedblocks() > _LARGE_HEAP_BLOCKS
+    gc.set_threshold(young, middle, _RARE_FULL_EVERY if is_large else _USUAL_FULL_EVERY)
 
 
 async def _return_free_memory(interval_s: float) -> None:

@@ -1,7 +1,7 @@
 """Connects the API with the containers of other nodes; implements the port `RemoteContainers`.
 
-`cluster.dispatcher.node_requests` carries the requests. What only the leader can do, to order
-a node to connect and to write the audit log, is asked of it here.
+`cluster.dispatcher.node_requests` carries the requests. Only the leader can order a node to connect
+and write the audit log, so this module asks the leader for both.
 """
 
 import asyncio

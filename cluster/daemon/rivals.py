@@ -1,8 +1,9 @@
 """Decides whether a former manager steps down after `--force-new-cluster`, and reports if not.
 
-It does unless it leads, or has entries that the new generation began without: then the others were
-only cut off, and a person has to choose a side. Managers of the new generation decide that from the
-Raft messages that they refuse, so it holds for former managers of earlier releases too.
+A former manager steps down unless it is a leader or has log entries that the new cluster lacks. In
+those cases the former managers were only cut off, and a person has to choose a side. The managers
+of the new cluster tell this from the Raft messages that they refuse, so it also works if the former
+managers run an earlier release.
 """
 
 from collections.abc import Callable
@@ -44,10 +45,11 @@ class Rivals:
         self._own = own
         self._view = view
         self._clock = clock
-        self._until_s: dict[NodeId | None, float] = {}  # by node
-        self._leads_until_s = 0.0
+        self._until_s: dict[NodeId | None, float] = {}  # until when each rival counts as running
+        self._leads_until_s = 0.0  # until when the former managers count as having a leader
         self._registered: dict[NodeId, int] = {}  # the generation of each node's last session
-        self._problem = self._remedy = ""
+        self._problem = ""
+        self._remedy = ""
 
     def judge(self, caller: NodeId, pem: str, batch: RaftBatch, error: Superseded) -> ClusterError:
         """Return the response to messages of a former manager; `error` makes it step down.
@@ -61,11 +63,13 @@ class Rivals:
             return error
         if any(isinstance(message, AppendEntries | Heartbeat) for message in batch.messages):
             self._leads_until_s = now_s + SILENCE_S
-        logs = [(m.last_term, m.last_index) for m in batch.messages if isinstance(m, VoteRequest)]
+        # A request for votes says where the log of its sender ends.
+        requests = (message for message in batch.messages if isinstance(message, VoteRequest))
+        log_ends = [(request.last_term, request.last_index) for request in requests]
         if now_s >= self._leads_until_s:
-            if not logs:
+            if not log_ends:
                 return Unavailable(str(error))  # replies do not say what it knows
-            if max(logs) <= fork:
+            if max(log_ends) <= fork:  # the new cluster began with all that it has
                 self._until_s.pop(caller, None)
                 return error
         self._record(caller, new=self._own, old=caller)
@@ -94,11 +98,11 @@ class Rivals:
 
     @property
     def note(self) -> str:
-        """What users should know, as a predicate of this node; "" without rivals."""
+        """A warning that completes a sentence beginning with this node; "" without rivals."""
         return f"has found that {self._problem}; {self._remedy}" if self._is_split() else ""
 
     def findings(self) -> list[Finding]:
-        """Return the same for the doctor."""
+        """Return the doctor's finding while the cluster is split."""
         name = self._name(self._own)
         text = f"has found that {self._problem}"
         return [manager_error(self._own, name, text, self._remedy)] if self._is_split() else []

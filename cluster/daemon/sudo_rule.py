@@ -1,4 +1,4 @@
-"""Turns the sudo rule that ``stack node add`` gives a manager off while the node is a worker.
+"""Disables a manager's sudo rule, which ``stack node add`` installs, while it is a worker.
 
 The rule lets a user reach the default socket without a password; `stack/hosts/steps.sh` writes it.
 """
@@ -15,9 +15,14 @@ _INACTIVE: Final = _ACTIVE.with_suffix(".demoted")  # sudo skips names with a do
 
 def switch_sudo_rule(socket: Path, *, is_manager: bool) -> None:
     """Turn the rule on or off, if the host has one for the daemon that serves `socket`."""
-    old, new = (_INACTIVE, _ACTIVE) if is_manager else (_ACTIVE, _INACTIVE)
+    if socket != DEFAULT_SOCKET:
+        return
+    old = _INACTIVE if is_manager else _ACTIVE
+    new = _ACTIVE if is_manager else _INACTIVE
     try:
-        if socket == DEFAULT_SOCKET and old.exists() and not (is_manager and new.exists()):
+        if is_manager and _ACTIVE.exists():  # an inactive rule must not replace it
+            return
+        if old.exists():
             old.replace(new)
     except OSError:
         log.exception("cannot rename the sudo rule", file=str(old), to=str(new))

@@ -9,6 +9,7 @@ import contextlib
 import ipaddress
 from collections.abc import Sequence
 from pathlib import Path
+from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from cluster.api.tcp_endpoint import TcpEndpoint
@@ -41,16 +42,17 @@ def tcp_endpoints(
             others can reach.
     """
     scrapes = [_metrics_address(text) for text in metrics]
-    plain = tuple(_open_to_all(host, port) for scheme, host, port in scrapes if scheme == "http")
-    secure = [(host, port) for scheme, host, port in scrapes if scheme == "https"]
+    plain = tuple(_open_to_all(url.host, url.port) for url in scrapes if url.scheme == "http")
+    secure = [url for url in scrapes if url.scheme == "https"]
     files = {"--tlscacert": authority, "--tlscert": certificate, "--tlskey": key}
     missing = [name for name, path in files.items() if path is None]
+    has_tls_options = len(missing) < len(files)
     if not hosts and not secure:
-        if len(missing) < len(files) or is_plain or accepts_tokens:
+        if has_tls_options or is_plain or accepts_tokens:
             raise InvalidArgument("--host: required by the TLS and TCP options")
         return plain
     if is_plain and hosts:
-        if len(missing) < len(files):
+        if has_tls_options:
             raise InvalidArgument("--insecure-tcp: cannot be combined with --tls… options")
         if accepts_tokens:
             raise InvalidArgument("--accept-tokens: tokens need TLS: leave --insecure-tcp out")
@@ -68,7 +70,10 @@ def tcp_endpoints(
     expires_at = expiry_of(certificate.read_text())
     return (
         *(TcpEndpoint(host, port, context, expires_at) for host, port in addresses),
-        *(TcpEndpoint(*one, context, expires_at, is_for_metrics=True) for one in secure),
+        *(
+            TcpEndpoint(url.host, url.port, context, expires_at, is_for_metrics=True)
+            for url in secure
+        ),
         *plain,
     )
 
@@ -101,14 +106,22 @@ def _address(text: str, default_port: int) -> tuple[str, int]:
     return host, default_port if port is None else port
 
 
-def _metrics_address(text: str) -> tuple[str, str, int]:
+class _MetricsUrl(NamedTuple):
+    """A value of ``--metrics``."""
+
+    scheme: str
+    host: str
+    port: int
+
+
+def _metrics_address(text: str) -> _MetricsUrl:
     scheme, host, port = _parsed(text)
     if scheme not in {"http", "https"} or not port:
         raise InvalidArgument(
             f"--metrics: {text!r} is not http://ADDRESS:PORT or https://ADDRESS:PORT with an IP "
             "address of this machine"
         )
-    return scheme, host, port
+    return _MetricsUrl(scheme, host, port)
 
 
 def _parsed(text: str) -> tuple[str, str, int | None]:

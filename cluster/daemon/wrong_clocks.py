@@ -48,12 +48,16 @@ def with_clocks(
     found: Sequence[Finding], clock: ClusterClock, state: ClusterState
 ) -> list[Finding]:
     """Add the wrong clocks that the doctor cannot ask for, also to the advice for absent nodes."""
-    texts = {
-        node.id: f"its clock was {abs(ahead_s):.0f} s {'ahead of' if ahead_s > 0 else 'behind'}"
-        " the cluster's when it last connected"
-        for node in state.nodes
-        if node.status.state != "ready" and (ahead_s := clock.ahead_s(node.id))
-    }
+    texts = {}
+    for node in state.nodes:
+        if node.status.state == "ready":
+            continue
+        if ahead_s := clock.ahead_s(node.id):
+            direction = "ahead of" if ahead_s > 0 else "behind"
+            texts[node.id] = (
+                f"its clock was {abs(ahead_s):.0f} s {direction} the cluster's when it last"
+                " connected"
+            )
     explained = set(texts)
     absent = {node.id for node in state.nodes if node.status.state != "ready"}
     if clock.is_doubtful and absent - {clock.own.node_id}:

@@ -8,6 +8,8 @@ from typing import Final, Literal, NamedTuple
 
 from cluster.metrics.histogram import Histogram
 
+_CACHED_LABEL_SETS: Final = 64  # a container has the same labels in twenty metrics
+
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
 _ESCAPED: Final = str.maketrans({"\\": r"\\", "\n": r"\n", '"': r"\""})
@@ -77,7 +79,7 @@ class MetricsPage:
         return "".join(f"{line}\n" for line in lines).encode(errors="replace")
 
 
-@functools.lru_cache(maxsize=64)  # a container has the same labels in twenty metrics
+@functools.lru_cache(maxsize=_CACHED_LABEL_SETS)
 def _braces(names: tuple[str, ...], values: tuple[str, ...]) -> str:
     if not names:
         assert not values

@@ -1,8 +1,9 @@
-"""Describes the anonymous volumes with data as mounts, so that they count as storage of their slot.
+"""Describes anonymous volumes that hold data as mounts, so that they count as a slot's storage.
 
-No spec names them: a node mounts them in place of an anonymous volume or an image's VOLUME
-(`stack.engine_api.anonymous_volumes`). `cluster.locality.anonymous` records those that containers
-have written to, in the cluster, its services and their tasks. `volume_mounts` adds these mounts.
+No spec names these volumes. A node mounts one where the spec has a volume without a name, or the
+image has a VOLUME (`stack.engine_api.anonymous_volumes`). Once a container has written to one,
+`cluster.locality.anonymous` records it in the cluster object, its service and its task.
+`volume_mounts` adds the mounts from this module to those of the spec.
 """
 
 import re
@@ -59,7 +60,10 @@ def with_anonymous(service: Service, recorded: Mapping[str, AnonymousVolume]) ->
 
 
 def as_anonymous(volume: NodeVolume) -> AnonymousVolume | None:
-    """Return whose anonymous volume a reported one is; None if it is no numbered slot's."""
+    """Return the service, slot and target of a reported anonymous volume.
+
+    The result is None for other volumes, and for those of tasks without a numbered slot.
+    """
     slot = volume.labels.get(SLOT_LABEL, "")
     if not _NUMBERED.fullmatch(slot) or not is_anonymous(volume.name, volume.labels):
         return None
@@ -80,7 +84,9 @@ def _mounts(
     own = spec.container.mounts
     taken = {normal_path(one.target) for one in own if one.source or one.type != "volume"}
     mounts = []
-    for target in (one for one in targets if normal_path(one) not in taken):
+    for target in targets:
+        if normal_path(target) in taken:
+            continue
         labels = anonymous_labels(stack_of(service_labels), service, slot, target)
         options = VolumeOptions(labels=labels | _policy_at(target, own).labels())
         name = anonymous_name(service, slot, target)

@@ -9,13 +9,15 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 from functools import lru_cache
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from cluster.errors import InvalidArgument
 from cluster.model.spec_struct import Labels, ObjectStruct
 
 if TYPE_CHECKING:  # `stack` only parses, and starts faster without it
     from cluster.model.node import Node
+
+_CACHED_CONSTRAINTS: Final = 4096  # the scheduler parses the same few texts repeatedly
 
 _OPERATOR = re.compile(r"==|!=")
 _KEY = re.compile(r"[a-z_][a-z0-9\-_.]+", re.IGNORECASE)
@@ -53,7 +55,7 @@ class Constraint(ObjectStruct, frozen=True, kw_only=True, gc=False):
         return is_inside is self.is_equal
 
 
-@lru_cache(maxsize=4096)  # the scheduler parses the same few texts repeatedly
+@lru_cache(maxsize=_CACHED_CONSTRAINTS)
 def parse(text: str) -> Constraint:
     """Parse one constraint.
 

@@ -12,6 +12,11 @@ from typing import Final
 
 from cluster.model.units import SECOND_NS, Timestamp
 
+_FIELDS: Final = 5  # minute, hour, day of the month, month and day of the week
+_DAY_OF_MONTH: Final = -3  # counted from the end, since a time zone or seconds may come first
+_DAY_OF_WEEK: Final = -1
+_CACHED_SCHEDULES: Final = 1024  # each deployment and each quota asks about the same ones
+
 _MAX_LENGTH: Final = 256
 _WORDS: Final = {
     "@yearly": "0 0 1 1 *",
@@ -47,17 +52,17 @@ def next_time(schedule: str, after: Timestamp) -> Timestamp:
         raise ValueError("a time zone is written like CRON_TZ=Europe/Berlin, in capitals and once")
     if fields and fields[0][0] not in "0123456789*?" and " ".join(fields) not in _WORDS:
         raise ValueError(f"the known words are {', '.join(_WORDS)} and @every; or {_FORMS}")
-    if len(fields) > 5 and re.match("[./]|[a-z]+ ", " ".join(fields[5:])):
+    if len(fields) > _FIELDS and re.match("[./]|[a-z]+ ", " ".join(fields[_FIELDS:])):
         raise ValueError("it has a command, as in a crontab: write that as the service's command")
     fields = _WORDS.get(" ".join(fields), " ".join(fields)).replace("?", "*").split()
     second = 0
-    if len(fields) == 6 and re.fullmatch("[0-5]?[0-9]", fields[0]):
+    if len(fields) == _FIELDS + 1 and re.fullmatch("[0-5]?[0-9]", fields[0]):
         second = int(fields.pop(0))  # cronsim has Debian's rule for five fields only
     found_s = _next_s(" ".join(fields), zone, after // SECOND_NS - second)
     return Timestamp((found_s + second) * SECOND_NS)
 
 
-@functools.lru_cache(maxsize=1024)
+@functools.lru_cache(maxsize=_CACHED_SCHEDULES)
 def schedule_problem(schedule: str) -> str:
     """Return why a schedule is invalid; "" if it is valid."""
     try:
@@ -67,14 +72,16 @@ def schedule_problem(schedule: str) -> str:
     return ""
 
 
-@functools.lru_cache(maxsize=1024)
+@functools.lru_cache(maxsize=_CACHED_SCHEDULES)
 def runs_a_minute(schedule: str) -> int:
     """Return how many times a schedule has in a minute that has any; 0 if it is invalid."""
     count = 0
     with suppress(ValueError):
-        at = first = next_time(schedule, Timestamp(-1))
+        first = next_time(schedule, Timestamp(-1))
+        at = first
         while at < first + 60 * SECOND_NS:
-            count, at = count + 1, next_time(schedule, at)
+            at = next_time(schedule, at)
+            count += 1
     return count
 
 
@@ -85,11 +92,20 @@ def from_swarm_cronjob(schedule: str) -> str:
     the week end on Saturday.
     """
     fields = schedule.replace("?", "*").split()
-    for index, whole in ((-3, "1-31"), (-1, "0-6")) if len(fields) >= 5 else ():
-        is_any = not {"*", "*/1"}.isdisjoint(fields[index].split(","))
-        fields[index] = "*" if is_any else fields[index].replace("*", whole)
-    fields[-1] = re.sub("(^|,)(0?[0-6]|[A-Za-z]+)/", r"\1\2-6/", fields[-1])
+    if len(fields) >= _FIELDS:
+        fields[_DAY_OF_MONTH] = _as_restriction(fields[_DAY_OF_MONTH], all_days="1-31")
+        fields[_DAY_OF_WEEK] = _as_restriction(fields[_DAY_OF_WEEK], all_days="0-6")
+    # A step from one day, such as 1/2, becomes one within a range: 1-6/2.
+    fields[_DAY_OF_WEEK] = re.sub("(^|,)(0?[0-6]|[A-Za-z]+)/", r"\1\2-6/", fields[_DAY_OF_WEEK])
     return " ".join(fields)
+
+
+def _as_restriction(field: str, *, all_days: str) -> str:
+    """Return a day field that has a star only if it allows every day."""
+    parts = field.split(",")
+    if "*" in parts or "*/1" in parts:
+        return "*"
+    return field.replace("*", all_days)
 
 
 def time_text(at: Timestamp) -> str:

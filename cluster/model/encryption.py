@@ -11,11 +11,14 @@ from typing import Final
 import msgspec
 
 from cluster.model.spec_struct import Labels, SpecStruct
+from cluster.model.units import MAX_PORT
 from stack.engine_api.well_known import (
     DEFAULT_ENCRYPTION_PORT,
     ENCRYPT_LABEL,
     ENCRYPTION_PORT_LABEL,
 )
+
+_FIRST_UNPRIVILEGED_PORT: Final = 1024
 
 ENCRYPTED_VNI: Final = 1 << 24
 """Vxlan has 24 bits for the VNI."""
@@ -84,8 +87,8 @@ def encrypts_all(cluster_labels: Labels) -> bool:
 def encryption_port(cluster_labels: Labels) -> int:
     """Return the UDP port of WireGuard on all nodes; 0 if the label is no port from 1024 on."""
     text = cluster_labels.get(ENCRYPTION_PORT_LABEL, str(DEFAULT_ENCRYPTION_PORT))
-    is_number = text.isascii() and text.isdecimal() and len(text) < 6
-    return int(text) if is_number and 1024 <= int(text) <= 65535 else 0
+    is_number = text.isascii() and text.isdecimal() and len(text) <= len(str(MAX_PORT))
+    return int(text) if is_number and _FIRST_UNPRIVILEGED_PORT <= int(text) <= MAX_PORT else 0
 
 
 def key_bytes(text: str) -> bytes:

@@ -84,7 +84,7 @@ class GenericPool:
             number = amounts.numbers.get(kind, 0)
             free = [name for name in self._names_with(kind, allowed) if name not in wanted]
             chosen = sorted((*wanted, *free[:number]))
-            taken += map(_named, (kind,) * len(chosen), chosen)
+            taken += [_named(kind, name) for name in chosen]
             self._drop_names(kind, chosen)
             counted = number - min(number, len(free))
             if counted:

@@ -81,7 +81,7 @@ def registry_host(image: str) -> str:
     Hub have none; older ones reject such an image.
     """
     host, slash, _ = image.partition("/")
-    is_host = ("." in host or ":" in host or host == "localhost") or host != host.lower()
+    is_host = "." in host or ":" in host or host == "localhost" or host != host.lower()
     if not slash or not is_host or host.lower() == "index.docker.io":
         return "docker.io"
     return host.lower()

@@ -19,6 +19,9 @@ from cluster.model.spec_struct import ObjectStruct
 if TYPE_CHECKING:
     from cluster.model.service import TaskSpec
 
+_CACHED_ADDRESSES: Final = 16384  # each view has mostly the addresses of the last one
+_CACHED_RANGES: Final = 4096  # one for each network
+
 FEATURE: Final = "ipv6"
 """Marks a node that gives containers IPv6 addresses; see `NodeDescription.features`."""
 
@@ -101,13 +104,13 @@ def canonical(address: str) -> str:
     return str(ipaddress.IPv6Address(int(ipaddress.IPv6Address(address))))
 
 
-@functools.lru_cache(maxsize=16384)  # each view has mostly the addresses of the last one
+@functools.lru_cache(maxsize=_CACHED_ADDRESSES)
 def _computed(ip_range: str, ipv4: str) -> str:
     first, mask = _first_and_mask(ip_range)
     return str(ipaddress.IPv6Address(first | int(ipaddress.IPv4Address(ipv4)) & mask))
 
 
-@functools.lru_cache(maxsize=4096)
+@functools.lru_cache(maxsize=_CACHED_RANGES)
 def _first_and_mask(text: str) -> tuple[int, int]:
     subnet = ipaddress.ip_network(text)
     return int(subnet.network_address), int(subnet.hostmask)

@@ -1,4 +1,4 @@
-"""Reads which backups the volume of a mount is to get."""
+"""Reads the backup policy of a volume from the labels of its mount."""
 
 import msgspec
 

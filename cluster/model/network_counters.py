@@ -75,7 +75,9 @@ def device_traffic(content: bytes) -> dict[str, Traffic]:
     for line in content.splitlines()[2:]:
         name, _, numbers = line.partition(b":")
         fields = numbers.split()
-        devices[name.strip().decode()] = Traffic(*map(int, fields[8:10] + fields[:2]))
+        received = fields[:2]  # each half of a line begins with bytes and packets
+        sent = fields[8:10]
+        devices[name.strip().decode()] = Traffic(*map(int, sent + received))
     return devices
 
 

@@ -6,11 +6,11 @@ from typing import Final, Literal
 from cluster.model.spec_struct import ObjectStruct
 
 FEATURE: Final = "paths"
-"""Of nodes that respond; those that forbid host-binds do not."""
+"""Nodes report this feature if they answer the order; those that forbid host-binds do not."""
 
 MOST_PATHS: Final = 500
 MOST_CHARACTERS: Final = 65_536
-"""Of all paths of one query together."""
+"""The length of all paths of one query together."""
 
 PathState = Literal["present", "missing", "unknown"]
 

@@ -1,4 +1,4 @@
-"""Stored values of off-site backups: the destination, and the snapshots that are there.
+"""Defines what the cluster stores about off-site backups: their destination and snapshots.
 
 The destination holds one restic repository for the cluster's backup and its images, and one for
 each volume. `cluster.features.backups.leader.offsite` fills them.
@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from cluster.errors import InvalidArgument
 from cluster.model.ids import VOLUME_NAME, NodeId
 from cluster.model.spec_struct import ObjectStruct, SpecStruct
-from cluster.model.units import Timestamp
+from cluster.model.units import QUOTED_CHARACTERS, Timestamp
 
 FEATURE: Final = "elsewhere"
 RELAY_FEATURE: Final = "offsite relay"
@@ -24,7 +24,7 @@ CLUSTER: Final = ""
 
 
 class Destination(SpecStruct, frozen=True, kw_only=True, gc=False):
-    """A place as restic names it, and the secrets that open it; these never leave the nodes."""
+    """A restic repository URL with its password and credentials, which never leave the nodes."""
 
     url: str = ""
     password: str = ""
@@ -42,7 +42,7 @@ class Destination(SpecStruct, frozen=True, kw_only=True, gc=False):
             InvalidArgument: the name would lead to another place.
         """
         if name and not VOLUME_NAME.fullmatch(name):
-            raise InvalidArgument(f"{name[:80]!r} is not a valid volume name")
+            raise InvalidArgument(f"{name[:QUOTED_CHARACTERS]!r} is not a valid volume name")
         return replace(self, below=f"/volumes/{name}" if name else "/cluster")
 
 

@@ -15,8 +15,11 @@ from cluster.errors import InvalidArgument
 from cluster.model.image_origin import IMAGE, repository
 from cluster.model.placement import Platform
 from cluster.model.spec_struct import ObjectStruct
-from cluster.model.units import Timestamp
+from cluster.model.units import QUOTED_CHARACTERS, Timestamp
 from stack.engine_api.packs import REPOSITORIES
+
+_LONGEST_TAG: Final = 128
+_SHORT_DIGEST: Final = slice(7, 19)  # the first 12 digits after "sha256:", as Docker shows them
 
 _DIGEST: Final = re.compile(r"sha256:[0-9a-f]{64}")
 _IMAGE_ID: Final = re.compile(r"[0-9a-f]{64}")
@@ -75,7 +78,7 @@ class PushedImage(ObjectStruct, frozen=True, kw_only=True, gc=False):
         name = self.name
         platforms = self.platforms
         if not is_image_name(name):
-            name = f"invalid-name:{self.digest[7:19]}"
+            name = f"invalid-name:{self.digest[_SHORT_DIGEST]}"
         if len(platforms) > _MOST_PLATFORMS or not all(map(_is_platform, platforms)):
             platforms = tuple(filter(_is_platform, platforms))[:_MOST_PLATFORMS]
         return replace(self, name=name, platforms=platforms)
@@ -103,12 +106,12 @@ class BlobState(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
 def stored_name(image: str, digest: str) -> str:
     """Name the copy of a registry's image, so that no release finds it by the registry's tag."""
-    return f"{repository(image)}:stored-{digest[7:19]}"
+    return f"{repository(image)}:stored-{digest[_SHORT_DIGEST]}"
 
 
 def is_image_name(text: str) -> bool:
     """Whether engines accept a name for an image, with or without tag."""
-    if len(text) > _LONGEST_NAME + 129 or _IMAGE_ID.fullmatch(text):
+    if len(text) > _LONGEST_NAME + len(":") + _LONGEST_TAG or _IMAGE_ID.fullmatch(text):
         return False
     found = IMAGE.fullmatch(text)
     if found is None or found["digest"] or len(found["name"]) > _LONGEST_NAME:
@@ -125,8 +128,9 @@ def check_image_name(text: str) -> None:
     """
     if not is_image_name(text):
         raise InvalidArgument(
-            f"Name: {text[:80]!r} cannot name an image: use at most {_LONGEST_NAME} lower-case "
-            "letters and digits, with single . _ / or - between them, and a :tag if you like"
+            f"Name: {text[:QUOTED_CHARACTERS]!r} cannot name an image: use at most "
+            f"{_LONGEST_NAME} lower-case letters and digits, with single . _ / or - between them, "
+            "and a :tag if you like"
         )
 
 
@@ -141,5 +145,6 @@ def check_digest(text: str) -> str:
         InvalidArgument: it is not SHA-256 in lower-case hexadecimal digits.
     """
     if not _DIGEST.fullmatch(text):
-        raise InvalidArgument(f"invalid digest {text[:80]!r}: expected sha256: and 64 hex digits")
+        quoted = text[:QUOTED_CHARACTERS]
+        raise InvalidArgument(f"invalid digest {quoted!r}: expected sha256: and 64 hex digits")
     return text

@@ -1,4 +1,4 @@
-"""What the leader and a node tell each other in a restore test of a backup.
+"""Defines the messages between the leader and a node during the restore test of a backup.
 
 The stored result is a `cluster.model.volume.RestoreTest`.
 """

@@ -20,6 +20,8 @@ from cluster.model.spec_struct import Labels, ObjectStruct
 from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 
+_ID_CHARACTERS_IN_NAME: Final = 12  # of a one-off task; as many as lists show of an ID
+
 ONE_OFF: Final = "run"
 """What a node reports if it accepts one-off tasks."""
 
@@ -123,7 +125,7 @@ class Task(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="task", tag_fi
     def name(self) -> str:
         """Name of the task, and of its container without the ID: ``web.1`` or ``web.<node id>``."""
         if self.one_off:
-            return f"{self.service_name}-run-{self.id[:12]}"
+            return f"{self.service_name}-run-{self.id[:_ID_CHARACTERS_IN_NAME]}"
         return f"{self.service_name}.{self.slot or self.node_id}"
 
     @property

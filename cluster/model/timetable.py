@@ -13,6 +13,8 @@ from cluster.model.spec_struct import Labels, ObjectStruct
 from cluster.model.units import Timestamp
 from stack.engine_api.extensions import schedule_in
 
+_MOST_REPLICA_DIGITS: Final = 5  # a longer number in a label counts as invalid
+
 CRONJOB: Final = "swarm.cronjob."
 """The prefix of the labels of swarm-cronjob."""
 
@@ -51,7 +53,7 @@ class Timetable(ObjectStruct, frozen=True, kw_only=True, gc=False):
     @property
     def is_running(self) -> bool:
         """Whether a run is under way."""
-        return (run := self.last_started) is not None and run.outcome == "running"
+        return self.last_started is not None and self.last_started.outcome == "running"
 
     @property
     def trouble(self) -> Run | None:
@@ -88,11 +90,12 @@ def schedule_of(labels: Labels) -> Schedule | None:
     if labels.get(f"{CRONJOB}enable") not in _TRUE:
         return None
     count = labels.get(f"{CRONJOB}replicas", "")
+    is_number = count.isdecimal() and len(count) <= _MOST_REPLICA_DIGITS
     return Schedule(
         labels.get(f"{CRONJOB}schedule", ""),
         is_own=False,
         skips_running=labels.get(f"{CRONJOB}skip-running") in _TRUE,
-        replicas=max(1, int(count)) if count.isdecimal() and len(count) <= 5 else 1,
+        replicas=max(1, int(count)) if is_number else 1,
     )
 
 

@@ -1,4 +1,4 @@
-"""Types for timestamps, durations and bounded numbers in stored objects."""
+"""Defines the types of timestamps, durations and bounded numbers, and the common units."""
 
 from typing import Annotated, NamedTuple, NewType
 
@@ -31,6 +31,14 @@ Uint64 = Annotated[int, WholeNumbers(0, 2**64 - 1)]
 
 SECOND_NS = 1_000_000_000
 MILLISECOND_NS = 1_000_000
+
+KIB_BYTES = 1024
+MIB_BYTES = 1024 * KIB_BYTES
+
+MAX_PORT = 65_535
+
+QUOTED_CHARACTERS = 80
+"""How much of a client's text an error repeats: enough to recognize it, however long it is."""
 
 
 def after(start: Timestamp, duration_ns: DurationNs) -> Timestamp:

@@ -64,15 +64,19 @@ def _simple_name(source: str, values: Mapping[str, str]) -> MountedVolume | None
 
 
 def _other_name(source: str, values: Mapping[str, str], labels: Labels) -> MountedVolume | None:
-    """Fill any template; None if the name depends on the node or on the single task."""
-    other_slot = {**values, ".Task.Slot": f"{values['.Task.Slot']}0"}
-    names = [
-        _filled(source, {**dict.fromkeys(NAMES, rest), **known}, labels)
-        for rest, known in (("a", values), ("b", values), ("a", other_slot))
-    ]
-    if not names[0] or names[0] != names[1]:
+    """Fill any template; None if the name depends on the node or on the single task.
+
+    What a name depends on is found by trial: by whether it changes with those values.
+    """
+    some_node_and_task = dict.fromkeys(NAMES, "a")
+    other_node_and_task = dict.fromkeys(NAMES, "b")
+    other_slot = {".Task.Slot": values[".Task.Slot"] + "0"}
+    name = _filled(source, {**some_node_and_task, **values}, labels)
+    name_on_other_node = _filled(source, {**other_node_and_task, **values}, labels)
+    name_in_other_slot = _filled(source, {**some_node_and_task, **values, **other_slot}, labels)
+    if not name or name != name_on_other_node:
         return None
-    return MountedVolume(names[0], is_of_slot=names[0] != names[2])
+    return MountedVolume(name, is_of_slot=name != name_in_other_slot)
 
 
 def has_volumes(task: Task) -> bool:
@@ -149,7 +153,9 @@ def all_volume_names(service: Service, places: Collection[tuple[Node, int]]) -> 
     }
     templates = {source for source in sources if "{{" in source}
     yield from sources - templates
-    for node, slot in places if templates else ():
+    if not templates:
+        return
+    for node, slot in places:
         platform = (node.description or NodeDescription()).platform
         values = dict.fromkeys(NAMES, "") | {
             ".Service.ID": service.id,
@@ -176,7 +182,9 @@ def mounts_of(spec: TaskSpec) -> tuple[Mount, ...]:
 def all_mounts(spec: TaskSpec) -> tuple[Mount, ...]:
     """Return the mounts of a task's container, then those that only its `pre_start` steps have."""
     found = mounts_of(spec)
-    for step in spec.extensions.pre_start if spec.extensions is not None else ():
+    if spec.extensions is None:
+        return found
+    for step in spec.extensions.pre_start:
         with contextlib.suppress(InvalidArgument):  # the executor reports it
             known = {mount.source for mount in found}
             found += tuple(m for m in mounts_of(step_spec(spec, step)) if m.source not in known)
@@ -228,7 +236,8 @@ def _fits_one_node(spec: ServiceSpec) -> bool:
     most = (spec.task_template.placement or Placement()).max_replicas
     if any(port.publish_mode == "host" and port.published_port for port in spec.ports):
         most = 1
-    return not spec.is_global and not 0 < most < tasks
+    is_too_many = 0 < most < tasks  # 0 stands for no limit
+    return not spec.is_global and not is_too_many
 
 
 def _has_templates(spec: ServiceSpec) -> bool:

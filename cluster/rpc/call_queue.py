@@ -22,6 +22,7 @@ from cluster.rpc.settings import LONGEST_WAIT_S, SESSION_OPTIONS, Options
 
 _NO_METHOD: Final = Method("Server/Nothing", Empty, Empty)
 _STOP_GRACE_S: Final = 0.5
+_NAME_BYTES: Final = 16  # random, so that no other process can take the socket's name first
 
 
 class CallQueue(grpc.GenericRpcHandler):
@@ -42,7 +43,7 @@ class CallQueue(grpc.GenericRpcHandler):
         self._own_channel: NodeChannel | None = None
         # An abstract socket leaves no file behind, however the process ends. Local processes can
         # connect to it, and need a certificate like everyone else.
-        self.name = f"stackd-rpc-{secrets.token_hex(16)}"
+        self.name = f"stackd-rpc-{secrets.token_hex(_NAME_BYTES)}"
         self.server = grpc.aio.server(handlers=(self,), options=options)
         credentials = grpc.dynamic_ssl_server_credentials(
             self._fetched,
@@ -59,12 +60,15 @@ class CallQueue(grpc.GenericRpcHandler):
 
     async def catch_up(self) -> None:
         """Wait behind the calls in the queue, with a call that gRPC refuses when its turn comes."""
-        former = channel = self._own_channel
+        channel = self._own_channel
         if channel is None or channel.credentials is not self._own():
-            address = f"unix-abstract:{self.name}"
-            self._own_channel = channel = NodeChannel(address, self._own(), options=SESSION_OPTIONS)
-            if former is not None:
-                await former.close()
+            outdated = channel
+            channel = NodeChannel(
+                f"unix-abstract:{self.name}", self._own(), options=SESSION_OPTIONS
+            )
+            self._own_channel = channel
+            if outdated is not None:
+                await outdated.close()
         with suppress(ClusterError):
             await channel.call(_NO_METHOD, Empty(), timeout_s=LONGEST_WAIT_S)
 

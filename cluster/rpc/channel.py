@@ -62,16 +62,13 @@ class NodeChannel:
         """Made for the first call: a node that only tries to `reach` a manager needs none."""
         if self._is_closed:
             raise Unavailable(f"the connection to {self.addr} was closed meanwhile")
-        credentials = self.credentials
-        self._opened = self._opened or grpc.aio.secure_channel(
-            self.addr,
-            grpc.ssl_channel_credentials(
-                credentials.root_ca_pem.encode(),
-                credentials.key_pem.encode(),
-                credentials.certificate_pem.encode(),
-            ),
-            options=self._options,
-        )
+        if self._opened is None:
+            tls = grpc.ssl_channel_credentials(
+                self.credentials.root_ca_pem.encode(),
+                self.credentials.key_pem.encode(),
+                self.credentials.certificate_pem.encode(),
+            )
+            self._opened = grpc.aio.secure_channel(self.addr, tls, options=self._options)
         return self._opened
 
     async def __aenter__(self) -> NodeChannel:

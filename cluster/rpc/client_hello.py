@@ -6,6 +6,9 @@
 from io import BytesIO
 from typing import Final
 
+_MAJOR_VERSION: Final = 3  # in the records of all versions of TLS
+_MESSAGE_HEADER_BYTES: Final = 4  # the type and the length of a handshake message
+
 RECORD_HEADER_BYTES: Final = 5
 
 _HANDSHAKE: Final = 22
@@ -26,7 +29,8 @@ def record_bytes(header: bytes) -> int:
         NotTls: the record is not part of a handshake.
     """
     length = int.from_bytes(header[3:5], "big")
-    if header[0] != _HANDSHAKE or header[1] != 3 or not 4 <= length <= _MAX_RECORD_BYTES:
+    is_handshake = header[0] == _HANDSHAKE and header[1] == _MAJOR_VERSION
+    if not is_handshake or not _MESSAGE_HEADER_BYTES <= length <= _MAX_RECORD_BYTES:
         raise NotTls("the connection does not begin with a TLS handshake")
     return RECORD_HEADER_BYTES + length
 

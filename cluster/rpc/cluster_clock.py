@@ -1,12 +1,13 @@
 """Keeps a manager's time right while the clock of its host is wrong.
 
-Every call tells the caller's wall clock (`channel`), and `server` reports it here. A manager takes
-the time of all its decisions from `ClusterClock`: expiry of certificates, tokens and leases, and
-all that it stores.
+Every call carries the caller's wall clock (`channel`), and `server` reports it here. A manager
+takes the time of all its decisions from `ClusterClock`: expiry of certificates, tokens and leases,
+and all that it stores.
 
-That time is the host's, unless other nodes contradict it. Managers can outvote it with a time of
-their own. Workers are not trusted with that: they only confirm a time that a manager has, such as
-the one that this host had before its clock jumped, and behind the host's only for a while.
+That time is the host's, unless other nodes contradict it. Managers can outvote the host with a time
+of their own. Workers are not trusted with that: they can only confirm a time that a manager has,
+such as the one that this host had before its clock jumped. If that time is behind the host's, their
+confirmation counts only for a while.
 """
 
 import math

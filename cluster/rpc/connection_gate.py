@@ -15,7 +15,7 @@ AT_ONCE: Final = 8
 """Connections that enter in the time that one call waits."""
 
 MAX_WAITING: Final = 512
-"""Half of what one address may have, which leaves room for heartbeats and managers."""
+"""Half of the connections that one address may have; the rest is for heartbeats and managers."""
 
 
 class ConnectionGate:
@@ -28,7 +28,11 @@ class ConnectionGate:
     async def enter(
         self, connection: socket.socket, behind_calls: Callable[[], Awaitable[None]]
     ) -> bool:
-        """Wait for a turn, then `behind_calls`; return False if the connection is to be closed."""
+        """Wait for a turn, and then until `behind_calls` says that earlier calls have had theirs.
+
+        Return False if the connection is to be closed: its client has hung up, or it was the oldest
+        of too many.
+        """
         turn = asyncio.Event()
         self._waiting[turn] = None
         self._admit_newest()

@@ -18,6 +18,8 @@ from typing import Final
 from cluster.log import log
 from cluster.open_files import file_limit
 
+_FILES_PER_CLIENT: Final = 8  # so unauthenticated clients get an eighth of the limit of open files
+
 CLIENT_TIMEOUT_S: Final = 10.0
 """How long a client may take to send its next message."""
 
@@ -47,7 +49,7 @@ class ConnectionLimit:
 
     def __init__(self) -> None:
         """Start without clients; the limits depend on how many files may be open."""
-        self._max_clients = max(_MIN_LIMIT, min(_MAX_CLIENTS, file_limit() // 8))
+        self._max_clients = max(_MIN_LIMIT, min(_MAX_CLIENTS, file_limit() // _FILES_PER_CLIENT))
         self._max_per_address = max(_MIN_LIMIT, min(_MAX_PER_ADDRESS, self._max_clients // 2))
         self._clients: dict[UnauthenticatedClient, None] = {}  # the oldest first
         self._searched_at_s: dict[str, float] = {}  # in vain, by the address of `_make_room`
@@ -143,12 +145,14 @@ class UnauthenticatedClient:
     def received(self) -> None:
         """Record that the client has sent data, so that the server may have to respond."""
         if not self._has_message:
-            self._has_message, self._since_s = True, self._loop.time()
+            self._has_message = True
+            self._since_s = self._loop.time()
 
     def responded(self) -> None:
         """Record that the server has responded, so that the client has to send data."""
         if self._has_message:
-            self._has_message, self._since_s = False, self._loop.time()
+            self._has_message = False
+            self._since_s = self._loop.time()
 
     def release(self) -> None:
         """End all limits: the client has authenticated, or its connection has ended."""

@@ -13,6 +13,7 @@ from cluster.ca.identity import identity_of
 from cluster.ca.join_token import is_root_of, parse_join_token
 from cluster.errors import InvalidArgument, PermissionDenied, Unauthenticated, Unavailable
 from cluster.model.node import Availability
+from cluster.model.units import MAX_PORT
 from cluster.rpc import join_messages
 from cluster.rpc.error_status import LeaderRedirect, error_of_kind
 from cluster.rpc.settings import JOIN_SERVER_NAME
@@ -151,7 +152,7 @@ def split_addr(addr: str) -> tuple[str, int]:
     """
     host, _, port = addr.rpartition(":")
     host = host.removeprefix("[").removesuffix("]")
-    if not host or not port.isdecimal() or not 0 < int(port) < 65536:
+    if not host or not port.isdecimal() or not 0 < int(port) <= MAX_PORT:
         raise InvalidArgument(f"address {addr!r} is not of the form host:port")
     return host, int(port)
 

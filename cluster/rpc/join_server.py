@@ -62,7 +62,8 @@ class JoinServer:
         address = str(connection.getpeername()[0])
         try:
             async with asyncio.timeout(_TIMEOUT_S):
-                loop, reader = asyncio.get_running_loop(), asyncio.StreamReader()
+                loop = asyncio.get_running_loop()
+                reader = asyncio.StreamReader()
                 protocol = asyncio.StreamReaderProtocol(reader)
                 transport, _ = await loop.connect_accepted_socket(
                     lambda: protocol, connection, ssl=self._context

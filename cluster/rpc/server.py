@@ -39,7 +39,6 @@ import math
 import socket
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
-from dataclasses import KW_ONLY, dataclass
 from typing import Any, Final, NoReturn, TypeVar
 
 import grpc
@@ -60,7 +59,7 @@ from cluster.errors import (
 )
 from cluster.log import log
 from cluster.model.ids import NodeId
-from cluster.model.units import Timestamp
+from cluster.model.units import MIB_BYTES, Timestamp
 from cluster.rpc.authorization import check_caller
 from cluster.rpc.call_queue import CallQueue
 from cluster.rpc.connection_gate import ConnectionGate
@@ -96,6 +95,7 @@ _CROWDED_S: Final = 600.0
 """For how long that holds afterwards. A follower's connections end with their redirect, and each
 would otherwise make room for the next one in Raft's queue."""
 
+_CACHED_IDENTITIES: Final = 16384  # enough for all nodes, since parsing a certificate is slow
 _CLOCK_DIGITS: Final = 20
 _ADDRESS_MARK: Final = "-from-"
 """Stands before the client's address in the name of a relayed connection."""
@@ -103,30 +103,43 @@ _ADDRESS_MARK: Final = "-from-"
 Context = grpc.aio.ServicerContext[bytes, bytes]
 
 
-@dataclass(eq=False, repr=False)
 class RpcServer:
     """The methods that this manager serves to other nodes; an async context manager."""
 
-    credentials: NodeCredentials  # a manager's; only members of the same cluster are served
-    _: KW_ONLY
-    clock: Clock  # decides whether a certificate has expired
-    leader_addr: Callable[[], str]  # host:port of the leader, "" if unknown; sent with `NotLeader`
-    check_member: Callable[[NodeIdentity, str, Method[Any, Any]], None] | None = None
-    """Raises a `ClusterError` if the caller may not call the method according to the cluster's
-    state. It gets the caller's identity, its certificate with the chain (PEM), and the method.
-    Without it the certificate alone decides."""
-    on_clock: Callable[[NodeIdentity, str, Timestamp], None] = lambda *_: None
-    """Gets identity, certificate and wall clock of accepted callers that tell it."""
-    judge_former: Callable[[NodeId, str, RaftBatch, Superseded], ClusterError] | None = None
-    """Returns the error for Raft messages that are refused as `Superseded`."""
+    def __init__(
+        self,
+        credentials: NodeCredentials,
+        *,
+        clock: Clock,
+        leader_addr: Callable[[], str],
+        check_member: Callable[[NodeIdentity, str, Method[Any, Any]], None] | None = None,
+        on_clock: Callable[[NodeIdentity, str, Timestamp], None] = lambda *_: None,
+        judge_former: Callable[[NodeId, str, RaftBatch, Superseded], ClusterError] | None = None,
+    ) -> None:
+        """Prepare a server without methods.
 
-    def __post_init__(self) -> None:
+        Args:
+            credentials: a manager's; only members of the same cluster are served.
+            clock: decides whether a certificate has expired.
+            leader_addr: returns host:port of the leader, "" if unknown; sent with `NotLeader`.
+            check_member: raises a `ClusterError` if the caller may not call the method according
+                to the cluster's state. It gets the caller's identity, its certificate with the
+                chain (PEM), and the method. Without it the certificate alone decides.
+            on_clock: gets identity, certificate and wall clock of accepted callers that tell it.
+            judge_former: returns the error for Raft messages that are refused as `Superseded`.
+        """
+        self.credentials = credentials
+        self._clock = clock
+        self._leader_addr = leader_addr
+        self._check_member = check_member
+        self._on_clock = on_clock
+        self._judge_former = judge_former
         self._cluster_id = self.credentials.identity.cluster_id
         self._accepted_roots = self.credentials.root_ca_pem
         # running streams of each node, and whether it called as a manager
         self._streams: dict[NodeId, dict[asyncio.Task[object], bool]] = {}
         self._ended: dict[asyncio.Task[object], ClusterError] = {}  # why a stream was ended
-        self._refusals = RefusalLog(self.clock)
+        self._refusals = RefusalLog(self._clock)
         self._written = WriteLimit()
         self._configuration = self._new_configuration()
         self._methods: dict[str, grpc.RpcMethodHandler[bytes, bytes]] = {}
@@ -228,7 +241,7 @@ class RpcServer:
         `is_urgent`, as those between managers are, does not wait behind those of many nodes.
         """
         address = connection.getpeername()[0].partition("%")[0]
-        now_s = self.clock.monotonic_s()
+        now_s = self._clock.monotonic_s()
         if self._connections >= FEW_CONNECTIONS:
             self._crowded_until_s = now_s + _CROWDED_S
         is_preferred = is_urgent or now_s > self._crowded_until_s
@@ -239,11 +252,11 @@ class RpcServer:
         seen_as = f"unix-abstract:{name}"
         self._unauthenticated[seen_as] = client
         self._without_call.add(seen_as)
-        began_s = self.clock.monotonic_s()
+        began_s = self._clock.monotonic_s()
         self._connections += 1
         try:
             await relay_to_unix(connection, f"\0{queue.name}", client, name=f"\0{name}")
-            is_early = self.clock.monotonic_s() - began_s < REFUSED_WITHIN_S
+            is_early = self._clock.monotonic_s() - began_s < REFUSED_WITHIN_S
             if is_early and seen_as in self._without_call:
                 self._refusals.refused(address, HANDSHAKE_FAILED)
         finally:
@@ -276,7 +289,7 @@ class RpcServer:
         caller = self._admit_caller(method, context)
         request = _decoded(method, body)
         if method.is_stored:
-            now_s = self.clock.monotonic_s()
+            now_s = self._clock.monotonic_s()
             pause_s = self._written.add(caller.node_id, method.service, len(body), now_s)
             if pause_s:
                 await asyncio.sleep(pause_s)
@@ -303,14 +316,14 @@ class RpcServer:
         if not certificates:
             raise Unauthenticated("the client sent no certificate")
         caller = _cached_identity_of(certificates[0])
-        check_caller(caller, method, self._cluster_id, self.clock.now())
-        if self.check_member is not None:
+        check_caller(caller, method, self._cluster_id, self._clock.now())
+        if self._check_member is not None:
             # on a server the chain does not include the client's own certificate
             chain = tuple(authenticated.get("x509_pem_cert_chain", ()))
-            self.check_member(caller, b"".join((certificates[0], *chain)).decode(), method)
+            self._check_member(caller, b"".join((certificates[0], *chain)).decode(), method)
         for key, value in context.invocation_metadata() or ():
             if key == CLOCK_KEY and value.isdigit() and len(value) <= _CLOCK_DIGITS:
-                self.on_clock(caller, certificates[0].decode(), Timestamp(int(value)))
+                self._on_clock(caller, certificates[0].decode(), Timestamp(int(value)))
         return caller
 
     @contextmanager
@@ -343,12 +356,12 @@ class RpcServer:
     def _judged(
         self, method: Method[Any, Any], body: bytes, context: Context, error: Superseded
     ) -> ClusterError:
-        if self.judge_former is None or method is not RAFT_MESSAGES:
+        if self._judge_former is None or method is not RAFT_MESSAGES:
             return error
         pem = next(iter(context.auth_context()["x509_pem_cert"]))
         caller = _cached_identity_of(pem).node_id
         try:
-            return self.judge_former(caller, pem.decode(), _decoded(RAFT_MESSAGES, body), error)
+            return self._judge_former(caller, pem.decode(), _decoded(RAFT_MESSAGES, body), error)
         except InvalidArgument as invalid:
             return invalid
 
@@ -361,7 +374,7 @@ class RpcServer:
             metadata = [(KIND_KEY, kind_of(error))]
             if isinstance(error, NotLeader):
                 known = error.leader_addr if isinstance(error, LeaderRedirect) else ""
-                metadata.append((LEADER_KEY, known or self.leader_addr()))
+                metadata.append((LEADER_KEY, known or self._leader_addr()))
             await context.abort(code_of(error), str(error), tuple(metadata))
         except Exception as error:  # it must not end other calls
             if ExceptionGroup("", [error]).subgroup(FatalStorageError) is None:
@@ -386,7 +399,7 @@ async def _send_all(responses: AsyncGenerator[Any, None], context: Context) -> N
 
 def _decoded(method: Method[Request, Any], body: bytes) -> Request:
     if len(body) > method.max_request_bytes:
-        limit = f"{method.max_request_bytes >> 20} MiB"
+        limit = f"{method.max_request_bytes // MIB_BYTES} MiB"
         raise InvalidArgument(f"{method.name}: the request exceeds the limit of {limit}")
     try:
         return msgspec.msgpack.decode(body, type=method.request)
@@ -402,6 +415,6 @@ async def _requests_of(
             yield _decoded(method, body)
 
 
-@functools.lru_cache(maxsize=16384)  # all nodes; parsing a certificate is slow
+@functools.lru_cache(maxsize=_CACHED_IDENTITIES)
 def _cached_identity_of(certificate_pem: bytes) -> NodeIdentity:
     return identity_of(certificate_pem.decode())

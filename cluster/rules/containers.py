@@ -1,4 +1,4 @@
-"""The rules of a task's container, its mounts and files, and its resources.
+"""Validates a task's container, its mounts and files, and its resources.
 
 `services` applies them to a service and to each of its steps. Problems never show the value of an
 environment variable.

@@ -1,6 +1,6 @@
-"""The rules for settings with which no node could start a task.
+"""Finds the settings with which no node could start a task.
 
-Each stands for a refusal of Docker Engine 20.10 and 28 alike, of their runtime, or of the executor;
+Each rule stands for a refusal by both Docker Engine 20.10 and 28, their runtime, or the executor;
 tests ask both engines. What only some engines or nodes refuse is left to them. Earlier releases
 have accepted these settings, so a service that has one may keep it (`services`).
 """
@@ -21,6 +21,15 @@ _Found = Iterator[tuple[str, str]]  # places and texts
 _SETTINGS: Final = f"{PLACE}.container"
 _LIMITS: Final = "TaskTemplate.Resources.Limits"
 _MIB: Final = 1024 * 1024
+
+# Engines refuse to start a container with values beyond these.
+_MAX_OOM_SCORE_ADJ: Final = 1000
+_MIN_MEMORY_LIMIT_BYTES: Final = 6 * _MIB
+_MIN_NANO_CPUS: Final = 10_000_000
+_MIN_CPU_PERIOD_US: Final = 1000
+_MAX_CPU_PERIOD_US: Final = 1_000_000
+_MIN_CPU_QUOTA_US: Final = 1000
+
 
 _CAPABILITIES: Final = (
     "ALL", "AUDIT_CONTROL", "AUDIT_READ", "AUDIT_WRITE", "BLOCK_SUSPEND", "BPF",
@@ -84,7 +93,7 @@ def engine_problems(template: TaskSpec) -> Iterator[Problem]:
 def _of_process(container: ContainerSpec, settings: ContainerExtensions) -> _Found:
     if container.dir and not container.dir.startswith("/"):
         yield f"{CONTAINER}.Dir", f"{shown(container.dir)} is not an absolute path: begin it with /"
-    if not -1000 <= container.oom_score_adj <= 1000:
+    if abs(container.oom_score_adj) > _MAX_OOM_SCORE_ADJ:
         yield f"{CONTAINER}.OomScoreAdj", f"{container.oom_score_adj} is not from -1000 to 1000"
     for number, option in enumerate(settings.security_opt):
         name = option.replace(":", "=").partition("=")[0]
@@ -137,7 +146,7 @@ def _of_sysctls(
 def _of_memory(limits: Limits, settings: ContainerExtensions) -> _Found:
     memory = limits.memory_bytes
     with_swap = settings.memswap_limit
-    if 0 < memory < 6 * _MIB:
+    if 0 < memory < _MIN_MEMORY_LIMIT_BYTES:
         yield f"{_LIMITS}.MemoryBytes", f"{memory} bytes: engines need a limit of at least 6MiB"
     if with_swap > 0 and not 0 < memory <= with_swap:
         text = f"{with_swap} bytes are memory and swap together: set a memory limit of at most that"
@@ -147,15 +156,15 @@ def _of_memory(limits: Limits, settings: ContainerExtensions) -> _Found:
 def _of_cpus(limits: Limits, settings: ContainerExtensions) -> _Found:
     period = settings.cpu_period
     quota = settings.cpu_quota
-    if 0 < limits.nano_cpus < 10_000_000:
+    if 0 < limits.nano_cpus < _MIN_NANO_CPUS:
         text = f"{limits.nano_cpus / 1e9:g}: engines need a limit of at least 0.01 CPUs"
         yield f"{_LIMITS}.NanoCPUs", text
     if limits.nano_cpus and (period > 0 or quota > 0):
         member = "cpu_period" if period > 0 else "cpu_quota"
         yield f"{_SETTINGS}.{member}", "it conflicts with a CPU limit: leave one of them out"
-    if period > 0 and not 1000 <= period <= 1_000_000:
+    if period > 0 and not _MIN_CPU_PERIOD_US <= period <= _MAX_CPU_PERIOD_US:
         yield f"{_SETTINGS}.cpu_period", f"{period} is not from 1000 to 1000000 microseconds"
-    if 0 < quota < 1000:
+    if 0 < quota < _MIN_CPU_QUOTA_US:
         yield f"{_SETTINGS}.cpu_quota", f"{quota} is below 1000 microseconds"
 
 
@@ -215,7 +224,9 @@ def _of_volume(place: str, mount: Mount) -> _Found:
 
 
 def _of_logging(driver: Driver) -> _Found:
-    for name, value in (driver.options or {}).items() if driver.name in _LOG_FILES else ():
+    if driver.name not in _LOG_FILES:
+        return
+    for name, value in (driver.options or {}).items():
         place = f"TaskTemplate.LogDriver.Options[{name!r}]"
         unit = value.lower().lstrip("0123456789.+e ").removesuffix("b").removesuffix("i")
         if name not in _LOG_OPTIONS:

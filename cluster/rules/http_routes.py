@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from cluster.model.service import ServiceSpec
+from cluster.model.units import MAX_PORT
 from cluster.rules.extensions import PLACE
 from cluster.rules.problem import Problem, shown
 from stack.engine_api.extensions import HttpRoute
@@ -21,7 +22,9 @@ _MAX_ROUTES: Final = 100
 
 def route_problems(routes: Sequence[HttpRoute], spec: ServiceSpec) -> Iterator[Problem]:
     """Yield what is wrong with the routes of a service, or with the service as their target."""
-    if routes and (text := _why_unfit(spec, len(routes))):
+    if not routes:
+        return
+    if text := _why_unfit(spec, len(routes)):
         yield Problem(f"{PLACE}.http", text, "limit")
     earlier: set[str] = set()
     for number, route in enumerate(routes[:_MAX_ROUTES]):
@@ -52,7 +55,7 @@ def _why_invalid(route: HttpRoute, earlier: set[str]) -> str:
         return f"{shown(route.path)} is not a path of up to {MAX_PATH_PARTS} parts like {PATH_PART}"
     if route.redirect and (route.port or route.redirect == route.name):
         return "a redirect leads to another domain, and has no port"
-    if not route.redirect and not 0 < route.port < 2**16:
+    if not route.redirect and not 0 < route.port <= MAX_PORT:
         return f"port {route.port} is not from 1 to 65535"
     return f"{route.address} is there twice: remove one" if route.address in earlier else ""
 

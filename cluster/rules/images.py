@@ -1,4 +1,4 @@
-"""The rule of an image's name; `stack` applies it before it asks an engine about the image."""
+"""Validates the name of an image; `stack` does so before it asks an engine about the image."""
 
 import re
 from collections.abc import Iterator

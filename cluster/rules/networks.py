@@ -1,4 +1,4 @@
-"""The rules of a cluster network: its name, drivers, addresses and MTU.
+"""Validates a cluster network: its name, drivers, addresses and MTU.
 
 `cluster.commands.networks` and `cluster.allocator.subnets` add what depends on other networks.
 """
@@ -22,6 +22,8 @@ from stack.engine_api.well_known import PREDEFINED_NETWORKS
 
 if TYPE_CHECKING:
     from ipaddress import IPv4Network, IPv6Network
+
+_MORE_BITS_OF_IPV6: Final = 128 - 32  # a prefix that is this much longer holds as many addresses
 
 MAX_PREFIX_LENGTH: Final = 29
 """A smaller subnet has no room for gateway, virtual IP and a few tasks."""
@@ -59,7 +61,10 @@ def network_problems(spec: NetworkSpec) -> Iterator[Problem]:
         yield from _of_ipv6(configs)
     least = MIN_IPV6_MTU if spec.enable_ipv6 else MIN_MTU
     mtu = (spec.options or {}).get(MTU_OPTION)
-    if mtu is not None and not (mtu.isdecimal() and len(mtu) < 6 and least <= int(mtu) <= MAX_MTU):
+    if mtu is None:
+        return
+    is_number = mtu.isdecimal() and len(mtu) <= len(str(MAX_MTU))
+    if not is_number or not least <= int(mtu) <= MAX_MTU:
         text = f"invalid MTU {mtu!r}: give a number of bytes from {least} to {MAX_MTU}"
         yield Problem(f"Options[{MTU_OPTION}]", text)
 
@@ -88,9 +93,10 @@ def _of_ipv6(configs: Sequence[IpamConfig]) -> Iterator[Problem]:
     ):
         text = f"{shown(config.subnet)} cannot be routed: use a unique local subnet, in fd00::/8"
         yield Problem(f"{place}.Subnet", text, "limit")
-    elif ip_range.prefixlen > longest + 96:
+    elif ip_range.prefixlen > longest + _MORE_BITS_OF_IPV6:
+        needed = longest + _MORE_BITS_OF_IPV6
         beside = f" beside {ipv4}" if ipv4 else ""
-        text = f"{ip_range} is too small: at least a /{longest + 96} is needed{beside}"
+        text = f"{ip_range} is too small: at least a /{needed} is needed{beside}"
         yield Problem(f"{place}.{'IPRange' if config.ip_range else 'Subnet'}", text, "limit")
 
 

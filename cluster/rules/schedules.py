@@ -1,7 +1,8 @@
 """Validates the schedule of a cron job.
 
-An invalid own key is refused. The labels of swarm-cronjob never are, as they mean nothing to Docker
-Swarm: a service whose labels cannot be followed stays an ordinary one, with a warning.
+An invalid schedule in our own compose key is refused. The labels of swarm-cronjob are never
+refused, as they mean nothing to Docker Swarm: a service whose labels cannot be followed stays an
+ordinary one, with a warning.
 """
 
 from collections.abc import Iterator
@@ -41,7 +42,8 @@ def label_problem(spec: ServiceSpec) -> str:
     if problem := schedule_problem(schedule.text):
         return f"{CRONJOB}schedule: {problem}"
     policy = spec.task_template.restart_policy
-    if spec.is_job or not spec.replicas or (policy is not None and policy.condition == "none"):
+    is_never_restarted = policy is not None and policy.condition == "none"
+    if spec.is_job or not spec.replicas or is_never_restarted:
         return ""
     return (
         "it is restarted when it ends, like a server: a job needs replicas: 0 or "

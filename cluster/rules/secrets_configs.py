@@ -1,4 +1,4 @@
-"""The rules of a secret or config: its name, size and template. Problems never show content."""
+"""Validates a secret or config: its name, size and template. Problems never show content."""
 
 import re
 from collections.abc import Iterator

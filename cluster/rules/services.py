@@ -1,4 +1,4 @@
-"""The rules of a service, from its name to the hooks of its tasks.
+"""Validates a service, from its name to the hooks of its tasks.
 
 `service_problems` lists the checks in order, and the functions below follow that order. A problem
 has the member, its value and what is allowed; texts are those of Docker Swarm where it has one. A
@@ -426,9 +426,8 @@ def subnet_problems(spec: ServiceSpec, subnets: Mapping[str, str]) -> Iterator[P
         return
     for name, settings in networks.items():
         subnet = subnets.get(name, "")
-        version, address = (
-            (6, settings.ipv6_address) if ":" in subnet else (4, settings.ipv4_address)
-        )
+        version = 6 if ":" in subnet else 4
+        address = settings.ipv6_address if version == 6 else settings.ipv4_address
         if not subnet or containers.ip_version(address) != version:
             continue
         if ipaddress.ip_address(address) not in ipaddress.ip_network(subnet):

@@ -5,7 +5,7 @@ of all stacks (`cluster.allocator`, `cluster.store.transaction`).
 """
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -89,10 +89,19 @@ def _of_ports(services: Mapping[int, ServiceSpec]) -> Found:
             is_on_all = port.publish_mode != "host"
             key = (port.published_port, port.protocol)
             owner, owner_is_on_all = owners.setdefault(key, (spec.name, is_on_all))
-            if port.published_port and owner != spec.name and (is_on_all or owner_is_on_all):
+            must_meet = is_on_all or owner_is_on_all  # two in mode host can be on different nodes
+            if port.published_port and owner != spec.name and must_meet:
                 text = f"port '{port.published_port}' is already in use by service '{owner}'"
                 place = f"EndpointSpec.Ports[{index}].PublishedPort"
                 yield "service", number, Problem(place, f"{text}: publish another one")
+
+
+class _GivenSubnet(NamedTuple):
+    """A subnet, with the positions of its network in the stack and of its entry in that."""
+
+    subnet: Any  # of `ipaddress`, which is imported late
+    network_number: int
+    config_number: int
 
 
 def _of_subnets(
@@ -106,19 +115,21 @@ def _of_subnets(
     for number, network in networks.items():
         for index, config in enumerate(network.ipam.config if network.ipam else ()):
             try:
-                given.append((parse(config.subnet, strict=False), number, index))
+                given.append(_GivenSubnet(parse(config.subnet, strict=False), number, index))
             except ValueError:  # of the other version, or reported already
                 continue
             break
     widest = None
-    for one in sorted(given):
-        if widest is None or not widest[0].overlaps(one[0]):
-            widest = one
+    for current in sorted(given):  # a subnet comes directly before those that lie within it
+        if widest is None or not widest.subnet.overlaps(current.subnet):
+            widest = current
             continue
-        (taken, owner, _), (subnet, number, index) = sorted((widest, one), key=lambda it: it[1])
-        text = f"subnet {subnet} overlaps {taken} of network {networks[owner].name}: choose another"
-        yield "network", number, Problem(f"IPAM.Config[{index}].Subnet", text)
-    subnets = {networks[number].name: str(subnet) for subnet, number, _ in given}
+        first, second = sorted((widest, current), key=lambda one: one.network_number)
+        owner = networks[first.network_number].name
+        text = f"subnet {second.subnet} overlaps {first.subnet} of network {owner}: choose another"
+        place = f"IPAM.Config[{second.config_number}].Subnet"
+        yield "network", second.network_number, Problem(place, text)
+    subnets = {networks[one.network_number].name: str(one.subnet) for one in given}
     for number, spec in services.items():
         for problem in subnet_problems(spec, subnets):
             yield "service", number, problem

@@ -1,6 +1,7 @@
 """Validates what a service says of its storage: backups, sharing, paths and project files."""
 
 from collections.abc import Iterator
+from typing import Final
 
 import msgspec
 
@@ -18,12 +19,16 @@ from stack.engine_api.host_paths import SAME_PATHS_LABEL, normal_path, same_path
 from stack.engine_api.project_files import TARGETS
 from stack.engine_api.well_known import SCRATCH, VOLUME_LABEL
 
+_QUOTED_ERROR_CHARACTERS: Final = 100  # the decoder's error may repeat much of the label
+
 
 def storage_problems(spec: ServiceSpec) -> Iterator[Problem]:
     """Yield what is wrong with the labels that say how the cluster treats a service's data."""
     yield from backup_problems(spec)
     for number, mount in enumerate(mounts_of(spec.task_template)):
-        if is_shared(mount) and (text := _against_sharing(spec, mount)):
+        if not is_shared(mount):
+            continue
+        if text := _against_sharing(spec, mount):
             place = f"{CONTAINER}.Mounts[{number}].VolumeOptions.Labels.{VOLUME_LABEL}.shared"
             yield Problem(place, text, "limit")
     try:
@@ -77,7 +82,9 @@ def _against_sharing(spec: ServiceSpec, mount: Mount) -> str:
     text = f"all {tasks} tasks of service {spec.name} run on the node of this volume, but"
     if placement is not None and 0 < placement.max_replicas < tasks:
         return f"{text} max_replicas_per_node allows {placement.max_replicas}: remove that limit"
-    for port in spec.endpoint_spec.ports if spec.endpoint_spec and tasks > 1 else ():
+    if spec.endpoint_spec is None or tasks <= 1:
+        return ""
+    for port in spec.endpoint_spec.ports:
         if port.publish_mode == "host" and port.published_port:
             return f"{text} only one can have port {port.published_port}: remove its mode host"
     return ""
@@ -104,8 +111,10 @@ def _of_mount(spec: ServiceSpec, mount: Mount) -> Iterator[tuple[str, str]]:
                 (".verify_at", one.text) for one in schedule_problems(policy.verify_at or "?")
             )
     except msgspec.DecodeError as error:
-        yield "", f'is not of the form {{"copies": 1, "every_s": 900}}: {str(error)[:100]}'
+        reason = str(error)[:_QUOTED_ERROR_CHARACTERS]
+        yield "", f'is not of the form {{"copies": 1, "every_s": 900}}: {reason}'
     tasks = spec.total_completions if spec.is_job else spec.replicas
+    is_on_each_node = spec.is_global or (tasks > 1 and ".Task.Slot" not in mount.source)
     if not mount.source or ".Node." in mount.source or ".Task.ID" in mount.source:
         yield "", "only a volume with a fixed name gets backups: give it one"
     elif ".Task.Slot" in mount.source and (spec.is_job or schedule_of(spec.labels)):
@@ -117,9 +126,7 @@ def _of_mount(spec: ServiceSpec, mount: Mount) -> Iterator[tuple[str, str]]:
         yield "", "a scratch volume has no data to keep: leave out scratch or backups"
     elif driver is not None and not is_own(driver.name, driver.options):
         yield "", "the volume has its own driver or device: back up the underlying storage"
-    elif not is_shared(mount) and (
-        spec.is_global or (tasks > 1 and ".Task.Slot" not in mount.source)
-    ):
+    elif is_on_each_node and not is_shared(mount):
         text = f"service {spec.name} has a volume of this name on each of its nodes: run one task,"
         text += "" if spec.is_global else " keep all tasks on one node with shared: true,"
         yield "", text + " or give each a volume of its own, with {{.Task.Slot}} in the name"

@@ -6,7 +6,7 @@ A test fails for a member or kind of object that is neither of format 1 nor list
 
 import functools
 from collections.abc import Iterator, Mapping
-from typing import Any, Final, get_args
+from typing import Any, Final, NamedTuple, get_args
 
 import msgspec
 
@@ -15,28 +15,48 @@ from cluster.model.service import Service
 from cluster.model.volume_mounts import is_shared, mounts_of
 from cluster.store.change import StoredObject
 
-ADDED: Final[Mapping[str, tuple[int, str]]] = {
-    "Cluster.offsite": (2, "off-site backups"),
-    "Cluster.format_reason": (2, "its format"),
-    "Cluster.left_volumes": (2, "failover"),
-    "Cluster.stored_format": (2, "its format"),
-    "Service.timetable": (2, "schedules"),
-    "VolumeHome.backup_error": (2, "backups of volumes"),
-    "VolumeHome.generation": (2, "backups of volumes"),
-    "VolumeHome.keepers": (2, "backups of volumes"),
-    "VolumeHome.is_awaited": (2, "off-site backups"),
-    "VolumeHome.mark": (2, "backups of volumes"),
-    "VolumeHome.origin": (2, "backups of volumes"),
-    "VolumeHome.restore_test": (2, "backups of volumes"),
-    "VolumeHome.failover_error": (2, "failover"),
-    "TaskExtensions.has_http": (2, "domains"),
-    "Cluster.receivers": (3, "alerts"),
-    "DeployToken.remote_key": (3, "remote tokens"),
-    "DeployToken.addresses": (3, "remote tokens"),
-    "Cluster.path_homes": (3, "the nodes of bind mounts"),
-    "ContainerExtensions.project_files": (3, "files of a project"),
-    "ContainerExtensions.volume_fills": (3, "files of a project"),
-    "Cluster.project_paths": (4, "the paths of a project"),
+_OLDER_LONGEST_SERVICE_NAME: Final = 63
+_OLDER_LONGEST_FILE_NAME: Final = 64
+"""Before format 3, a leader refuses to update services, secrets and configs with longer names."""
+
+
+class Addition(NamedTuple):
+    """The format that has added something, and what errors call the feature that it belongs to."""
+
+    format: int
+    feature: str
+
+
+class _WatchedMember(NamedTuple):
+    """A member of a stored struct that was added, or that may contain an added one."""
+
+    name: str
+    default: Any
+    addition: Addition | None  # None if only something inside it was added
+
+
+ADDED: Final[Mapping[str, Addition]] = {
+    "Cluster.offsite": Addition(2, "off-site backups"),
+    "Cluster.format_reason": Addition(2, "its format"),
+    "Cluster.left_volumes": Addition(2, "failover"),
+    "Cluster.stored_format": Addition(2, "its format"),
+    "Service.timetable": Addition(2, "schedules"),
+    "VolumeHome.backup_error": Addition(2, "backups of volumes"),
+    "VolumeHome.generation": Addition(2, "backups of volumes"),
+    "VolumeHome.keepers": Addition(2, "backups of volumes"),
+    "VolumeHome.is_awaited": Addition(2, "off-site backups"),
+    "VolumeHome.mark": Addition(2, "backups of volumes"),
+    "VolumeHome.origin": Addition(2, "backups of volumes"),
+    "VolumeHome.restore_test": Addition(2, "backups of volumes"),
+    "VolumeHome.failover_error": Addition(2, "failover"),
+    "TaskExtensions.has_http": Addition(2, "domains"),
+    "Cluster.receivers": Addition(3, "alerts"),
+    "DeployToken.remote_key": Addition(3, "remote tokens"),
+    "DeployToken.addresses": Addition(3, "remote tokens"),
+    "Cluster.path_homes": Addition(3, "the nodes of bind mounts"),
+    "ContainerExtensions.project_files": Addition(3, "files of a project"),
+    "ContainerExtensions.volume_fills": Addition(3, "files of a project"),
+    "Cluster.project_paths": Addition(4, "the paths of a project"),
 }
 """Kinds ("Class") and members ("Class.member") with their format, and the feature's name in errors.
 
@@ -77,35 +97,42 @@ The doubts after a restore pass, and must not keep former managers of older rele
 """
 
 
-def additions_in(value: Any) -> Iterator[tuple[int, str]]:
+def additions_in(value: Any) -> Iterator[Addition]:
     """Yield the values of `ADDED` for all that a stored object, or a part of one, makes use of."""
     if isinstance(value, Service) and any(map(is_shared, mounts_of(value.spec.task_template))):
-        yield 3, "shared volumes"  # a label, which an older leader would keep and not follow
-    if isinstance(value, Service) and ("." in value.spec.name or len(value.spec.name) > 63):
-        yield 3, "service names with dots or over 63 characters"  # an older leader refuses updates
-    if isinstance(value, Secret | Config) and len(value.spec.name) > 64:
-        yield 3, "names of secrets and configs over 64 characters"
+        # This is only a label, which an older leader would keep and not follow.
+        yield Addition(3, "shared volumes")
+    if isinstance(value, Service):
+        name = value.spec.name
+        if "." in name or len(name) > _OLDER_LONGEST_SERVICE_NAME:
+            yield Addition(3, "service names with dots or over 63 characters")
+    if isinstance(value, Secret | Config) and len(value.spec.name) > _OLDER_LONGEST_FILE_NAME:
+        yield Addition(3, "names of secrets and configs over 64 characters")
     if isinstance(value, msgspec.Struct):
         if kind := ADDED.get(type(value).__name__):
             yield kind
-        for name, default, added in _watched().get(type(value), ()):
-            if (member := getattr(value, name)) != default:
-                if added:
-                    yield added
+        for watched in _watched().get(type(value), ()):
+            member = getattr(value, watched.name)
+            if member != watched.default:
+                if watched.addition is not None:
+                    yield watched.addition
                 yield from additions_in(member)
     elif isinstance(value, tuple | Mapping):
-        for one in value.values() if isinstance(value, Mapping) else value:
-            yield from additions_in(one)
+        elements = value.values() if isinstance(value, Mapping) else value
+        for element in elements:
+            yield from additions_in(element)
 
 
 @functools.cache
-def _watched() -> dict[type, list[tuple[str, Any, tuple[int, str] | None]]]:
+def _watched() -> dict[type, list[_WatchedMember]]:
     """Return for each class the members that are added or lead to such, with their defaults."""
-    found: dict[type, list[tuple[str, Any, tuple[int, str] | None]]] = {}
+    found: dict[type, list[_WatchedMember]] = {}
 
     def leads_there(kind: Any) -> bool:  # without msgspec.inspect, which the daemons do not load
         if not (isinstance(kind, type) and issubclass(kind, msgspec.Struct)):
-            return sum(map(leads_there, get_args(kind))) > 0  # visits all
+            # Every argument must be visited, since that fills in `found`.
+            answers = [leads_there(argument) for argument in get_args(kind)]
+            return any(answers)
         if kind not in found:
             found[kind] = []
             for field in msgspec.structs.fields(kind):
@@ -113,7 +140,7 @@ def _watched() -> dict[type, list[tuple[str, Any, tuple[int, str] | None]]]:
                 if leads_there(field.type) or added:
                     make = field.default_factory
                     default = make() if callable(make) else field.default
-                    found[kind].append((field.name, default, added))
+                    found[kind].append(_WatchedMember(field.name, default, added))
         return bool(found[kind]) or kind.__name__ in ADDED
 
     leads_there(StoredObject)

@@ -63,7 +63,12 @@ def record(tx: Transaction, before: ClusterState, author: Author, action: str) -
         return
     newest = max(revisions, key=lambda revision: revision.number, default=None)
     stacks = {_stack_of(change) for change, _ in audited}
-    stack = newest.stack if newest else stacks.pop() if len(stacks) == 1 else ""
+    if newest:
+        stack = newest.stack
+    elif len(stacks) == 1:
+        stack = stacks.pop()
+    else:
+        stack = ""
     changes = [entry for _, entry in audited]
     _add(tx, author, action, changes, stack, revision=newest.number if newest else 0)
 

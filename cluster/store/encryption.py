@@ -29,8 +29,12 @@ def encryption_warnings(networks: Iterable[Network], state: ClusterState) -> Ite
         elif network.is_encrypted:
             encrypted.append(network.spec.name)
     excluded: dict[tuple[str, str], list[str]] = {}
-    for node in state.nodes if encrypted else ():
-        if node.status.state != "down" and (found := why_excluded(node)):
+    if not encrypted:
+        return
+    for node in state.nodes:
+        if node.status.state == "down":
+            continue
+        if found := why_excluded(node):
             excluded.setdefault(found, []).append(node.shown_name)
     for (reason, remedy), names in sorted(excluded.items()):
         more = f" (and {len(names) - _MAX_NAMED} more)" if len(names) > _MAX_NAMED else ""

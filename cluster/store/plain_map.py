@@ -8,7 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from itertools import chain
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
+
+_SMALL_MAP_ITEMS: Final = 32  # a map of this size is not worth splitting
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -44,10 +46,12 @@ class Map(Mapping[K, V]):
         changed, part = self._copy_for(key)
         changed._size += key not in part
         part[key] = value
-        if changed._size > len(changed._parts) ** 2 + 32:  # amortized: it has grown fourfold
+        # The parts are doubled when the map has grown fourfold, so the cost is amortized.
+        if changed._size > len(changed._parts) ** 2 + _SMALL_MAP_ITEMS:
             parts: list[dict[K, V]] = [{} for _ in range(2 * len(changed._parts))]
-            for one, its in chain.from_iterable(map(dict.items, changed._parts)):
-                parts[hash(one) % len(parts)][one] = its
+            for old_part in changed._parts:
+                for moved_key, moved_value in old_part.items():
+                    parts[hash(moved_key) % len(parts)][moved_key] = moved_value
             changed._parts = parts
         return changed
 

@@ -88,17 +88,17 @@ def leader_events(
     """
     if old is None or new is None or old == new:
         return []
-    return [
-        ClusterEvent(
-            type="node",
-            action="update",
-            actor_id=node_id,
-            attributes={"name": _name(node), "leader.new": leads, "leader.old": led},
-            at=now,
-        )
-        for node_id, led, leads in ((old, "true", "false"), (new, "false", "true"))
-        if (node := state.node(node_id)) is not None
-    ]
+    events = []
+    for node_id, led, leads in ((old, "true", "false"), (new, "false", "true")):
+        node = state.node(node_id)
+        if node is not None:
+            attributes = {"name": _name(node), "leader.new": leads, "leader.old": led}
+            events.append(
+                ClusterEvent(
+                    type="node", action="update", actor_id=node_id, attributes=attributes, at=now
+                )
+            )
+    return events
 
 
 def _name(item: Any) -> str:

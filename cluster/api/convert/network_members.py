@@ -107,13 +107,14 @@ def _places_on(node_id: NodeId, state: ClusterState) -> Iterator[NetworkAttachme
 
 def _plain(network: Network, state: ClusterState) -> list[dict[str, Any]]:
     """Return the running plain containers, which Docker Swarm lists under a nameless service."""
-    return [
-        _endpoint(one.name, plain.id, shown_addresses(network, plain.address, one.address6), node)
-        for plain in state.attachments.find("network", network.id)
-        if (one := plain.endpoint) is not None
-        and one.is_running
-        and (node := state.node(plain.node_id)) is not None
-    ]
+    shown = []
+    for attachment in state.attachments.find("network", network.id):
+        container = attachment.endpoint
+        node = state.node(attachment.node_id)
+        if container is not None and container.is_running and node is not None:
+            addresses = shown_addresses(network, attachment.address, container.address6)
+            shown.append(_endpoint(container.name, attachment.id, addresses, node))
+    return shown
 
 
 def _ports(service: Service) -> list[str]:

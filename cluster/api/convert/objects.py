@@ -9,6 +9,8 @@ import msgspec
 from cluster.model.meta import Meta
 from cluster.model.units import SECOND_NS, Timestamp
 
+_CACHED_SECONDS: Final = 64  # the log lines of one second share its text
+
 ZERO_TIME = "0001-01-01T00:00:00Z"
 """What Go prints for a timestamp that was never set."""
 
@@ -58,6 +60,6 @@ def rfc3339_fixed(timestamp: Timestamp) -> str:
     return f"{_seconds(seconds)}.{nanos:09d}Z"
 
 
-@lru_cache(maxsize=64)  # the log lines of a second share it
+@lru_cache(maxsize=_CACHED_SECONDS)
 def _seconds(seconds: int) -> str:
     return (_EPOCH + timedelta(seconds=seconds)).isoformat()

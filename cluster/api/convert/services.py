@@ -91,11 +91,12 @@ def service_status(
             running.add(task.place)
         if task.is_of_job and task.status.state == TaskState.COMPLETE:
             completed.add(task.place)
-    for task in _last_tasks(tasks) if is_one_shot(service.spec) else ():
-        if ended_for_good(task) and task.place not in running:
-            completed.add(task.place)
-        elif task.status.state == TaskState.FAILED and policy_of(task).condition == "none":
-            wanted.add(task.place)
+    if is_one_shot(service.spec):
+        for task in _last_tasks(tasks):
+            if ended_for_good(task) and task.place not in running:
+                completed.add(task.place)
+            elif task.status.state == TaskState.FAILED and policy_of(task).condition == "none":
+                wanted.add(task.place)
     # clients show the completed ones of a global job out of both numbers together
     fixed = service.spec.max_concurrent if service.spec.is_job else service.spec.replicas
     desired = len(wanted - completed) if service.spec.is_global else fixed
@@ -134,7 +135,10 @@ def service_spec_json(spec: ServiceSpec, *, insert_defaults: bool = False) -> di
     if insert_defaults:
         _insert_defaults(shown)
     for name in ("UpdateConfig", "RollbackConfig"):
-        if name in shown and (ratio := shown[name]["MaxFailureRatio"]) == int(ratio):
+        if name not in shown:
+            continue
+        ratio = shown[name]["MaxFailureRatio"]
+        if ratio == int(ratio):
             shown[name]["MaxFailureRatio"] = int(ratio)  # without a fraction, as Go writes it
     return shown
 
@@ -181,11 +185,11 @@ def _endpoint(service: Service, state: ClusterState) -> dict[str, Any]:
         shown["Spec"] = {"Mode": "vip"} | (msgspec.to_builtins(spec) if spec else {})
     if given.ports:
         shown["Ports"] = msgspec.to_builtins(given.ports)
-    addresses = [
-        virtual_ip_json(network, ip.address)
-        for ip in given.virtual_ips
-        if (network := state.network(ip.network_id)) is not None
-    ]
+    addresses = []
+    for ip in given.virtual_ips:
+        network = state.network(ip.network_id)
+        if network is not None:
+            addresses.append(virtual_ip_json(network, ip.address))
     return shown | kept(VirtualIPs=addresses)
 
 

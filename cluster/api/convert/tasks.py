@@ -35,11 +35,13 @@ def task_json(task: Task, state: ClusterState, *, with_swap: bool = False) -> di
     shown["Status"] = _status(_with_container(task.status))
     shown["DesiredState"] = task.desired_state.spelled
     shown |= kept(GenericResources=msgspec.to_builtins(task.assigned_generic_resources))
-    attachments = [
-        attachment_json(network, attachment, named_by(task.spec, network.spec.name))
-        for attachment in task.networks
-        if (network := state.network(attachment.network_id)) is not None
-    ]
+    attachments = []
+    for attachment in task.networks:
+        network = state.network(attachment.network_id)
+        if network is not None:
+            attachments.append(
+                attachment_json(network, attachment, named_by(task.spec, network.spec.name))
+            )
     shown |= kept(NetworksAttachments=attachments)
     if task.is_of_job:
         shown["JobIteration"] = kept(Index=task.job_iteration)

@@ -34,7 +34,7 @@ SINCE: Final = {
     f"{_CONTAINER}.Mounts[].TmpfsOptions.Options": ApiVersion(1, 46),
     f"{_CONTAINER}.OomScoreAdj": ApiVersion(1, 46),
 }
-"""The version that introduced each of them."""
+"""The members of a spec that are newer than API 1.39, with the version that introduced each."""
 
 
 class _OtherRuntimes(SpecStruct, frozen=True, kw_only=True, gc=False):

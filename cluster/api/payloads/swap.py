@@ -17,6 +17,8 @@ from cluster.rules.extensions import decode_extensions
 from stack.engine_api.extensions import label_text
 from stack.engine_api.well_known import EXTENSION_LABEL
 
+_MAX_SWAPPINESS: Final = 100
+
 SWAP_SINCE: Final = ApiVersion(1, 52)
 _PLACE: Final = "TaskTemplate.Resources"
 
@@ -58,7 +60,7 @@ def with_swap_in_label(tree: Any) -> Any:
             raise InvalidArgument(f"{_PLACE}.SwapBytes: needs a memory limit: set one")
         container = replace(container, memswap_limit=-1 if swap == -1 else memory + swap)
     if swappiness is not None:
-        if not -1 <= swappiness <= 100:
+        if not -1 <= swappiness <= _MAX_SWAPPINESS:
             raise InvalidArgument(f"{_PLACE}.MemorySwappiness: {swappiness} is not from -1 to 100")
         container = replace(container, mem_swappiness=None if swappiness == -1 else swappiness)
     if container == before.container:

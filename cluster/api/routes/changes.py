@@ -1,8 +1,8 @@
-"""Returns what has changed to clients that watch the whole cluster, an extension of the API.
+"""Tells clients that watch the whole cluster what has changed; this is an extension of the API.
 
-Such a client, as the dashboard, would otherwise list all tasks again and again: megabytes, of which
-almost nothing is new. This answer needs no majority of the managers either, so the last known state
-can be seen while there is none.
+Such a client, for example the dashboard, would otherwise list all tasks again and again, and get
+megabytes of which almost nothing is new. The response needs no majority of the managers, so the
+last known state can still be seen while there is none.
 """
 
 import asyncio

@@ -6,6 +6,7 @@ gets an address there (`NetworkAttachments.attach`), which the engine's request 
 
 import contextlib
 from collections.abc import Iterable
+from http import HTTPStatus
 from urllib.parse import quote
 
 import msgspec
@@ -83,7 +84,7 @@ async def create_container(api: RequestContext, request: ApiRequest) -> web.Stre
     except ClusterError:
         await _settle(api, places.values(), is_made=False)
         raise
-    await _settle(api, places.values(), is_made=answer.status == 201)
+    await _settle(api, places.values(), is_made=answer.status == HTTPStatus.CREATED)
     return _engine_response(answer)
 
 
@@ -106,7 +107,7 @@ async def connect_network(api: RequestContext, request: ApiRequest) -> web.Strea
     except ClusterError:
         await _settle(api, [place], is_made=False)
         raise
-    await _settle(api, [place], is_made=answer.status == 200)
+    await _settle(api, [place], is_made=answer.status == HTTPStatus.OK)
     return _engine_response(answer)
 
 
@@ -155,7 +156,7 @@ async def _missing_container(api: RequestContext, container: str) -> EngineRespo
     """Return the engine's error for a container that does not exist, None for one that does."""
     path = await api.engine.path_for(f"/containers/{quote(container, safe='')}/json")
     answer = await api.engine.request("GET", path)
-    return answer if answer.status != 200 else None
+    return answer if answer.status != HTTPStatus.OK else None
 
 
 async def _check_connected(api: RequestContext, text: str, container: str) -> None:

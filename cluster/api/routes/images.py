@@ -5,6 +5,7 @@ queries registries for them. Digests are all that deploy tokens get from the eng
 """
 
 import re
+from http import HTTPStatus
 from ipaddress import ip_address
 from typing import NamedTuple
 
@@ -56,7 +57,7 @@ async def digest(api: RequestContext, request: ApiRequest) -> web.StreamResponse
     if not tokens:
         return await pass_through(api.engine, request)
     answer = await ask_registry(api, image, login)
-    if answer.status == 200 or not isinstance(answer.body, bytes):
+    if answer.status == HTTPStatus.OK or not isinstance(answer.body, bytes):
         return answer
     reason = msgspec.json.decode(answer.body).get("message", "")
     hint = (
@@ -91,7 +92,7 @@ async def newest_image(
     if token is not None:
         check_registry(token, api.state, image)
     answer = await ask_registry(api, image, login)
-    if answer.status != 200 or not isinstance(answer.body, bytes):
+    if answer.status != HTTPStatus.OK or not isinstance(answer.body, bytes):
         return None
     content = msgspec.json.decode(answer.body)
     platforms = (
@@ -138,7 +139,7 @@ async def local_digests(api: RequestContext, request: ApiRequest) -> web.StreamR
     """Show the registry digests of an image that the engine has, and nothing else about it."""
     image = request.parameters["image"]
     answer = await api.engine.request("GET", f"/images/{image}/json")
-    if answer.status != 200:
+    if answer.status != HTTPStatus.OK:
         raise NotFound(f"No such image: {image}")
     info = await api.engine.request("GET", "/info")
     version = await api.engine.newest_version() or OLDEST

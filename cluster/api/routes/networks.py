@@ -1,6 +1,7 @@
 """Handles requests for networks: those of the cluster and of the local engine share one path."""
 
 import re
+from http import HTTPStatus
 from urllib.parse import quote
 
 import msgspec
@@ -62,7 +63,7 @@ async def list_networks(api: RequestContext, request: ApiRequest) -> web.StreamR
     if api.is_limited:
         return json_response(clusters)
     answer = await api.engine.request("GET", await api.engine.path_for(request.http.raw_path))
-    if answer.status != 200:
+    if answer.status != HTTPStatus.OK:
         reason = answer.json().get("message", "the local engine refused")
         return message_response(answer.status, str(reason))
     return json_response(clusters + [n for n in answer.json() if not represents_cluster_network(n)])
@@ -78,7 +79,7 @@ async def inspect_network(api: RequestContext, request: ApiRequest) -> web.Strea
         own = find_worker_network(_own_networks(api), text)
         if own is not None:
             answer = await api.engine.request("GET", f"/networks/{quote(own.spec.name, safe='')}")
-            found = answer.json().get("Containers") if answer.status == 200 else None
+            found = answer.json().get("Containers") if answer.status == HTTPStatus.OK else None
             return json_response(network_json(own, request.version) | {"Containers": found or None})
     if state is None or scope == "local":
         _check_engine_is_visible(api, text)
@@ -114,7 +115,7 @@ async def _represented_network(
     if api.is_limited or not _ENGINE_ID.fullmatch(text):
         return None
     answer = await api.engine.request("GET", f"/networks/{text}")
-    if answer.status != 200 or not represents_cluster_network(answer.json()):
+    if answer.status != HTTPStatus.OK or not represents_cluster_network(answer.json()):
         return None
     return state.network(answer.json()["Options"][NETWORK_OPTION])
 
@@ -152,7 +153,7 @@ async def make_network(api: RequestContext, request: ApiRequest) -> web.StreamRe
     await api.leased_store(request).update(lambda tx: create_network(tx, spec, network_id))
     made = filter(None, [api.state.network(network_id)])
     warning = "; ".join(encryption_warnings(made, api.state))
-    return json_response({"Id": network_id, "Warning": warning}, status=201)
+    return json_response({"Id": network_id, "Warning": warning}, status=HTTPStatus.CREATED)
 
 
 @ROUTES.add("DELETE", "/networks/{id}", owner="both", audit="network rm", tokens="stack")
@@ -166,7 +167,7 @@ async def delete_network(api: RequestContext, request: ApiRequest) -> web.Stream
         _check_engine_is_visible(api, text)
         return await pass_through(api.engine, request)
     await api.leased_store(request).update(lambda tx: remove_network(tx, text))
-    return empty_response(204)
+    return empty_response(HTTPStatus.NO_CONTENT)
 
 
 def _check_engine_is_visible(api: RequestContext, name: str) -> None:
@@ -193,9 +194,10 @@ def _cluster_network(state: ClusterState, text: str) -> Network | None:
 def _fits(state: ClusterState | None, network: Network, filters: Filters) -> bool:
     dangling = filters.flag("dangling")
     used = state is None or is_used(state, network)  # a worker only knows networks that it is in
+    if dangling is not None and dangling == used:
+        return False
     return (
-        (dangling is None or dangling != used)
-        and filters.one_is("driver", network.spec.driver)
+        filters.one_is("driver", network.spec.driver)
         and filters.one_is_part_of("id", network.id)
         and filters.labels_fit("label", network.spec.labels)
         and filters.one_is_part_of("name", network.spec.name)
@@ -208,6 +210,6 @@ async def is_local_name(api: RequestContext, name: str) -> bool:
     """Whether the local engine has a network of that name."""
     filters = quote(msgspec.json.encode({"name": [name]}).decode())
     answer = await api.engine.request("GET", f"/networks?filters={filters}")
-    return answer.status == 200 and any(
+    return answer.status == HTTPStatus.OK and any(
         n.get("Name") == name and not represents_cluster_network(n) for n in answer.json()
     )

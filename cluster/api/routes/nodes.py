@@ -24,6 +24,7 @@ from cluster.errors import InvalidArgument, NotFound
 from cluster.model.node import Node
 from cluster.model.node_paths import MOST_CHARACTERS, MOST_PATHS, PathsOrder, PathsReport
 from cluster.model.spec_struct import SpecStruct
+from cluster.model.units import QUOTED_CHARACTERS
 
 ROUTES = Routes()
 
@@ -61,16 +62,19 @@ async def find_paths(api: RequestContext, request: ApiRequest) -> web.StreamResp
         raise InvalidArgument(f"Paths: at most {MOST_PATHS}, with {MOST_CHARACTERS} characters")
     for number, path in enumerate(asked.paths):
         if not path.startswith("/"):
-            raise InvalidArgument(f"Paths[{number}]: {path[:80]!r} is not an absolute path")
+            raise InvalidArgument(
+                f"Paths[{number}]: {path[:QUOTED_CHARACTERS]!r} is not an absolute path"
+            )
     nodes = [node for node in api.state.nodes if asked.hostname in {"", node.hostname}]
     order = PathsOrder(paths=asked.paths, identities=identities)
     reports = await api.node.manager().find_paths(nodes, order, api.caller.token)
     silent = PathsReport(states=tuple("unknown" for _ in asked.paths))
-    shown = [
-        {"ID": node.id, "Name": node.shown_name, "States": report.states, "Same": report.same}
-        for node in nodes
-        for report in [reports.get(node.id, silent)]
-    ]
+    shown = []
+    for node in nodes:
+        report = reports.get(node.id, silent)
+        shown.append(
+            {"ID": node.id, "Name": node.shown_name, "States": report.states, "Same": report.same}
+        )
     return json_response({"Nodes": shown})
 
 

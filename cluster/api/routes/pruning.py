@@ -7,6 +7,7 @@ that received the request.
 import datetime
 import re
 from collections.abc import Mapping
+from http import HTTPStatus
 from typing import Any, Final
 from urllib.parse import quote
 
@@ -65,7 +66,7 @@ async def _pruned_in_cluster(
         if is_forwarded(request) or await api.node.manager().wait_leader():
             raise
     status, content = await query_leader(api.node, request, api.caller)
-    if status != 200:
+    if status != HTTPStatus.OK:
         reason = content.get("message", "no reason given")
         raise Unavailable(f"the leader could not remove unused networks: {reason}")
     names: list[str] = content.get("NetworksDeleted") or []
@@ -82,7 +83,7 @@ async def _pruned_in_engine(
     """
     unused = quote(msgspec.json.encode({"dangling": ["true"], "type": ["custom"]}).decode())
     answer = await api.engine.request("GET", f"/networks?filters={unused}")
-    if answer.status != 200:
+    if answer.status != HTTPStatus.OK:
         raise Unavailable("the local engine could not list its networks")
     names = []
     for network in answer.json():
@@ -93,7 +94,7 @@ async def _pruned_in_engine(
         if not (is_old and _labels_fit(filters, network.get("Labels"))):
             continue
         removed = await api.engine.request("DELETE", f"/networks/{network['Id']}")
-        if removed.status < 300:  # otherwise it is in use by now
+        if removed.status < HTTPStatus.MULTIPLE_CHOICES:  # otherwise it is in use by now
             names.append(str(network["Name"]))
     return names
 
@@ -113,12 +114,10 @@ def is_used(state: ClusterState, network: Network) -> bool:
 def _prune(tx: Transaction, filters: Filters, before: Timestamp | None) -> list[str]:
     names = []
     for network in list(tx.state.networks):
-        if (
-            not network.spec.ingress
-            and not is_used(tx.state, network)
-            and (before is None or network.meta.created_at < before)
-            and _labels_fit(filters, network.spec.labels)
-        ):
+        if network.spec.ingress or is_used(tx.state, network):
+            continue
+        is_old_enough = before is None or network.meta.created_at < before
+        if is_old_enough and _labels_fit(filters, network.spec.labels):
             tx.delete(network)
             names.append(network.spec.name)
     return names
@@ -166,7 +165,7 @@ async def prune_volumes(api: RequestContext, request: ApiRequest) -> web.StreamR
     removed = []
     for name in sizes:
         answer = await api.engine.request("DELETE", f"/volumes/{quote(name, safe='')}")
-        if answer.status < 300:  # otherwise it is in use by now
+        if answer.status < HTTPStatus.MULTIPLE_CHOICES:  # otherwise it is in use by now
             removed.append(name)
     freed = sum(sizes[name] for name in removed)
     return json_response({"VolumesDeleted": removed or None, "SpaceReclaimed": freed})
@@ -175,7 +174,7 @@ async def prune_volumes(api: RequestContext, request: ApiRequest) -> web.StreamR
 async def _unused_sizes(engine: EngineClient, filters: Filters) -> dict[str, int]:
     """Return the sizes of the unused anonymous volumes, by name."""
     answer = await engine.request("GET", "/system/df", timeout_s=_SIZES_TIMEOUT_S)
-    if answer.status != 200:
+    if answer.status != HTTPStatus.OK:
         raise Unavailable("the local engine could not list its volumes")
     volumes: list[dict[str, Any]] = answer.json().get("Volumes") or []
     return {

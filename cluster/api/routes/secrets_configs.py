@@ -1,7 +1,8 @@
-"""Handles requests for secrets and configs, which `commands.files` calls files."""
+"""Handles requests for secrets and configs; the code calls both of them files."""
 
 import hashlib
 from collections.abc import Mapping
+from http import HTTPStatus
 from typing import Any, Final
 
 import msgspec
@@ -21,6 +22,8 @@ from cluster.commands.lookup import find_file
 from cluster.commands.secrets_configs import create_file, remove_file, update_file
 from cluster.model.secrets_configs import ConfigSpec, Secret, SecretSpec
 from cluster.model.stack import stack_of
+from cluster.model.token import DeployToken
+from cluster.store.state import ClusterState
 from stack.engine_api.project_files import archived_paths
 
 ROUTES = Routes()
@@ -39,15 +42,23 @@ async def list_files(api: RequestContext, request: ApiRequest) -> web.StreamResp
     state = api.state
     filters = Filters.parse(request.query.get("filters"), _FILTERS)
     wants_checksums = lenient_flag(request.query, "checksums") and api.caller.sees_values
-    token = api.caller.token
     shown = []
-    for one in (one for one in files_of_kind(state, _kind(request)) if _fits(one, filters)):
-        shown.append(file_json(one))
-        if wants_checksums and archived_paths(one.spec.labels):
-            is_own = token is None or token.covers(stack_of(one.spec.labels))
-            if is_own and state.services.count("secret", one.id):
-                shown[-1]["Checksum"] = hashlib.sha256(one.spec.data).hexdigest()
+    for file in files_of_kind(state, _kind(request)):
+        if not _fits(file, filters):
+            continue
+        entry = file_json(file)
+        if wants_checksums and _is_own_archive_in_use(state, file, api.caller.token):
+            entry["Checksum"] = hashlib.sha256(file.spec.data).hexdigest()
+        shown.append(entry)
     return json_response(shown)
+
+
+def _is_own_archive_in_use(state: ClusterState, file: File, token: DeployToken | None) -> bool:
+    """Whether a secret holds project files that a service has, in a stack of the caller."""
+    if not archived_paths(file.spec.labels):
+        return False
+    is_own = token is None or token.covers(stack_of(file.spec.labels))
+    return is_own and state.services.count("secret", file.id) > 0
 
 
 @ROUTES.add("GET", "/secrets/{id}", tokens="stack", dashboard="look")
@@ -68,7 +79,7 @@ async def make_file(api: RequestContext, request: ApiRequest) -> web.StreamRespo
     api.check_own(kind, spec.name, spec.labels)
     file_id = api.new_id()
     await store.update(lambda tx: create_file(tx, spec, file_id))
-    return json_response({"ID": file_id}, status=201)
+    return json_response({"ID": file_id}, status=HTTPStatus.CREATED)
 
 
 @ROUTES.add("POST", "/secrets/{id}/update", audit="secret update", tokens="stack")
@@ -91,7 +102,7 @@ async def delete_file(api: RequestContext, request: ApiRequest) -> web.StreamRes
     kind = _kind(request)
     text = request.parameter("id")
     await api.leased_store(request).update(lambda tx: remove_file(tx, kind, text))
-    return empty_response(204)
+    return empty_response(HTTPStatus.NO_CONTENT)
 
 
 def _kind(request: ApiRequest) -> FileKind:

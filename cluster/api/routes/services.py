@@ -1,6 +1,7 @@
 """Handles requests for services."""
 
 from collections.abc import Callable, Mapping
+from http import HTTPStatus
 
 import msgspec
 from aiohttp import web
@@ -76,7 +77,9 @@ async def make_service(api: RequestContext, request: ApiRequest) -> web.StreamRe
             tx, pinned(tx.state, named, spec, api.caller.token), api.new_id, auth
         )
     )
-    return json_response(kept(ID=accepted.service_id, Warnings=accepted.warnings), status=201)
+    return json_response(
+        kept(ID=accepted.service_id, Warnings=accepted.warnings), status=HTTPStatus.CREATED
+    )
 
 
 def _update_action(query: Mapping[str, str]) -> str:

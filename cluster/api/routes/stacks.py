@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Mapping
+from http import HTTPStatus
 
 from aiohttp import web
 from msgspec.structs import replace
@@ -21,7 +22,7 @@ from cluster.api.routing import NOT_AUDITED, Routes
 from cluster.commands.image_scope import pinned
 from cluster.commands.leases import break_lease, release_lease, take_lease
 from cluster.commands.lookup import find_each, find_network, find_service
-from cluster.commands.node_needs import NodeNeeds, paths_to_find, record_paths
+from cluster.commands.node_needs import Lack, NodeNeeds, paths_to_find, record_paths
 from cluster.commands.stack_removal import Removal, remove_from_stack
 from cluster.commands.stack_revisions import has_services, services_of_stack
 from cluster.commands.stack_trial import Outcome, Refusal, try_deployment
@@ -178,10 +179,19 @@ async def try_revision(api: RequestContext, request: ApiRequest) -> web.StreamRe
         needs = NodeNeeds(state, outcome.tx.state, names, api.clock.now())
         order = PathsOrder(paths=needs.paths)
         reports = await api.node.manager().find_paths(needs.nodes.values(), order, token)
-        keys = ("Name", "Member", "Message", "Failure", "Path")
         lacks = await asyncio.to_thread(list, needs.lacks(reports))  # long with many nodes
-        answer["Lacks"] = [dict(zip(keys, one, strict=True)) for one in lacks]
+        answer["Lacks"] = [_lack_json(lack) for lack in lacks]
     return json_response(answer)
+
+
+def _lack_json(lack: Lack) -> dict[str, str]:
+    return {
+        "Name": lack.service,
+        "Member": lack.member,
+        "Message": lack.text,
+        "Failure": lack.failure,
+        "Path": lack.path,
+    }
 
 
 async def check_network(api: RequestContext, network: NetworkSpec) -> None:
@@ -211,16 +221,16 @@ def _check_named(api: RequestContext, wanted: Deployment) -> None:
         if service.service_id:
             find_service(api.state, service.service_id)
     atomic = wanted.atomic or Watch()
-    services = atomic.prune_services
-    networks = atomic.prune_networks
     for place, texts in (
         ("Remove", wanted.giving_way),
         ("Outgoing", wanted.outgoing),
-        ("Atomic.PruneServices", services),
+        ("Atomic.PruneServices", atomic.prune_services),
     ):
         for found in find_each(find_service, api.state, texts, place):
             api.check_own("service", found.spec.name, found.spec.labels)
-    for network in find_each(find_network, api.state, networks, "Atomic.PruneNetworks"):
+    for network in find_each(
+        find_network, api.state, atomic.prune_networks, "Atomic.PruneNetworks"
+    ):
         api.check_own("network", network.spec.name, network.spec.labels)
 
 
@@ -254,7 +264,7 @@ async def remove_objects(api: RequestContext, request: ApiRequest) -> web.Stream
     name = request.parameter("name")
     wanted = decode_body(await request.body(), Removal)
     await store.update(lambda tx: remove_from_stack(tx, name, wanted))
-    return empty_response(204)
+    return empty_response(HTTPStatus.NO_CONTENT)
 
 
 @ROUTES.add("POST", "/stacks/{name}/lease", audit=NOT_AUDITED, tokens="stack")
@@ -293,7 +303,7 @@ async def release_stack(api: RequestContext, request: ApiRequest) -> web.StreamR
         await store.update(lambda tx: break_lease(tx, name, api.caller.name))
     else:
         await store.update(lambda tx: release_lease(tx, name, token))
-    return empty_response(204)
+    return empty_response(HTTPStatus.NO_CONTENT)
 
 
 def _author(api: RequestContext, given: str) -> str:

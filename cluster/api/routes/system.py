@@ -3,6 +3,7 @@
 import gzip
 from collections.abc import Mapping
 from contextlib import suppress
+from http import HTTPStatus
 from typing import Any
 
 import msgspec
@@ -85,7 +86,7 @@ async def info(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     path = await api.engine.path_for(request.http.raw_path)
     answer = await api.engine.request("GET", path)
     content = answer.json()
-    if answer.status != 200:
+    if answer.status != HTTPStatus.OK:
         return message_response(answer.status, str(content.get("message", "")))
     content["Swarm"] = _swarm_part(api)
     if content["Swarm"].get("Warnings"):

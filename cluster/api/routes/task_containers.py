@@ -1,14 +1,17 @@
 """Handles requests for one container: the engine's own, or that of a task on any node.
 
-A container of this node's engine comes first, whatever the cluster calls the same. Then the text
-may name a task (`commands.task_containers`), whose node carries out the request. On a worker, and
-in no cluster, all requests go to the engine.
+A name is first looked up among the containers of this node's engine. Otherwise it may name a task
+(`commands.task_containers`), and then that task's node carries out the request. On a worker, and on
+a node that is in no cluster, all requests go to the engine.
 
-The ID of a command that was begun with ``exec`` ends with its node, so that any manager finds it.
+The ID of a command that was begun with ``exec`` ends with the ID of its node, so that any manager
+can find it.
 """
 
 import asyncio
+from collections.abc import Iterable, Mapping
 from contextlib import nullcontext, suppress
+from http import HTTPStatus
 from typing import Final, NamedTuple
 from urllib.parse import quote
 
@@ -36,6 +39,7 @@ from cluster.model.node import Node
 from cluster.model.spec_struct import Json
 from cluster.model.stack import stack_of
 from cluster.model.task import Task
+from cluster.model.units import QUOTED_CHARACTERS
 from cluster.rpc.running_request import RunningRequest
 from cluster.store.audit_log import may_record_container
 from cluster.store.state import ClusterState
@@ -47,9 +51,7 @@ _CURRENT_TIMEOUT_S: Final = 1.0
 """How long to wait for news of a task that is not known yet."""
 
 _MAX_REMEMBERED: Final = 4096
-_CREATED: Final = 201
-_UPGRADED: Final = 101
-_OK: Final = 200
+_PORT_DIGITS: Final = 5  # the audit log gets no more of what a client sends as a port
 _CHUNK_BYTES: Final = 256 * 1024
 _AUDITED: Final = {
     **{one: f"container {one}" for one in ("exec", "attach", "export", "port-forward")},
@@ -76,7 +78,9 @@ def _checking_token(handler: Handler) -> Handler:
         try:
             if token is not None and (token.is_read_only or "exec" not in token.allowed):
                 way_out = "ask an administrator for a token with --allow exec"
-                raise denied(token, f"send {request.method} {request.path[:80]}", way_out)
+                raise denied(
+                    token, f"send {request.method} {request.path[:QUOTED_CHARACTERS]}", way_out
+                )
             return await handler(api, request)
         except PermissionDenied as error:
             if api.is_limited:
@@ -92,15 +96,18 @@ def _checking_token(handler: Handler) -> Handler:
 @_checking_token
 async def handle_container(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Carry out a request for a container, wherever it runs."""
-    action = request.path.split("/", 3)[3]
+    action = _action_of(request)
     target = await _target(api, request)
     if target is None:
         return await _on_engine(api, request)
     body = await request.body() if action == "exec" else b""
     if action == "exec":
         _check_command(api, body)
-    port = f"port {request.http.query.get('port', '')[:5]}"
-    detail = {"exec": _command_name(body), "port-forward": port}.get(action, "")
+        detail = _command_name(body)
+    elif action == "port-forward":
+        detail = f"port {request.http.query.get('port', '')[:_PORT_DIGITS]}"
+    else:
+        detail = ""
     await _record(api, action, target, detail)
     if action == "exec":
         return await _create_exec(api, request, target, body)
@@ -117,7 +124,7 @@ async def handle_container(api: RequestContext, request: ApiRequest) -> web.Stre
 @_checking_token
 async def handle_exec(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Carry out a request for a command that was begun with ``exec``."""
-    action = request.path.split("/", 3)[3]
+    action = _action_of(request)
     exec_id, node_id = container_request.split_exec_id(request.parameter("id"))
     state = None if node_id is None else _state(api)
     if api.is_limited and state is None:
@@ -139,14 +146,26 @@ async def handle_exec(api: RequestContext, request: ApiRequest) -> web.StreamRes
 UPGRADING: Final = (handle_container, handle_exec)
 """The handlers that take connections over after an upgrade."""
 
-for _kind, _actions, _handler, _names in (
-    ("containers", container_request.ACTIONS, handle_container, _AUDITED),
-    ("exec", container_request.EXEC_ACTIONS, handle_exec, {}),
-):
-    for _method, _action in _actions:
-        _audit = _names.get(_action, None if _method == "GET" else NOT_AUDITED)
-        _pattern = f"/{_kind}/{{id}}/{_action}"
-        ROUTES.add(_method, _pattern, owner="node", audit=_audit, tokens="here")(_handler)
+
+def _add_routes(
+    kind: str, actions: Iterable[tuple[str, str]], handler: Handler, audited: Mapping[str, str]
+) -> None:
+    """Add a route for each method and action; `audited` has their names in the audit log."""
+    for method, action in actions:
+        without_name = None if method == "GET" else NOT_AUDITED
+        audit = audited.get(action, without_name)
+        pattern = f"/{kind}/{{id}}/{action}"
+        ROUTES.add(method, pattern, owner="node", audit=audit, tokens="here")(handler)
+
+
+_add_routes("containers", container_request.ACTIONS, handle_container, _AUDITED)
+_add_routes("exec", container_request.EXEC_ACTIONS, handle_exec, {})
+
+
+def _action_of(request: ApiRequest) -> str:
+    """Return what follows the ID in a path, such as "attach/ws" in /containers/ID/attach/ws."""
+    _root, _kind, _id, action = request.path.split("/", 3)
+    return action
 
 
 # -- which container -------------------------------------------------------------------------
@@ -162,8 +181,10 @@ async def _target(api: RequestContext, request: ApiRequest) -> _Target | None:
     state = _state(api)
     text = request.parameter("id")
     found = None
-    if state is not None:
-        found = find_container(state, text) if api.is_limited else await _find(api, state, text)
+    if state is not None and api.is_limited:  # a deploy token gets nothing of the engine
+        found = find_container(state, text)
+    elif state is not None:
+        found = await _find(api, state, text)
     if found is None:
         if api.is_limited or request.path.endswith("/port-forward"):
             raise NotFound(f"{NO_SUCH_CONTAINER}: {text}")
@@ -216,7 +237,7 @@ async def _own_id(api: RequestContext, text: str) -> str:
         answer = await api.engine.request("GET", path)
     except Unavailable:
         return ""
-    return str(answer.json().get("Id") or "") if answer.status == _OK else ""
+    return str(answer.json().get("Id") or "") if answer.status == HTTPStatus.OK else ""
 
 
 def _state(api: RequestContext) -> ClusterState | None:
@@ -271,7 +292,7 @@ async def _check_exec(api: RequestContext, request: ApiRequest, node: Node, exec
     async with api.node.containers().open(node, asked) as remote:
         head = await remote.head()
         content = await remote.result()
-    found: Json = msgspec.json.decode(content) if head.status == _OK else {}
+    found: Json = msgspec.json.decode(content) if head.status == HTTPStatus.OK else {}
     container = find_by_id(api.state, found.get("ContainerID", "-"))
     if container is None:
         raise NotFound(f"No such exec instance: {exec_id}")
@@ -375,7 +396,7 @@ async def _create_exec(
         async with api.node.containers().open(target.node, sent) as remote:
             status = (await remote.head()).status
             content = await remote.result()
-    if status == _CREATED:
+    if status == HTTPStatus.CREATED:
         created = msgspec.json.decode(content, type=Json)
         content = msgspec.json.encode(
             {**created, "Id": container_request.exec_id_on(node_id, created["Id"])}
@@ -397,7 +418,10 @@ async def _on_node(
     async with api.node.containers().open(node, sent) as remote:
         with api.background(_feed(remote, request)) if sent.has_stream else nullcontext():
             head = await remote.head()
-            if upgrade is not None and head.status in (_UPGRADED, _OK):
+            if upgrade is not None and head.status in (
+                HTTPStatus.SWITCHING_PROTOCOLS,
+                HTTPStatus.OK,
+            ):
                 relay = RemoteRelay(upgrade.client, notices)
                 upgrade.take_over(relay)
                 await relay.run(remote, head, upgrade.protocol)
@@ -426,8 +450,13 @@ async def _return_data(
         log.warning("response of a container is incomplete", path=request.path, error=str(error))
         if is_log:
             await response.write(notices.notice(str(error)))
-        if request.http.transport is not None:
-            request.http.transport.close() if is_log else request.http.transport.abort()
+        transport = request.http.transport
+        if transport is None:
+            return
+        if is_log:
+            transport.close()  # sends the notice first
+        else:
+            transport.abort()
         return
     await response.write_eof()
 

@@ -1,6 +1,7 @@
 """Handles requests for tasks and their logs; restarting one is an extension of the API."""
 
 import asyncio
+from http import HTTPStatus
 
 import msgspec
 from aiohttp import web
@@ -80,7 +81,7 @@ async def replace_task(api: RequestContext, request: ApiRequest) -> web.StreamRe
     """Restart one task: a new one takes its place."""
     text = request.parameter("id")
     await api.leased_store(request).update(lambda tx: restart_task(tx, text))
-    return empty_response(204)
+    return empty_response(HTTPStatus.NO_CONTENT)
 
 
 def _encoded(api: RequestContext, request: ApiRequest, task: Task) -> bytes:
@@ -128,7 +129,7 @@ class _TaskFilter:
         return [
             place
             for place in self._state.attachments
-            if (not self._nodes or place.node_id in self._nodes)
+            if self._node_fits(place.node_id)
             and filters.one_starts("id", place.id)
             and filters.one_starts("name", f".{place.node_id}.{place.id}")
             and filters.labels_fit("label", {})
@@ -140,19 +141,26 @@ class _TaskFilter:
         service = self._state.services.get(service_id)  # tasks keep the labels of a removed one
         return service is None or self._filters.labels_fit("label", service.spec.labels)
 
+    def _node_fits(self, node_id: str) -> bool:
+        return not self._nodes or node_id in self._nodes
+
     def _fits(self, task: Task) -> bool:
         filters = self._filters
         service = self._state.service(task.service_id)
         labels = task.service_labels if service is None else service.spec.labels
         return (
-            (not self._nodes or task.node_id in self._nodes)
+            self._node_fits(task.node_id)
             and filters.one_starts("id", task.id)
             and filters.one_starts("name", task.name)
             and filters.labels_fit("label", labels)
             and filters.one_is("desired-state", task.desired_state.spelled)
             and filters.one_is("runtime", "container")
-            and (self._up_to_date is None or self._up_to_date == self._is_up_to_date(task, service))
+            and self._up_to_date_fits(task, service)
         )
+
+    def _up_to_date_fits(self, task: Task, service: Service | None) -> bool:
+        """Whether a task is up to date, or is not, as the filter asks; true without that filter."""
+        return self._up_to_date is None or self._up_to_date == self._is_up_to_date(task, service)
 
     def _is_up_to_date(self, task: Task, service: Service | None) -> bool:
         return service is not None and not OutdatedCheck(self._state, service)(task)

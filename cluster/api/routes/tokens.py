@@ -1,5 +1,6 @@
 """Handles requests for deploy tokens, an extension of the API (docs/design/tokens.md)."""
 
+from http import HTTPStatus
 from typing import Any, Final
 
 from aiohttp import web
@@ -90,7 +91,7 @@ async def make_token(api: RequestContext, request: ApiRequest) -> web.StreamResp
             make_remote(tx, made.token_id, key, wanted.addresses)
         return made
 
-    return _shown_once(api, await store.update(create), 201)
+    return _shown_once(api, await store.update(create), HTTPStatus.CREATED)
 
 
 @ROUTES.add("POST", "/stackyard/tokens/{id}/rotate", audit="token rotate")
@@ -101,7 +102,7 @@ async def renew_token(api: RequestContext, request: ApiRequest) -> web.StreamRes
     until_s = decode_body(await request.body() or b"{}", _RotationBody).until
     until = None if until_s is None else timestamp_of(until_s)
     made = await store.update(lambda tx: rotate_token(tx, text, api.new_id, until=until))
-    return _shown_once(api, made, 200)
+    return _shown_once(api, made, HTTPStatus.OK)
 
 
 @ROUTES.add("POST", "/stackyard/tokens/{id}/confirm", audit="token confirm")
@@ -109,7 +110,7 @@ async def enable_token(api: RequestContext, request: ApiRequest) -> web.StreamRe
     """Confirm a deploy token that was disabled by a restore."""
     text = request.parameter("id")
     await api.store.update(lambda tx: confirm_token(tx, text))
-    return empty_response(204)
+    return empty_response(HTTPStatus.NO_CONTENT)
 
 
 @ROUTES.add("DELETE", "/stackyard/tokens/{id}", audit="token rm")
@@ -117,7 +118,7 @@ async def delete_token(api: RequestContext, request: ApiRequest) -> web.StreamRe
     """Remove a deploy token."""
     text = request.parameter("id")
     await api.store.update(lambda tx: remove_token(tx, text))
-    return empty_response(204)
+    return empty_response(HTTPStatus.NO_CONTENT)
 
 
 def _shown_once(api: RequestContext, made: Credential, status: int) -> web.Response:

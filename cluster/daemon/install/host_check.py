@@ -19,6 +19,8 @@ from cluster.model.encryption import GET_WIREGUARD, NO_WIREGUARD
 from cluster.network import wireguard
 from cluster.network.kernel_check import kernel_problems
 
+_TIMEX_BYTES: Final = 256  # enough for the kernel's `struct timex`
+
 OLDEST_ENGINE: Final = ApiVersion(1, 41)
 PORTS: Final = {"TCP": DEFAULT_PORT, "UDP": 4789}
 """What managers listen on, and the tunnels between nodes."""
@@ -95,7 +97,7 @@ def port_problems(ports: Mapping[str, int] = PORTS) -> Iterator[Problem]:
 def clock_problems(adjtimex: Callable[[object], int] | None = None) -> list[Problem]:
     """Return whether nothing keeps the clock right; `adjtimex` is the kernel's call."""
     call = adjtimex or ctypes.CDLL(None).adjtimex
-    settings = ctypes.create_string_buffer(256)  # struct timex; zeros only read
+    settings = ctypes.create_string_buffer(_TIMEX_BYTES)  # with all zeros, the call only reads
     if call(settings) != _UNSYNCHRONIZED:
         return []
     text = "the clock is not synchronized: install chrony or systemd-timesyncd"

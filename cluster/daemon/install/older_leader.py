@@ -1,13 +1,14 @@
 """Keeps a leader of an earlier release from replacing a manager's tasks while `installation` runs.
 
 Such a leader does not wait for a ``stackd`` that restarts (`cluster.dispatcher.restarts`), only for
-four heartbeats. So their period is longer for that time. Workers cannot ask for this and need not:
-they are upgraded after the managers.
+four heartbeats. So the heartbeat period is lengthened during the upgrade. Workers cannot ask for
+that, and do not need it, because they are upgraded after the managers.
 """
 
 import asyncio
 import contextlib
 from collections.abc import Iterator
+from http import HTTPStatus
 from pathlib import Path
 from typing import Any, Final
 
@@ -52,7 +53,8 @@ def time_to_restart(socket: Path) -> Iterator[None]:
 async def _period_to_lengthen(socket: Path) -> int | None:
     """Return the heartbeat period as the spec has it; None if it is to stay, or on a worker."""
     try:
-        nodes, spec = await _call(socket, "/nodes"), (await _call(socket, "/swarm"))["Spec"]
+        nodes = await _call(socket, "/nodes")
+        spec = (await _call(socket, "/swarm"))["Spec"]
     except ClusterError:
         return None
     managers = [node for node in nodes if "ManagerStatus" in node]
@@ -94,6 +96,6 @@ async def _call(socket: Path, path: str, content: Any = None) -> Any:
     method = "GET" if content is None else "POST"
     async with EngineClient(socket) as client:
         response = await client.request(method, path, content=content, timeout_s=_REQUEST_TIMEOUT_S)
-    if response.status != 200:
+    if response.status != HTTPStatus.OK:
         raise Unavailable(f"{method} {path}: status {response.status}")
     return response.json() if content is None else None

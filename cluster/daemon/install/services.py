@@ -4,6 +4,7 @@ import asyncio
 import subprocess
 from collections.abc import Iterable
 from functools import partial
+from http import HTTPStatus
 from pathlib import Path
 from typing import Final
 
@@ -101,7 +102,7 @@ def _restarts(service: str) -> int:
 
 async def _answers(client: EngineClient) -> bool:
     try:
-        return (await client.request("GET", "/_ping")).status == 200
+        return (await client.request("GET", "/_ping")).status == HTTPStatus.OK
     except ClusterError:
         return False
 

@@ -89,7 +89,10 @@ def test_an_old_worker_is_promoted_only_before_the_format_is_raised() -> None:
 
 @pytest.fixture
 def pretended_additions(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    added = {"SpreadOver.spread_descriptor": (2, "spreading"), "Node": (2, "nodes")}
+    added = {
+        "SpreadOver.spread_descriptor": added_members.Addition(2, "spreading"),
+        "Node": added_members.Addition(2, "nodes"),
+    }
     monkeypatch.setattr(added_members, "ADDED", added)
     added_members._watched.cache_clear()
     yield
