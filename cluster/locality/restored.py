@@ -160,10 +160,8 @@ def _waiting_for_choice(
     if users:
         stop = " ".join(sorted({f"{task.service_name}=0" for task in users}))
         choices += f"; to change its node, first run `stack service scale {stop}`"
-    return Place(
-        refusal=f"volume {name} is on {_listed(having)}, and {recorded}"
-        f": choose the newest data with {choices}"
-    )
+    problem = f"volume {name} is on {_listed(having)}, and {recorded}"
+    return refused(problem, f"choose the newest data with {choices}")
 
 
 def _nodes_with(state: ClusterState, name: str, home: VolumeHome | None) -> list[Node]:

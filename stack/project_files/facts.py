@@ -6,13 +6,13 @@ from typing import NamedTuple
 import msgspec
 
 from stack.engine.payloads import Json, Named, Service, Task
+from stack.engine_api.docker_phrases import NO_BIND_SOURCE
 from stack.engine_api.host_paths import PATH_LABEL, held_paths_in, normal_path
 from stack.engine_api.path_records import Content, PathRecord
 from stack.engine_api.project_files import TARGETS
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL, SHARED, VOLUME_LABEL
 from stack.project_files.names import COPY, EMPTY
 
-_NO_PATH = "bind source path does not exist"  # the engine's words
 _STARTING = ("new", "allocated", "pending", "assigned", "accepted", "preparing")
 
 
@@ -165,7 +165,7 @@ def _never_had(tasks: Iterable[Task]) -> set[tuple[str, str]]:
             if status["State"] == "shutdown" and mount.get("ReadOnly"):
                 continue
             key = task["ServiceID"], normal_path(mount.get("Source", ""))
-            if _NO_PATH in status.get("Err", ""):
+            if NO_BIND_SOURCE in status.get("Err", ""):
                 rejected.add(key)
             else:
                 had.add(key)
