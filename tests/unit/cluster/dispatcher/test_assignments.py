@@ -109,6 +109,16 @@ def test_the_second_message_holds_only_differences() -> None:
     assert message.removed == ("b",)
 
 
+def test_a_node_is_told_once_that_the_managers_have_rejected_its_task() -> None:
+    store = MemoryStore(task("a", state=TaskState.RUNNING))
+    stream = Stream(store)
+    stream.next()
+    store.put(task("a").observed(TaskStatus(state=TaskState.REJECTED, timestamp=Timestamp(5))))
+    assert [t.status.state for t in stream.next().tasks] == [TaskState.REJECTED]
+    store.put(task("a").observed(TaskStatus(state=TaskState.REJECTED, timestamp=Timestamp(6))))
+    assert stream.next() is None
+
+
 def test_a_status_reported_by_the_node_is_not_sent_back() -> None:
     store = MemoryStore(task("a"))
     stream = Stream(store)
