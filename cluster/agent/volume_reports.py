@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from cluster.agent.former_volume_orders import refuse_orders
 from cluster.agent.session import Session
 from cluster.errors import ClusterError, Unavailable, Unimplemented
+from cluster.extension_point import ExtensionPoint
 from cluster.log import log
 from cluster.model.volume import NodeVolume, VolumeBackup
 from cluster.model.volume_recovery import ASIDE_LABEL
@@ -88,7 +89,9 @@ class VolumeReports:
         volumes: Volumes,
     ) -> None:
         """Report `volumes` through `session`, and what a feature returns as `list_backups`."""
-        self.list_backups: Callable[[], Awaitable[tuple[VolumeBackup, ...]]] = _no_backups
+        self.list_backups = ExtensionPoint[Callable[[], Awaitable[tuple[VolumeBackup, ...]]]](
+            _no_backups
+        )
         self.error = ""  # why the last report has failed
         self._session = session
         self._volumes = volumes
@@ -140,7 +143,8 @@ class VolumeReports:
                 continue  # `follow` reports to the next leader
             removed = tuple(sorted(self._removed))
             try:
-                volumes, backups = await self._volumes.list(), await self.list_backups()
+                volumes = await self._volumes.list()
+                backups = await self.list_backups.value()
                 request = VolumesReport(volumes=volumes, removed=removed, backups=backups)
                 if may_skip and request == sent == VolumesReport():
                     continue

@@ -1,7 +1,7 @@
-"""The `Protocol` by which the API uses the node that it runs on; `cluster.daemon` implements it.
+"""Defines how the API uses the node that it runs on; `cluster.daemon` implements `LocalNode`.
 
-Beside it are the requests that it accepts, and the errors of nodes that cannot answer for the
-cluster, most of them in the words of Docker.
+The module also has the requests that a node accepts, and the errors of nodes that cannot answer for
+the cluster, most of them in the words of Docker.
 """
 
 from __future__ import annotations
@@ -39,25 +39,24 @@ from cluster.model.task import Task
 from cluster.model.token import DeployToken
 from cluster.model.units import Timestamp
 from cluster.rpc.messages import ForwardPart, ForwardRequest, ManagerAddress
-from cluster.store.admission import Admission
-from cluster.store.state import ClusterState
+from cluster.store.state import Admission, ClusterState
 from cluster.store.transaction import ClusterStore
+from stack.engine_api.docker_phrases import NO_MANAGER, OF_WORKERS
 
 if TYPE_CHECKING:  # payloads know this module, and do no I/O
     from pathlib import Path
 
-    from cluster.api.routing import Route
     from cluster.rpc.running_request import RunningRequest
 
 T = TypeVar("T")
 LocalState = Literal["inactive", "pending", "active", "error", "locked"]
 
 NOT_IN_SWARM = (
-    'This node is not a swarm manager. Use "docker swarm init" or "docker swarm join" '
+    f'This node {NO_MANAGER}. Use "docker swarm init" or "docker swarm join" '
     "to connect this node to swarm and try again."
 )
 IS_WORKER = (
-    "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster "
+    f"This node {NO_MANAGER}. {OF_WORKERS} to view or modify cluster "
     "state. Please run this command on a manager node or promote the current node to a manager."
 )
 LOCKED = (
@@ -188,16 +187,18 @@ ServiceMembers = Callable[[Service], Mapping[str, Any]]
 
 
 class Extensions(NamedTuple):
-    """What features add to the API."""
+    """What features add to the handlers of the core; their own routes are in `ServedNode`."""
 
-    routes: Sequence[Route] = ()
     admission: tuple[Admission, ...] = ()
     metrics: Sequence[StateMetrics] = ()
     service_members: Sequence[ServiceMembers] = ()
 
     def members_of(self, service: Service) -> dict[str, Any]:
         """Return the members that features add to the JSON of a service."""
-        return {key: value for one in self.service_members for key, value in one(service).items()}
+        members: dict[str, Any] = {}
+        for members_of_feature in self.service_members:
+            members.update(members_of_feature(service))
+        return members
 
 
 class NodeDirectories(Protocol):

@@ -25,6 +25,8 @@ connections never reach this module: `client_connection` relays them to the engi
 """
 
 import asyncio
+from collections.abc import Sequence
+from http import HTTPStatus
 from pathlib import Path
 
 from aiohttp import web
@@ -73,7 +75,7 @@ from cluster.api.routes import (
     tasks,
     tokens,
 )
-from cluster.api.routing import Handler, Match, RouteTable
+from cluster.api.routing import Handler, Match, Route, RouteTable
 from cluster.api.tls_protocol import UNAUTHENTICATED_CLIENT
 from cluster.api.token_access import check_target
 from cluster.api.token_memory import (
@@ -97,6 +99,8 @@ from cluster.errors import (
 )
 from cluster.log import log
 from cluster.model.token import DeployToken
+from cluster.model.units import QUOTED_CHARACTERS
+from stack.engine_api.docker_phrases import PAGE_NOT_FOUND
 
 CORE_ROUTES = (
     *system.ROUTES,
@@ -129,9 +133,11 @@ _FORWARD_ATTEMPTS = 5  # the leader may change while a request is on its way
 class RequestHandler:
     """Handles each request, and turns errors into responses."""
 
-    def __init__(self, context: RequestContext, own_socket: Path) -> None:
+    def __init__(
+        self, context: RequestContext, feature_routes: Sequence[Route], own_socket: Path
+    ) -> None:
         self._context = context
-        self.routes = RouteTable((*CORE_ROUTES, *context.node.extensions.routes))
+        self.routes = RouteTable((*CORE_ROUTES, *feature_routes))
         self._own_socket = own_socket
         self._failures = AuthenticationFailures(context.clock)
         self._dashboard = DashboardFiles()
@@ -156,9 +162,10 @@ class RequestHandler:
                 await self._settle_version(request, offered)
                 response = await self._answer(request, caller)
         except UnsupportedVersion as error:
-            is_plain = error.is_plain
-            text = f"{error}\n"
-            response = web.Response(status=400, text=text) if is_plain else error_response(error)
+            if error.is_plain:
+                response = web.Response(status=HTTPStatus.BAD_REQUEST, text=f"{error}\n")
+            else:
+                response = error_response(error)
         except ClusterError as error:
             response = error_response(error)
         except web.HTTPException as error:
@@ -167,7 +174,9 @@ class RequestHandler:
             raise
         except Exception as error:
             log.exception("request failed", method=http.method, path=request.path)
-            response = message_response(500, f"internal error: {type(error).__name__}")
+            response = message_response(
+                HTTPStatus.INTERNAL_SERVER_ERROR, f"internal error: {type(error).__name__}"
+            )
         if response.prepared:
             return response
         request.add_headers(response)
@@ -251,18 +260,20 @@ class RequestHandler:
                 return await self._context.time.charged(caller.token, answering)
         match = self.routes.find(request.method, request.path)
         if caller.is_dashboard and (match is None or match.route.dashboard == "never"):
+            path = request.path[:QUOTED_CHARACTERS]
             raise PermissionDenied(
-                f"the dashboard may not send {request.method} {request.path[:80]}: use `stack`"
+                f"the dashboard may not send {request.method} {path}: use `stack`"
             )
         engine = await self._context.engine.newest_version()
-        if engine is not None and engine < (request.named_version or engine):
+        named = request.named_version
+        if engine is not None and named is not None and engine < named:
             others = await adapt_request(engine, request)
             if others:
                 creating = create_in_networks(self._own_socket, request, others, engine)
                 return await self._context.run_to_completion(creating)
         if match is None:
             if self.routes.is_cluster_path(request.path):
-                return message_response(404, "page not found")
+                return message_response(HTTPStatus.NOT_FOUND, PAGE_NOT_FOUND)
             return await pass_through(self._context.engine, request)
         route, request.parameters = match
         context = self._context.for_request(caller, route.action(request.query))
@@ -277,14 +288,16 @@ class RequestHandler:
         transport = request.http.transport
         if transport is not None and not self._memory.may_connect(token, transport):
             problem = f"deploy token {token.name} has {MOST_CONNECTIONS} connections"
-            refusal = message_response(503, f"{problem}: close those that are idle")
+            refusal = message_response(
+                HTTPStatus.SERVICE_UNAVAILABLE, f"{problem}: close those that are idle"
+            )
             refusal.force_close()
             return refusal
         await memory.take(OF_ONE_REQUEST)
         response = await self._answer_token(token, request, caller)
         size = size_of(response)
         if request.method == "GET" and not memory.take_now(size):
-            del response
+            del response  # it must not take memory while the request waits for room
             await memory.take(size)
             response = await self._answer_token(token, request, caller)
         request.add_headers(response)
@@ -312,6 +325,7 @@ class RequestHandler:
         if match is not None and match.route.tokens == "engine":
             response = await match.route.handler(context, request)
             return response if is_plain else without_values_in(response)
+        # Any manager answers what the dashboard or a read-only token only reads.
         is_looking = not caller.sees_values and not self.routes.has_effect(
             method, path, request.query
         )
@@ -321,7 +335,7 @@ class RequestHandler:
                 _ = api.store  # a manager that does not lead forwards the request
             try:
                 if match is None:
-                    raise denied(token, f"send {method} {path[:80]}")
+                    raise denied(token, f"send {method} {path[:QUOTED_CHARACTERS]}")
                 if not token.is_read_only:
                     check_target(token, api, request)
                 return await match.route.handler(api, request)

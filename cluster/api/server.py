@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from email.utils import formatdate
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, Protocol
 
 from aiohttp import web
 from aiohttp.http import SERVER_SOFTWARE
@@ -26,7 +26,7 @@ from cluster.api.event_stream import ClusterEvents
 from cluster.api.local_node import LocalNode
 from cluster.api.request_handler import RequestHandler
 from cluster.api.routes import task_containers
-from cluster.api.routing import RouteTable
+from cluster.api.routing import Route, RouteTable
 from cluster.api.scrape_endpoint import HttpHandler, ScrapeConnection, only_metrics
 from cluster.api.tcp_endpoint import TcpEndpoint, serve_when_free
 from cluster.api.tls_protocol import TlsProtocol
@@ -51,11 +51,19 @@ _SOCKET_MODE = 0o660
 _BACKLOG = 128
 
 
+class ServedNode(LocalNode, Protocol):
+    """A node as the server needs it; handlers get only the `LocalNode`, which knows no routes."""
+
+    @property
+    def feature_routes(self) -> Sequence[Route]:
+        """The routes that features add to those of the core."""
+
+
 @dataclass(frozen=True)
 class ApiServer:
     """Serves the API on a unix socket and on TCP addresses, which `serve` or `serving` opens."""
 
-    node: LocalNode
+    node: ServedNode
     engine_socket: Path
     clock: Clock
     new_id: NewId
@@ -103,7 +111,7 @@ class ApiServer:
     async def _serve(
         self, listener: socket.socket, tcp: Sequence[TcpEndpoint], context: RequestContext
     ) -> AsyncIterator[tuple[int, ...]]:
-        handler = RequestHandler(context, Path(listener.getsockname()))
+        handler = RequestHandler(context, self.node.feature_routes, Path(listener.getsockname()))
         http = _http_server(handler.handle, self.clock)
         scrapes = _http_server(only_metrics(handler.handle), self.clock)
         group = context.group

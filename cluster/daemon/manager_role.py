@@ -236,7 +236,7 @@ class ManagerRole:
         return next((lag for lag in lagging if lag.raft_id == raft_id), None)
 
     def pushed_images(self, name: str) -> tuple[PushedImage, ...]:
-        return self.features.pushed_images(name)
+        return self.features.pushed_images.value(name)
 
     def with_own_findings(self, found: Sequence[Finding]) -> tuple[Finding, ...]:
         """Add what only this manager knows: rival managers and wrong clocks."""

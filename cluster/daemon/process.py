@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, TypeVar
 import msgspec
 
 from cluster.api import local_node
+from cluster.api.routing import Route
 from cluster.api.server import ApiServer
 from cluster.ca.credentials import NodeCredentials
 from cluster.ca.node_lock import NodeLock
@@ -83,10 +84,14 @@ def new_id() -> str:
     return id_from_int(secrets.randbelow(36**ID_LENGTH))
 
 
+def feature_routes_of(features: Sequence[Feature]) -> list[Route]:
+    """Return the routes that features add to the API."""
+    return [route for feature in features for route in feature.routes]
+
+
 def extensions_of(features: Sequence[Feature]) -> local_node.Extensions:
-    """Return what features add to the API."""
+    """Return what features add to the API's own handlers."""
     return local_node.Extensions(
-        routes=[route for feature in features for route in feature.routes],
         admission=tuple(feature.admission for feature in features),
         metrics=[feature.metrics for feature in features],
         service_members=[feature.service_members for feature in features],
@@ -100,6 +105,7 @@ class NodeProcess:
         """Prepare; nothing is read or opened yet."""
         self._features = features
         self.extensions = extensions_of(features)
+        self.feature_routes = feature_routes_of(features)
         self._config = config
         self._state_dir = StateDir(config.state_dir)
         self._former = StateArchive(self._state_dir)
@@ -112,7 +118,8 @@ class NodeProcess:
         self._member: Member | None = None
         self._news = asyncio.Event()
         self._running: asyncio.Task[ClusterError] | None = None  # runs the member
-        self._is_joining = self._is_stopping = False
+        self._is_joining = False
+        self._is_stopping = False
         self._locked: Membership | None = None  # the membership, until it is unlocked
         self._error = ""  # why the member failed, until it is restarted
 
@@ -190,14 +197,21 @@ class NodeProcess:
         member = self._member
         if self._locked is not None:
             return local_node.LocalNodeInfo(node_id=self._locked.node_id, local_state="locked")
+        state: local_node.LocalState
         if member is None:
-            state: local_node.LocalState = "pending" if self._is_joining else "inactive"
+            state = "pending" if self._is_joining else "inactive"
             return local_node.LocalNodeInfo(local_state=state)
+        if self._error:
+            state = "error"
+        elif self._is_joining:
+            state = "pending"
+        else:
+            state = "active"
         return local_node.LocalNodeInfo(
             node_id=member.membership.node_id,
             addr=member.membership.advertise_addr,
             is_translated=member.membership.is_translated,
-            local_state="error" if self._error else "pending" if self._is_joining else "active",
+            local_state=state,
             control_available=member.manager is not None,
             error=self._error or member.note,
             remote_managers=tuple(member.worker.agent.managers),
@@ -318,16 +332,18 @@ class NodeProcess:
             if member.manager is not None and not force:
                 raise Unavailable(member.manager.leave_warning())
             manager = member.manager
-            is_last = member.membership.role == "manager"
+            # The state is kept if it may be the last copy.
+            keeps_state = member.membership.role == "manager"
             if manager is None or not manager.is_alone:
                 try:
                     await member.request_demotion()
-                    is_last = is_last and manager is None  # the cluster was re-created without it
+                    # Without a running manager, the cluster was re-created without this one.
+                    keeps_state = keeps_state and manager is None
                 except ClusterError as error:
                     log.warning("left without being released by the managers", error=str(error))
             else:
-                is_last = await _holds_work(manager)
-            place = await self._prepared_place() if is_last else None
+                keeps_state = await _holds_work(manager)
+            place = await self._prepared_place() if keeps_state else None
             await member.worker.leave()
             kept = await self._leave_behind(place)
             log.info("left the cluster", cluster=member.membership.cluster_id)
@@ -386,9 +402,10 @@ class NodeProcess:
         self._is_joining = True
         try:
             await self._end_roles()
-            parts = self._state_dir, self._lock, self._clock, membership, request
             try:
-                membership = await asyncio.to_thread(write_alone, *parts)
+                membership = await asyncio.to_thread(
+                    write_alone, self._state_dir, self._lock, self._clock, membership, request
+                )
             except (ClusterError, FatalStorageError, OSError):
                 await self._start(member.membership)  # as before
                 raise

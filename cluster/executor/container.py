@@ -71,6 +71,7 @@ from cluster.executor.task_files import TaskFiles
 from cluster.executor.template_context import TemplateContext
 from cluster.executor.volume_fills import VolumeFills
 from cluster.executor.volume_hooks import VolumeHooks
+from cluster.extension_point import ExtensionPoint
 from cluster.log import log
 from cluster.model.hooks import HookResult, extensions_of, step_task
 from cluster.model.ids import ClusterId, SecretId
@@ -84,7 +85,9 @@ from cluster.model.task import Task
 from cluster.model.units import SECOND_NS
 from cluster.task_group import wait_at_most
 from stack.engine_api.anonymous_volumes import keeps_anonymous
+from stack.engine_api.docker_phrases import NO_BIND_SOURCE, NO_SUCH_IMAGE
 from stack.engine_api.extensions import Hook
+from stack.engine_api.phrases import NEVER_PULLED
 from stack.engine_api.rollout_rules import LOST_WITH_ENGINE
 from stack.engine_api.well_known import EARLY_CHECKS_LABEL, TASK_ID_LABEL
 
@@ -95,7 +98,7 @@ KILL_GRACE_S = 10.0  # from SIGKILL until the engine must have reported the end
 
 
 class NodeParts(msgspec.Struct, kw_only=True):
-    """What the containers of tasks need of their node; a feature may replace `hooks`."""
+    """What the containers of tasks need of their node; a feature may provide `hooks`."""
 
     cluster_id: ClusterId
     engine: Engine
@@ -110,7 +113,7 @@ class NodeParts(msgspec.Struct, kw_only=True):
     networks: NetworkSource
     engine_networks: EngineNetworks
     describe: Callable[[], Awaitable[NodeDescription]]
-    hooks: VolumeHooks = VolumeHooks()
+    hooks: ExtensionPoint[VolumeHooks]
 
 
 @dataclass(eq=False, repr=False)
@@ -137,7 +140,7 @@ class ContainerController:
     @property
     def container(self) -> ObservedContainer | None:
         found = self._monitor.container(self.task.id)
-        if found and found.exit_code and (cause := self._node.hooks.why_ended(self.task)):
+        if found and found.exit_code and (cause := self._node.hooks.value.why_ended(self.task)):
             return msgspec.structs.replace(found, cause=cause)
         return found
 
@@ -161,7 +164,7 @@ class ContainerController:
         await self._monitor.wait_synced()
         self._offer_volumes()
         self._node.slots.tidy_soon(self.task)
-        self._node.hooks.follow(self.task, self.container)
+        self._node.hooks.value.follow(self.task, self.container)
         if self.container is None or self.container.phase in _WITHOUT_FILES:
             self._discard_files()
         elif self._runs():
@@ -169,7 +172,7 @@ class ContainerController:
 
     async def prepare(self) -> None:
         if not self._exists():
-            await self._node.hooks.prepare(self.task)
+            await self._node.hooks.value.prepare(self.task)
         await self._make()
         # last, so that the image is there when the wait ends
         await check_former_writers(self._engine, self.task, self._id())
@@ -252,7 +255,7 @@ class ContainerController:
                 pushed and pushed.name_of(image) and await pushed.has(image)
             ):
                 raise NotFound(
-                    f"No such image: {image} (its pull_policy is never: load it on this node, or "
+                    f"{NO_SUCH_IMAGE}: {image} ({NEVER_PULLED}: load it on this node, or "
                     "allow pulling)"
                 ) from error
             payload["Image"] = await self._node.images.pull(image, self._login())
@@ -267,7 +270,7 @@ class ContainerController:
         if step.container is None or step.container.phase in {"created", "removed"}:
             await step.prepare()
             await step.start()
-        self._node.hooks.follow(step.task, step.container)
+        self._node.hooks.value.follow(step.task, step.container)
         await step.wait_end()
         ended = step.container
         if ended is None or ended.exit_code is None:
@@ -297,13 +300,13 @@ class ContainerController:
         return code, shown_lines(output) if code else ""
 
     async def restore(self, on_begin: Callable[[], None]) -> HookResult:
-        if not await self._node.hooks.has_dump(self.task):
+        if not await self._node.hooks.value.has_dump(self.task):
             return 0, ""
         on_begin()
         while self._runs() and self.container is not None and self.container.health == "starting":
             self._changed.clear()
             await self._changed.wait()
-        return await self._node.hooks.restore(self.task, self._id())
+        return await self._node.hooks.value.restore(self.task, self._id())
 
     async def is_lost(self) -> bool:
         if self.container is None or not self.container.is_stopped:
@@ -371,13 +374,13 @@ class ContainerController:
         self.unapplied = await self._node.fills.make_ready(
             self.task, TemplateContext(self.task, node), container_id, self._node.source
         )
-        await self._node.hooks.arm(self.task, container_id)
+        await self._node.hooks.value.arm(self.task, container_id)
         try:
             await self._engine.start(container_id)
         except ClusterError as error:
             if not isinstance(error, Unavailable):  # then it may start yet
                 await self._drop_guards(container_id)
-                self._node.hooks.end(self.task.id)
+                self._node.hooks.value.end(self.task.id)
             with contextlib.suppress(ClusterError):  # the engine may have set an exit code
                 await self._monitor.refresh(self.task.id, container_id)
             raise
@@ -428,7 +431,7 @@ class ContainerController:
         for step in self._steps.values():
             step.close()
         self._discard_files()
-        self._node.hooks.forget(lambda one: one == self.task.id)
+        self._node.hooks.value.forget(lambda one: one == self.task.id)
         self._monitor.forget(self.task.id, self._on_container_change)
 
     def _step(self, number: int) -> ContainerController:
@@ -446,7 +449,7 @@ class ContainerController:
 
     def _on_container_change(self) -> None:
         self._changed.set()
-        self._node.hooks.follow(self.task, self.container)
+        self._node.hooks.value.follow(self.task, self.container)
         if self.container is not None and self.container.phase in _WITHOUT_FILES:
             self._discard_files()
             self._node.slots.tidy_soon(self.task)
@@ -456,7 +459,9 @@ class ContainerController:
         """Write the task's secrets, configs and project files to memory; return their mounts."""
         source = self._node.source
         plain = mounted_files(self.task, node, source)
-        return await write_files(self.task, plain, source, self._files, self._node.fills.blobs)
+        return await write_files(
+            self.task, plain, source, self._files, self._node.fills.blobs.value
+        )
 
     def _discard_files(self) -> None:
         self._files.discard(self.task.id)
@@ -487,7 +492,7 @@ class ContainerController:
         except FailedPrecondition as error:
             log.info("container name is taken", task=self.task.id, error=str(error))
         except InvalidArgument as error:
-            if "bind source path does not exist" not in str(error):
+            if NO_BIND_SOURCE not in str(error):
                 raise
             advice = (
                 "it is not created, even with create_host_path, so that no task starts without its "

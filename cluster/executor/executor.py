@@ -32,6 +32,8 @@ from cluster.executor.node_volumes import compared_since_s
 from cluster.executor.slot_volumes import SlotVolumes
 from cluster.executor.task_files import TaskFiles, file_rules
 from cluster.executor.volume_fills import VolumeFills
+from cluster.executor.volume_hooks import VolumeHooks
+from cluster.extension_point import ExtensionPoint
 from cluster.log import log
 from cluster.model.container_request import FEATURE as CONTAINERS
 from cluster.model.encryption import FEATURE as ENCRYPTION
@@ -99,8 +101,10 @@ class DockerExecutor:
             networks=networks,
             engine_networks=engine_networks,
             describe=self._known_description,
+            hooks=ExtensionPoint(VolumeHooks()),
         )
-        self.spared: Container[TaskId] = ()  # containers of features, which are no leftovers
+        # Each feature that runs containers of its own adds their IDs, so that `sweep` leaves them.
+        self.spared: list[Container[TaskId]] = []
         self.engine_directory = ""  # the engine's own directory, once it was described
         self.directories: tuple[str, ...] = ()  # that one, and others with its data
         self._described: tuple[RunningEngine, NodeDescription] | None = None
@@ -184,13 +188,13 @@ class DockerExecutor:
 
     async def sweep(self, keep: Callable[[TaskId], bool]) -> None:
         for task_id in self._files.task_ids:
-            if not keep(owner_of(task_id)) and task_id not in self.spared:
+            if not keep(owner_of(task_id)) and not self._is_spared(task_id):
                 self._files.discard(task_id)
         await self._monitor.wait_synced()
         failures: list[ClusterError] = []
         for task_id in self._monitor.task_ids:
             container = self._monitor.container(task_id)
-            if container is None or keep(owner_of(task_id)) or task_id in self.spared:
+            if container is None or keep(owner_of(task_id)) or self._is_spared(task_id):
                 continue
             log.info(
                 "removing a leftover container", task=task_id, container=container.container_id
@@ -204,7 +208,10 @@ class DockerExecutor:
                 self._monitor.forget(task_id)
         if failures:
             raise failures[0]
-        self.parts.hooks.forget(lambda task_id: not keep(owner_of(task_id)))
+        self.parts.hooks.value.forget(lambda task_id: not keep(owner_of(task_id)))
+
+    def _is_spared(self, task_id: TaskId) -> bool:
+        return any(task_id in of_feature for of_feature in self.spared)
 
     async def _known_description(self) -> NodeDescription:
         """Return the description of the engine that runs now; it is requested once per start."""

@@ -30,6 +30,7 @@ from cluster.executor.path_volume import PathVolume, Supply, Use
 from cluster.executor.task_archives import Archives, in_thread, opened_archives
 from cluster.executor.task_files import TaskFiles
 from cluster.executor.template_context import TemplateContext
+from cluster.extension_point import ExtensionPoint
 from cluster.model.container import Mount, VolumeOptions
 from cluster.model.hooks import extensions_of, owner_of, part_id
 from cluster.model.ids import TaskId
@@ -72,7 +73,7 @@ class VolumeFills:
         self._files = files
         self._cluster_id = cluster_id
         self.users = ContainerUsers(engine, cluster_id)
-        self.blobs: Blobs | None = None  # the registry provides them
+        self.blobs = ExtensionPoint[Blobs | None](None)  # the registry provides them
         self._started: dict[TaskId, tuple[Task, TaskSource]] = {}
 
     def mount_parts(
@@ -187,7 +188,7 @@ class VolumeFills:
         self, task: Task, source: TaskSource, fills: Iterable[VolumeFill]
     ) -> AbstractAsyncContextManager[Archives]:
         targets = (one.archive for one in fills)
-        return opened_archives(task, source, targets, self.blobs, WRITABLE_OF_TASK)
+        return opened_archives(task, source, targets, self.blobs.value, WRITABLE_OF_TASK)
 
     async def _volume(self, task: Task, name: str, fill: VolumeFill) -> PathVolume:
         volume = await self._engine.volume(name)

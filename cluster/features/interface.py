@@ -1,6 +1,8 @@
 """Defines how a feature plugs into the core: one `Feature` value, which `cluster.daemon` lists.
 
 The core imports no feature. The daemon hands each member of the value to the part that needs it.
+A feature never assigns to a member of a core object: it appends to a list, or it provides the value
+of an `ExtensionPoint`, which refuses a second feature.
 """
 
 from __future__ import annotations
@@ -10,7 +12,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from cluster.store.admission import Admission
+from cluster.extension_point import ExtensionPoint
+from cluster.store.state import Admission
 
 if TYPE_CHECKING:  # workers do not load the parts of managers
     from contextlib import AbstractAsyncContextManager
@@ -96,6 +99,7 @@ class _Context:
 
     def add(self, part: T) -> T:
         """Keep an object for routes and for features later in the list, and return it."""
+        assert type(part) not in self._parts, f"another feature has added a {type(part).__name__}"
         self._parts[type(part)] = part
         return part
 
@@ -118,11 +122,25 @@ class ManagerContext(_Context):
     new_id: NewId
     other_managers: Callable[[], list[str]]  # host:port
     engine_socket: Path
-    monitor: Callable[[], Monitor] = field(init=False)  # the doctor makes one for each term
     duties: list[Loop] = field(default_factory=list)  # run while this manager leads
     findings: list[Findings] = field(default_factory=list)  # that need more than the state
-    pushed_images: Callable[[str], tuple[PushedImage, ...]] = lambda _: ()  # by name
-    served_digests: Callable[[], set[str]] = set  # of images that need no registry
+    # the images that were pushed under a name
+    pushed_images: ExtensionPoint[Callable[[str], tuple[PushedImage, ...]]] = field(
+        default_factory=lambda: ExtensionPoint(lambda _: ())
+    )
+    # the digests of images that need no registry
+    served_digests: ExtensionPoint[Callable[[], set[str]]] = field(
+        default_factory=lambda: ExtensionPoint(set)
+    )
+    new_monitor: ExtensionPoint[Callable[[], Monitor] | None] = field(
+        default_factory=lambda: ExtensionPoint(None)
+    )
+
+    def monitor(self) -> Monitor:
+        """Return a new monitor, for one term of a leader."""
+        new_monitor = self.new_monitor.value
+        assert new_monitor is not None, "the doctor is not among the features"
+        return new_monitor()
 
 
 @dataclass(kw_only=True)

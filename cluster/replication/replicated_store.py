@@ -48,10 +48,9 @@ from cluster.metrics.histogram import Histogram
 from cluster.raft.ready import Role, SoftState
 from cluster.replication.driver import POLL_INTERVAL_S, Driver, fail_all
 from cluster.rpc.settings import MAX_MESSAGE_BYTES
-from cluster.store.admission import Admission
 from cluster.store.change import Change, Created, Deleted, Updated
 from cluster.store.codec import decode_entry, decode_snapshot, encode_entry, encode_snapshot
-from cluster.store.state import ClusterState
+from cluster.store.state import Admission, ClusterState
 from cluster.store.transaction import Committed, Transaction
 
 T = TypeVar("T")

@@ -5,7 +5,7 @@ stores something that the older one lacks, and only if all managers read the new
 moves back. `added_members` lists what each format has added, and `codec` writes the number.
 """
 
-from typing import Final, Protocol
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -14,25 +14,13 @@ from cluster.model.encryption import encrypts_all
 from cluster.model.hooks import extensions_of
 from cluster.model.ipv6 import has_ipv6
 from cluster.model.node import Node
-from cluster.store.change import StoredObject
-from cluster.store.state import ClusterState
+from cluster.store.state import ClusterState, Writer
 
 NEWEST_FORMAT: Final = 4
 """This release reads all formats from 1 up to this one."""
 
 FORMAT_FEATURES: Final = tuple(f"format {number}" for number in range(2, NEWEST_FORMAT + 1))
 """What a node reports among its features. Old leaders store these too, unlike a new member."""
-
-
-class Writer(Protocol):
-    """A `Transaction`, which imports this module."""
-
-    @property
-    def state(self) -> ClusterState:
-        """The state with the changes so far."""
-
-    def update(self, item: StoredObject) -> None:
-        """Replace an object."""
 
 
 def format_of(state: ClusterState) -> int:
@@ -85,7 +73,8 @@ def refuse_older_reader(state: ClusterState, name: str, newest: int) -> None:
     Raises:
         FailedPrecondition: it does.
     """
-    if (cluster := state.cluster) is not None and newest < cluster.stored_format:
+    cluster = state.cluster
+    if cluster is not None and newest < cluster.stored_format:
         raise FailedPrecondition(
             f"{name} has a release that cannot read the state of this cluster, which has stored"
             f" {cluster.format_reason}: upgrade stackd there before it becomes a manager"

@@ -2,13 +2,14 @@
 
 `apply` returns the next state and shares almost all memory with this one (`table`). So readers need
 no lock, and a state can be kept as long as needed. `transaction` makes the changes, `codec` encodes
-them.
+them. A state also carries the checks that features make on its changes (`Admission`), so that every
+transaction on it runs them.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import Any, Final
+from collections.abc import Callable, Container, Iterable
+from typing import Any, Final, NamedTuple, Protocol
 
 from msgspec.structs import replace
 
@@ -27,7 +28,7 @@ from cluster.model.stack import Stack, StackRevision, stack_of
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.model.token import DeployToken
-from cluster.store.admission import Admission
+from cluster.model.units import Timestamp
 from cluster.store.change import Change, Deleted, StoredObject
 from cluster.store.table import Table
 from stack.engine_api.extensions import dependencies_of, routes_of
@@ -59,10 +60,14 @@ def place_key(service_id: ServiceId, place: int | str) -> str:
 def _task_keys_by_load(task: Task) -> tuple[str, ...]:
     if not TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING:
         return ()
-    keys = place_key(task.service_id, task.place), "c" + task.node_id, "l" + task.service_id
+    keys = (
+        place_key(task.service_id, task.place),
+        carried_key(task.node_id),
+        live_key(task.service_id),
+    )
     if task.desired_state is TaskState.READY:
-        return (*keys, "w" + task.node_id, PREPARED)
-    return (*keys, "w" + task.node_id) if task.is_wanted else keys
+        return (*keys, wanted_key(task.node_id), PREPARED)
+    return (*keys, wanted_key(task.node_id)) if task.is_wanted else keys
 
 
 def _task_keys_by_network(task: Task) -> tuple[str, ...]:
@@ -104,6 +109,9 @@ class ClusterState(ObjectStruct, frozen=True, kw_only=True, gc=False, eq=False):
 
     `revision` is the number of log entries applied so far. It is the same on all managers and,
     unlike the index in the Raft log, known before the entry is proposed.
+
+    Each table lists its indexes by name, with a function that returns the keys of an object. An
+    index with the one key "" is a subset: `nodes.find("manager", "")` returns all managers.
     """
 
     revision: int = 0
@@ -306,6 +314,47 @@ class ClusterState(ObjectStruct, frozen=True, kw_only=True, gc=False, eq=False):
             table = tables[name] if name in tables else self.table_of(item)
             tables[name] = table.remove(item.id) if isinstance(change, Deleted) else table.put(item)
         return replace(self, revision=revision, **tables)
+
+
+class Writer(Protocol):
+    """The part of a `Transaction` that the checks of features and `formats` may use."""
+
+    @property
+    def state(self) -> ClusterState:
+        """The state with the changes so far."""
+
+    @property
+    def now(self) -> Timestamp:
+        """The timestamp of the changes."""
+
+    @property
+    def changes(self) -> tuple[Change, ...]:
+        """The changes so far."""
+
+    def update(self, item: StoredObject) -> None:
+        """Replace an object."""
+
+
+Leaving = Container[str] | None
+"""The names of services of the same stack that give way to a spec, and so cannot conflict with it.
+
+None stands for all of them, as in the middle of a deployment, which checks again at its end.
+"""
+
+
+class Admission(NamedTuple):
+    """The pure checks that one feature adds to the writing of services.
+
+    Attributes:
+        check: raises a `ClusterError` to refuse a spec. A `Transaction` runs it whenever a service
+            gets a spec, so no command can forget it. It may run several times for one write.
+        warnings: what the client is told about a spec that is accepted.
+        on_write: runs at the end of every request that changes the cluster, and may add changes.
+    """
+
+    check: Callable[[Writer, ServiceSpec, Leaving], None] = lambda *_: None
+    warnings: Callable[[ClusterState, ServiceSpec], Iterable[str]] = lambda *_: ()
+    on_write: Callable[[Writer], None] = lambda _: None
 
 
 _TABLES: Final[dict[type, str]] = {

@@ -53,10 +53,9 @@ from cluster.model.token import DeployToken
 from cluster.model.units import Timestamp
 from cluster.model.volume_mounts import all_mounts, may_share_paths
 from cluster.store.added_members import additions_in
-from cluster.store.admission import Leaving
 from cluster.store.change import Change, Created, Deleted, Plan, StoredObject, Updated
 from cluster.store.formats import NEWEST_FORMAT, format_of, use_format
-from cluster.store.state import ClusterState
+from cluster.store.state import ClusterState, Leaving
 
 T = TypeVar("T")
 
@@ -119,12 +118,12 @@ class Transaction:
         if isinstance(item, Service) and item.spec is not old.spec and item.spec != old.spec:
             item = self._admitted(item)
         item = self._in_format(item)
-        is_users = expected_version is not None
-        if not is_users and replace(item, meta=old.meta) == old:
+        is_by_user = expected_version is not None
+        if not is_by_user and replace(item, meta=old.meta) == old:
             return
         self._check_name(item)
-        is_new = is_users or _users_could_conflict(old, item)
-        version = self.revision if is_new else old.meta.version
+        is_new_version = is_by_user or _users_could_conflict(old, item)
+        version = self.revision if is_new_version else old.meta.version
         meta = Meta(version=version, created_at=old.meta.created_at, updated_at=self.now)
         self._record(Updated(replace(item, meta=meta)))
 
@@ -134,8 +133,8 @@ class Transaction:
         `create` and `update` call it for each new spec. Commands call it too, once they know which
         services of the stack are `leaving`.
         """
-        for one in self.state.admission:
-            one.check(self, spec, leaving)
+        for admission in self.state.admission:
+            admission.check(self, spec, leaving)
 
     def delete(self, item: StoredObject) -> None:
         """Remove an object.
@@ -184,14 +183,23 @@ class Transaction:
                 raise error.naming_no_others()
 
     def _in_format(self, item: StoredObject) -> StoredObject:
-        """Move to the format that an object needs; a cluster object that was read earlier too."""
+        """Move the cluster to the format that an object needs, and return the object to store.
+
+        A cluster object may have been read before such a move, so it gets the present format.
+        """
         if isinstance(item, Cluster) and item.stored_format > self._format:
             self._format = item.stored_format
             return item
-        if self._format < NEWEST_FORMAT and (added := max(additions_in(item), default=None)):
-            use_format(self, *added)
-        if isinstance(item, Cluster) and (now := self.state.cluster) is not None:
-            return replace(item, stored_format=now.stored_format, format_reason=now.format_reason)
+        if self._format < NEWEST_FORMAT:
+            newest = max(additions_in(item), default=None)
+            if newest is not None:
+                use_format(self, newest.format, newest.feature)
+        if isinstance(item, Cluster):
+            stored = self.state.cluster
+            if stored is not None:
+                return replace(
+                    item, stored_format=stored.stored_format, format_reason=stored.format_reason
+                )
         return item
 
     def _record(self, change: Change) -> None:

@@ -39,7 +39,7 @@ from cluster.api.local_node import (
 from cluster.clock import Clock, SystemClock
 from cluster.commands.networks import create_network
 from cluster.daemon.feature_list import FEATURES
-from cluster.daemon.process import extensions_of
+from cluster.daemon.process import extensions_of, feature_routes_of
 from cluster.dispatcher.attachments import attach
 from cluster.dispatcher.node_paths import NodePaths
 from cluster.dispatcher.node_requests import NodeRequests
@@ -169,6 +169,7 @@ class MemoryNode:
 
     def __init__(self, features: Sequence[Feature] = FEATURES) -> None:
         self.extensions = extensions_of(features)
+        self.feature_routes = feature_routes_of(features)
         self.memory: MemoryStore | None = None
         self.is_worker = False
         self.joins: list[JoinRequest] = []

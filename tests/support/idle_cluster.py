@@ -46,7 +46,7 @@ from cluster.daemon.config import DaemonConfig
 from cluster.daemon.feature_list import FEATURES
 from cluster.daemon.manager_role import ManagerRole
 from cluster.daemon.old_python import fix_timeouts
-from cluster.daemon.process import extensions_of, new_id
+from cluster.daemon.process import extensions_of, feature_routes_of, new_id
 from cluster.daemon.process_settings import raise_file_limit
 from cluster.daemon.stackd_command import SWITCH_INTERVAL_S
 from cluster.daemon.state_dir import Membership, StateDir
@@ -91,6 +91,7 @@ class LoneManager:
         self._membership = membership
         self._role = role
         self.extensions = extensions_of(FEATURES)
+        self.feature_routes = feature_routes_of(FEATURES)
 
     def info(self) -> LocalNodeInfo:
         own = self._membership

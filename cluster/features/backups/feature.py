@@ -31,8 +31,7 @@ from cluster.model.units import Timestamp
 from cluster.model.volume import BACKUPS_FEATURE
 from cluster.model.volume_recovery import FEATURE as RECOVERY
 from cluster.rpc import methods
-from cluster.store.admission import Admission
-from cluster.store.state import ClusterState
+from cluster.store.state import Admission, ClusterState
 
 
 def _on_manager(manager: ManagerContext) -> None:
@@ -59,11 +58,12 @@ def _on_node(node: NodeContext) -> None:
     steps = BackupSteps(volumes, node.engine, node.directories.tasks, node.forbidden)
     leases = node.run_directory.with_name(f"{node.run_directory.name}.leases")
     ask = partial(node.session.call, methods.RENEW_LEASE, timeout_s=ASK_TIMEOUT_S)
-    node.executor.parts.hooks = hooks = BackupHooks(node.engine, leases, ask)
+    hooks = BackupHooks(node.engine, leases, ask)
+    node.executor.parts.hooks.provide(hooks)
     tests = RestoreTests(node.executor.parts, steps.directories)
     volumes.handle(*tests.actions)
-    node.executor.spared = tests.running
-    node.volume_reports.list_backups = steps.directories.list
+    node.executor.spared.append(tests.running)
+    node.volume_reports.list_backups.provide(steps.directories.list)
     steps.directories.on_change = node.volume_reports.report_soon
     node.capabilities += OFFSITE, RELAY_FEATURE, BACKUPS_FEATURE, RECOVERY
     node.loops += steps.run, hooks.run

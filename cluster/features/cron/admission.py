@@ -15,14 +15,13 @@ from cluster.orchestrator.scheduled_services import (
     with_new_run,
 )
 from cluster.rules.schedules import label_problem
-from cluster.store.admission import Leaving
 from cluster.store.formats import can_use_format, use_format
-from cluster.store.state import ClusterState, is_swarm_cronjob
+from cluster.store.state import ClusterState, Leaving, Writer, is_swarm_cronjob
 from cluster.store.transaction import Transaction
 from stack.engine_api.extensions import schedule_in
 
 
-def check_schedule(tx: Transaction, spec: ServiceSpec, _: Leaving) -> None:
+def check_schedule(tx: Writer, spec: ServiceSpec, _: Leaving) -> None:
     """Refuse a schedule that not all managers could store."""
     if schedule_in(spec.labels):
         use_format(Transaction(tx.state, tx.now), FORMAT, "schedules")  # only as a trial
@@ -33,7 +32,7 @@ def warnings(state: ClusterState, spec: ServiceSpec) -> list[str]:
     return [f"service {spec.name}: {why}"] if (why := why_not_followed(state, spec)) else []
 
 
-def take_over_schedules(tx: Transaction) -> None:
+def take_over_schedules(tx: Writer) -> None:
     """Give timetables to services at the end of a request that concerns schedules.
 
     Only then is it known whether a deployment brings swarm-cronjob too.

@@ -4,7 +4,7 @@ from typing import Final
 
 from cluster.features.cron import admission, convert, findings, leader, routes
 from cluster.features.interface import Feature
-from cluster.store.admission import Admission
+from cluster.store.state import Admission
 
 CRON: Final = Feature(
     name="cron",

@@ -17,8 +17,11 @@ def _on_manager(manager: ManagerContext) -> None:
     findings = manager.findings  # later features add to it
     logins = LoginChecks(manager)
     findings += [logins.findings, *(feature.findings for feature in manager.features)]
-    parts = manager.store, manager.dispatcher, manager.clock, manager.new_id
-    manager.monitor = manager.add(Doctor(*parts, findings, logins.run)).monitor
+    doctor = Doctor(
+        manager.store, manager.dispatcher, manager.clock, manager.new_id, findings, logins.run
+    )
+    manager.add(doctor)
+    manager.new_monitor.provide(doctor.monitor)
 
 
 def _on_node(node: NodeContext) -> None:

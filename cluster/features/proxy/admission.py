@@ -8,11 +8,9 @@ from cluster.features.proxy.rules import MAX_LOGIN_BYTES, MAX_LOGINS, credential
 from cluster.model.ids import NetworkId
 from cluster.model.service import ServiceSpec
 from cluster.rules.extensions import PLACE
-from cluster.store.admission import Leaving
 from cluster.store.formats import use_format
 from cluster.store.proxy import is_older, mounted_secrets, owner_of, proxy_service
-from cluster.store.state import ClusterState
-from cluster.store.transaction import Transaction
+from cluster.store.state import ClusterState, Leaving, Writer
 from stack.engine_api.extensions import HttpRoute, port_settings_of, routes_of
 from stack.engine_api.proxy import SERVICE, UP_AGAIN
 
@@ -24,7 +22,7 @@ _OLDER_PROXY_FORMAT: Final = 2
 _PROXY_FORMAT: Final = 3
 
 
-def check_domains(tx: Transaction, spec: ServiceSpec, leaving: Leaving) -> None:
+def check_domains(tx: Writer, spec: ServiceSpec, leaving: Leaving) -> None:
     """Check the routes of a service that is about to get `spec`, and raise the format they need.
 
     `leaving` names the services of its stack that are about to give up their paths. If it is None,

@@ -9,7 +9,7 @@ from cluster.features.proxy.certificates import add_metrics
 from cluster.features.proxy.findings import proxy_findings
 from cluster.features.proxy.leader import ProxyKeeper
 from cluster.features.proxy.node import WriteFiles, write_files
-from cluster.store.admission import Admission
+from cluster.store.state import Admission
 from stack.engine_api.proxy import FEATURE, FILES_FEATURE
 
 

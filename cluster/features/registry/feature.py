@@ -29,8 +29,8 @@ def _on_manager(manager: ManagerContext) -> None:
     manager.add(NodeImages(manager.store, manager.dispatcher, manager.new_id))
     manager.loops.append(images.run)
     manager.metrics.append(add_metrics)
-    manager.pushed_images = images.named
-    manager.served_digests = images.served_digests
+    manager.pushed_images.provide(images.named)
+    manager.served_digests.provide(images.served_digests)
 
 
 def _on_node(node: NodeContext) -> None:
@@ -45,7 +45,7 @@ def _on_node(node: NodeContext) -> None:
             return await node.executor.clean_images(order)
 
     node.executor.parts.images.pushed = registry
-    node.executor.parts.fills.blobs = blobs
+    node.executor.parts.fills.blobs.provide(blobs)
     node.servers.append(registry.serving)
     node.queries.handle(ImagesOrder, respond, methods.REPORT_IMAGES)
 

@@ -32,9 +32,8 @@ from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import VolumeBackup, VolumeHome
 from cluster.model.volume_mounts import mounts_of
 from cluster.store.formats import use_format
-from cluster.store.state import ClusterState
+from cluster.store.state import ClusterState, Writer
 from cluster.store.table import Table
-from cluster.store.transaction import Transaction
 from stack.engine_api.anonymous_volumes import SERVICE_LABEL, SLOT_LABEL, is_anonymous
 from stack.engine_api.backup_policy import BACKUPS_LABEL, KEEP_LABEL, BackupPolicy
 
@@ -104,7 +103,7 @@ class BackupSet(NamedTuple):
         return tuple(backup.volume for backup in self.backups if backup.is_dump)
 
 
-def check_backups(tx: Transaction, spec: ServiceSpec) -> None:
+def check_backups(tx: Writer, spec: ServiceSpec) -> None:
     """Accept a service that asks for backups only if every manager would make them.
 
     Raises:

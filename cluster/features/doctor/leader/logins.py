@@ -49,7 +49,7 @@ class LoginChecks:
                 yield finding("warning", "logins", None, text, _REMEDY)
 
     def _logins(self, state: ClusterState) -> Iterator[tuple[str, tuple[str, str]]]:
-        served = self._manager.served_digests()
+        served = self._manager.served_digests.value()
         for service in state.services:
             auth = service.registry_auth
             container = service.spec.task_template.container_spec

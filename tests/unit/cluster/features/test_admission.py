@@ -11,7 +11,7 @@ from cluster.commands.services import create_service, roll_back_service, update_
 from cluster.commands.stacks import roll_back_stack
 from cluster.errors import FailedPrecondition
 from cluster.model.service import UpdateConfig
-from cluster.store.admission import Admission
+from cluster.store.state import Admission
 from cluster.store.transaction import Transaction
 from tests.compat.memory_node import MemoryNode
 from tests.simulation.test_rollouts import Stack
