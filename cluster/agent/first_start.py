@@ -3,6 +3,8 @@
 Docker Compose leaves an unhealthy container running, so compose files seldom have a `start_period`.
 A database that is stopped while it creates or recovers its files may never start, so `task_runner`
 waits longer for a container with a volume. All functions are pure.
+
+This module matches text of shells and of the programs that health checks run.
 """
 
 import re

@@ -3,6 +3,8 @@
 In a session `worker` gets its assignments, and the manager gets heartbeats (`heartbeat`), statuses
 (`reporter`) and logs (`log_publisher`). The worker does not depend on it: without a session, tasks
 keep running as they were last assigned.
+
+This module matches text of OpenSSL.
 """
 
 from __future__ import annotations

@@ -166,7 +166,7 @@ def deploy_stack(
         Unimplemented: a setting that is not supported.
     """
     check_lease(tx, name, wanted.lease)
-    before, former = tx.state, 0
+    before = tx.state
     surplus = _surplus(tx.state, name, wanted)
     giving_way = _services_to_remove(tx.state, name, wanted, wanted.giving_way, "Remove")
     later = _services_to_remove(tx.state, name, wanted, wanted.outgoing, "Outgoing")
@@ -178,17 +178,18 @@ def deploy_stack(
     if wanted.prunes or wanted.named is None:  # an earlier client names only what it prunes
         first = {one.old.id: one for one in writers if one.is_new}
         warnings += (f"{one}, so {one.old.spec.name} is removed first" for one in first.values())
-        giving_way, writers = (*giving_way, *(one.old for one in first.values())), []
+        giving_way += tuple(one.old for one in first.values())
+        writers = []
         gone.update(first)
-    outgoing, message = {one.spec.name for one in later if one.id not in gone}, wanted.message
+    outgoing = {one.spec.name for one in later if one.id not in gone}
     adds = wanted.services or wanted.networks or wanted.secrets or wanted.configs
     is_change = bool(adds or surplus != _Surplus() or giving_way)
+    former = 0
+    message = wanted.message
     if is_change and has_services(tx.state, name):
         # other clients may have changed the stack: a rollback returns to its present state
         former = record_revision(tx, name, new_id, message="as it was found", author="")
-        last = stack_object(tx, name, new_id).rollout
-        has_run = last is not None and (last.state, last.revision + 1) == ("back", former)
-        if not message and not has_run and has_failed(tx.state, services_of_stack(tx.state, name)):
+        if not message and _found_failed(tx, name, former, new_id):
             message = AFTER_FAILURE.format(former)
     drop_services(tx, giving_way)
     made = create_objects(tx, name, wanted, new_id, attempt)
@@ -223,6 +224,17 @@ def deploy_stack(
         is_watched=watched is not None,
         warnings=tuple(dict.fromkeys(warnings)),
     )
+
+
+def _found_failed(tx: Transaction, name: str, revision: int, new_id: NewId) -> bool:
+    """Whether the stack has failed in the revision that a deployment finds.
+
+    A revision to which the managers have just returned is known to run.
+    """
+    last = stack_object(tx, name, new_id).rollout
+    if last is not None and last.state == "back" and last.revision + 1 == revision:
+        return False
+    return has_failed(tx.state, services_of_stack(tx.state, name))
 
 
 def _deploy_service(
@@ -314,7 +326,7 @@ def create_objects(
     networks = tuple(NetworkId(new_id()) for _ in wanted.networks)
     # those with a subnet of their own come first: the others could get it
     pairs = sorted(
-        zip(wanted.networks, networks, strict=True), key=lambda it: not _has_subnet(it[0])
+        zip(wanted.networks, networks, strict=True), key=lambda pair: not _has_subnet(pair[0])
     )
     for network, network_id in pairs:
         with attempt("network", network.name):
@@ -421,7 +433,8 @@ def restore_revision(
             port, or a fixed address is outside the subnet of its network.
         FailedPrecondition: another network has taken the subnet of a removed one.
     """
-    found, former = tx.state, stack_object(tx, name, new_id).revision
+    found = tx.state
+    former = stack_object(tx, name, new_id).revision
     replacements = _restore_networks(tx, name, revision.networks)
     specs = [_with_networks(tx.state, spec, replacements) for spec in revision.services]
     present = {service.spec.name: service for service in services_of_stack(tx.state, name)}
@@ -482,14 +495,14 @@ def find_revision(state: ClusterState, name: str, number: int) -> StackRevision:
 
 def _is_mid_rename(revision: StackRevision) -> bool:
     """Whether two of its services name the same ingress port: the old one was still there."""
-    keys = [
-        key
-        for spec in revision.services
-        for key in {
-            port_key(p) for p in spec.ports if p.published_port and p.publish_mode != "host"
-        }
-    ]
-    return len(set(keys)) < len(keys)
+    taken: set[str] = set()
+    for spec in revision.services:
+        ingress = (one for one in spec.ports if one.published_port and one.publish_mode != "host")
+        keys = set(map(port_key, ingress))
+        if keys & taken:
+            return True
+        taken |= keys
+    return False
 
 
 def known_revisions(state: ClusterState, name: str) -> list[StackRevision]:

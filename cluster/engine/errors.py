@@ -2,6 +2,8 @@
 
 `client` and `sdk_calls` raise them. ``stack-netd`` uses this module too, in
 `cluster.network.engine_listing`.
+
+This module matches text of the Docker Engine.
 """
 
 from collections.abc import Mapping

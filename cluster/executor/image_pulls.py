@@ -15,6 +15,7 @@ from cluster.errors import ClusterError, FailedPrecondition
 from cluster.executor.disks import Disk, measure, nearly_full, wait_full
 from cluster.log import log
 from cluster.task_group import run_beside
+from stack.engine_api.docker_phrases import NO_SPACE
 from stack.engine_api.phrases import NO_ROOM_FOR_IMAGE
 from stack.engine_api.well_known import FREE_SPACE
 
@@ -24,7 +25,6 @@ SLACK_BYTES: Final = 16 << 20
 REMEMBERED_S: Final = 600.0
 """An image that did not fit is not tried again for so long, unless more is free."""
 
-_FULL: Final = "no space left on device"
 _SETTLE_S: Final = 1.0  # until the engine has noticed that nobody waits for a pull
 
 
@@ -89,7 +89,7 @@ class ImagePulls:
         try:
             await run_beside(self._engine.pull(name, auth), watch())
         except ClusterError as error:
-            if disks and _FULL in str(error):
+            if disks and NO_SPACE in str(error):
                 raise NoRoom(image, min(disks, key=lambda disk: disk.free_bytes)) from error
             raise
 

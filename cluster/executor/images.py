@@ -9,6 +9,8 @@ or loaded on the node (`PulledImages`): a registry might have a foreign image of
 
 Images that users have pushed to the cluster come from its managers, through a registry on this node
 (`cluster.features.registry`). The engine knows them by that registry's name.
+
+This module matches text of the Docker Engine.
 """
 
 from __future__ import annotations
@@ -35,6 +37,7 @@ from cluster.model.image_origin import ImageOrigin, registry_host, repository, t
 from cluster.model.node_images import ImagesOrder, ImagesReport
 from cluster.model.registry_login import RegistryAuth
 from cluster.model.task import Task
+from stack.engine_api.docker_phrases import NO_SUCH_IMAGE
 from stack.engine_api.login_advice import login_advice
 
 _IS_ID: Final = re.compile(r"(sha256:)?[0-9a-f]{64}")
@@ -165,7 +168,7 @@ class Images:
             raise
         except ClusterError as error:
             advice = login_advice(str(error), is_sent=auth is not None)
-            text = f"No such image: {image} (pull failed: {error}){advice and f': {advice}'}"
+            text = f"{NO_SUCH_IMAGE}: {image} (pull failed: {error}){advice and f': {advice}'}"
             raise NotFound(text) from error
         await self._record(image)
         return image
@@ -196,7 +199,7 @@ class Images:
             reason = f"cannot get it from the managers: {error}"
             if _INTERRUPTED.search(str(error)):
                 raise Unavailable(f"image {image}: {reason}") from error
-            raise NotFound(f"No such image: {image} ({reason})") from error
+            raise NotFound(f"{NO_SUCH_IMAGE}: {image} ({reason})") from error
         return name
 
     async def _record(self, image: str) -> None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from typing import Literal
+from typing import Final, Literal
 
 from cluster.model.ids import NodeId
 from cluster.model.network_view import DEFAULT_DATA_PORT, PeerNode
@@ -122,6 +122,10 @@ class NodeDiagnosis(ObjectStruct, frozen=True, kw_only=True, gc=False):
     limits: Mapping[str, TaskLimits] = {}  # by the ID of a service
 
 
+LEFTOVER: Final = "leftover"
+"""The label of a finding about something that nothing uses any more; see `headline`."""
+
+
 class Finding(ObjectStruct, frozen=True, gc=False):
     """A problem: where, what, and what to do about it; `node` is "" if it is on no node."""
 
@@ -154,6 +158,11 @@ def finding(
 
 
 def headline(text: str) -> str:
-    """Return a finding's text without the cause, which may quote the output of a container."""
-    parts = text.partition("; ")[0].split(": ")
-    return ": ".join(parts[: 2 if re.fullmatch(r"(service|volume) \S+|leftover", parts[0]) else 1])
+    """Return a finding's text without the cause, which may quote the output of a container.
+
+    Whatever its words, a text has the form ``[LABEL: ]SUMMARY[: CAUSE][; MORE]``. A label is
+    `LEFTOVER`, or the kind and name of a service or volume.
+    """
+    first, *rest = text.partition("; ")[0].split(": ")
+    is_label = first == LEFTOVER or re.fullmatch(r"(service|volume) \S+", first)
+    return f"{first}: {rest[0]}" if is_label and rest else first

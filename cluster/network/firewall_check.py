@@ -2,6 +2,8 @@
 
 The firewall belongs to the owner of the host, so nothing is changed here: `stack cluster doctor`
 reports the findings. `cluster.network.host_firewall` has the part that `stack-netd` manages.
+
+This module matches text of nft.
 """
 
 import re

@@ -9,6 +9,8 @@ the policy itself.
 
 An engine that does not use iptables (but nftables, or no firewall) adds no ACCEPT rules to FORWARD,
 and would not have set the policy. There the policy is reset to ACCEPT.
+
+This module matches text of iptables.
 """
 
 import re

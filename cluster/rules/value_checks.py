@@ -3,6 +3,8 @@
 Python's integers are unbounded, but clients, written in Go, read them into 32 or 64 bits: one
 larger number would keep them from reading any list that contains it. A NUL character ends a string
 for the kernel, so no container could be created with it.
+
+This module matches text of msgspec.
 """
 
 import functools

@@ -2,6 +2,8 @@
 
 Negotiates the API version and turns error responses into the errors of `stack.errors`.  The docker
 SDK is not used because importing it takes a third of a second.
+
+This module matches text of Docker Swarm.
 """
 
 from __future__ import annotations

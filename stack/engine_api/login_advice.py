@@ -1,4 +1,7 @@
-"""Says what helps if a registry wants a login, for the client's lookups and the nodes' pulls."""
+"""Says what helps if a registry wants a login, for the client's lookups and the nodes' pulls.
+
+This module matches text of registries and the Docker Engine.
+"""
 
 _SIGNS = ("no basic auth credentials", "unauthorized", "access denied", "denied:")
 

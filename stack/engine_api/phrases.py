@@ -55,6 +55,9 @@ NETWORK_NAME_TAKEN: Final = Phrase(
 )
 """These five are in errors of tasks to which the doctor has no advice to add."""
 
+WAYS_OUT: Final = ("`stack volume ", "`stack backup ", "`stack node rm ", "--with-registry-auth")
+"""An error that names one of these commands or options, in whatever words, has its own advice."""
+
 RESTORE_COMMAND: Final = Phrase("`stack backup restore ", released.RESTORE_COMMAND)
 """In the error of a task that waits for a lost volume, if that volume has a backup."""
 
@@ -63,3 +66,15 @@ NOT_SHARED: Final = Phrase("do not share", released.NOT_SHARED)
 
 CANNOT_ENCRYPT: Final = Phrase("cannot encrypt", released.CANNOT_ENCRYPT)
 """In the output of ``stack cluster init --encrypt`` on a host without WireGuard."""
+
+PACKAGE_STAYS: Final = "The package itself stays"
+PURGE_DELETES: Final = "--purge deletes it"
+PUSHED: Final = ": pushed, "
+"""Shell scripts of the same release look for these three in the output of commands.
+
+They cannot import them, so a test compares their copies.
+"""
+
+KEPT_AS_NEWEST: Final = "newest"
+KEPT_BEFORE_SHRINKING: Final = "before shrinking"
+"""The values of a backup's ``KeptAs`` that programs look for. They are part of the API."""

@@ -7,7 +7,7 @@ or joins. Each step looks at what is there, so the same command finishes what an
 import contextlib
 import ipaddress
 from collections.abc import Callable, Mapping, Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient
@@ -28,6 +28,9 @@ from stack.hosts.nodes import (
 from stack.hosts.package import Packages
 from stack.hosts.ports import CONTROL, VOLUMES, Peer, PortCheck, Ports
 from stack.hosts.steps import apt_step, checked_address, membership, node_of, open_token_port, step
+
+_SHOWN_WARNINGS: Final = 10
+"""How many warnings of ``stackd install`` are shown; a host must not flood the terminal."""
 
 
 class Request(NamedTuple):
@@ -72,9 +75,9 @@ class Addition:
         """
         self._connect(client)
         first = self.hosts[0]
-        said = self._fleet.each(self.hosts, membership)
+        memberships = self._fleet.each(self.hosts, membership)
         managers = [*filter(self._is_manager, self.hosts)]
-        managers += [host for host, swarm in said.items() if swarm.get("ControlAvailable")]
+        managers += [host for host, swarm in memberships.items() if swarm.get("ControlAvailable")]
         if names := [host.name for host in self._fleet.working(managers) if host.has_password]:
             self._warn(
                 f"a rule in /etc/sudoers.d will let {', '.join(names)} manage the cluster without a"
@@ -82,10 +85,10 @@ class Addition:
             )
             confirm("Add that rule?")
         with contextlib.ExitStack() as closing:
-            if client is None and said.get(first, {}).get("ControlAvailable"):
+            if client is None and memberships.get(first, {}).get("ControlAvailable"):
                 client = closing.enter_context(self._client_of(first))
                 on_founded(first.destination)
-            self._look(client, said)
+            self._look(client, memberships)
             try:
                 self._try_ports(is_founding=client is None)
                 self._fleet.each(self._newcomers(), self._install)
@@ -118,7 +121,7 @@ class Addition:
         fleet.managers.update(self._managers)
         self.hosts = fleet.connect(named)
 
-    def _look(self, client: EngineClient | None, said: Mapping[Host, Json]) -> None:
+    def _look(self, client: EngineClient | None, memberships: Mapping[Host, Json]) -> None:
         """Check the hosts and find their addresses; changes nothing."""
         nodes = client.nodes() if client else []
         if client:
@@ -127,9 +130,10 @@ class Addition:
         anchor = next((peer.address for peer in known.values() if peer.is_manager), "")
 
         def look(host: Host) -> None:
-            if node := node_of(host, said[host], nodes):
-                peer = self._peers[host] = known.get(node["ID"]) or _peer_of(node)
+            if node := node_of(host, memberships[host], nodes):
+                peer = known.get(node["ID"]) or _peer_of(node)
                 peer.host = host
+                self._peers[host] = peer
                 return
             step(host, "check", str(self._packages.fitting(host).size_bytes // 1000))
             chosen = self._request.addresses[host.destination]
@@ -172,7 +176,8 @@ class Addition:
         members = [peer for peer in self._peers.values() if peer.node_id]
         members += [peer for peer in self._others if not peer.host]
         for peer in members:
-            peer.host = None if peer.host in fleet.failures else peer.host
+            if peer.host in fleet.failures:
+                peer.host = None
         check = PortCheck([*members, *newcomers], self._ports)
         hosts = fleet.working(self._peers)
         found = fleet.each(hosts, lambda host: check.probe(self._peers[host]), at_once=len(hosts))
@@ -191,7 +196,7 @@ class Addition:
             if warning:
                 host.say(f"warning: {warning}")
         if is_founding:
-            if len(members) == 1 < len(arrivals):  # the fault may well be the first one's
+            if len(members) == 1 and len(arrivals) > 1:  # the fault may well be the first one's
                 for host in fleet.working(self.hosts[:1]):
                     fleet.fail(host, HostError("no other host can reach it"))
             self._require(self.hosts[0])
@@ -215,14 +220,13 @@ class Addition:
                     raise
                 host.say(f"warning: going on without them: {error}")
         host.say("starting stackd")
-        for warning in step(host, "install_node", self._peers[host].directory).splitlines()[:10]:
+        warnings = step(host, "install_node", self._peers[host].directory).splitlines()
+        for warning in warnings[:_SHOWN_WARNINGS]:
             host.say(warning)
 
     def _found(self, host: Host) -> None:
         peer = self._peers[host]
-        options = [
-            *_address_options(peer),
-        ]
+        options = _address_options(peer)
         if self._request.encrypt:
             options.append("--encrypt")
         try:
@@ -265,8 +269,12 @@ class Addition:
 
         self._fleet.each(filter(self._is_manager, self.hosts), join, at_once=1)
         self._fleet.each([host for host in self.hosts if not self._is_manager(host)], join)
-        said = self._fleet.each(self.hosts, membership)
-        self._fleet.each(said, lambda one: self._finish(client, one, said[one], before), at_once=1)
+        memberships = self._fleet.each(self.hosts, membership)
+        self._fleet.each(
+            memberships,
+            lambda host: self._finish(client, host, memberships[host], before),
+            at_once=1,
+        )
 
     def _finish(self, client: EngineClient, host: Host, swarm: Json, before: list[Node]) -> None:
         # A host must not pass for an older node: the label decides who gets the unlock key.
@@ -295,7 +303,9 @@ class Addition:
         return EngineClient(host.destination.endpoint)
 
     def _allow_login(self, host: Host) -> None:
-        if host.has_password and (file := step(host, "allow_login")):
+        if not host.has_password:
+            return
+        if file := step(host, "allow_login"):
             host.say(f"{file} lets this user manage the cluster, as root, without a password")
 
     def _is_manager(self, host: Host) -> bool:
@@ -310,9 +320,15 @@ class Addition:
 
 
 def _address_options(peer: Peer) -> list[str]:
-    """A router may have a public address; the node refuses a private one that it has not."""
-    is_public = ipaddress.ip_address(peer.address).is_global
-    return ["--advertise-addr", peer.address, *["--data-path-addr", peer.address] * is_public]
+    """Return the options of ``stack cluster init`` and ``join`` that name a host's address.
+
+    A public address may belong to a router in front of the host, so it is named for the data path
+    too. A private one is not, and the node refuses it unless it is the host's own.
+    """
+    options = ["--advertise-addr", peer.address]
+    if ipaddress.ip_address(peer.address).is_global:
+        options += ["--data-path-addr", peer.address]
+    return options
 
 
 def _peer_of(node: Node) -> Peer:

@@ -1,4 +1,7 @@
-"""Calls the functions of ``steps.sh`` on a host, and checks what they print."""
+"""Calls the functions of ``steps.sh`` on a host, and checks what they print.
+
+This module matches text of apt.
+"""
 
 import ipaddress
 import json

@@ -272,7 +272,7 @@ withdraw() {
 uninstall() {
     if has stackd; then
         said=$(stackd uninstall --purge --yes)
-        echo "$said" | grep '^The package' | grep -v ' /opt/stackyard-' || true
+        echo "$said" | grep '^The package itself stays' | grep -v ' /opt/stackyard-' || true
     fi
     close_firewall
     [ ! -e $RECORD/close-wait ] || cat $RECORD/close-wait >$CLOSE_WAIT || true

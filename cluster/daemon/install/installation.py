@@ -24,6 +24,7 @@ from cluster.daemon.install.package_files import (
 from cluster.daemon.options import Settings, command_arguments, config_of, parse_settings
 from cluster.daemon.state_dir import StateDir
 from cluster.errors import FailedPrecondition
+from stack.engine_api.phrases import PACKAGE_STAYS, PURGE_DELETES
 from stack.version import package_version
 
 PLUGIN_SOCKET: Final = Path("/run/docker/plugins/stackyard.sock")
@@ -157,10 +158,10 @@ class Installation:
         if is_member:
             click.echo(_REMAINING)
         if not purge and state.root.exists():
-            click.echo(f"The state of the node stays in {state.root}: --purge deletes it")
+            click.echo(f"The state of the node stays in {state.root}: {PURGE_DELETES}")
         above = Path(sys.prefix).parent  # the directory of an archive has the interpreter in it
         package = above if (above / "release.json").exists() else sys.prefix
-        click.echo(f"The package itself stays in {package}")
+        click.echo(f"{PACKAGE_STAYS} in {package}")
 
     def _path(self, option: str, default: Path) -> Path:
         [path] = self._files.record.options.get(option, (str(default),))

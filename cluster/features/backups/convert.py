@@ -17,6 +17,7 @@ from cluster.model.node import Node
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import VolumeBackup
 from cluster.store.state import ClusterState
+from stack.engine_api.phrases import KEPT_AS_NEWEST
 
 
 def backups_json(state: ClusterState, now: Timestamp) -> list[dict[str, Any]]:
@@ -51,7 +52,7 @@ def backups_json(state: ClusterState, now: Timestamp) -> list[dict[str, Any]]:
         key = node.id, backup.volume, backup.id
         kind = (node.id, backup.volume, key in left)
         why = reasons.get(key, [])
-        is_older = kind in seen or (why and "newest" not in why)
+        is_older = kind in seen or (why and KEPT_AS_NEWEST not in why)
         seen.add(kind)
         found[backup.volume].setdefault("Older" if is_older else "Kept", []).append(
             {

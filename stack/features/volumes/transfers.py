@@ -45,6 +45,9 @@ from stack.errors import EngineUnreachable, NotFound, StackError, Unavailable, U
 _ATTEMPTS = 5
 """How often a move is begun at most. So many changes of the leader need a person's attention."""
 
+_JOB_ID_BYTES = 16
+"""The client chooses the ID of a job that saves; so many random bytes cannot be guessed."""
+
 _DAY_S = 24 * 3600
 
 no_mirror_option = click.option(
@@ -152,7 +155,7 @@ def save(
     if max_pause_s > _DAY_S:
         raise UsageError(f"--max-pause {max_pause_s:g} is more than a day: allow less")
     names = tuple(dict.fromkeys(names))
-    job_id = os.urandom(16).hex()
+    job_id = os.urandom(_JOB_ID_BYTES).hex()
     shown = ", ".join(names)
     containers = "running" if live else "paused"
     query = {

@@ -1,6 +1,8 @@
 """Decides when volumes are backed up, and to which nodes; `retention` says which backups stay.
 
 `leader.runs` carries it out. Times that end in `_s` are of the leader's monotonic clock.
+
+This module matches text of older nodes, tar and rsync.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Set
@@ -50,9 +52,27 @@ SETTLE_S: Final = 5.0
 """After a run, nodes have so long to report its backups. Each failure doubles the wait."""
 
 _YEAR_NS: Final = 365 * 24 * 3600 * SECOND_NS
+"""A backup from further in the future is taken for the work of a wrong clock, and is ignored."""
+
+_MOST_DOUBLINGS: Final = 8
+"""The wait after failures grows to about twenty minutes, and no further."""
+
 _MOST_KEEPERS: Final = 32
-_NO_SPACE: Final = "No space left on device"
+"""How many of the nodes that were last sent a volume's backups are recorded with its home."""
+
 _ERROR_CHARACTERS: Final = 600
+"""How much of a run's errors is stored; every volume of the group has a copy."""
+
+_STARTING_INTERVALS: Final = 2
+"""For how many intervals after the last backup a starting service may put off the next one."""
+
+_NAMED_NODES: Final = 5
+"""How many nodes a message names."""
+
+_BACKUPS_FORMAT: Final = 2
+"""The first stored format that has the records of backups."""
+
+_NO_SPACE: Final = "No space left on device"
 
 
 class LastRun(NamedTuple):
@@ -68,7 +88,8 @@ def ended_run(
     group: Group, before: LastRun | None, error: str, began_at: Timestamp, now_s: float
 ) -> LastRun:
     """Return what is remembered of a run that has just ended."""
-    failures = min((before.failures if before else 0) + 1, 8) if error else 0
+    earlier_failures = before.failures if before else 0
+    failures = min(earlier_failures + 1, _MOST_DOUBLINGS) if error else 0
     return LastRun(group, began_at, now_s, failures)
 
 
@@ -111,7 +132,7 @@ def group_to_back_up(state: ClusterState, name: str, now: Timestamp) -> Group:
         ClusterError: no run can begin.
     """
     group = backed_up_group(state, name)
-    if not can_use_format(state, 2):
+    if not can_use_format(state, _BACKUPS_FORMAT):
         raise FailedPrecondition("a manager has an older stackd", "finish the upgrade first")
     for one in group.names:
         check_free(state, one)
@@ -141,12 +162,13 @@ def is_due(state: ClusterState, group: Group, now: Timestamp) -> bool:
     source = state.node(homes[0].node_id)
     if source is None or source.status.state != "ready" or any(home.hold for home in homes):
         return False
-    if not can_use_format(state, 2):  # an older leader has stored the label
+    if not can_use_format(state, _BACKUPS_FORMAT):  # an older leader has stored the label
         return False
     if any(doubt_about(state, name) for name in group.names):  # this may be an outdated copy
         return False
     ages = [now - one.taken_at for one in good_sets(state, group)]
-    if is_starting(state, group, source.id) and (not ages or ages[0] < 2 * group.every_ns):
+    is_overdue = bool(ages) and ages[0] >= _STARTING_INTERVALS * group.every_ns
+    if is_starting(state, group, source.id) and not is_overdue:
         return False  # a database that is half set up makes no good backup
     if any(home.backup_error for home in homes):
         return True
@@ -163,12 +185,8 @@ def targets(state: ClusterState, group: Group, source: Node) -> list[Node]:
     services = storage_map(state).group_of(Storage("volume", group.names[0])).services
     asking = (one.service for one in group.members.values())
     placements = filter(None, (one.spec.task_template.placement for one in (*services, *asking)))
-    constraints = [
-        text
-        for placement in placements
-        for text in placement.constraints
-        if not (parse(text).is_equal and parse(text).key.lower() in ("node.hostname", "node.id"))
-    ]
+    written = (text for placement in placements for text in placement.constraints)
+    constraints = [text for text in written if not _names_one_node(text)]
     has_files = any(has_project_files(one.spec.task_template) for one in services)
 
     def rank(node: Node) -> tuple[bool, bool, int, int, str]:
@@ -182,10 +200,16 @@ def targets(state: ClusterState, group: Group, source: Node) -> list[Node]:
     return sorted(able, key=rank)
 
 
+def _names_one_node(text: str) -> bool:
+    constraint = parse(text)
+    return constraint.is_equal and constraint.key.lower() in ("node.hostname", "node.id")
+
+
 def lack_of_nodes(state: ClusterState, group: Group, found: int) -> str:
     """Return why there are only so many nodes for the backups."""
     old = sorted(n.shown_name for n in state.nodes if not n.supports(BACKUPS_FEATURE))
-    way_out = f"upgrade stackd on {', '.join(old[:5])}" if old else "add one, or ask for fewer"
+    named = ", ".join(old[:_NAMED_NODES])
+    way_out = f"upgrade stackd on {named}" if old else "add one, or ask for fewer"
     return (
         f"backups: {group.backups} needs as many other active nodes that meet the service's"
         f" constraints, and has {found}: {way_out}"
@@ -216,8 +240,8 @@ def is_lack_of_room(error: ClusterError) -> bool:
 
     Older nodes say so only in words, and so do tar and rsync.
     """
-    is_said = released_phrases.DISK_FULL in error.text or _NO_SPACE in error.text
-    return isinstance(error, DiskFull) or is_said
+    is_in_words = released_phrases.DISK_FULL in error.text or _NO_SPACE in error.text
+    return isinstance(error, DiskFull) or is_in_words
 
 
 def dumping_task(state: ClusterState, group: Group, name: str, source: Node) -> str:
@@ -294,12 +318,14 @@ def check_home(state: ClusterState, name: str, node_id: NodeId, generation: int)
 def add_keeper(tx: Transaction, group: Group, node_id: NodeId) -> None:
     """Record that a node is sent backups, so that its reports of them count."""
     for name in group.names:
-        if (home := homes_of(tx.state).get(name)) and node_id not in home.keepers:
+        home = homes_of(tx.state).get(name)
+        if home and node_id not in home.keepers:
             set_home(tx, name, replace(home, keepers=(*home.keepers, node_id)[-_MOST_KEEPERS:]))
 
 
 def note_error(tx: Transaction, group: Group, error: str) -> None:
     """Store why a run has failed, "" if it has not."""
     for name in group.names:
-        if (home := homes_of(tx.state).get(name)) and home.backup_error != error:
+        home = homes_of(tx.state).get(name)
+        if home and home.backup_error != error:
             set_home(tx, name, replace(home, backup_error=error))

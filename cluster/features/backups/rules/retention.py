@@ -30,6 +30,7 @@ from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import VolumeBackup
 from cluster.store.state import ClusterState
 from stack.engine_api.backup_policy import ID_CHARACTERS
+from stack.engine_api.phrases import KEPT_AS_NEWEST, KEPT_BEFORE_SHRINKING
 from stack.engine_api.wording import format_size
 
 DAY_NS: Final = 24 * 3600 * SECOND_NS
@@ -114,14 +115,14 @@ def kept_moments(
     """Return the moments that are kept of these backups of a group."""
     backups = [one for one in backups if not one.is_damaged]
     days = _last_of_days(backups, group.keep_days + 1)
-    found = [Moment(at, "newest") for at in days[:1]]
+    found = [Moment(at, KEPT_AS_NEWEST) for at in days[:1]]
     found += (Moment(at, "daily", is_expendable=True) for at in days[1:])
     for name in group.names:
         own = [one for one in backups if one.volume == name]
         home = homes_of(state).get(name)
         if not own or home is None:
             continue
-        found.append(Moment(max(one.taken_at for one in own), "newest"))
+        found.append(Moment(max(one.taken_at for one in own), KEPT_AS_NEWEST))
         test = home.restore_test
         verified_at = test and (test.taken_at or test.worked_at)  # earlier releases name no backup
         if verified_at:
@@ -132,7 +133,7 @@ def kept_moments(
             earlier = (one.taken_at for one in own if one.taken_at < at and not verified_at)
             found += (Moment(one, "before restore", is_expendable=True) for one in earlier)
         if large := _before_shrinking(own):
-            found.append(Moment(large.taken_at, "before shrinking"))
+            found.append(Moment(large.taken_at, KEPT_BEFORE_SHRINKING))
     return found
 
 

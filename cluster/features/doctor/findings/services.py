@@ -40,8 +40,6 @@ _NEED_NO_ADVICE: Final = (
     phrases.STILL_WRITES,
     phrases.NETWORK_NAME_TAKEN,
 )
-_WAYS_OUT: Final = ("`stack volume ", "`stack backup ", "`stack node rm ", "--with-registry-auth")
-"""An error that names one of these commands or options, in whatever words, has its own advice."""
 
 _CHECK_THE_NAME: Final = "check the image's name, and deploy with --with-registry-auth"
 _REMEDIES: Final = {
@@ -162,7 +160,8 @@ def _is_starting(task: TaskFacts) -> bool:
     is_waiting = phrases.STEP_IS_RUNNING.ends(task.error) or phrases.NOT_HEALTHY_YET.begins(
         task.error
     )
-    return task.is_present and task.is_wanted and task.is_new and (is_waiting or not task.error)
+    has_no_error = is_waiting or not task.error
+    return task.is_present and task.is_wanted and task.is_new and has_no_error
 
 
 def _remedy(facts: ServiceFacts, text: str) -> str:
@@ -180,7 +179,7 @@ def _remedy(facts: ServiceFacts, text: str) -> str:
 
 def _needs_no_advice(text: str) -> bool:
     return (
-        any(way_out in text for way_out in _WAYS_OUT)
+        any(way_out in text for way_out in phrases.WAYS_OUT)
         or any(phrase.is_in(text) for phrase in _NEED_NO_ADVICE)
         or docker_phrases.NO_BIND_SOURCE in text  # the node adds advice to the engine's error
     )

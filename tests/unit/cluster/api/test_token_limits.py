@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from cluster.api import token_time
 from cluster.commands import token_quota as quota
+from cluster.errors import InvalidArgument
 from cluster.features.proxy.admission import MAX_DOMAINS
 from cluster.model.port_guard import FEATURE as GUARDS
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
@@ -248,6 +249,30 @@ async def test_a_conflict_names_only_services_of_the_token(
         assert words in answer
         assert "blog" not in answer
     assert "in use by service 'blog_" in await other(ports(0, 1), way=way)
+
+
+@pytest.mark.parametrize("way", ["try", "deploy"])
+async def test_an_error_that_does_not_say_whom_it_names_is_not_shown_to_a_token(
+    ci: Holder, other: Holder, way: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The conflict of ports loses its data, as if somebody had added a new check without any."""
+    monkeypatch.setattr(
+        InvalidArgument, "conflict", lambda _kind, lead, rest: InvalidArgument(f"{lead} {rest}")
+    )
+    assert await other(ports(0, 1)) == ""
+    answer = await ci(ports(0, 1), way=way)
+    assert answer.endswith(f"the request conflicts with something {HIDDEN}: ask an administrator")
+    assert "blog" not in answer
+    assert "in use by service 'blog_" in await other(ports(0, 1), way=way)
+
+
+@pytest.mark.parametrize("way", ["try", "deploy"])
+async def test_a_token_learns_that_the_name_it_asks_for_is_taken(
+    shop: Shop, ci: Holder, way: str
+) -> None:
+    status, _ = await shop.api("POST", "/secrets/create", {"Name": "shop_2", "Data": "b25l"})
+    assert status == 201
+    assert await ci(Secrets=[{"Data": "b25l"}], way=way) == "secret shop_2 already exists"
 
 
 @pytest.mark.parametrize(

@@ -76,6 +76,22 @@ def volumes(cli: Cli) -> Volumes:
     return Volumes(cli)
 
 
+@pytest.mark.parametrize(("refused", "code", "moves"), [("-jobs/j", 0, 2), ("s/data/move", 1, 0)])
+def test_a_move_begins_again_only_if_it_is_the_job_that_is_not_found(
+    cli: Cli, volumes: Volumes, refused: str, code: int, moves: int
+) -> None:
+    failures = [Failure(404, "in whatever words")]
+
+    def answer(method: str, path: str, query: dict[str, str], body: Any) -> Any:
+        if path.endswith(f"/stackyard/volume{refused}") and failures:
+            raise failures.pop()
+        return volumes.answer(method, path, query, body)
+
+    cli.engine.answer = answer  # type: ignore[method-assign]
+    cli("volume", "move", "data", "h3", code=code)
+    assert volumes.requests == ["POST s/data/move h3"] * moves
+
+
 def test_volumes_are_listed_by_node(cli: Cli, volumes: Volumes) -> None:
     rows = [re.split(" {2,}", line) for line in cli("volume", "ls", "-s").splitlines()]
     assert rows[1:] == [

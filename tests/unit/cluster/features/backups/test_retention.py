@@ -16,7 +16,7 @@ import pytest
 from msgspec.structs import replace
 
 from cluster.clock import SystemClock
-from cluster.errors import ClusterError, FailedPrecondition
+from cluster.errors import ClusterError, DiskFull, FailedPrecondition
 from cluster.features.backups.convert import backups_json
 from cluster.features.backups.findings import backup_findings
 from cluster.features.backups.leader.restore_tests import RestoreTests
@@ -319,13 +319,17 @@ async def test_a_restore_that_fails_changes_nothing(lab: Lab, days: Days, why: s
     assert (lab.present(), homes_of(lab.store.view())) == (before, homes)
 
 
-def limit_disk(lab: Lab, most: int) -> None:
+FULL = DiskFull("no room is left for volume data")
+FULL_ON_AN_OLDER_NODE = FailedPrecondition("the disk has no room for volume data")
+
+
+def limit_disk(lab: Lab, most: int, refusal: ClusterError = FULL) -> None:
     """Let b refuse a backup while it has so many of `data`, and c any."""
     usual = lab.b.steps._actions[ReceiveBackup]
 
     async def receive(step: ReceiveBackup, *streams: Any) -> object:
         if len(await lab.b.backups.directories.list("data")) >= most:
-            raise FailedPrecondition("the disk has no room for volume data")
+            raise refusal
         return await usual.handler(step, *streams)
 
     async def measure(_: Measure) -> Measures:
@@ -336,12 +340,15 @@ def limit_disk(lab: Lab, most: int) -> None:
 
 
 @with_two_volumes
-async def test_a_full_disk_gives_up_the_oldest_and_says_so(lab: Lab, days: Days) -> None:
+@pytest.mark.parametrize("refusal", [FULL, FULL_ON_AN_OLDER_NODE])
+async def test_a_full_disk_gives_up_the_oldest_and_says_so(
+    lab: Lab, days: Days, refusal: ClusterError
+) -> None:
     await days.run(0)
     await days.verified()
     for day in (1, 2, 3):
         await days.run(day)
-    limit_disk(lab, 4)
+    limit_disk(lab, 4, refusal)
     await days.run(4)
     assert [day for _, day, _ in days.kept()] == [0, 2, 3, 4]
     assert "warning: removed the oldest backup of data on b, as its disk is full" in lab.said
