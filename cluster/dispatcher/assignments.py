@@ -248,13 +248,9 @@ def _has_changed(sent: Task | None, task: Task) -> bool:
         return True
     if sent.meta.version == task.meta.version:
         return False
-<<<<<<< Updated upstream
-    return _without_reports(sent) != _without_reports(task)
-=======
     # The managers reject a task that must leave its node. Nothing else stops one of `stack run`.
     is_rejected = task.status.state is TaskState.REJECTED and not sent.status.state.is_terminal
-    return is_rejected or _wanted(sent) != _wanted(task)
->>>>>>> Stashed changes
+    return is_rejected or _without_reports(sent) != _without_reports(task)
 
 
 def _without_reports(task: Task) -> Task:
