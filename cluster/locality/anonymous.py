@@ -22,7 +22,7 @@ from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
-from cluster.model.volume import UNWRITTEN, AnonymousVolume, HomeDoubt, VolumeHome
+from cluster.model.volume import UNWRITTEN, AnonymousVolume, HomeDoubt, NodeVolume, VolumeHome
 from cluster.store.formats import can_use_format
 from cluster.store.state import ClusterState
 from cluster.store.table import Table
@@ -72,13 +72,21 @@ def has_written(state: ClusterState, task: Task) -> bool:
 
     That is also known for those that are no storage, such as the ones of a global service.
     """
+    return any(one.content not in UNWRITTEN for one in volumes_of_slot(state, task))
+
+
+def volumes_of_slot(state: ClusterState, task: Task) -> list[NodeVolume]:
+    """Return the anonymous volumes of a task's slot that its node reports, written or not."""
     node = state.node(task.node_id)
-    own = (task.service_name, str(task.slot))
-    return any(
-        (one.labels.get(SERVICE_LABEL), one.labels.get(SLOT_LABEL)) == own
-        for one in (node.volumes or () if node is not None else ())
-        if is_anonymous(one.name, one.labels) and one.content not in UNWRITTEN
-    )
+    if node is None:
+        return []
+    return [
+        volume
+        for volume in node.volumes or ()
+        if is_anonymous(volume.name, volume.labels)
+        and volume.labels.get(SERVICE_LABEL) == task.service_name
+        and volume.labels.get(SLOT_LABEL) == str(task.slot)
+    ]
 
 
 def node_of_unwritten(state: ClusterState, task: Task) -> NodeId | None:

@@ -14,7 +14,7 @@ from collections.abc import Iterator, Mapping, Sequence, Set
 from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition, InvalidArgument, Unavailable
-from cluster.locality.anonymous import hand_down, record_anonymous
+from cluster.locality.anonymous import hand_down, record_anonymous, volumes_of_slot
 from cluster.locality.places import VolumePlaces
 from cluster.locality.restored import settle_homes
 from cluster.model.ids import NodeId
@@ -112,7 +112,9 @@ def use_volume(tx: Transaction, name: str, node: Node) -> None:
     others = (one for one in tx.state.nodes if one.status.state == "ready" and one.id != node.id)
     for other in others:
         for task in tx.state.tasks.find("load", wanted_key(other.id)):
-            if name in places.bound_volumes(task):
+            # An anonymous volume binds no task until its first write has been reported.
+            anonymous = [one.name for one in volumes_of_slot(tx.state, task)]
+            if name in places.bound_volumes(task) or name in anonymous:
                 raise FailedPrecondition(
                     f"{task.name} uses volume {name}: move it with `stack volume move`"
                 )

@@ -159,6 +159,8 @@ class Host:
         is_new = self.leader is not leader
         if is_new:
             await leader.register(self, [one.task.id for one in self.running() if one.is_wanted])
+            if not self.is_connected or self._cluster.leader is not leader:
+                return
             self.leader, self._is_report_due = leader, True
         tasks = {t.id: t for t in self._assigned(leader)}
         for task in tasks.values():

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from cluster.errors import FailedPrecondition
 from cluster.features.backups.rules.groups import desired_backups
 from cluster.locality.homes import homes_of, use_volume
 from cluster.locality.renewal import is_dispensable
@@ -125,6 +126,14 @@ def test_a_service_without_other_storage_leaves_a_lost_node_and_what_stays_is_re
     model.report("a", DATA)
     model.deploy(mounting("db", image="db:2"))
     assert model.where("db") == model.home(DATA.name) == "b"
+
+
+def test_no_other_node_can_be_chosen_for_it_while_a_write_may_be_unreported() -> None:
+    model = ReportingHosts()
+    model.deploy(mounting("db"))
+    model.report("a", replace(DATA, content="empty"))
+    with pytest.raises(FailedPrecondition, match=f"db.1 uses volume {DATA.name}"):
+        model.do(lambda tx: use_volume(tx, DATA.name, model.node("b")))
 
 
 def test_beside_other_data_it_is_never_given_up_unasked() -> None:
