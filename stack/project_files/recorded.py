@@ -167,7 +167,11 @@ def _beside_directories(layout: Layout, local: str, held: InVolume) -> InVolume:
         return held
     is_at_home = layout.facts.homes.get(held.name) == node
     is_file_left = held.is_file and held.name in layout.facts.mounted  # tasks write to the copy
-    if known.directory == local and is_at_home and not is_file_left:
+    record = layout.records[local]
+    # The table knows of a take-over before the node has reported it.
+    is_recorded = (record.node_id, record.directory) == (node.id, local) and not record.left_at
+    is_taken_over = known.directory == local or (is_recorded and not held.is_file)
+    if is_taken_over and is_at_home and not is_file_left:
         return held
     if known.directory and is_at_home and _has_moved(layout, local, node, known.directory):
         return own_node.without_data(layout, local, held)

@@ -131,6 +131,22 @@ def test_a_run_beside_a_service_does_not_get_the_old_copy_of_its_anonymous_volum
     ]
 
 
+FORMER_FAILURES = {
+    "a rejected run ends on a node that returns": 40147,
+    "two replicas leave an anonymous volume in a drain": 40166,
+    "Compose writes to a file after it was copied": 50328,
+    "a file is copied from a drained node": 50351,
+    "an edit is deployed while the node is away": 50927,
+    "another node is chosen before a write is reported": 61187,
+    "a take-over is not reported yet": 61470,
+}
+
+
+@pytest.mark.parametrize("seed", FORMER_FAILURES.values(), ids=FORMER_FAILURES)
+def test_a_seed_that_has_failed_passes(seed: int) -> None:
+    DataSimulation(scenario_of(seed)).play()
+
+
 def test_a_seed_always_plays_the_same() -> None:
     first, second = (DataSimulation(scenario_of(1)) for _ in range(2))
     first.play()
