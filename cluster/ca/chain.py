@@ -1,4 +1,7 @@
-"""Splits, compares and verifies chains of certificates in PEM."""
+"""Splits, compares and verifies chains of certificates in PEM.
+
+This module matches text of the PEM format.
+"""
 
 import functools
 import hashlib

@@ -1,6 +1,8 @@
 """Tries the stored registry logins, so that an expired one shows before a task has to move.
 
 The leader's engine does what ``docker login`` does, which counts against no limit of pulls.
+
+This module matches text of registries.
 """
 
 import asyncio

@@ -1,0 +1,194 @@
+"""No program decides by the words of one of our own messages.
+
+The search sees words that are written in the module that matches them: as a literal, in a constant,
+or in a collection that it loops over. It does not see punctuation, nor a single word unless that is
+looked for in an error or in a variable that is named like a message.
+"""
+
+import ast
+import functools
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+
+from stack.engine_api import docker_phrases, phrases, released_phrases, rollout_rules
+
+ROOT = Path(__file__).parents[2]
+DECLARATION = "This module matches text of"
+METHODS = {
+    *("startswith", "endswith", "removeprefix", "removesuffix", "partition", "rpartition"),
+    *("replace", "split", "rsplit"),
+}
+POSITIONS = {"find", "rfind", "index", "count"}  # tables have a `find` with two arguments
+REGEX_FUNCTIONS = {"compile", "search", "match", "fullmatch", "sub", "subn", "findall", "finditer"}
+TWO_WORDS = re.compile(r"[A-Za-z]{2} [A-Za-z]{2}")
+ONE_WORD = re.compile(r"[A-Za-z]{3}")
+MESSAGE = re.compile(r"""(\b(error|message|reason|warning|refusal)|"(Err|Error|Message|Reason)"\S*)(\.text|\)|\.lower\(\))*$""")  # fmt: skip
+
+
+class Module(NamedTuple):
+    path: str
+    tree: ast.Module
+
+
+@functools.cache
+def modules() -> list[Module]:
+    files = sorted((*ROOT.glob("stack/**/*.py"), *ROOT.glob("cluster/**/*.py")))
+    return [Module(str(file.relative_to(ROOT)), ast.parse(file.read_text())) for file in files]
+
+
+def searches(node: ast.AST) -> Iterator[tuple[ast.expr, ast.expr | None]]:
+    """Yield what a node looks for, and the text in which it does, if that is known."""
+    match node:
+        case ast.Compare(left=left, ops=[ast.In() | ast.NotIn()], comparators=[right]):
+            yield left, right
+        case ast.Compare(left=left, ops=[ast.Eq() | ast.NotEq()], comparators=[right]):
+            if MESSAGE.search(source_of(left)) and not isinstance(right, ast.Name):
+                yield right, left
+        case ast.Call(func=ast.Attribute(value=ast.Name(id="re"), attr=name), args=[pattern, *_]):
+            if name in REGEX_FUNCTIONS:
+                yield pattern, None
+        case ast.Call(func=ast.Attribute(value=text, attr=name), args=[words, *more]):
+            if name in METHODS or (name in POSITIONS and not more):
+                yield words, text
+
+
+def source_of(node: ast.expr) -> str:
+    return ast.unparse(node).replace("'", '"')
+
+
+def literals(node: ast.expr, values: dict[str, ast.expr]) -> Iterator[str]:
+    """Yield the strings of an expression, following the names in `values`."""
+    match node:
+        case ast.Constant(value=str(text)):
+            yield text
+        case ast.Name(id=name) if name in values:
+            yield from literals(values[name], {k: v for k, v in values.items() if k != name})
+        case ast.Tuple(elts=parts) | ast.List(elts=parts) | ast.Set(elts=parts):
+            for part in parts:
+                yield from literals(part, values)
+        case ast.JoinedStr(values=parts):
+            yield from (str(part.value) for part in parts if isinstance(part, ast.Constant))
+
+
+def matched_words(tree: ast.Module) -> set[str]:
+    """Return the literal words for which a module searches some text."""
+    constants: dict[str, ast.expr] = {}
+    for statement in tree.body:
+        match statement:
+            case ast.Assign(targets=[ast.Name(id=name)], value=value):
+                constants[name] = value
+            case ast.AnnAssign(target=ast.Name(id=name), value=ast.expr() as value):
+                constants[name] = value
+    for node in ast.walk(tree):  # a constant that the module also writes is shared with itself
+        if isinstance(node, ast.FormattedValue) and isinstance(node.value, ast.Name):
+            constants.pop(node.value.id, None)
+    found: set[str] = set()
+
+    def visit(node: ast.AST, values: dict[str, ast.expr]) -> None:
+        for loop in [node] if isinstance(node, ast.For) else getattr(node, "generators", ()):
+            if isinstance(loop.target, ast.Name):
+                values = values | {loop.target.id: loop.iter}
+        for wanted, text in searches(node):
+            for words in literals(wanted, values):
+                is_in_message = text is not None and MESSAGE.search(source_of(text))
+                if TWO_WORDS.search(words) or (is_in_message and ONE_WORD.search(words)):
+                    found.add(words)
+        for child in ast.iter_child_nodes(node):
+            visit(child, values)
+
+    visit(tree, constants)
+    return found
+
+
+@functools.cache
+def matches() -> dict[str, set[str]]:
+    return {path: words for path, tree in modules() if (words := matched_words(tree))}
+
+
+@pytest.mark.parametrize(
+    ("code", "words"),
+    [
+        ("'leader has changed' in text", {"leader has changed"}),
+        ("'encrypt' in str(error)", {"encrypt"}),
+        ("'exit' in run['Reason']", {"exit"}),
+        ("message == 'finished'", {"finished"}),
+        ("text.startswith(('no room', f'{kind} with name'))", {"no room", " with name"}),
+        ("SIGNS = ('no room',)\nany(sign in text for sign in SIGNS)", {"no room"}),
+        ("re.search('(in use|taken)', text)", {"(in use|taken)"}),
+        ("'Labels' in spec or name.startswith('com.') or state == 'going back'", set()),
+    ],
+)
+def test_the_search_finds_the_usual_ways_to_match_words(code: str, words: set[str]) -> None:
+    assert matched_words(ast.parse(code)) == words
+
+
+def test_a_module_that_matches_words_says_whose_they_are() -> None:
+    heads = {path: " ".join((ast.get_docstring(tree) or "").split()) for path, tree in modules()}
+    silent = {path: words for path, words in matches().items() if DECLARATION not in heads[path]}
+    assert not silent, f"use a class or a Phrase; for another program say '{DECLARATION} NAME.'"
+
+
+def written_texts(module: Module) -> Iterator[str]:
+    """Yield a module's strings, except docstrings, events of its log, and words that it matches."""
+    nodes = list(ast.walk(module.tree))
+    unread = {node.value for node in nodes if isinstance(node, ast.Expr)}
+    for node in nodes:
+        match node:
+            case ast.Call(func=ast.Attribute(value=ast.Name(id="log")), args=[event, *_]):
+                unread.add(event)
+    for node in nodes:
+        is_text = isinstance(node, ast.Constant) and node not in unread
+        if is_text and node.value not in matches().get(module.path, ()):
+            yield str(node.value)
+
+
+def test_the_words_of_other_programs_are_not_our_own() -> None:
+    """A module cannot declare that a phrase of ours is another program's."""
+    shared = "stack/engine_api/docker_phrases.py"  # stackd answers in these words on purpose
+    foreign = {one for path, words in matches().items() if path != shared for one in words}
+    sentences = [words for words in foreign if TWO_WORDS.search(words)]
+    for module in modules():
+        written = "\n".join(written_texts(module))
+        ours = [words for words in sentences if words in written]
+        assert module.path == shared or not ours, f"{module.path} writes {ours}: share a Phrase"
+
+
+@pytest.mark.parametrize(
+    ("file", "copied"),
+    [
+        ("cluster/api/dashboard/views/logs.js", docker_phrases.PAGE_NOT_FOUND),
+        ("cluster/api/dashboard/shape.js", docker_phrases.UNHEALTHY),
+        ("cluster/api/dashboard/differences.js", rollout_rules.AS_ROLLED_BACK),
+        ("stack/hosts/steps.sh", phrases.PACKAGE_STAYS),
+        ("packaging/debian/prerm", phrases.PACKAGE_STAYS),
+        ("packaging/debian/prerm", phrases.PURGE_DELETES),
+        ("packaging/ci/deploy.sh", phrases.PUSHED),
+    ],
+)
+def test_scripts_look_for_the_words_that_are_written(file: str, copied: str) -> None:
+    """They cannot import a constant, so each has a copy."""
+    assert copied in (ROOT / file).read_text()
+
+
+def test_a_reworded_phrase_is_still_recognized_as_it_was_released() -> None:
+    phrase = phrases.Phrase("is at work", released_phrases.STEP_IS_RUNNING)
+    assert phrase.ends(f"pre_start[0] {phrase}")
+    assert phrase.ends("pre_start[0] is running")
+    assert not phrase.is_in("pre_start[0] has failed")
+
+
+def test_stored_messages_that_are_compared_as_a_whole_stay_as_they_were_released() -> None:
+    assert rollout_rules.AFTER_FAILURE == "after {} failed"
+    assert rollout_rules.ROLLBACK_TO == "rollback to {}"
+    assert rollout_rules.BACK_AFTER_FAILURE == "back to {}, as {} failed"
+    assert rollout_rules.AS_ROLLED_BACK == "as rolled back"
+    assert rollout_rules.PRUNED == "pruned"
+    assert rollout_rules.REQUESTED_ROLLBACK == "manually requested rollback"
+    assert rollout_rules.REJECTED_BY_ENFORCER == "task rejected by constraint enforcer"
+    assert rollout_rules.LOST_WITH_ENGINE == "stopped with its host or Docker Engine"
+    assert rollout_rules.COMPLETED_FOR_GOOD == "finished for good"
+    assert rollout_rules.STOPPED_FROM_OUTSIDE == "stopped from outside"
