@@ -16,6 +16,7 @@ from stack.console.terminal import say
 from stack.deploy.rebalancing import request_rebalancing, wait_until_balanced, wait_until_empty
 from stack.engine.client import EngineClient, repeated_if_changed
 from stack.engine.payloads import Json, Node, node_name
+from stack.engine_api.anonymous_volumes import is_anonymous
 from stack.engine_api.docker_phrases import AMBIGUOUS
 from stack.errors import EngineError, NotFound, StackError, UsageError
 from stack.features.volumes.transfers import move_volume
@@ -268,6 +269,7 @@ def _data_on(client: EngineClient, nodes: Iterable[Node]) -> tuple[list[Json], l
 
 
 def _held_services(volumes: Iterable[Json], paths: Iterable[Json]) -> Iterator[str]:
+    """Yield a warning for each volume or path that a drain leaves behind, or that holds a task."""
     for one in (*paths, *(volume for volume in volumes if not volume.get("IsIdle"))):
         name = one["Name"]
         services = ", ".join(one["Services"])
@@ -278,6 +280,14 @@ def _held_services(volumes: Iterable[Json], paths: Iterable[Json]) -> Iterator[s
                 f"{services} starts on another node without the data in its anonymous volume"
                 f" {name}, which is set aside on {one['Node']}: see 'stack volume ls'."
                 " A drain with --move-volumes takes such data along"
+            )
+            continue
+        is_unsettled = one.get("IsInDoubt") or one.get("Hold")
+        if is_unsettled and is_anonymous(name, one.get("Labels") or {}):
+            yield (
+                f"{services} may later start on another node without the data in its anonymous"
+                f" volume {name}, which is then set aside on {one['Node']}. To keep the service"
+                f" with it, run: stack node update --availability active {quote(one['Node'])}"
             )
             continue
         reason = f"volume {name}: stack volume move {name} NODE"

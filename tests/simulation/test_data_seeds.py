@@ -139,6 +139,7 @@ FORMER_FAILURES = {
     "an edit is deployed while the node is away": 50927,
     "another node is chosen before a write is reported": 61187,
     "a take-over is not reported yet": 61470,
+    "a node is drained while its volumes are in doubt": 61895,
 }
 
 
