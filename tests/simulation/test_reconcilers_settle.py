@@ -8,7 +8,6 @@ from __future__ import annotations
 import typing
 from typing import Any
 
-import pytest
 from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
@@ -273,7 +272,6 @@ events = st.one_of(
 )
 
 
-@pytest.mark.slow
 @settings(max_examples=cases(60), deadline=None, suppress_health_check=list(HealthCheck))
 @given(st.lists(st.tuples(events, st.sampled_from([0, 0.3, 2, 30])), max_size=12), updates)
 @example(  # The tasks of a are kept when it returns, and are told to stop again by the update.

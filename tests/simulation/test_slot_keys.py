@@ -32,7 +32,6 @@ BEHAVIOURS = {
 }
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", [*seeds(cases(200)), 223, 272, 356, 360, 423, 543, 546, 596])
 def test_slots_do_no_more_and_no_less_than_their_service(
     seed: int, monkeypatch: pytest.MonkeyPatch
