@@ -1,1 +1,1 @@
-"""What Stackyard adds to an orchestrator, one package each; `interface` plugs them in."""
+"""The features beyond orchestration, one package each. `interface` plugs them into the core."""

@@ -9,9 +9,13 @@ from cluster.dispatcher.node_requests import NodeRequests
 from cluster.features.backups.convert import backups_json
 from cluster.features.backups.leader.recovery import VolumeRecovery
 from cluster.features.backups.leader.restore_tests import RestoreTests
-from cluster.features.backups.leader.restores import BackupRestores, node_with_data, plan_restore
+from cluster.features.backups.leader.restores import (
+    BackupRestores,
+    RestorePlan,
+    node_with_data,
+    plan_restore,
+)
 from cluster.features.backups.leader.runs import BackupRuns
-from cluster.features.backups.rules.groups import BackupSet
 from cluster.features.backups.rules.lost_volumes import lost_with
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.leader.transfers import Report
@@ -60,14 +64,13 @@ class BackupControl:
 
         self._volumes.start(lost_with(self._store.view(), name), work)
 
-    def plan(
-        self, name: str, backup_id: str, node: Node | None
-    ) -> tuple[BackupSet, Node, list[str]]:
+    def plan(self, name: str, backup_id: str, node: Node | None) -> RestorePlan:
         """Return the backups that `restore` would take, their target, and what a user must know."""
-        if backup_id and node_with_data(state := self._store.view(), name):
+        state = self._store.view()
+        if backup_id and node_with_data(state, name):
             return plan_restore(state, name, backup_id, node)
         chosen, consequences = self.recovery.plan(name, node, backup_id)
-        return chosen, chosen.node, consequences
+        return RestorePlan(chosen, chosen.node, consequences)
 
     def restore(self, name: str, backup_id: str, node: Node) -> str:
         """Begin to restore a backup on `node` as planned; without an ID only of a lost volume."""
@@ -93,8 +96,12 @@ class BackupControl:
 def _listing(
     state: ClusterState, now: Timestamp, is_own: Callable[[dict[str, Any]], bool] | None
 ) -> dict[str, Any]:
-    shown = list(filter(is_own, backups_json(state, now)))
-    for offsite in (one["Elsewhere"] for one in shown if is_own and "Elsewhere" in one):
-        # The error names the destination.
-        offsite["Error"] = offsite["Error"] and "an administrator sees why"
+    """Return the backups for the listing of volumes; a token sees only what `is_own` accepts."""
+    shown = backups_json(state, now)
+    if is_own is not None:
+        shown = [item for item in shown if is_own(item)]
+        for item in shown:
+            offsite = item.get("Elsewhere")
+            if offsite and offsite["Error"]:  # the error names the destination
+                offsite["Error"] = "an administrator sees why"
     return {"Copies": shown, "KeepDays": DEFAULT_KEEP_DAYS}

@@ -11,7 +11,6 @@ import shutil
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
-from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
 
@@ -24,7 +23,7 @@ from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unauthent
 from cluster.features.backups import steps
 from cluster.features.backups.leader.recovery import expect_data, follow_dumps, leave_behind
 from cluster.features.backups.leader.relay import relay
-from cluster.features.backups.leader.runs import BackupRuns
+from cluster.features.backups.leader.runs import BackupRuns, Frozen
 from cluster.features.backups.leader.turns import silent
 from cluster.features.backups.node.restic import Restic
 from cluster.features.backups.rules import offsite as rules
@@ -48,6 +47,7 @@ from cluster.log import log
 from cluster.model.node import Node
 from cluster.model.offsite import CLUSTER, Destination, Offsite, OffsiteSnapshot, Saved
 from cluster.model.units import Timestamp
+from cluster.model.volume import VolumeBackup
 from cluster.replication.backup_file import decrypt_backup, encrypt_backup
 from cluster.store.formats import use_format
 from cluster.store.state import ClusterState
@@ -59,7 +59,14 @@ LOOK_S: Final = 2.0
 CHECK_TIMEOUT_S: Final = 30.0
 PRUNE_EVERY_S: Final = 24 * 3600.0
 
-_BACKUP: Final = "cluster.backup"
+_BACKUP: Final = "cluster.backup"  # the file with the cluster's state in a snapshot
+_FORMAT: Final = 2  # the first stored format with a destination
+_KEY_BYTES: Final = 32  # of the key from which the passwords for nodes are derived
+_POLL_S: Final = 0.2  # while one job waits for another
+_SNAPSHOT_ID_CHARACTERS: Final = 8  # as restic shows them
+_ERROR_CHARACTERS: Final = 600  # the cluster object stores an error for each volume
+_REASONS_CHARACTERS: Final = 300  # of why each node is unfit, so that an error has room for them
+_MOST_NAMED: Final = 3  # nodes in an error, which has a command for each
 
 
 async def fetch_cluster(
@@ -74,7 +81,7 @@ async def fetch_cluster(
     try:
         report("listing the snapshots")
         chosen = rules.choose({CLUSTER: await restic.snapshots()}, snapshot)[CLUSTER]
-        report(f"fetching snapshot {chosen.id[:8]}")
+        report(f"fetching snapshot {chosen.id[:_SNAPSHOT_ID_CHARACTERS]}")
         backup = await restic.read(chosen.id, _BACKUP)
         state = await asyncio.to_thread(decrypt_backup, backup, source.password)
         state_dir.images.mkdir(mode=0o700, exist_ok=True)
@@ -87,20 +94,27 @@ async def fetch_cluster(
     return state
 
 
-@dataclass(eq=False, repr=False)
 class OffsiteBackups:
     """Carries out off-site backups and restores while this manager leads."""
 
-    _store: ClusterStore
-    _requests: NodeRequests
-    _volumes: VolumeControl
-    _runs: BackupRuns
-    _images: ImageStore
-    _state_dir: NodeDirectories  # has the files of the images
-    _clock: Clock
-
-    def __post_init__(self) -> None:
-        self._turns = self._runs.turns
+    def __init__(
+        self,
+        store: ClusterStore,
+        requests: NodeRequests,
+        volumes: VolumeControl,
+        runs: BackupRuns,
+        images: ImageStore,
+        state_dir: NodeDirectories,
+        clock: Clock,
+    ) -> None:
+        self._store = store
+        self._requests = requests
+        self._volumes = volumes
+        self._runs = runs
+        self._images = images
+        self._state_dir = state_dir  # has the files of the images
+        self._clock = clock
+        self._turns = runs.turns
         self._busy: set[str] = set()  # names whose repositories are in use
         self._retries: dict[str, rules.Retry] = {}  # by the first name of a job
         self._saved_places: object = None  # in the last backup of the cluster from here
@@ -110,13 +124,15 @@ class OffsiteBackups:
         """Do what is due, until cancelled; run while this manager leads."""
         self._busy.clear()  # of tasks that were cancelled before they began
         self._saved_places = None  # another leader may have saved others
-        before: object = None
+        last_circumstances: object = None
         async with TaskGroup() as tasks:
             while True:
                 state = self._store.view()
                 now = self._clock.now()
-                if before != (before := rules.circumstances(state)):
+                circumstances = rules.circumstances(state)
+                if circumstances != last_circumstances:
                     self._retries.clear()  # what has failed may work now
+                last_circumstances = circumstances
                 now_s = self._clock.monotonic_s()
                 places = self._saved_places
                 for job in rules.due_jobs(state, self._retries, self._busy, now, now_s, places):
@@ -124,19 +140,15 @@ class OffsiteBackups:
                     tasks.create_task(self._attempt(job), name="off-site backup")
                 if rules.without_upgraded_nodes(state) != rules.offsite_of(state):
                     with suppress(ClusterError):
-                        await self._store.update(
-                            lambda tx: rules.write_offsite(
-                                tx, rules.without_upgraded_nodes(tx.state)
-                            )
-                        )
+                        await self._store.update(_forget_upgraded_nodes)
                 await asyncio.sleep(LOOK_S)
 
     async def _attempt(
         self, job: rules.Job, report: Report = silent, *, is_ordered: bool = False
     ) -> str:
-        """Do a job whose names are marked as busy; record why it has failed.
+        """Do a job whose names are marked as busy, and free them. A user has asked if `is_ordered`.
 
-        Returns that with its hint, for a user who has asked for the job; "" if it has not failed.
+        If the job fails, the error is stored, and returned with its hint. Otherwise return "".
         """
         setting = rules.offsite_of(self._store.view())
         names = job.names
@@ -171,26 +183,27 @@ class OffsiteBackups:
 
     async def prepare(self, destination: Destination, keep: Mapping[str, int]) -> Offsite:
         """Open or create the repository at a destination; return the setting to store."""
-        await self._store.update(lambda tx: use_format(tx, 2, "off-site backups"))
+        await self._store.update(lambda tx: use_format(tx, _FORMAT, "off-site backups"))
         state = self._store.view()
         restic = self._restic(destination, CLUSTER)
         assert state.cluster is not None
         await restic.create()
         found = await restic.snapshots()
         former = rules.offsite_of(state)
-        if any(one.cluster_id != state.cluster.id for one in found):
+        if any(snapshot.cluster_id != state.cluster.id for snapshot in found):
             raise FailedPrecondition(
                 f"{destination.url} has the backups of another cluster: choose another directory,"
                 " or restore that one with `stack cluster restore --from` on a node in no cluster"
             )
-        keep = keep or (former.keep if former else rules.DEFAULT_KEEP)
+        if not keep:
+            keep = former.keep if former else rules.DEFAULT_KEEP
         older = rules.with_destination(former, destination).older_nodes if former else ()
         if former is not None and found:
             saved = former.saved if former.destination.url == destination.url else {}
             return replace(
                 former, destination=destination, keep=keep, saved=saved, older_nodes=older
             )
-        key = secrets.token_hex(32)
+        key = secrets.token_hex(_KEY_BYTES)
         line = self._clock.now()
         return Offsite(destination=destination, key=key, line=line, keep=keep, older_nodes=older)
 
@@ -222,7 +235,7 @@ class OffsiteBackups:
                 if delay := self._turns.backup_delay(job.names[0], is_offsite=True):
                     report(delay)
             while not self._busy.isdisjoint(job.names):  # noqa: ASYNC110
-                await asyncio.sleep(LOOK_S / 10)
+                await asyncio.sleep(_POLL_S)
             self._busy.update(job.names)
             report(f"uploading {what}")
             return await self._attempt(job, report, is_ordered=True)
@@ -256,7 +269,7 @@ class OffsiteBackups:
             for anonymous in anonymous_with(state, name).keys() - found.keys():
                 with suppress(NotFound):  # it was never saved
                     snapshots = await self.snapshots(anonymous)
-                    by_time = {one.at: one for one in snapshots}
+                    by_time = {other.at: other for other in snapshots}
                     if snapshot.at in by_time:
                         found[anonymous] = by_time[snapshot.at]
         return found
@@ -268,6 +281,7 @@ class OffsiteBackups:
     # -- saving ------------------------------------------------------------------------------
 
     async def _back_up(self, *, is_ordered: bool) -> None:
+        """Save the cluster's state and its images."""
         setting = rules.the_offsite(self._store.view(), writes=True)
         restic = self._restic(setting.destination, CLUSTER)
         await self._check_line(setting)
@@ -287,6 +301,8 @@ class OffsiteBackups:
         await self._forget(setting, CLUSTER, setting.line, is_ordered=is_ordered)
 
     async def _save(self, group: Group, report: Report, *, is_ordered: bool) -> None:
+        """Save the volumes of a group as they are at one moment, and forget old snapshots."""
+
         async def take_turn() -> None:
             await held.enter_async_context(self._turns.uploads.turn(group.names, report))
             if rules.the_offsite(self._store.view()).destination != setting.destination:
@@ -297,33 +313,36 @@ class OffsiteBackups:
             for name in group.names:
                 await self._admit_nodes(setting, name)
             lines = {}
-            # backups on nodes must not wait for the destination; they take companions along
+            # Backups on nodes need the lasting mirrors, and must not wait for the destination.
             is_shared = backed_up_names(self._store.view()).isdisjoint(group.names)
             async with self._runs.frozen(group, take_turn, is_shared=is_shared) as frozen:
-                # nodes can push that time ahead by their reports, and the retention rules go by it
+                # Reports of nodes can push `taken_at` into the future, which would upset retention.
                 at = min(frozen.taken_at, self._clock.now())
                 for name, record in frozen.records.items():
-                    there = setting.for_node(name)
-                    size = 0 if record.is_empty else max(1, record.size_bytes)
-                    may_be_empty = is_ordered or is_anonymous(name, record.labels)
-                    if not (size or may_be_empty) and setting.saved.get(name, Saved()).size_bytes:
-                        raise FailedPrecondition(
-                            f"volume {name} is empty, so its snapshots stay as they are: if that"
-                            f" is right, run `stack backup offsite run {name}`"
-                        )
+                    if record.is_empty and not is_ordered:
+                        _check_may_be_empty(setting, record)
                     lines[name] = Timestamp(max(setting.line, record.generation))
                     new = OffsiteSnapshot(at=at, line=lines[name], is_dump=record.is_dump)
-                    step = steps.SaveOffsite(
-                        volume=name, transfer_id=frozen.run_id, repository=there, snapshot=new
-                    )
-                    await self._carry_out(frozen.source, step)
-                    await self._note(setting, (name,), at=new.at, size_bytes=size, error="")
+                    await self._upload(setting, frozen, name, new)
             for name, line in lines.items():
                 await self._forget(setting, name, line, is_ordered=is_ordered)
 
+    async def _upload(
+        self, setting: Offsite, frozen: Frozen, name: str, new: OffsiteSnapshot
+    ) -> None:
+        """Have the node of a frozen volume save it as the snapshot `new`, and record that."""
+        step = steps.SaveOffsite(
+            volume=name, transfer_id=frozen.run_id, repository=setting.for_node(name), snapshot=new
+        )
+        await self._carry_out(frozen.source, step)
+        record = frozen.records[name]
+        size_bytes = 0 if record.is_empty else max(1, record.size_bytes)  # 0 stands for no files
+        await self._note(setting, (name,), at=new.at, size_bytes=size_bytes, error="")
+
     async def _check_line(self, setting: Offsite) -> None:
+        """Pause and raise if the destination has a newer line, which a restored cluster writes."""
         found = await self._restic(setting.destination, CLUSTER).snapshots()
-        if any(one.line > setting.line for one in found):
+        if any(snapshot.line > setting.line for snapshot in found):
             await self._store.update(lambda tx: rules.pause(tx, is_replaced=True))
             raise FailedPrecondition("a cluster that was restored from here writes there now")
 
@@ -342,7 +361,10 @@ class OffsiteBackups:
     async def _forget(
         self, setting: Offsite, name: str, line: Timestamp, *, is_ordered: bool
     ) -> None:
-        """Apply the rules; a user's order frees no room, as it would go on under another leader."""
+        """Forget the snapshots that are no longer kept, and prune their data once a day.
+
+        A backup that a user has ordered never prunes, as that could go on under another leader.
+        """
         now_s = self._clock.monotonic_s()
         prunes = not is_ordered and now_s - self._pruned_s[name] >= PRUNE_EVERY_S
         if prunes and name != CLUSTER:
@@ -354,19 +376,21 @@ class OffsiteBackups:
     # -- fetching ----------------------------------------------------------------------------
 
     async def _bring_back(self, names: tuple[str, ...]) -> None:
+        """Fetch the newest snapshots of volumes that a restored cluster lacks, as a job."""
+
         async def work(report: Report) -> None:
             try:
                 await self._fetch(chosen, node, report, is_awaited=True)
             except ClusterError as error:  # a job keeps the hint, and no command has begun this one
                 raise FailedPrecondition(error_text([error])) from error
 
-        _node_for(self._store.view(), names)  # says at once what it waits for
+        _node_for(self._store.view(), names)  # raises before the wait for a turn if no node fits
         async with self._turns.uploads.turn(names):
             chosen = await self.choose(names, "")
             node = await self._store.update(lambda tx: _begin_restore(tx, names))
             job_id = self._volumes.start(names, work)
             while not (job := self._volumes.job(job_id)).is_done:  # noqa: ASYNC110
-                await asyncio.sleep(LOOK_S / 10)
+                await asyncio.sleep(_POLL_S)
         if job.error:
             raise FailedPrecondition(job.error)
 
@@ -378,13 +402,18 @@ class OffsiteBackups:
         *,
         is_awaited: bool = False,
     ) -> None:
+        """Make snapshots the data of their volumes on a node.
+
+        With `is_awaited`, no user has asked for this: a restored cluster lacks the volumes.
+        """
         state = self._store.view()
         setting = rules.the_offsite(state)
         dumps = [name for name, snapshot in chosen.items() if snapshot.is_dump]
 
         async def fill(into: TransferStep) -> None:
             name = into.volume
-            report(f"fetching snapshot {chosen[name].id[:8]} of {name} to {node.shown_name}")
+            short_id = chosen[name].id[:_SNAPSHOT_ID_CHARACTERS]
+            report(f"fetching snapshot {short_id} of {name} to {node.shown_name}")
             await self._admit_nodes(replace(setting, saved={}), name)
             fetch = steps.FetchOffsite(
                 volume=name,
@@ -400,15 +429,16 @@ class OffsiteBackups:
         def end(tx: Transaction) -> None:
             leave_behind(tx, tuple(chosen), node)
             follow_dumps(tx, dumps, node)
-            for name in chosen if is_awaited else ():
-                rules.note(tx, setting.destination.url, name, at=chosen[name].at, error="")
+            if is_awaited:
+                for name, snapshot in chosen.items():
+                    rules.note(tx, setting.destination.url, name, at=snapshot.at, error="")
 
         labels = {name: rules.labels_of(state, name) for name in chosen}
         await self._volumes.transfers.replace(labels, node, fill, report, end)
         if is_awaited:
             await self._store.update(lambda tx: await_reports(tx, tuple(chosen)))
         report(f"restored on {node.shown_name}")
-        anonymous = {one for name in chosen for one in anonymous_with(state, name)}
+        anonymous = {volume for name in chosen for volume in anonymous_with(state, name)}
         for name in sorted(anonymous - {*chosen, *below_dumps(state, dumps)}):
             report(f"warning: volume {name} has no snapshot of that time, and is unchanged")
 
@@ -429,8 +459,23 @@ class OffsiteBackups:
             await relay(request, there, new, self._state_dir.tasks)
 
 
+def _forget_upgraded_nodes(tx: Transaction) -> None:
+    rules.write_offsite(tx, rules.without_upgraded_nodes(tx.state))
+
+
+def _check_may_be_empty(setting: Offsite, record: VolumeBackup) -> None:
+    """Refuse an empty backup of a named volume whose last snapshot had files."""
+    name = record.volume
+    had_files = setting.saved.get(name, Saved()).size_bytes != 0
+    if had_files and not is_anonymous(name, record.labels):
+        raise FailedPrecondition(
+            f"volume {name} is empty, so its snapshots stay as they are: if that"
+            f" is right, run `stack backup offsite run {name}`"
+        )
+
+
 def _printable(text: str) -> str:
-    return "".join(filter(str.isprintable, text[:600]))
+    return "".join(filter(str.isprintable, text[:_ERROR_CHARACTERS]))
 
 
 def _begin_restore(tx: Transaction, names: Sequence[str]) -> Node:
@@ -443,28 +488,43 @@ def _begin_restore(tx: Transaction, names: Sequence[str]) -> Node:
 
 
 def _node_for(state: ClusterState, names: Sequence[str]) -> Node:
-    """Return the node with the fewest volumes among those where the services may run.
+    """Return the node to which volumes are fetched, among those where their services may run.
 
-    One that has their other volumes comes first, and one that was tried last: it may lack room.
+    Raises:
+        FailedPrecondition: there is none, or a node has one of the volumes already.
     """
     homes = homes_of(state)
-    ready = [n for n in state.nodes if n.status.state == "ready"]
+    ready = [node for node in state.nodes if node.status.state == "ready"]
     tried = {node_id for name in names if name in homes for node_id in homes[name].former_nodes}
-    for name in names:
-        having = (n for n in ready if n.has_volume(name))
-        if words := [name_for_commands(state, node) for node in having if node.id not in tried]:
-            take = " or ".join(f"`stack volume use {name} {word}`" for word in words[:3])
-            raise FailedPrecondition(
-                f"volume {name} is on {', '.join(words[:3])}, where it may be newer: use it with"
-                f" {take}, or overwrite it with `stack backup restore --offsite {' '.join(names)}"
-                f" --node {words[0]}`"
-            )
-    reasons = {n.id: why_not_on(state, n, names) for n in ready if n.volumes is not None}
-    fitting = [node for node in ready if reasons.get(node.id) == ""]
+    _check_not_on(state, [node for node in ready if node.id not in tried], names)
+    reported = [node for node in ready if node.volumes is not None]
+    reasons = {node.id: why_not_on(state, node, names) for node in reported}
+    fitting = [node for node in reported if not reasons[node.id]]
     if not fitting:
-        why = "; ".join(f"{n.shown_name}: {reasons[n.id]}" for n in ready if n.id in reasons)
-        raise FailedPrecondition(f"no node can run its services: add one ({why[:300]})")
-    beside = {homes[name].node_id for name in companions(state, names[0]) if name in homes}
-    return min(
-        fitting, key=lambda n: (n.id not in beside, n.id in tried, len(n.volumes or ()), n.id)
-    )
+        why = "; ".join(f"{node.shown_name}: {reasons[node.id]}" for node in reported)
+        raise FailedPrecondition(
+            f"no node can run its services: add one ({why[:_REASONS_CHARACTERS]})"
+        )
+    with_companions = {homes[name].node_id for name in companions(state, names[0]) if name in homes}
+
+    def rank(node: Node) -> tuple[bool, bool, int, str]:
+        lacks_other_volumes = node.id not in with_companions
+        was_tried = node.id in tried  # it may lack room
+        return lacks_other_volumes, was_tried, len(node.volumes or ()), node.id
+
+    return min(fitting, key=rank)
+
+
+def _check_not_on(state: ClusterState, nodes: Sequence[Node], names: Sequence[str]) -> None:
+    """Leave the choice to the user if one of the nodes has one of the volumes."""
+    for name in names:
+        holders = [name_for_commands(state, node) for node in nodes if node.has_volume(name)]
+        if not holders:
+            continue
+        named = holders[:_MOST_NAMED]
+        commands = " or ".join(f"`stack volume use {name} {holder}`" for holder in named)
+        raise FailedPrecondition(
+            f"volume {name} is on {', '.join(named)}, where it may be newer: use it with"
+            f" {commands}, or overwrite it with `stack backup restore --offsite {' '.join(names)}"
+            f" --node {named[0]}`"
+        )

@@ -9,7 +9,6 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
 from functools import partial
 from shlex import quote
 from typing import Final
@@ -47,22 +46,25 @@ from cluster.task_group import run_beside
 LOOK_S: Final = 1.0
 RETRY_S: Final = 15.0
 ASIDE_TIMEOUT_S: Final = 60.0
-_SHOWN: Final = 300  # characters of an error
+_ERROR_CHARACTERS: Final = 300  # the tasks that wait show the error of a failover
+_FORMAT: Final = 2  # the first stored format that records the volumes left on a node
 
 Start = Callable[[str], object]
 """Begins the job of a volume's failover."""
 
 
-@dataclass(eq=False, repr=False)
 class VolumeRecovery:
     """Recovers volumes on the leader."""
 
-    _store: ClusterStore
-    _requests: NodeRequests
-    _transfers: VolumeTransfers
-    _clock: Clock
-    _down_s: failover.SeenDown = field(default_factory=dict)
-    _tried_s: dict[object, float] = field(default_factory=dict)
+    def __init__(
+        self, store: ClusterStore, requests: NodeRequests, transfers: VolumeTransfers, clock: Clock
+    ) -> None:
+        self._store = store
+        self._requests = requests
+        self._transfers = transfers
+        self._clock = clock
+        self._down_s: failover.SeenDown = {}
+        self._tried_s: dict[object, float] = {}  # when each recent piece of work was begun
 
     async def run(self, start: Start) -> None:
         """Recover what is due, and set aside what has come back; run while this manager leads."""
@@ -73,7 +75,7 @@ class VolumeRecovery:
             self._tried_s = {}
 
     async def lease(self, caller: NodeIdentity, request: Lease) -> Lease:
-        """Return those volumes with which the caller may go on."""
+        """Renew the calling node's lease for those volumes that have not moved to another node."""
 
         def work(tx: Transaction) -> Lease:
             node = tx.state.node(caller.node_id)
@@ -88,7 +90,7 @@ class VolumeRecovery:
     def plan(
         self, name: str, node: Node | None, backup_id: str = ""
     ) -> tuple[BackupSet, list[str]]:
-        """Return the backups that `recover` would take, and what a user must know; raises as it."""
+        """Return the backups that `recover` would take and what a user must know, or raise."""
         state = self._store.view()
         now = self._clock.now()
         chosen = lost_volumes.choose_backups(state, name, node, now, backup_id)
@@ -119,7 +121,7 @@ class VolumeRecovery:
         def begin(tx: Transaction) -> BackupSet:
             chosen = lost_volumes.choose_backups(tx.state, name, node, tx.now, backup_id)
             check(tx, chosen)
-            use_format(tx, 2, "recoveries")
+            use_format(tx, _FORMAT, "recoveries")
             if is_automatic:
                 failover.check_target(tx.state, chosen)
             expect_data(tx, chosen.names, chosen.node)
@@ -174,10 +176,14 @@ class VolumeRecovery:
                         start(name)
             await asyncio.sleep(LOOK_S)
 
-    def _may_try(self, what: object) -> bool:
+    def _may_try(self, work: object) -> bool:
+        """Return whether `work` was not tried within `RETRY_S`; if so, it counts as tried now."""
         now_s = self._clock.monotonic_s()
-        self._tried_s = {one: at_s for one, at_s in self._tried_s.items() if now_s - at_s < RETRY_S}
-        return what not in self._tried_s and self._tried_s.setdefault(what, now_s) == now_s
+        self._tried_s = {key: at_s for key, at_s in self._tried_s.items() if now_s - at_s < RETRY_S}
+        if work in self._tried_s:
+            return False
+        self._tried_s[work] = now_s
+        return True
 
     async def _set_aside(self) -> None:
         while True:
@@ -189,8 +195,11 @@ class VolumeRecovery:
             await asyncio.sleep(LOOK_S)
 
     async def _settle_left(self, left: LeftVolume, node: Node) -> None:
+        """Keep, discard or set aside a volume that was left on a node, and then forget it."""
         fate = failover.fate_of(self._store.view(), left, node)
-        if fate == "wait" or (fate != "keep" and not self._may_try(left)):
+        if fate == "wait":
+            return
+        if fate != "keep" and not self._may_try(left):
             return
         if fate == "discard":
             discard = steps.DiscardUnwritten(volume=left.name)
@@ -202,7 +211,7 @@ class VolumeRecovery:
 
         def end(tx: Transaction) -> None:
             assert tx.state.cluster is not None
-            others = tuple(one for one in tx.state.cluster.left_volumes if one != left)
+            others = tuple(other for other in tx.state.cluster.left_volumes if other != left)
             tx.update(replace(tx.state.cluster, left_volumes=others))
             if fate == "set aside":
                 _record(tx, "volume set aside", left.aside, node)
@@ -217,16 +226,17 @@ def _consequences(state: ClusterState, chosen: BackupSet, now: Timestamp) -> lis
     age = lost_volumes.age_of(chosen.taken_at, now).text
     home = homes_of(state).get(name)
     at = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(chosen.taken_at // SECOND_NS))
-    said = [
+    sentences = [
         f"The backup on {there} dates from {at}, {age} old. What was written since is not in it."
     ]
-    if home is not None and (old := state.node(home.node_id)) and old.status.state == "down":
-        said.append(
+    old = state.node(home.node_id) if home is not None else None
+    if old is not None and old.status.state == "down":
+        sentences.append(
             f"If {old.shown_name} is only unreachable, the service may still run and write there"
             " until the node is back. Then it is stopped, and the volume is set aside, not merged."
         )
     if reason := why_not_on(state, chosen.node, chosen.names):
-        said.append(
+        sentences.append(
             f"The service cannot start on {there}, as {reason}: move the volume to another node."
         )
     for storage in lacking_with(state, chosen):
@@ -235,20 +245,24 @@ def _consequences(state: ClusterState, chosen: BackupSet, now: Timestamp) -> lis
         way_out = f"load it, or start empty with {use}"
         if storage.kind == "path":
             way_out = f"put its files at {storage.name} on {there}, then run {use}"
-        said.append(f"There is no backup of {shown}, and the service waits for it: {way_out}.")
-    return said + kept_directories(state, chosen.names)
+        sentences.append(f"There is no backup of {shown}, and the service waits for it: {way_out}.")
+    return sentences + kept_directories(state, chosen.names)
 
 
 def kept_directories(state: ClusterState, names: Sequence[str]) -> list[str]:
     """Return a sentence for each directory that ceases to be the data of one of these volumes."""
-    return [
-        f"The directory {volume.directory} on {node.shown_name} stays as it is, but is no longer"
-        f" the data of {name}."
-        for name in names
-        for node in filter(None, [home_node(state, name)])
-        for volume in node.volumes or ()
-        if volume.name == name and volume.directory
-    ]
+    sentences = []
+    for name in names:
+        node = home_node(state, name)
+        if node is None:
+            continue
+        sentences += [
+            f"The directory {volume.directory} on {node.shown_name} stays as it is, but is no"
+            f" longer the data of {name}."
+            for volume in node.volumes or ()
+            if volume.name == name and volume.directory
+        ]
+    return sentences
 
 
 def expect_data(tx: Transaction, names: Sequence[str], node: Node) -> None:
@@ -267,7 +281,9 @@ def leave_behind(tx: Transaction, names: Sequence[str], target: Node) -> None:
         assert tx.state.cluster is not None
         tx.update(with_left(tx.state.cluster, name, home.node_id, home.node_name, tx.now))
         node = tx.state.node(home.node_id)
-        for task in list(lost_volumes.users_of(tx.state, node, [name])) if node is not None else ():
+        if node is None:
+            continue
+        for task in list(lost_volumes.users_of(tx.state, node, [name])):
             if task.is_wanted:
                 tx.update(with_desired_state(task, TaskState.SHUTDOWN, tx.now))
 
@@ -276,16 +292,18 @@ def follow_dumps(tx: Transaction, dumps: Sequence[str], target: Node) -> None:
     """Let the anonymous volumes below these dumps begin empty on the node that restores them."""
     homes = homes_of(tx.state)
     below = below_dumps(tx.state, dumps)
-    elsewhere = [name for name in below if name in homes and homes[name].node_id != target.id]
-    leave_behind(tx, elsewhere, target)
+    on_other_nodes = [name for name in below if name in homes and homes[name].node_id != target.id]
+    leave_behind(tx, on_other_nodes, target)
     home = VolumeHome(node_id=target.id, node_name=target.shown_name, may_create=True)
     for name in below:
         set_home(tx, name, home)
 
 
 def _note_failure(tx: Transaction, name: str, text: str) -> None:
-    for one in filter(homes_of(tx.state).__contains__, lost_volumes.lost_with(tx.state, name)):
-        set_home(tx, one, replace(homes_of(tx.state)[one], failover_error=text[:_SHOWN]))
+    """Store why the failover of a volume has failed, with all volumes that were lost with it."""
+    for volume in lost_volumes.lost_with(tx.state, name):
+        if home := homes_of(tx.state).get(volume):
+            set_home(tx, volume, replace(home, failover_error=text[:_ERROR_CHARACTERS]))
 
 
 def _record(tx: Transaction, action: str, name: str, node: Node) -> None:

@@ -19,7 +19,12 @@ from cluster.features.volumes.node.files import in_thread
 from cluster.model.offsite import Destination
 
 T = TypeVar("T")
-_SFTP: Final = re.compile(r"sftp:(?://([^/]+)/|(.+):)(.+)")
+_SFTP: Final = re.compile(r"sftp:(?://(?P<authority>[^/]+)/|(?P<login>.+):)(?P<path>.+)")
+"""restic's two forms: sftp://USER@HOST:PORT/PATH and sftp:USER@HOST:PATH."""
+
+_LISTING_COLUMNS: Final = 9  # of `ls -ln`
+_SIZE_COLUMN: Final = 4
+_UPLOAD_TAG_BYTES: Final = 8  # make the name of a temporary file unique
 
 
 class RepositoryFiles(Protocol):
@@ -44,10 +49,11 @@ async def open_files(repository: Destination, scratch: Path) -> AsyncIterator[Re
             await bucket.find_region()
             yield bucket
     elif found := _SFTP.fullmatch(repository.url + repository.below):
-        command = ("sftp", "-b", "-", f"sftp://{found[1]}" if found[1] else found[2])
+        server = f"sftp://{found['authority']}" if found["authority"] else found["login"]
+        command = ("sftp", "-b", "-", server)
         started = Restic(repository, scratch).start(command, scratch, is_writable=True)
         async with started as (process, errors):
-            yield _Sftp(process, errors, Path(found[3]), scratch / "file")
+            yield _Sftp(process, errors, Path(found["path"]), scratch / "file")
     else:
         yield _Directory(repository)
 
@@ -59,9 +65,10 @@ class _Directory:
     repository: Destination
 
     async def sizes(self, directory: str) -> dict[str, int]:
-        return await self._at(
-            directory, lambda at: {f.name: f.stat().st_size for f in at.glob("*")}
-        )
+        def sizes_in(opened: Path) -> dict[str, int]:
+            return {file.name: file.stat().st_size for file in opened.glob("*")}
+
+        return await self._at(directory, sizes_in)
 
     async def read(self, path: str) -> bytes:
         return await self._at(path, Path.read_bytes)
@@ -78,6 +85,8 @@ class _Directory:
         await self._at(path, create)
 
     async def _at(self, path: str, work: Callable[[Path], T]) -> T:
+        """Call `work` in a thread, with the place of `path` below the opened repository."""
+
         def confined() -> T:
             with closed_directory(Path(self.repository.url)) as top:
                 return work(Path(path_of(top) + self.repository.below, path))
@@ -92,11 +101,15 @@ class _Sftp:
     process: ChildProcess
     errors: IO[bytes]
     top: Path
-    file: Path  # in its `DIRECTORY`
+    file: Path  # all data passes through it; the confined process sees it as `DIRECTORY`/file
 
     async def sizes(self, directory: str) -> dict[str, int]:
-        rows = map(str.split, await self._run(f"-ls -ln -- {self.top / directory}"))
-        return {Path(row[8]).name: int(row[4]) for row in rows if len(row) == 9}
+        sizes = {}
+        for line in await self._run(f"-ls -ln -- {self.top / directory}"):
+            columns = line.split()
+            if len(columns) == _LISTING_COLUMNS:
+                sizes[Path(columns[-1]).name] = int(columns[_SIZE_COLUMN])
+        return sizes
 
     async def read(self, path: str) -> bytes:
         await self._run(f"get -- {self.top / path} {DIRECTORY}/file")
@@ -104,10 +117,11 @@ class _Sftp:
 
     async def write(self, path: str, data: bytes) -> None:
         await in_thread(self.file.write_bytes, data)
-        temporary = self.top / f"upload-{secrets.token_hex(8)}"
+        temporary = self.top / f"upload-{secrets.token_hex(_UPLOAD_TAG_BYTES)}"
+        directories = reversed(Path(path).parents[:-1])  # from the top down, without "."
         await self._run(
             f"-rm -- {self.top}/upload-*",  # of a run that has failed
-            *(f"-mkdir -- {self.top / one}" for one in Path(path).parents[-2::-1]),
+            *(f"-mkdir -- {self.top / directory}" for directory in directories),
         )
         await self._run(
             f"put -f -- {DIRECTORY}/file {temporary}",
@@ -115,8 +129,12 @@ class _Sftp:
         )
 
     async def _run(self, *commands: str) -> list[str]:
-        self.errors.truncate(self.errors.seek(0))
-        await self.process.write("".join(f"@{one}\n" for one in (*commands, "lpwd")).encode())
+        """Run commands and return the lines of their output."""
+        self.errors.seek(0)
+        self.errors.truncate(0)
+        # "@" turns the echo off, and the answer to `lpwd` shows that all commands have ended.
+        script = "".join(f"@{command}\n" for command in (*commands, "lpwd"))
+        await self.process.write(script.encode())
         output = bytearray()
         while not output.endswith(b"Local working directory: /\n"):
             if not (data := await self.process.read()):

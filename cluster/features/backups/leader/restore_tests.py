@@ -1,16 +1,15 @@
 """Runs restore tests of backups, each night or when a user asks; runs on the leader.
 
-Every node with a backup reads all its files. Then one of them starts the service on a clone
-(`node.restore_tests`). The result is stored last, so a new leader does
-what the last one has not finished. `turns` limits how many run at a time.
+Every node with a backup reads all its files. Then one of them starts the service on a clone of the
+backup (`node.restore_tests`). The result is stored last, so a new leader repeats a test that the
+previous one has not finished. `turns` limits how many tests run at a time.
 """
 
 import asyncio
 import math
-from collections.abc import Iterator
-from dataclasses import dataclass
+from collections.abc import Iterator, Sequence
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -50,20 +49,35 @@ from stack.engine_api.host_paths import normal_path
 from stack.engine_api.project_files import FEATURE as FILES
 
 LOOK_EVERY_S: Final = 5.0
-_REPORT_S: Final = 1.0
-_PART_BYTES: Final = 64 * 1024
+_REPORT_S: Final = 1.0  # nodes report a change of their backups within this time
+_PART_BYTES: Final = 64 * 1024  # an order is sent in parts, as its secrets and configs may be large
+_STAGES: Final = ("checksums", "started", "healthy")  # how far a test can get, in this order
 _NO_CHECK: Final = "it has no health check: it ran without failing, but may not have read its data"
 
 
-@dataclass(eq=False, repr=False)
+class _Subject(NamedTuple):
+    """What a test examines: a group, and its recent backups on each node, the newest first."""
+
+    group: Group
+    sets: list[BackupSet]
+
+
 class RestoreTests:
     """Carries out the restore tests while this manager leads."""
 
-    _store: ClusterStore
-    _requests: NodeRequests
-    _runs: BackupRuns
-    _clock: Clock
-    _new_id: NewId
+    def __init__(
+        self,
+        store: ClusterStore,
+        requests: NodeRequests,
+        runs: BackupRuns,
+        clock: Clock,
+        new_id: NewId,
+    ) -> None:
+        self._store = store
+        self._requests = requests
+        self._runs = runs
+        self._clock = clock
+        self._new_id = new_id
 
     async def run(self) -> None:
         """Run the restore tests that are due, until cancelled."""
@@ -71,7 +85,7 @@ class RestoreTests:
 
         async def test(name: str) -> None:
             try:
-                async with self._runs.turns.nightly_tests.turn(self._newest(name)[0].names):
+                async with self._runs.turns.nightly_tests.turn(self._newest(name).group.names):
                     await self.verify(name, silent)
             except ClusterError as error:
                 log.warning("backups are not verified", volume=name, error=error.text)
@@ -93,29 +107,32 @@ class RestoreTests:
             FailedPrecondition: the restore test has failed, or there is no backup.
             Unavailable: a node went away, and nothing is known.
         """
-        async with self._runs.turns.tests.turn(self._newest(name)[0].names, report):
-            began = self._newest(name)
+        async with self._runs.turns.tests.turn(self._newest(name).group.names, report):
+            subject = self._newest(name)
             try:
-                test = await self._test(*began, report)
+                test = await self._test(subject.group, subject.sets, report)
             except Unavailable:  # a run may have replaced the backups just before it began
                 await asyncio.sleep(_REPORT_S)
-                if _ids((again := self._newest(name))[1]) == _ids(began[1]):
+                newer = self._newest(name)
+                if _ids(newer.sets) == _ids(subject.sets):
                     raise
-                test = await self._test(*again, report)
+                test = await self._test(newer.group, newer.sets, report)
         if test.error:
             raise FailedPrecondition(f"the restore test of volume {name} failed: {test.error}")
         report(f"verified: {test.summary}")
 
-    def _newest(self, name: str) -> tuple[Group, list[BackupSet]]:
+    def _newest(self, name: str) -> _Subject:
         state = self._store.view()
         group = backed_up_group(state, name)
-        sets = [one for one in backup_sets(state, group.names) if one.node.status.state == "ready"]
+        every = backup_sets(state, group.names)
+        sets = [backups for backups in every if backups.node.status.state == "ready"]
         if not sets:
             raise FailedPrecondition(f"no node that is ready has a backup of volume {name} yet")
         recent = sets[0].taken_at - max_age_ns(group)  # other nodes keep only older backups
-        return group, [one for one in sets if one.taken_at >= recent]
+        return _Subject(group, [backups for backups in sets if backups.taken_at >= recent])
 
     async def _test(self, group: Group, sets: list[BackupSet], report: Report) -> RestoreTest:
+        """Verify the checksums, start the services if those are right, and store the result."""
         self._runs.under_test.extend(sets)
         try:
             async with self._runs.turns.reads.turn(group.names, report):
@@ -124,21 +141,20 @@ class RestoreTests:
             test = replace(test, taken_at=test.taken_at or sets[0].taken_at)
             await self._store.update(partial(note_restore_test, backups=sets[0].backups, test=test))
         finally:
-            for one in sets:
-                self._runs.under_test.remove(one)
+            for backups in sets:
+                self._runs.under_test.remove(backups)
         return test
 
     async def _verify(self, sets: list[BackupSet], report: Report) -> RestoreTest | None:
         """Return a failure if a file of any backup is damaged."""
         errors = []
-        for one in sets:
-            there = one.node.shown_name
+        for kept in sets:
+            there = kept.node.shown_name
             report(f"reading all files of the backup on {there}")
-            for backup in one.backups:
+            for backup in kept.backups:
                 step = steps.VerifyChecksums(volume=backup.volume, record=backup)
-                if files := await self._requests.ask(
-                    one.node, step, str, timeout_s=TRANSFER_TIMEOUT_S
-                ):
+                files = await self._requests.ask(kept.node, step, str, timeout_s=TRANSFER_TIMEOUT_S)
+                if files:
                     errors.append(f"the backup of {backup.volume} on {there} is damaged: {files}")
         return RestoreTest(error="; ".join(errors)) if errors else None
 
@@ -152,30 +168,39 @@ class RestoreTests:
             )
         tests = []
         for service, slot in _slots(self._store.view(), group):
-            name = service.spec.name
-            spec = service.spec.task_template
-            able = (s for s in sets if s.node.accepts_tasks and suits(spec, s.node))
-            able = (s for s in able if s.node.supports(FILES) or not has_project_files(spec))
-            if (chosen := next(able, None)) is None:  # others must not get its secrets
-                note = f"{name} was not started: it may run on no node that has a backup"
-                tests.append(RestoreTest(reached="checksums", note=note))
-                continue
-            there = chosen.node.shown_name
-            report(f"starting {name} on a clone of the backup on {there}")
-            order = _order(self._store.view(), group, chosen, service, slot, self._new_id())
-            watches = (watch_command(self._store, *one) for one in order.restore.items())
-            result = await run_beside(self._ask(chosen.node, order, time_limit_s(chosen)), *watches)
-            if result.error or result.reached == "nothing":
-                return RestoreTest(
-                    error=f"{name} on a clone of the backup on {there}: {result.error}"
-                )
-            note = f"{name}: {_NO_CHECK}" if result.reached == "started" else ""
-            if all(backup.is_empty for backup in chosen.backups):
-                note = "the backup is empty"
-            tests.append(RestoreTest(reached=result.reached, note=note, taken_at=chosen.taken_at))
-        return min(tests, key=lambda one: ("checksums", "started", "healthy").index(one.reached))
+            test = await self._start_slot(group, sets, service, slot, report)
+            if test.error:
+                return test
+            tests.append(test)
+        return min(tests, key=lambda test: _STAGES.index(test.reached))
+
+    async def _start_slot(
+        self, group: Group, sets: list[BackupSet], service: Service, slot: int, report: Report
+    ) -> RestoreTest:
+        """Start one slot of a service on a clone of the newest backups that it may run beside."""
+        name = service.spec.name
+        chosen = _first_fitting(sets, service.spec.task_template)
+        if chosen is None:  # other nodes must not get its secrets
+            note = f"{name} was not started: it may run on no node that has a backup"
+            return RestoreTest(reached="checksums", note=note)
+        there = chosen.node.shown_name
+        report(f"starting {name} on a clone of the backup on {there}")
+        order = _order(self._store.view(), group, chosen, service, slot, self._new_id())
+        watches = (
+            watch_command(self._store, volume, command) for volume, command in order.restore.items()
+        )
+        result = await run_beside(self._ask(chosen.node, order, time_limit_s(chosen)), *watches)
+        if result.error or result.reached == "nothing":
+            return RestoreTest(error=f"{name} on a clone of the backup on {there}: {result.error}")
+        note = ""
+        if all(backup.is_empty for backup in chosen.backups):
+            note = "the backup is empty"
+        elif result.reached == "started":
+            note = f"{name}: {_NO_CHECK}"
+        return RestoreTest(reached=result.reached, note=note, taken_at=chosen.taken_at)
 
     async def _ask(self, node: Node, order: RestoreTestOrder, limit_s: float) -> RestoreTestResult:
+        """Send a node the order for a test, and return its result."""
         data = msgspec.msgpack.encode(order)
         step = steps.RunRestoreTest()
         try:
@@ -192,26 +217,44 @@ class RestoreTests:
 
 
 def _ids(sets: list[BackupSet]) -> set[tuple[str, str]]:
-    return {(one.node.id, backup.id) for one in sets for backup in one.backups}
+    return {(kept.node.id, backup.id) for kept in sets for backup in kept.backups}
+
+
+def _first_fitting(sets: Sequence[BackupSet], spec: TaskSpec) -> BackupSet | None:
+    """Return the first backups whose node may run a task with this spec."""
+    for backups in sets:
+        node = backups.node
+        lacks_files = has_project_files(spec) and not node.supports(FILES)
+        if node.accepts_tasks and suits(spec, node) and not lacks_files:
+            return backups
+    return None
 
 
 def _slots(state: ClusterState, group: Group) -> Iterator[tuple[Service, int]]:
     """Yield a slot of a service for each volume of a group, none twice."""
     seen = set()
-    for name, (_, service) in group.members.items():
-        slots = storage_map(state).slots_of(service)
-        found = (n for n in slots if any(v.name == name for v in volumes_of_slot(service, n)))
-        if (slot := next(found, None)) is None:
+    for name, desired in group.members.items():
+        service = desired.service
+        slot = _slot_with(state, service, name)
+        if slot is None:
             raise Unavailable(f"service {service.spec.name} has changed meanwhile")
         if (service.id, slot) not in seen:
             seen.add((service.id, slot))
             yield service, slot
 
 
+def _slot_with(state: ClusterState, service: Service, name: str) -> int | None:
+    """Return the first slot of a service that mounts a volume."""
+    for slot in storage_map(state).slots_of(service):
+        if any(volume.name == name for volume in volumes_of_slot(service, slot)):
+            return slot
+    return None
+
+
 def _with_anonymous(service: Service, slot: int, spec: TaskSpec) -> TaskSpec:
     """Return a spec that mounts a slot's anonymous volumes by name, so that they get clones."""
-    named = {normal_path(one.target): one for one in anonymous_mounts(service, slot)}
-    others = (one for one in spec.container.mounts if normal_path(one.target) not in named)
+    named = {normal_path(mount.target): mount for mount in anonymous_mounts(service, slot)}
+    others = (mount for mount in spec.container.mounts if normal_path(mount.target) not in named)
     container = replace(spec.container, mounts=(*others, *named.values()))
     return replace(spec, container_spec=container)
 
@@ -219,9 +262,10 @@ def _with_anonymous(service: Service, slot: int, spec: TaskSpec) -> TaskSpec:
 def _order(
     state: ClusterState, group: Group, chosen: BackupSet, service: Service, slot: int, task_id: str
 ) -> RestoreTestOrder:
+    """Return all that a node needs to start a slot of a service on clones of `chosen`."""
     container = service.spec.task_template.container
-    secrets = [state.secrets.get(SecretId(one.secret_id)) for one in container.secrets]
-    configs = [state.configs.get(ConfigId(one.config_id)) for one in container.configs]
+    secrets = [state.secrets.get(SecretId(used.secret_id)) for used in container.secrets]
+    configs = [state.configs.get(ConfigId(used.config_id)) for used in container.configs]
     if not all((*secrets, *configs)):
         raise Unavailable(f"service {service.spec.name} has changed meanwhile")
     mounted = {volume.name for volume in volumes_of_slot(service, slot)}
@@ -229,14 +273,18 @@ def _order(
     spec = _with_anonymous(service, slot, task.spec)
     return RestoreTestOrder(
         task=replace(task, spec=spec, anonymous_targets=(), node_id=chosen.node.id),
-        generations={one.volume: one.generation for one in chosen.backups if one.volume in mounted},
+        generations={
+            backup.volume: backup.generation
+            for backup in chosen.backups
+            if backup.volume in mounted
+        },
         taken_at=chosen.taken_at,
         restore={
             name: desired.policy.restore
             for name, desired in group.members.items()
             if name in mounted
         },
-        secrets={one.id: one.spec for one in secrets if one},
-        configs={one.id: one.spec for one in configs if one},
+        secrets={secret.id: secret.spec for secret in secrets if secret},
+        configs={config.id: config.spec for config in configs if config},
         auth=service.registry_auth,
     )

@@ -6,9 +6,10 @@ lost volume, `leader.recovery` restores the backup on the node that keeps it.
 """
 
 import asyncio
-from typing import Final
+from collections.abc import Set
+from functools import partial
+from typing import Final, NamedTuple
 
-import msgspec
 from msgspec.structs import replace
 
 from cluster.dispatcher.node_requests import NodeRequests
@@ -27,21 +28,38 @@ from cluster.locality.restored import check_certain
 from cluster.locality.storage import Storage, storage_map
 from cluster.model.cron import time_text
 from cluster.model.node import Node
+from cluster.model.task import Task
 from cluster.store.formats import newest_format_of
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Transaction
 
 _LOOK_S: Final = 0.2
-_IDLE_LOOKS: Final = 100
+_IDLE_LOOKS: Final = 100  # after so many without a task, the user is not kept waiting any longer
+_SENDING_FORMAT: Final = 3  # the releases that read this format can send a backup to another node
 
 
-class BackupRestores(msgspec.Struct, frozen=True):
-    """Replaces the data of volumes on their own node, between the backup `runs`."""
+class RestorePlan(NamedTuple):
+    """The backups to restore, the node that gets their data, and what a user must know first."""
 
-    store: ClusterStore
-    requests: NodeRequests
-    transfers: VolumeTransfers
-    runs: BackupRuns
+    chosen: groups.BackupSet
+    target: Node
+    consequences: list[str]
+
+
+class BackupRestores:
+    """Replaces the data of volumes on their own node, between two backup runs."""
+
+    def __init__(
+        self,
+        store: ClusterStore,
+        requests: NodeRequests,
+        transfers: VolumeTransfers,
+        runs: BackupRuns,
+    ) -> None:
+        self._store = store
+        self._requests = requests
+        self._transfers = transfers
+        self._runs = runs
 
     async def restore(self, name: str, backup_id: str, node: Node | None, report: Report) -> None:
         """Make a backup the data of a volume, and those of that moment the data of its group.
@@ -50,57 +68,58 @@ class BackupRestores(msgspec.Struct, frozen=True):
             ClusterError: the volumes are as they were, or the service has failed to read a dump.
         """
 
-        async def fill(into: TransferStep) -> None:
-            volume = into.volume
-            transfer_id = into.transfer_id
-            backup = chosen.backups[chosen.names.index(volume)]
-            report(f"copying and checking the backup of {volume} from {chosen.node.shown_name}")
-            service = groups.restoring_service(self.store.view(), volume)
-            kind: type[steps.RestoreBackup | steps.CheckRestored] = steps.RestoreBackup
-            if chosen.node.id != home.id:
-                kind = steps.CheckRestored
-                send = steps.SendBackup(volume=volume, transfer_id=transfer_id, record=backup)
-                stage = Stage(volume=volume, transfer_id=transfer_id)
-                await pipe(self.requests, (chosen.node, send), (home, stage))
-            step = kind(volume=volume, transfer_id=transfer_id, record=backup, service=service)
-            await self.requests.carry_out(home, step, timeout_s=TRANSFER_TIMEOUT_S)
-
         def check(tx: Transaction) -> None:
             homes = homes_of(tx.state)
-            if any(one not in homes or homes[one].node_id != home.id for one in chosen.names):
-                raise Unavailable(f"volume {name} was moved meanwhile", RUN_AGAIN)
+            for volume in chosen.names:
+                if volume not in homes or homes[volume].node_id != home.id:
+                    raise Unavailable(f"volume {name} was moved meanwhile", RUN_AGAIN)
 
-        def end(tx: Transaction) -> None:
-            for one in chosen.backups:
-                set_home(tx, one.volume, replace(homes_of(tx.state)[one.volume], origin=one))
+        def record_origin(tx: Transaction) -> None:
+            for backup in chosen.backups:
+                restored = replace(homes_of(tx.state)[backup.volume], origin=backup)
+                set_home(tx, backup.volume, restored)
 
-        async with self.runs.suspended(lost_with(self.store.view(), name), report):
-            chosen, home, _ = plan_restore(self.store.view(), name, backup_id, node)
+        async with self._runs.suspended(lost_with(self._store.view(), name), report):
+            chosen, home, _ = plan_restore(self._store.view(), name, backup_id, node)
             labels = {backup.volume: backup.labels for backup in chosen.backups}
-            await self.transfers.replace(labels, home, fill, report, check, settled=end)
-            for backup in (one for one in chosen.backups if one.is_dump):
-                await self._until_read(backup.volume, home, report)
+            fill = partial(self._fill, chosen, home, report)
+            await self._transfers.replace(labels, home, fill, report, check, settled=record_origin)
+            for volume in chosen.dumps:
+                await self._until_read(volume, home, report)
         report(f"restored to {time_text(chosen.taken_at)} on {home.shown_name}")
+
+    async def _fill(
+        self, chosen: groups.BackupSet, home: Node, report: Report, into: TransferStep
+    ) -> None:
+        """Stage the backup of one volume on its `home` node, and have it checked there."""
+        volume = into.volume
+        transfer_id = into.transfer_id
+        backup = chosen.backups[chosen.names.index(volume)]
+        report(f"copying and checking the backup of {volume} from {chosen.node.shown_name}")
+        service = groups.restoring_service(self._store.view(), volume)
+        kind: type[steps.RestoreBackup | steps.CheckRestored]
+        if chosen.node.id == home.id:
+            kind = steps.RestoreBackup
+        else:
+            send = steps.SendBackup(volume=volume, transfer_id=transfer_id, record=backup)
+            stage = Stage(volume=volume, transfer_id=transfer_id)
+            await pipe(self._requests, (chosen.node, send), (home, stage))
+            kind = steps.CheckRestored
+        step = kind(volume=volume, transfer_id=transfer_id, record=backup, service=service)
+        await self._requests.carry_out(home, step, timeout_s=TRANSFER_TIMEOUT_S)
 
     async def _until_read(self, name: str, home: Node, report: Report) -> None:
         """Wait for a task with a restored dump: it runs only when the dump was read."""
         report(f"waiting until the service has read the dump of {name}")
-        ended = {t.id for t in users_of(self.store.view(), home, [name]) if not t.is_wanted}
+        users = users_of(self._store.view(), home, [name])
+        earlier = {task.id for task in users if not task.is_wanted}
         idle_looks = 0
         while idle_looks < _IDLE_LOOKS:
-            state = self.store.view()
-            reader = groups.restoring_service(state, name)
-            users = users_of(state, home, [name])
-            tasks = [one for one in users if one.id not in ended and one.service_name == reader]
-            tasks = [one for one in tasks if not one.one_off]
-            if any(task.running_since for task in tasks):
+            readers = _readers(self._store.view(), name, home, earlier)
+            if _is_read(name, readers):
                 return
-            for task in (one for one in tasks if one.status.error and one.status.state.is_terminal):
-                raise FailedPrecondition(
-                    f"the dump waits beside volume {name}, as {task.name} has failed; the next"
-                    f" task tries again: {task.status.error}"
-                )
-            idle_looks += not any(task.is_wanted for task in tasks)
+            if not any(task.is_wanted for task in readers):
+                idle_looks += 1
             await asyncio.sleep(_LOOK_S)
         report(f"no task starts with volume {name}: the first one that does reads the dump")
 
@@ -111,10 +130,8 @@ def node_with_data(state: ClusterState, name: str) -> Node | None:
     return node if node and node.has_volume(name) and node.status.state == "ready" else None
 
 
-def plan_restore(
-    state: ClusterState, name: str, backup_id: str, node: Node | None
-) -> tuple[groups.BackupSet, Node, list[str]]:
-    """Return the backups to restore, the node of the volumes, and what a user must know.
+def plan_restore(state: ClusterState, name: str, backup_id: str, node: Node | None) -> RestorePlan:
+    """Plan to restore the backup with this ID over a volume; `node` may say whose copy to take.
 
     Raises:
         ClusterError: there is no such backup, or it cannot be restored now.
@@ -122,39 +139,80 @@ def plan_restore(
     if (home := node_with_data(state, name)) is None:
         raise Unavailable(f"volume {name} was lost meanwhile", RUN_AGAIN)
     found = groups.sets_with_id(state, lost_with(state, name), name, backup_id, node)
-    chosen = min(found, key=lambda one: (bool(_obstacle(one, home)), one.node.id != home.id))
+    # The best copy has no obstacle, and is on the volume's own node.
+    chosen = min(found, key=lambda copy: (bool(_obstacle(copy, home)), copy.node.id != home.id))
     if obstacle := _obstacle(chosen, home):
         raise FailedPrecondition(f"backup {backup_id} of volume {name} {obstacle}")
     desired = groups.desired_backups(state)
-    for one in chosen.backups:
-        check_free(state, one.volume)
-        check_certain(state, one.volume)
-        if one.is_dump and not (one.volume in desired and desired[one.volume].policy.restore):
+    for backup in chosen.backups:
+        volume = backup.volume
+        check_free(state, volume)
+        check_certain(state, volume)
+        can_read_dump = volume in desired and desired[volume].policy.restore
+        if backup.is_dump and not can_read_dump:
             raise FailedPrecondition(
-                f"the backup of volume {one.volume} is a dump, and no service has a command that"
+                f"the backup of volume {volume} is a dump, and no service has a command that"
                 " reads it: deploy the volume with dump and restore in x-stack first"
             )
+    return RestorePlan(chosen, home, _consequences(state, name, chosen, home))
+
+
+def _consequences(
+    state: ClusterState, name: str, chosen: groups.BackupSet, home: Node
+) -> list[str]:
+    """Return what a user must know before backups replace the data on `home`, a sentence each."""
     names = ", ".join(chosen.names)
     then = time_text(chosen.taken_at)
-    said = [
+    sentences = [
         f"The data of {names} on {home.shown_name} is replaced by that of {then}.",
         "The services that use it stop for a moment.",
         "What was written after the newest backup is lost. Later backups stay, as stale ones.",
     ]
-    others = storage_map(state).group_of(Storage("volume", name)).volumes
     replaced = {*chosen.names, *groups.below_dumps(state, chosen.dumps)}
-    rest = (one for one in others if one not in replaced and not is_renewable(state, one))
-    said += (f"Volume {one} has no backup from that time, and is unchanged." for one in rest)
-    return chosen, home, said + kept_directories(state, chosen.names)
+    sentences += [
+        f"Volume {volume} has no backup from that time, and is unchanged."
+        for volume in storage_map(state).group_of(Storage("volume", name)).volumes
+        if volume not in replaced and not is_renewable(state, volume)
+    ]
+    return sentences + kept_directories(state, chosen.names)
+
+
+def _readers(state: ClusterState, name: str, home: Node, earlier: Set[str]) -> list[Task]:
+    """Return the tasks that may read the dump of a volume, other than the `earlier` ones."""
+    service = groups.restoring_service(state, name)
+    return [
+        task
+        for task in users_of(state, home, [name])
+        if task.id not in earlier and task.service_name == service and not task.one_off
+    ]
+
+
+def _is_read(name: str, readers: list[Task]) -> bool:
+    """Return whether one of the tasks has read the dump of a volume.
+
+    Raises:
+        FailedPrecondition: none has, and one has failed.
+    """
+    if any(task.running_since for task in readers):
+        return True
+    for task in readers:
+        if task.status.error and task.status.state.is_terminal:
+            raise FailedPrecondition(
+                f"the dump waits beside volume {name}, as {task.name} has failed; the next"
+                f" task tries again: {task.status.error}"
+            )
+    return False
 
 
 def _obstacle(backups: groups.BackupSet, home: Node) -> str:
+    """Return why backups cannot be restored on `home`, as words that follow their ID; else ""."""
     there = backups.node.shown_name
-    if any(one.is_damaged for one in backups.backups):
+    if any(backup.is_damaged for backup in backups.backups):
         return f"on {there} is damaged: choose another one in `stack backup ls`"
     if backups.node.status.state != "ready":
         return f"is on {there}, which is {backups.node.status.state}"
-    old = [one.shown_name for one in (backups.node, home) if newest_format_of(one) < 3]
+    ends = (backups.node, home)
+    old = [node.shown_name for node in ends if newest_format_of(node) < _SENDING_FORMAT]
     if old and backups.node.id != home.id:
         return f"cannot be sent to {home.shown_name} yet: upgrade stackd on {' and '.join(old)}"
     return ""

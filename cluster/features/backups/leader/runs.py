@@ -12,7 +12,6 @@ import contextlib
 from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
-from dataclasses import dataclass
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -44,16 +43,22 @@ from cluster.model.node import Node
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import BACKUPS_FEATURE, FrozenVolume, Measures, VolumeBackup
 from cluster.store.audit_log import record_volume
-from cluster.store.transaction import ClusterStore
+from cluster.store.state import ClusterState
+from cluster.store.transaction import ClusterStore, Transaction
 from cluster.task_group import TaskGroup, run_beside
 from stack.engine_api.backup_policy import rate_of
 
 LOOK_EVERY_S: Final = 1.0
+_REPORT_POLL_S: Final = 0.1  # a user waits for the nodes' reports
+_BURST_S: Final = 0.1  # of unused rate that a transfer may make up for
+_MIRROR_INTERVALS: Final = 2  # a lasting mirror outlives a missed run
+
 SPARE_TARGETS: Final = 2
 """So many nodes may fail in a run, and the next ones are tried."""
 
 ATTEMPTS: Final = 3
-"""A transfer trusts sizes and times of the backup before; then its contents; then nothing."""
+"""The first attempt of a transfer trusts the sizes and times in the previous backup. The second one
+compares the contents, and the last one sends everything."""
 
 
 class Frozen(NamedTuple):
@@ -75,21 +80,21 @@ async def watch_command(store: ClusterStore, name: str, command: tuple[str, ...]
             raise Unavailable(f"the commands of volume {name} have changed meanwhile", RUN_AGAIN)
 
 
-@dataclass(eq=False, repr=False)
 class BackupRuns:
     """Carries out backup runs while this manager leads."""
 
-    _store: ClusterStore
-    _requests: NodeRequests
-    _clock: Clock
-    _new_id: NewId
-
-    def __post_init__(self) -> None:
+    def __init__(
+        self, store: ClusterStore, requests: NodeRequests, clock: Clock, new_id: NewId
+    ) -> None:
+        self._store = store
+        self._requests = requests
+        self._clock = clock
+        self._new_id = new_id
         self.turns = Turns(self._store)
         self._locks = defaultdict[str, asyncio.Lock](asyncio.Lock)  # by volume
         self._last: dict[tuple[str, ...], plans.LastRun] = {}  # by group
         self._mirrored: dict[str, NodeId] = {}  # where volumes have a lasting mirror
-        self._sent_until_s = 0.0
+        self._sent_until_s = 0.0  # when the rate will have paid for all bytes sent so far
         self.under_test: list[BackupSet] = []  # a restore test reads them, so they stay
 
     async def run(self) -> None:
@@ -122,14 +127,14 @@ class BackupRuns:
             if error := await self._run_and_record(present, report):
                 raise FailedPrecondition(f"the backup of volume {name} failed: {error}")
             await self._until_reported(present)  # the user's next command must see them
-        for one in present.names:
-            if warning := retention.shrink_warning(self._store.view(), present, one):
-                report(f"warning: volume {one} {': '.join(warning)}")
+        for volume in present.names:
+            if warning := retention.shrink_warning(self._store.view(), present, volume):
+                report(f"warning: volume {volume} {': '.join(warning)}")
 
     @asynccontextmanager
     async def suspended(self, names: Sequence[str], report: Report) -> AsyncIterator[None]:
         """Wait until no run has one of the volumes, and let none begin until the context ends."""
-        if any(self._locks[one].locked() for one in names):
+        if any(self._locks[name].locked() for name in names):
             report("waiting for another backup run to end")
             if delay := self.turns.backup_delay(names[0]):
                 report(delay)
@@ -145,50 +150,33 @@ class BackupRuns:
         """Keep the volumes of a group at one moment, or their dumps, until the context ends.
 
         `take_turn` is awaited after the dumps, which may never end, and before any file is read.
-        The lasting mirror `is_shared`: it is quickly brought up to date, but others wait for it.
+        With `is_shared`, the volumes' lasting mirrors are used. They are quickly brought up to
+        date, but other work has to wait for them.
 
         Raises:
             ClusterError: the volumes cannot be frozen, or their data must not replace a backup.
         """
-        policies = {name: desired.policy for name, desired in group.members.items()}
-        if not any(policy.dump for policy in policies.values()):
+        if not group.dumps:
             await take_turn()
         state = self._store.view()
-        names = group.names
-        source = common_source(state, names, self._clock.now())
-        homes = homes_of(state)
-        if not source.supports(BACKUPS_FEATURE):
-            raise FailedPrecondition(f"node {source.shown_name} makes no backups: upgrade it")
-        for name in names:
-            check_free(state, name)
-            if name not in homes:
-                raise Unavailable(f"no task has used volume {name} yet")
-        dumps = {n: plans.dumping_task(state, group, n, source) for n in names if policies[n].dump}
+        source = _source_of(state, group, self._clock.now())
+        tasks = {name: plans.dumping_task(state, group, name, source) for name in group.dumps}
         run_id = self._new_id()
-        ask = partial(self._requests.ask, source, timeout_s=TRANSFER_TIMEOUT_S)
-        async with AsyncExitStack() as begun:
+        async with AsyncExitStack() as mirrors:
             taken_at = plans.next_moment(state, group, self._clock.now())
-            for name, task_id in dumps.items():
-                mirror: TransferStep = KeepMirror(volume=name, transfer_id=run_id)
-                await begun.enter_async_context(self._requests.begun(source, mirror))
-                command = policies[name].dump
-                dump = steps.Dump(volume=name, transfer_id=run_id, task_id=task_id, command=command)
-                await run_beside(ask(dump, int), watch_command(self._store, name, command))
-            if dumps:
-                await take_turn()
-            for name in (files := tuple(name for name in names if name not in dumps)):
+            for name, task_id in tasks.items():
                 mirror = KeepMirror(volume=name, transfer_id=run_id)
-                if is_shared:
-                    self._mirrored[name] = source.id
-                    keep_s = 2 * group.every_ns / SECOND_NS + NODE_TIMEOUT_S
-                    mirror = steps.LendMirror(volume=name, transfer_id=run_id, keep_s=keep_s)
-                await begun.enter_async_context(self._requests.begun(source, mirror))
-            if files:
-                limit_s = max(policies[name].max_pause_s for name in files)
-                await ask(Freeze(volumes=files, transfer_id=run_id, pause_s=limit_s), float)
+                await mirrors.enter_async_context(self._requests.begun(source, mirror))
+                await self._dump(source, run_id, name, task_id, group.members[name].policy.dump)
+            if group.dumps:
+                await take_turn()
+            await self._freeze_files(group, source, run_id, mirrors, is_shared=is_shared)
             records = {}
-            for name in names:
-                found = await ask(steps.Describe(volume=name, transfer_id=run_id), FrozenVolume)
+            for name in group.names:
+                step = steps.Describe(volume=name, transfer_id=run_id)
+                found = await self._requests.ask(
+                    source, step, FrozenVolume, timeout_s=TRANSFER_TIMEOUT_S
+                )
                 record = VolumeBackup(
                     volume=name,
                     id=run_id,
@@ -196,11 +184,40 @@ class BackupRuns:
                     same_since=taken_at,
                     source=source.shown_name,
                     labels=next(v.labels for v in source.volumes or () if v.name == name),
-                    is_dump=name in dumps,
+                    is_dump=name in group.dumps,
                 )
-                accept = partial(plans.accept, before=homes[name], frozen=found, backup=record)
+                home = homes_of(state)[name]
+                accept = partial(plans.accept, before=home, frozen=found, backup=record)
                 records[name] = await self._store.update(accept)
             yield Frozen(source, run_id, taken_at, records)
+
+    async def _dump(
+        self, source: Node, run_id: str, name: str, task_id: str, command: tuple[str, ...]
+    ) -> None:
+        """Have a task write the dump of a volume; give up if the volume gets another command."""
+        step = steps.Dump(volume=name, transfer_id=run_id, task_id=task_id, command=command)
+        dumping = self._requests.ask(source, step, int, timeout_s=TRANSFER_TIMEOUT_S)
+        await run_beside(dumping, watch_command(self._store, name, command))
+
+    async def _freeze_files(
+        self, group: Group, source: Node, run_id: str, mirrors: AsyncExitStack, *, is_shared: bool
+    ) -> None:
+        """Freeze the volumes that are not dumped, in mirrors that last as long as `mirrors`."""
+        names = tuple(name for name in group.names if name not in group.dumps)
+        if not names:
+            return
+        for name in names:
+            mirror: TransferStep
+            if is_shared:
+                self._mirrored[name] = source.id
+                keep_s = _MIRROR_INTERVALS * group.every_ns / SECOND_NS + NODE_TIMEOUT_S
+                mirror = steps.LendMirror(volume=name, transfer_id=run_id, keep_s=keep_s)
+            else:
+                mirror = KeepMirror(volume=name, transfer_id=run_id)
+            await mirrors.enter_async_context(self._requests.begun(source, mirror))
+        pause_s = max(group.members[name].policy.max_pause_s for name in names)
+        freeze = Freeze(volumes=names, transfer_id=run_id, pause_s=pause_s)
+        await self._requests.ask(source, freeze, float, timeout_s=TRANSFER_TIMEOUT_S)
 
     async def remove(self, name: str, *, only_left: bool, backup_id: str = "") -> list[Node]:
         """Remove a volume's backups, one of them, or those that no run renews; return their nodes.
@@ -209,16 +226,22 @@ class BackupRuns:
             ClusterError: there are none, or some remain.
         """
         state = self._store.view()
-        every = ((node, backup) for node in state.nodes for backup in node.backups)
-        found = [
-            one for one in (left_backups(state) if only_left else every) if one[1].volume == name
-        ]
-        found = backups_with_id(state, name, backup_id) if backup_id else found
+        if backup_id:
+            found = backups_with_id(state, name, backup_id)
+        elif only_left:
+            found = [
+                (node, backup) for node, backup in left_backups(state) if backup.volume == name
+            ]
+        else:
+            every = ((node, backup) for node in state.nodes for backup in node.backups)
+            found = [(node, backup) for node, backup in every if backup.volume == name]
         if not found:
-            raise NotFound(f"volume {name} has no {'stale ' * only_left}backups")
+            kind = "stale backups" if only_left else "backups"
+            raise NotFound(f"volume {name} has no {kind}")
         if only_left:
             plans.check_replaced(state, name)
-        for node, backup in sorted(found, key=lambda one: one[0].status.state != "ready"):
+        # Nodes that are ready come first, because a failure ends the work.
+        for node, backup in sorted(found, key=lambda kept: kept[0].status.state != "ready"):
             await self._drop(node, backup)
         return list({node.id: node for node, _ in found}.values())
 
@@ -226,13 +249,16 @@ class BackupRuns:
         async with self.suspended(group.names, silent), self.turns.runs.turn(group.names):
             state = self._store.view()  # a deployment may have changed the group while it waited
             present = group_of(state, group.names[0])
-            if present and present.backups and with_data(state, present).names == group.names:
-                await self._run_and_record(with_data(state, present), silent)
+            if present is None or not present.backups:
+                return
+            present = with_data(state, present)
+            if present.names == group.names:
+                await self._run_and_record(present, silent)
 
     async def _until_reported(self, group: Group) -> None:
         last = self._last.get(group.names)
         while plans.is_settling(self._store.view(), group, last, self._clock.monotonic_s()):  # noqa: ASYNC110
-            await asyncio.sleep(LOOK_EVERY_S / 10)
+            await asyncio.sleep(_REPORT_POLL_S)
 
     async def _run_and_record(self, group: Group, report: Report) -> str:
         began_at = plans.next_moment(self._store.view(), group, self._clock.now())
@@ -248,7 +274,7 @@ class BackupRuns:
         """Renew the backups of a group; return what has gone wrong."""
         errors: list[ClusterError] = []
         kept: dict[NodeId, list[VolumeBackup]] = {}
-        held = AsyncExitStack()
+        held = AsyncExitStack()  # has the turn for transfers, from when `frozen` takes it
         turn = self.turns.transfers.turn(group.names, report)
         try:
             state = self._store.view()
@@ -256,20 +282,22 @@ class BackupRuns:
             if not plans.targets(state, group, source):
                 return plans.lack_of_nodes(state, group, 0)
             async with self.frozen(group, partial(held.enter_async_context, turn)) as frozen:
-                if not (nodes := plans.targets(self._store.view(), group, frozen.source)):
+                nodes = plans.targets(self._store.view(), group, frozen.source)
+                if not nodes:
                     return plans.lack_of_nodes(self._store.view(), group, 0)
                 for node in nodes[: group.backups + SPARE_TARGETS]:
+                    if len(kept) >= group.backups:
+                        break
                     try:
-                        if len(kept) < group.backups:
-                            kept[node.id] = await self._fit_in(group, frozen, node, report)
-                            report(f"backed up {', '.join(group.names)} on {node.shown_name}")
+                        kept[node.id] = await self._fit_in(group, frozen, node, report)
+                        report(f"backed up {', '.join(group.names)} on {node.shown_name}")
                     except ClusterError as error:
                         log.warning("a node got no backup", node=node.shown_name, error=str(error))
                         errors.append(error)
             for name, record in frozen.records.items():  # a move may have led to the backup's node
                 plans.check_home(self._store.view(), name, frozen.source.id, record.generation)
             if len(kept) >= group.backups:
-                errors.clear()
+                errors.clear()  # spare nodes have stood in for those that failed
             for node, backup in retention.surplus(self._store.view(), group, kept):
                 if backup.taken_at < frozen.taken_at and not self._is_under_test(node, backup):
                     await self._drop(node, backup)
@@ -289,17 +317,17 @@ class BackupRuns:
         state = self._store.view()
         older = retention.expendable(state, group, node)
         bases = (plans.basis_on(state, node, name) for name in group.names)
-        growth_bytes = sum(one.size_bytes for one in frozen.records.values())
-        growth_bytes -= sum(one.size_bytes for one in bases if one)
+        new_bytes = sum(record.size_bytes for record in frozen.records.values())
+        growth_bytes = new_bytes - sum(basis.size_bytes for basis in bases if basis)
         while True:
             try:
                 return await self._deliver(group, frozen, node)
             except ClusterError as error:
                 if not older or not plans.is_lack_of_room(error):
                     raise
-                most_bytes = sum(one.size_bytes for run in older for one in run)
-                if await self._room_on(node) + most_bytes < growth_bytes:
-                    raise  # they would go in vain
+                expendable_bytes = sum(backup.size_bytes for run in older for backup in run)
+                if await self._room_on(node) + expendable_bytes < growth_bytes:
+                    raise  # even without all of them, the new backups would not fit
             await self._give_up(node, older.pop(0), report)
 
     async def _relieve(self, group: Group, report: Report) -> None:
@@ -318,21 +346,28 @@ class BackupRuns:
         return found.room_bytes
 
     async def _give_up(self, node: Node, backups: Sequence[VolumeBackup], report: Report) -> None:
-        for backup in (one for one in backups if not self._is_under_test(node, one)):
+        """Remove backups from a full disk, and record that in the audit log."""
+        there = node.shown_name
+        for backup in backups:
+            if self._is_under_test(node, backup):
+                continue
             name = backup.volume
-            there = node.shown_name
-            note = partial(record_volume, author=CLUSTER_ITSELF, action=retention.FULL_DISK_ACTION)
-            await self._store.update(partial(note, name=name, deed="updated", node=node))
+            await self._store.update(partial(_record_full_disk, name, node))
             await self._drop(node, backup)
             log.warning("oldest backup removed from a full disk", volume=name, node=there)
             report(f"warning: removed the oldest backup of {name} on {there}, as its disk is full")
 
     def _is_under_test(self, node: Node, backup: VolumeBackup) -> bool:
-        tested = (b for one in self.under_test if one.node.id == node.id for b in one.backups)
-        return any((one.volume, one.id) == (backup.volume, backup.id) for one in tested)
+        on_node = (tested for tested in self.under_test if tested.node.id == node.id)
+        in_use = {(read.volume, read.id) for tested in on_node for read in tested.backups}
+        return (backup.volume, backup.id) in in_use
 
     async def _deliver(self, group: Group, frozen: Frozen, node: Node) -> list[VolumeBackup]:
-        """Give a node backups of all volumes, and return their records."""
+        """Give a node backups of all volumes, and return their records.
+
+        If a volume has not changed, its last backup only gets the new time. No backup counts until
+        all have arrived.
+        """
         await self._store.update(lambda tx: plans.add_keeper(tx, group, node.id))
         made: list[steps.RenewBackup | steps.PublishBackup] = []
         state = self._store.view()
@@ -341,12 +376,18 @@ class BackupRuns:
         expect = steps.ExpectBackups(volumes=group.names, transfer_id=run_id)
         async with self._requests.begun(node, expect):
             for name, record in frozen.records.items():
-                had = plans.basis_on(state, node, name)
-                if had and (had.digest, had.generation) == (record.digest, record.generation):
-                    same = replace(had, taken_at=record.taken_at, source=record.source)
-                    made.append(steps.RenewBackup(volume=name, transfer_id=had.id, record=same))
+                basis = plans.basis_on(state, node, name)
+                if (
+                    basis
+                    and basis.digest == record.digest
+                    and basis.generation == record.generation
+                ):
+                    same = replace(basis, taken_at=record.taken_at, source=record.source)
+                    made.append(steps.RenewBackup(volume=name, transfer_id=basis.id, record=same))
                 else:
-                    sent = await self._send(frozen.source, node, record, (had.id,) if had else ())
+                    sent = await self._send(
+                        frozen.source, node, record, (basis.id,) if basis else ()
+                    )
                     made.append(steps.PublishBackup(volume=name, transfer_id=run_id, record=sent))
             for step in made:
                 await self._requests.carry_out(node, step, timeout_s=NODE_TIMEOUT_S)
@@ -355,10 +396,12 @@ class BackupRuns:
     async def _send(
         self, source: Node, node: Node, record: VolumeBackup, basis: tuple[str, ...]
     ) -> VolumeBackup:
+        """Send a backup until its checksum is right; `basis` has the ID of one to build on."""
         name = record.volume
         run_id = record.id
         for attempt in range(ATTEMPTS if basis else 1):
-            base = basis * (attempt < ATTEMPTS - 1)
+            is_last = attempt == ATTEMPTS - 1
+            base = () if is_last else basis
             push = Push(volume=name, transfer_id=run_id, is_mirrored=True, attempt=attempt)
             receive = steps.ReceiveBackup(
                 volume=name, transfer_id=run_id, record=record, replaces=base, attempt=attempt
@@ -374,10 +417,11 @@ class BackupRuns:
         raise FailedPrecondition(f"the backup of {name} on {node.shown_name} differs")
 
     async def _pace(self, size_bytes: int) -> None:
+        """Wait as long as these bytes take at the cluster's rate, which all transfers share."""
         cluster = self._store.view().cluster
         now_s = self._clock.monotonic_s()
         rate = rate_of(cluster.spec.labels if cluster is not None else {})
-        self._sent_until_s = max(self._sent_until_s, now_s - 0.1) + size_bytes / rate
+        self._sent_until_s = max(self._sent_until_s, now_s - _BURST_S) + size_bytes / rate
         await asyncio.sleep(max(0.0, self._sent_until_s - now_s))
 
     async def _drop(self, node: Node, backup: VolumeBackup) -> None:
@@ -390,3 +434,23 @@ class BackupRuns:
                 step = steps.RemoveMirror(volume=name)
                 async with self.turns.transfers.turn((name,)):
                     await self._requests.carry_out(node, step, timeout_s=NODE_TIMEOUT_S)
+
+
+def _source_of(state: ClusterState, group: Group, now: Timestamp) -> Node:
+    """Return the node that has the volumes of a group.
+
+    Raises:
+        ClusterError: they cannot be frozen there now.
+    """
+    source = common_source(state, group.names, now)
+    if not source.supports(BACKUPS_FEATURE):
+        raise FailedPrecondition(f"node {source.shown_name} makes no backups: upgrade it")
+    for name in group.names:
+        check_free(state, name)
+        if name not in homes_of(state):
+            raise Unavailable(f"no task has used volume {name} yet")
+    return source
+
+
+def _record_full_disk(name: str, node: Node, tx: Transaction) -> None:
+    record_volume(tx, CLUSTER_ITSELF, retention.FULL_DISK_ACTION, name, deed="updated", node=node)

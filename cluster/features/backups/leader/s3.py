@@ -10,6 +10,7 @@ import io
 import ssl
 import time
 from base64 import b64encode
+from http import HTTPStatus
 from typing import Final
 from urllib.parse import quote, urlencode
 from xml.etree import ElementTree as ET
@@ -19,7 +20,7 @@ from yarl import URL
 
 from cluster.model.offsite import Destination
 
-_RETRY_AFTER_S: Final = (0, 1, 3, 9)
+_RETRY_AFTER_S: Final = (0, 1, 3, 9)  # the pause before each attempt of a request
 
 
 class Bucket:
@@ -29,24 +30,27 @@ class Bucket:
         """Send nothing yet; `find_region` comes first."""
         address = repository.url.removeprefix("s3:") + repository.below
         url = URL(address if "://" in address else f"https://{address}")
-        self._url = url.with_path(url.parts[1])
+        bucket = url.parts[1]
+        self._url = url.with_path(bucket)
         self._prefix = "/".join(url.parts[2:])
         if str(url.host).endswith(".aliyuncs.com"):  # it takes no bucket in the path
-            self._url = url.origin().with_host(f"{url.parts[1]}.{url.host}")
-        self._given = repository.credentials
+            self._url = url.origin().with_host(f"{bucket}.{url.host}")
+        self._credentials = repository.credentials
         self._session = session
-        self._region = self._given.get("AWS_DEFAULT_REGION", "us-east-1")
-        authority = self._given.get("CA_CERT", "").encode("ascii", "ignore").decode()
+        self._region = self._credentials.get("AWS_DEFAULT_REGION", "us-east-1")
+        authority = self._credentials.get("CA_CERT", "").encode("ascii", "ignore").decode()
         self._tls = ssl.create_default_context(cadata=authority or None)
 
     async def find_region(self) -> None:
         """Ask for the bucket's region unless it was given, as restic does."""
-        if "AWS_DEFAULT_REGION" not in self._given:
+        if "AWS_DEFAULT_REGION" not in self._credentials:
             response, body = await self._send("GET", "", {"location": ""}, b"")
-            named = _xml(body).findtext("." if response.ok else "{*}Region", "").strip()
+            element = "." if response.ok else "{*}Region"  # an error may name the region too
+            named = _xml(body).findtext(element, "").strip()
             region = named or response.headers.get("x-amz-bucket-region", self._region)
             self._region = "eu-west-1" if region == "EU" else region
-        if str(self._url.host).startswith("s3") and str(self._url.host).endswith(".amazonaws.com"):
+        host = str(self._url.host)
+        if host.startswith("s3") and host.endswith(".amazonaws.com"):
             self._url = self._url.with_host(f"s3.dualstack.{self._region}.amazonaws.com")
 
     async def sizes(self, directory: str) -> dict[str, int]:
@@ -55,9 +59,9 @@ class Bucket:
         found = {}
         while True:
             page = _xml(await self._request("GET", "", query))
-            for one in page.iterfind("{*}Contents"):
-                name = one.findtext("{*}Key", "").rpartition("/")[2]
-                found[name] = int(one.findtext("{*}Size", "0"))
+            for entry in page.iterfind("{*}Contents"):
+                name = entry.findtext("{*}Key", "").rpartition("/")[2]
+                found[name] = int(entry.findtext("{*}Size", "0"))
             if not (token := page.findtext("{*}NextContinuationToken")):
                 return found
             query["continuation-token"] = token
@@ -73,6 +77,7 @@ class Bucket:
     async def _request(
         self, verb: str, key: str, query: dict[str, str], data: bytes = b""
     ) -> bytes:
+        """Return the body of the response; raise `OSError` if all attempts fail."""
         why = ""
         for wait_s in _RETRY_AFTER_S:
             await asyncio.sleep(wait_s)
@@ -81,7 +86,7 @@ class Bucket:
             except aiohttp.ClientError as error:
                 why = str(error)
                 continue
-            if response.status == 200:
+            if response.status == HTTPStatus.OK:
                 return body
             why = _xml(body).findtext("{*}Message") or f"HTTP status {response.status}"
         raise OSError(why)
@@ -89,9 +94,10 @@ class Bucket:
     async def _send(
         self, verb: str, key: str, query: dict[str, str], data: bytes
     ) -> tuple[aiohttp.ClientResponse, bytes]:
+        """Sign and send one request; return the response with its body."""
         now = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
         path = quote(f"{self._url.path.rstrip('/')}/{key}")
-        asked = urlencode(sorted(query.items()), quote_via=quote)
+        query_text = urlencode(sorted(query.items()), quote_via=quote)
         digest = (await asyncio.to_thread(hashlib.sha256, data)).hexdigest()
         md5 = await asyncio.to_thread(hashlib.md5, data, usedforsecurity=False)
         headers = {  # sorted, as they are signed
@@ -100,23 +106,34 @@ class Bucket:
             "x-amz-content-sha256": digest,
             "x-amz-date": now,
         }
-        names = ";".join(headers)
-        scope = f"{now[:8]}/{self._region}/s3/aws4_request"
-        lines = (verb, path, asked, *map(":".join, headers.items()), "", names, digest)
-        summary = hashlib.sha256("\n".join(lines).encode()).hexdigest()
-        signature = f"AWS4{self._given['AWS_SECRET_ACCESS_KEY']}".encode()
-        for part in (*scope.split("/"), f"AWS4-HMAC-SHA256\n{now}\n{scope}\n{summary}"):
-            signature = hmac.digest(signature, part.encode(), "sha256")
-        headers["authorization"] = (
-            f"AWS4-HMAC-SHA256 Credential={self._given['AWS_ACCESS_KEY_ID']}/{scope},"
-            f" SignedHeaders={names}, Signature={signature.hex()}"
-        )
-        url = URL(f"{self._url.origin()}{path}?{asked}", encoded=True)
+        headers["authorization"] = self._authorization(verb, path, query_text, headers)
+        url = URL(f"{self._url.origin()}{path}?{query_text}", encoded=True)
         body = io.BytesIO(data) if data else None
         async with self._session.request(
             verb, url, headers=headers, data=body, ssl=self._tls, allow_redirects=False
         ) as response:
             return response, await response.read()
+
+    def _authorization(self, verb: str, path: str, query: str, headers: dict[str, str]) -> str:
+        """Return the header that signs a request with all its `headers`, which must be sorted."""
+        now = headers["x-amz-date"]
+        day = now.partition("T")[0]
+        scope = f"{day}/{self._region}/s3/aws4_request"
+        names = ";".join(headers)
+        header_lines = "".join(f"{name}:{value}\n" for name, value in headers.items())
+        body_digest = headers["x-amz-content-sha256"]
+        canonical_request = f"{verb}\n{path}\n{query}\n{header_lines}\n{names}\n{body_digest}"
+        request_digest = hashlib.sha256(canonical_request.encode()).hexdigest()
+        signed_text = f"AWS4-HMAC-SHA256\n{now}\n{scope}\n{request_digest}"
+
+        key = f"AWS4{self._credentials['AWS_SECRET_ACCESS_KEY']}".encode()
+        for part in scope.split("/"):
+            key = hmac.digest(key, part.encode(), "sha256")
+        signature = hmac.digest(key, signed_text.encode(), "sha256")
+        return (
+            f"AWS4-HMAC-SHA256 Credential={self._credentials['AWS_ACCESS_KEY_ID']}/{scope},"
+            f" SignedHeaders={names}, Signature={signature.hex()}"
+        )
 
 
 def _xml(body: bytes) -> ET.Element:

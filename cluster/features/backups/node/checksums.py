@@ -1,8 +1,8 @@
-"""Lists all that a backup keeps of the files of a volume, with the SHA-256 of their contents.
+"""Lists the files of a volume with checksums of their contents and attributes.
 
 Both ends of a transfer make the list, and a backup counts only if the digests of the two are equal.
-Each reads only the files that have changed since its last list. The receiver keeps its list beside
-the backup, so that damage can be found later.
+Each end reads only the files that have changed since its last list. The receiver keeps its list
+beside the backup, so that damage can be found later.
 """
 
 import hashlib
@@ -42,8 +42,9 @@ class Listing(NamedTuple):
 def list_files(root: Path, known: Known, *, is_written: bool = False) -> Listing:
     """Return the list of a directory that stands still; files are read unless they are `known`.
 
-    In a mirror, files are written in place: it `is_written`, and their change times tell. In
-    backups a new content is a new file, and each new link sets the change time.
+    With `is_written`, files are changed in place, as in a mirror, so a new change time means that
+    a file must be read. In backups the change time is ignored: a new content is a new file there,
+    and each new hard link sets that time.
     """
     files = {}
     sums = dict[bytes, bytes]()
@@ -52,11 +53,17 @@ def list_files(root: Path, known: Known, *, is_written: bool = False) -> Listing
         for name, path, status, facts in walk(os.fsencode(path_of(directory))):
             content = b""
             if stat.S_ISREG(status.st_mode):
-                times = status.st_mtime_ns, status.st_ctime_ns * is_written
-                key = b"%x %x %x %x" % (status.st_ino, status.st_size, *times)
-                is_linked = key in sums
-                content = sums[key] = sums.get(key) or known.get(key) or _content(path)
-                size_bytes += 0 if is_linked else status.st_blocks * _BLOCK_BYTES
+                changed_ns = status.st_ctime_ns if is_written else 0
+                key = b"%x %x %x %x" % (
+                    status.st_ino,
+                    status.st_size,
+                    status.st_mtime_ns,
+                    changed_ns,
+                )
+                if key not in sums:  # further hard links are neither read nor counted
+                    sums[key] = known.get(key) or _content(path)
+                    size_bytes += status.st_blocks * _BLOCK_BYTES
+                content = sums[key]
             files[name] = hashlib.sha256(facts + content).digest()
     return Listing(files, sums, size_bytes)
 
@@ -76,9 +83,9 @@ def read_listing(path: Path) -> Listing:
 
 def damaged_files(root: Path, checksums: Path) -> list[str]:
     """Read all files below `root`, and return those that differ from the list, or are missing."""
-    had = read_listing(checksums).files
-    has = list_files(root, {}).files
-    names = sorted(name for name in {*had, *has} if had.get(name) != has.get(name))
+    expected = read_listing(checksums).files
+    found = list_files(root, {}).files
+    names = sorted(name for name in {*expected, *found} if expected.get(name) != found.get(name))
     return [name.removeprefix(b"./").decode(errors="replace") for name in names]
 
 

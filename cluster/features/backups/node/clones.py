@@ -6,6 +6,7 @@ would write into all. A clone shares no file with its backup; on XFS and btrfs i
 
 import os
 from pathlib import Path
+from typing import Final
 
 from cluster.engine.directory_trees import ENVIRONMENT
 from cluster.errors import FailedPrecondition
@@ -14,7 +15,8 @@ from cluster.features.volumes.node.files import disk_usage, in_thread, room_at
 from cluster.features.volumes.node.mirror import can_clone
 from stack.engine_api.wording import format_size
 
-_CP = ("cp", "--archive", "--reflink=auto", "--no-target-directory", "--")
+_CP: Final = ("cp", "--archive", "--reflink=auto", "--no-target-directory", "--")
+_SHOWN_ERROR_BYTES: Final = 300  # cp may complain about every file
 
 
 async def clone_tree(source: Path, target: Path) -> None:
@@ -34,5 +36,6 @@ async def clone_tree(source: Path, target: Path) -> None:
         async with ChildProcess((*_CP, str(source), str(target)), errors, env=ENVIRONMENT) as cp:
             status = await cp.wait()
         if status:
-            said = " ".join(os.pread(errors.fileno(), 300, 0).decode(errors="replace").split())
-            raise FailedPrecondition(f"the backup cannot be cloned: {said or status}")
+            messages = os.pread(errors.fileno(), _SHOWN_ERROR_BYTES, 0).decode(errors="replace")
+            reason = " ".join(messages.split())
+            raise FailedPrecondition(f"the backup cannot be cloned: {reason or status}")

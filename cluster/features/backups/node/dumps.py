@@ -1,15 +1,15 @@
 """Fills an empty volume from a dump, with the `restore` command in the container of its service.
 
-The dump waits in a directory beside the volume's data. Its service restores it when the server
-in the container is ready, and the task runs only after that; other services wait. A restore that
-has not ended well is never continued: the next task finds the volume empty again, and so the
-anonymous volumes below its mount.
+The dump waits in a directory beside the volume's data. Its service restores it when the server in
+the container is ready, and the task counts as running only after that. Other services wait. A
+restore that has failed is never continued: before the next task starts, the volume and the
+anonymous volumes below its mount are emptied again.
 """
 
 import stat
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
-from typing import BinaryIO, Final
+from typing import BinaryIO, Final, NamedTuple
 
 from cluster.engine.directory_trees import remove_tree
 from cluster.engine.engine import Engine
@@ -29,9 +29,17 @@ from stack.engine_api.anonymous_volumes import TARGET_LABEL, anonymous_name
 from stack.engine_api.extensions import Hook
 from stack.engine_api.host_paths import normal_path
 
-_SERVICE: Final = "service"
-_BEGUN: Final = "begun"
-_NOT_STARTED: Final = (126, 127)  # exit codes
+_SERVICE: Final = "service"  # the file beside a dump that names the service to restore it
+_BEGUN: Final = "begun"  # the file beside a dump that shows that a restore has begun
+_NOT_STARTED: Final = (126, 127)  # the exit codes of a command that is not executable or not found
+
+
+class _PendingDump(NamedTuple):
+    """A volume that is still to be restored, its data directory, and the directory of its dump."""
+
+    name: str
+    root: Path
+    directory: Path
 
 
 def check_dump(directory: Path) -> None:
@@ -82,7 +90,7 @@ async def prepare_restore(engine: Engine, task: Task) -> None:
 
 async def has_dump(engine: Engine, task: Task) -> bool:
     """Whether a volume of a task is still to be restored."""
-    return bool([one async for one in _waiting(engine, task)])
+    return bool([dump async for dump in _waiting(engine, task)])
 
 
 async def restore(engine: Engine, task: Task, container_id: str) -> HookResult:
@@ -98,9 +106,9 @@ async def restore(engine: Engine, task: Task, container_id: str) -> HookResult:
         (directory / _BEGUN).touch()
         await files.in_thread(files.write_out, directory)
         with (directory / DUMP_FILE).open("rb") as dump:
-            code, said = await read_dump(engine, container_id, commands[name], dump)
+            code, shown = await read_dump(engine, container_id, commands[name], dump)
         if code:
-            return code, said
+            return code, shown
         await files.in_thread(_finish, root, directory)
     return 0, ""
 
@@ -116,18 +124,18 @@ async def read_dump(
 
 
 def why_failed(command: Sequence[str], code: int, output: bytes) -> str:
-    """Return what a `dump` or `restore` command has said, or that it could not be started.
+    """Return what a `dump` or `restore` command has printed, or that it could not be started.
 
     The engine writes that to the standard output, which is the dump.
     """
-    said = shown_lines(output)
-    if code in _NOT_STARTED and not said:
+    shown = shown_lines(output)
+    if code in _NOT_STARTED and not shown:
         return f"{command[0]} cannot be run in the container: check that the image has it"
-    return said
+    return shown
 
 
-async def _waiting(engine: Engine, task: Task) -> AsyncIterator[tuple[str, Path, Path]]:
-    """Yield the volumes of a task that are dumps: name, data, and the directory with the dump."""
+async def _waiting(engine: Engine, task: Task) -> AsyncIterator[_PendingDump]:
+    """Yield the volumes of a task that are still dumps."""
     for volume in volumes_of(task):
         try:
             found = await engine.volume(volume.name)
@@ -136,8 +144,9 @@ async def _waiting(engine: Engine, task: Task) -> AsyncIterator[tuple[str, Path,
         if not found.get("Mountpoint"):  # another driver has it
             continue
         root = data_directory(found)
-        if (root.with_name(PENDING_DUMP) / DUMP_FILE).exists():
-            yield volume.name, root, root.with_name(PENDING_DUMP)
+        directory = root.with_name(PENDING_DUMP)
+        if (directory / DUMP_FILE).exists():
+            yield _PendingDump(volume.name, root, directory)
 
 
 async def _empty_below(engine: Engine, task: Task, name: str) -> None:
@@ -147,12 +156,18 @@ async def _empty_below(engine: Engine, task: Task, name: str) -> None:
         target = labels.get(TARGET_LABEL, "")
         if not target or volume["Name"] != anonymous_name(task.service_name, task.slot, target):
             continue
-        mounts = mounts_of(task.spec)
-        is_hidden = any(m.source and normal_path(m.target) == normal_path(target) for m in mounts)
-        above = None if is_hidden else mount_above((m for m in mounts if m.source), target)
-        if above is not None and any(one.name == name for one in volumes_of(task, above)):
+        if _lies_in(task, target, name):
             await _check_unused(engine, volume["Name"])
             await files.in_thread(files.empty_directory, data_directory(volume))
+
+
+def _lies_in(task: Task, target: str, name: str) -> bool:
+    """Whether the nearest mount above the anonymous volume at `target` is of the volume `name`."""
+    named = [mount for mount in mounts_of(task.spec) if mount.source]
+    if any(normal_path(mount.target) == normal_path(target) for mount in named):
+        return False  # another mount has taken the place of the anonymous volume
+    above = mount_above(named, target)
+    return above is not None and any(volume.name == name for volume in volumes_of(task, above))
 
 
 async def _check_unused(engine: Engine, name: str) -> None:

@@ -1,10 +1,10 @@
 """Fences volumes with `failover_after`: their containers run only while the node holds a lease.
 
 A lease lasts for that time from the moment at which this node has *asked* for it, so it ends before
-the leader thinks so (`cluster.features.backups.leader.recovery`). No such container starts without
-one. Each has a `fence_guard`, a process that does not depend on this one; one that dies is
-replaced. Leases are files in memory: they outlast ``stackd``, and a reboot ends them with the
-containers.
+the leader thinks that it does (`rules.failover`). No such container starts without a lease. Each
+has a `fence_guard`, a process that kills it when the lease ends, even if ``stackd`` has died. A
+guard that dies is replaced. Leases are files in memory, so they outlast ``stackd``, and a reboot
+ends them together with the containers.
 """
 
 import asyncio
@@ -34,7 +34,7 @@ GUARD_START_S: Final = 60.0
 
 _GUARD: Final = (sys.executable, "-I", "-S", str(Path(__file__).with_name("fence_guard.py")))
 _OWN_UNIT: Final = ("systemd-run", "--scope", "--quiet", "--collect")
-"""systemd stops, kills and freezes all processes of a unit together."""
+"""A guard needs a unit of its own, as systemd stops and freezes a unit's processes together."""
 
 AskLease = Callable[[Lease], Awaitable[Lease]]
 
@@ -104,7 +104,8 @@ class VolumeFences:
     def forget(self, is_gone: Callable[[TaskId], bool]) -> None:
         """Remove all that is left of tasks without containers."""
         for path in self._directory.glob("*"):
-            if is_gone(task_id := TaskId(path.name.partition("~")[0])):
+            task_id = TaskId(path.name.partition("~")[0])
+            if is_gone(task_id):
                 self.end(task_id)
                 path.unlink(missing_ok=True)
 
@@ -115,6 +116,7 @@ class VolumeFences:
         return self._fenced[task.id]
 
     async def _each(self, pause_s: float, work: Callable[[], Awaitable[None]]) -> None:
+        """Repeat `work` with pauses, and rest while no container has a lease."""
         while await self._has_any.wait():
             with contextlib.suppress(ClusterError, OSError):  # the session logs why there is none
                 await work()
@@ -125,7 +127,7 @@ class VolumeFences:
     async def _renew(self) -> None:
         asked_s = _since_boot_s()
         granted = set[str]()
-        volumes = sorted({name for one in self._fenced.values() for name in one.volumes})
+        volumes = sorted({name for fenced in self._fenced.values() for name in fenced.volumes})
         for first in range(0, len(volumes), LEASE_VOLUMES):
             part = frozenset(volumes[first : first + LEASE_VOLUMES])
             granted |= (await self._ask(Lease(volumes=part))).volumes
@@ -151,8 +153,9 @@ class VolumeFences:
         with path.open("w") as lock, contextlib.suppress(BlockingIOError):
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
             is_unit = "INVOCATION_ID" in os.environ and os.getppid() == 1
+            launcher = _OWN_UNIT if is_unit else ()
             subprocess.run(
-                (*_OWN_UNIT * is_unit, *_GUARD, str(self._directory / task_id)),
+                (*launcher, *_GUARD, str(self._directory / task_id)),
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,

@@ -7,6 +7,7 @@ import contextlib
 import os
 from collections.abc import Awaitable, Callable
 from pathlib import Path
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -25,6 +26,8 @@ from cluster.model.volume_recovery import ASIDE_LABEL
 from stack.engine_api.well_known import NAMESPACE_LABEL, TASK_ID_LABEL
 from stack.engine_api.wording import name_some
 
+_SHOWN_NAME_CHARACTERS: Final = 200  # a container chooses the names of files
+
 
 async def take_backup(directories: BackupDirectories, step: RestoreBackup, staged: Path) -> None:
     """Fill an empty directory with a clone of the step's backup, and check every file of that.
@@ -39,23 +42,24 @@ async def take_backup(directories: BackupDirectories, step: RestoreBackup, stage
                 f"the service mounts {path}, which is missing on the node with the backup"
             )
     async with directories.locks[step.volume]:
-        kept = [one for one in await directories.list(step.volume) if one.id == step.record.id]
-        if not kept:
+        kept = await directories.list(step.volume)
+        backup = next((other for other in kept if other.id == step.record.id), None)
+        if backup is None:
             raise NotFound(f"the backup of volume {step.volume} is gone", RUN_AGAIN)
-        directory = await directories.directory(step.volume, kept[0].id)
+        directory = await directories.directory(step.volume, backup.id)
         await clone_tree(directory / FILES, staged)
         if names := await in_thread(damaged_files, staged, directory / CHECKSUMS):
             if not await in_thread(damaged_files, directory / FILES, directory / CHECKSUMS):
                 raise FailedPrecondition(f"{names[0]!r} differs from its clone: check the disk")
             with contextlib.suppress(OSError):
-                await directories.write(replace(kept[0], is_damaged=True))
-            damaged = name_some((repr(name[:200]) for name in names), 1)
+                await directories.write(replace(backup, is_damaged=True))
+            damaged = name_some((repr(name[:_SHOWN_NAME_CHARACTERS]) for name in names), 1)
             raise FailedPrecondition(
                 f"the backup of volume {step.volume} is damaged ({damaged}), and"
                 " nothing was changed",
                 f"{RUN_AGAIN}, which names other backups",
             )
-    if kept[0].is_dump:
+    if backup.is_dump:
         await in_thread(stage_dump, staged, step.service)
 
 
@@ -78,7 +82,7 @@ async def set_aside(
     await engine.create_volume(aside, {ASIDE_LABEL: name, **owner})
     await in_thread(_hand_over, root, data_directory(await engine.volume(aside)))
     users = await engine.list_containers({"volume": [name]})
-    of_tasks = [one for one in users if TASK_ID_LABEL in (one.get("Labels") or ())]
+    of_tasks = [user for user in users if TASK_ID_LABEL in (user.get("Labels") or ())]
     try:
         await remove(name)
     except FailedPrecondition:

@@ -10,6 +10,7 @@ import io
 import secrets
 from base64 import b64encode
 from collections.abc import AsyncIterator
+from http import HTTPStatus
 from typing import Final
 
 import msgspec
@@ -23,6 +24,7 @@ from cluster.task_group import listen
 
 _KEPT_FILES: Final = 3  # restic reads a file in parts, and the leader sends it whole
 _REST_V2: Final = "application/vnd.x.restic.rest.v2"
+_SHUTDOWN_S: Final = 0.1  # restic has ended by then, so no request is worth waiting for
 
 
 class Head(msgspec.Struct):
@@ -42,7 +44,10 @@ async def send_message(send: Send, path: str, body: bytes) -> None:
 async def receive_body(received: Received, head: Head) -> bytes:
     """Return the body that follows a head; raises `Unavailable` if it has another size."""
     body = io.BytesIO()
-    while body.tell() < head.size_bytes and (chunk := await anext(received, b"")):
+    while body.tell() < head.size_bytes:
+        chunk = await anext(received, b"")
+        if not chunk:
+            break
         body.write(chunk)
     if body.tell() != head.size_bytes:
         raise Unavailable(f"{head.path} has not arrived as announced")
@@ -54,7 +59,7 @@ async def relayed(received: Received, send: Send) -> AsyncIterator[str]:
     """Listen on the loopback; yield the address for restic, with a password against other users."""
     login = f"restic:{secrets.token_hex()}"
     turn = asyncio.Lock()
-    kept = dict[str, bytes]()
+    kept = dict[str, bytes]()  # the files that were read last, the newest last
     expected = b"Basic " + b64encode(login.encode())
 
     async def ask(path: str, body: bytes) -> bytes:
@@ -72,21 +77,22 @@ async def relayed(received: Received, send: Send) -> AsyncIterator[str]:
     async def handle(request: web.BaseRequest) -> web.StreamResponse:
         given = request.headers.get("Authorization", "").encode(errors="replace")
         if not secrets.compare_digest(given, expected):
-            return web.Response(status=401)
+            return web.Response(status=HTTPStatus.UNAUTHORIZED)
         path = request.path[1:]
         body = await request.content.read()
         if path.startswith("locks/"):  # the leader has one run at a time for each repository
             return web.Response(body=b"[]", content_type=_REST_V2)
         if request.method == "DELETE":
-            return web.Response(status=403)
+            return web.Response(status=HTTPStatus.FORBIDDEN)
         answer = await ask(path, body)
-        status = 206 if "Range" in request.headers else 200
+        status = HTTPStatus.PARTIAL_CONTENT if "Range" in request.headers else HTTPStatus.OK
         return web.Response(body=answer[request.http_range], status=status, content_type=_REST_V2)
 
     server = web.Server(handle, access_log=None)
     listener = await listen(asyncio.get_running_loop().create_server, server, "127.0.0.1", 0)
     try:
-        yield f"rest:http://{login}@127.0.0.1:{listener.sockets[0].getsockname()[1]}/"
+        _, port = listener.sockets[0].getsockname()
+        yield f"rest:http://{login}@127.0.0.1:{port}/"
     finally:
         listener.close()
-        await server.shutdown(0.1)
+        await server.shutdown(_SHUTDOWN_S)

@@ -1,7 +1,8 @@
 """Runs restic on one repository of off-site backups, for nodes and for the leader.
 
-It runs in a `closed_host`: anyone who can write to a repository decides which paths are restored.
-The secrets are in files of that namespace, which is in memory, and in the environment.
+restic runs in a mount namespace that hides the host (`closed_host`), because anyone who can write
+to a repository decides which paths are restored. It gets its secrets through the environment, and
+through files of that namespace, which exist only in memory.
 """
 
 import asyncio
@@ -35,16 +36,21 @@ from cluster.model.units import SECOND_NS, Timestamp
 from cluster.task_group import run_beside
 
 OPEN_TIMEOUT_S: Final = 30.0
-"""For a destination that is silent; one that refuses is reported sooner."""
+"""The wait for a destination that is silent; one that refuses is reported sooner."""
 
 STALL_S: Final = 300.0
-"""For one that falls silent during a run. restic 0.14 would wait for ever."""
+"""The wait for a destination that falls silent during a run. restic 0.14 would wait for ever."""
 
 _STALL_BYTES: Final = 64 * 1024  # a stalled run still renews its lock
 _RETRIES: Final = 4
-"""Of one request, which takes some seconds. restic itself would go on for a quarter of an hour."""
+"""A run fails at this many retries of one request. restic would go on for a quarter of an hour."""
 
-_UNREADABLE: Final = 3  # an exit status
+_CREATE_TIMEOUT_S: Final = 2 * OPEN_TIMEOUT_S  # it also derives a key, and makes directories
+_RUN_TIMEOUT_S: Final = 24 * 3600.0  # a run that makes progress may take very long
+_WATCH_EVERY_S: Final = 0.5
+_ERROR_CHARACTERS: Final = 400  # of restic's messages, which the cluster stores
+_NUMBER_LIMIT: Final = 1 << 63  # times and lines must fit into messages between nodes
+_UNREADABLE: Final = 3  # restic's exit status when it could not read some files
 _MOST_OUTPUT_BYTES: Final = 1 << 30
 _MOST_MESSAGE_BYTES: Final = 1 << 20
 _LITTLE_MEMORY: Final = ("env", "GOMAXPROCS=2", "prlimit", f"--data={1 << 30}")
@@ -117,7 +123,7 @@ class Restic:
         try:
             await self.open()
         except NotFound:
-            await self._run("init", timeout_s=2 * OPEN_TIMEOUT_S)
+            await self._run("init", timeout_s=_CREATE_TIMEOUT_S)
 
     async def add_password(self, password: str) -> None:
         """Let a further password open the repository."""
@@ -134,9 +140,7 @@ class Restic:
         listed = await self._run("snapshots", "--json", "--no-lock")
         try:
             found = map(_parsed, msgspec.json.decode(listed, type=list[_Snapshot]))
-            # a node may have written any numbers, also such that no message holds
-            valid = (one for one in found if all(0 <= n < 1 << 63 for n in (one.line, one.at)))
-            return sorted(valid, key=lambda one: (one.line, one.at))
+            return sorted(filter(_is_in_range, found), key=lambda saved: (saved.line, saved.at))
         except ValueError as error:
             raise self.error(f"its list of snapshots is invalid: {error}") from None
 
@@ -153,31 +157,37 @@ class Restic:
             await self.unlock()
         time = f"{_time_of(new):%F %T}"
         tags = [f"--tag={tag}" for tag in _tags_of(new)]
+        excluded = [f"--exclude={DIRECTORY}/{pattern}" for pattern in but]
+        paths = [DIRECTORY, *(f"/{name}" for name in files)]
         try:
             await self._run(
                 "backup", "--quiet", "--cleanup-cache", "--host=stackyard", f"--time={time}",
-                *tags, *(f"--exclude={DIRECTORY}/{one}" for one in but), DIRECTORY,
-                *(f"/{name}" for name in files), directory=directory, files=files,
+                *tags, *excluded, *paths, directory=directory, files=files,
             )  # fmt: skip
         except _Incomplete:  # restic has saved the rest, which must not count as a snapshot
-            for one in await self.snapshots():
-                if (one.line, one.at) == (new.line, new.at - new.at % SECOND_NS):
-                    await self._run("forget", "--quiet", one.id)
+            whole_second = new.at - new.at % SECOND_NS
+            for saved in await self.snapshots():
+                if saved.line == new.line and saved.at == whole_second:
+                    await self._run("forget", "--quiet", saved.id)
             raise
 
     async def forget(self, line: Timestamp, keep: Mapping[str, int], *, prunes: bool) -> None:
         """Remove the snapshots of a line that no rule keeps; `prunes` frees their room."""
-        rules = (f"--keep-{rule}={count}" for rule, count in {"last": 1, **keep}.items())
-        await self._run("forget", "--quiet", f"--tag=line={line}", *rules, *["--prune"] * prunes)
+        rules = {"last": 1, **keep}  # the newest snapshot always stays
+        options = [f"--keep-{rule}={count}" for rule, count in rules.items()]
+        if prunes:
+            options.append("--prune")
+        await self._run("forget", "--quiet", f"--tag=line={line}", *options)
 
     async def fetch(self, snapshot: OffsiteSnapshot, directory: Path) -> None:
         """Fill an empty directory with that of a snapshot, and write it to the disk."""
         await self.open()
-        has_holes = b"--sparse" in await self._run("restore", "--help")  # since restic 0.15
+        options = ["--quiet", "--no-lock", "--target=/", f"--include={DIRECTORY}"]
+        if b"--sparse" in await self._run("restore", "--help"):  # since restic 0.15
+            options.append("--sparse")
         await self._run(
-            "restore", "--quiet", "--no-lock", "--target=/", f"--include={DIRECTORY}",
-            *["--sparse"] * has_holes, "--", snapshot.id, directory=directory, is_writable=True,
-        )  # fmt: skip
+            "restore", *options, "--", snapshot.id, directory=directory, is_writable=True
+        )
         if snapshot.is_dump:
             await in_thread(check_dump, directory)
         await in_thread(remove_devices, directory)
@@ -225,18 +235,25 @@ class Restic:
         directory: Path | None = None,
         is_writable: bool = False,
         files: Mapping[str, bytes] = {},
-        timeout_s: float = 24 * 3600.0,
+        timeout_s: float = _RUN_TIMEOUT_S,
         under: Sequence[str] = (),
     ) -> bytes:
-        """Run restic, and return its output."""
-        options = ["--cacert=/CA_CERT"] * ("CA_CERT" in self._repository.credentials)
-        options += ["--option=rest.connections=2"] * bool(self._relay)  # more would only wait
+        """Run restic, and return its output.
+
+        It sees `directory` as `DIRECTORY`, and `files` at the top. `under` is a command to run it.
+        """
+        options = []
+        if "CA_CERT" in self._repository.credentials:
+            options.append("--cacert=/CA_CERT")
+        if self._relay:
+            options.append("--option=rest.connections=2")  # more would only wait
         command = (*under, "/restic", *options, *arguments)
         started = self.start(command, directory, is_writable=is_writable, files=files)
         try:
             async with asyncio.timeout(timeout_s), started as (process, errors):
                 output = await run_beside(self._output(process), self._watch(process, errors))
-                status, said = await process.wait(), messages_in(errors)
+                status = await process.wait()
+                messages = messages_in(errors)
         except TimeoutError:
             raise self.error(f"no response within {timeout_s:.0f} s") from None
         except OSError as error:
@@ -244,11 +261,11 @@ class Restic:
                 raise self.error("the directory is missing: mount it on all managers") from None
             raise self.error(error.strerror or str(error)) from None
         if status == _UNREADABLE:
-            raise _Incomplete(str(self.error(said)))
-        if status and "unsupported repository version" in said:
-            await in_thread(check_restic)
+            raise _Incomplete(str(self.error(messages)))
+        if status and "unsupported repository version" in messages:
+            await in_thread(check_restic)  # raises a better error if the program is too old
         if status:
-            raise self._failure(said or f"restic ended with status {status}")
+            raise self._failure(messages or f"restic ended with status {status}")
         return output
 
     def _surroundings(self, files: Mapping[str, bytes]) -> tuple[Mapping[str, str], Extras]:
@@ -266,9 +283,12 @@ class Restic:
             "TMPDIR": "/cache",
             "TZ": "UTC",
         }
+        writable = {"cache": self._cache}
+        if is_directory:
+            writable["destination"] = Path(url)
         extras = Extras(
             read={"restic": find_restic(), **{name: Path("/", name) for name in _OF_HOST}},
-            written={"cache": self._cache, **({"destination": Path(url)} if is_directory else {})},
+            written=writable,
             files={
                 "password": self._repository.password.encode(),
                 "etc/passwd": b"root:x:0:0::/:/bin/sh\n",
@@ -295,42 +315,55 @@ class Restic:
         moved_before = 0
         since_s = loop.time()
         while True:
-            await asyncio.sleep(0.5)
-            if (moved := process.moved_bytes()) is None or moved - moved_before > _STALL_BYTES:
+            await asyncio.sleep(_WATCH_EVERY_S)
+            moved = process.moved_bytes()
+            if moved is None or moved - moved_before > _STALL_BYTES:
                 moved_before = moved or 0
                 since_s = loop.time()
             elif loop.time() - since_s >= STALL_S:
                 raise self.error(f"it has stopped responding: no progress for {STALL_S:.0f} s")
-            retries = _RETRY.findall(messages_in(errors))
-            for request, count in Counter(request for request, _ in retries).most_common(1):
-                if count >= _RETRIES:
-                    raise self._failure(f"{request}: {dict(retries)[request]}")
+            if repeated := _repeated_request(messages_in(errors)):
+                raise self._failure(repeated)
             if os.fstat(errors.fileno()).st_size > _MOST_MESSAGE_BYTES:
                 raise self._failure(messages_in(errors))
 
-    def _failure(self, said: str) -> Exception:
-        if "wrong password" in said:
+    def _failure(self, messages: str) -> Exception:
+        """Return the error that restic's messages stand for."""
+        if "wrong password" in messages:
             return Unauthenticated(f"{self._url}: the password is wrong")
-        if _MISSING.search(said):
-            hint = ": all managers must have the same share there" * self._url.startswith("/")
-            return NotFound(f"{self._url}: there is no repository{hint}")
-        if "unable to start the sftp session" in said:  # restic often loses what ssh says
-            said = f"ssh cannot log in: check the address, the key and the host's key ({said})"
-        said = said.partition("Is there a repository")[0].replace("/destination/", "")
-        said = said.partition('{"message_type"')[0]
-        return self.error(" ".join(dict.fromkeys(said.replace("Fatal: ", "").splitlines())))
+        if _MISSING.search(messages):
+            text = f"{self._url}: there is no repository"
+            if self._url.startswith("/"):
+                text += ": all managers must have the same share there"
+            return NotFound(text)
+        text = messages
+        if "unable to start the sftp session" in text:  # restic often loses what ssh says
+            text = f"ssh cannot log in: check the address, the key and the host's key ({text})"
+        # Leave out restic's own advice, paths that exist only in its namespace, and its JSON.
+        text = text.partition("Is there a repository")[0]
+        text = text.replace("/destination/", "")
+        text = text.partition('{"message_type"')[0]
+        text = text.replace("Fatal: ", "")
+        distinct_lines = dict.fromkeys(text.splitlines())
+        return self.error(" ".join(distinct_lines))
 
     def error(self, text: str) -> FailedPrecondition:
         """Return an error that names the repository and shows no secret."""
         for secret in (self._repository.password, *self._repository.credentials.values()):
             text = text.replace(secret, "***")
-        return FailedPrecondition(f"{self._url}: {' '.join(text[:400].split())}")
+        return FailedPrecondition(f"{self._url}: {' '.join(text[:_ERROR_CHARACTERS].split())}")
 
 
 def is_snapshot(shown: bytes, new: OffsiteSnapshot) -> bool:
     """Whether `cat snapshot` shows what `save` makes of `new`, in all that `forget` goes by."""
-    found = map(msgspec.json.decode(shown, type=dict).get, ("time", "tags", "hostname", "paths"))
-    return list(found) == [f"{_time_of(new):%FT%TZ}", _tags_of(new), "stackyard", [DIRECTORY]]
+    found = msgspec.json.decode(shown, type=dict)
+    expected = {
+        "time": f"{_time_of(new):%FT%TZ}",
+        "tags": _tags_of(new),
+        "hostname": "stackyard",
+        "paths": [DIRECTORY],
+    }
+    return all(found.get(member) == value for member, value in expected.items())
 
 
 def messages_in(errors: IO[bytes]) -> str:
@@ -338,17 +371,38 @@ def messages_in(errors: IO[bytes]) -> str:
     return os.pread(errors.fileno(), _MOST_MESSAGE_BYTES, 0).decode(errors="replace")
 
 
+def _repeated_request(messages: str) -> str:
+    """Return the request that restic has retried too often, with its last error; else ""."""
+    retries = _RETRY.findall(messages)
+    if not retries:
+        return ""
+    [(request, count)] = Counter(request for request, _ in retries).most_common(1)
+    last_errors = dict(retries)
+    return f"{request}: {last_errors[request]}" if count >= _RETRIES else ""
+
+
+def _is_in_range(snapshot: OffsiteSnapshot) -> bool:
+    """Whether a snapshot's numbers are usable; a node may have written any."""
+    return 0 <= snapshot.line < _NUMBER_LIMIT and 0 <= snapshot.at < _NUMBER_LIMIT
+
+
 def _time_of(new: OffsiteSnapshot) -> datetime:
     return datetime.fromtimestamp(new.at // SECOND_NS, UTC)
 
 
 def _tags_of(new: OffsiteSnapshot) -> list[str]:
-    return [f"line={new.line}", f"cluster={new.cluster_id}", *["dump"] * new.is_dump]
+    tags = [f"line={new.line}", f"cluster={new.cluster_id}"]
+    if new.is_dump:
+        tags.append("dump")
+    return tags
 
 
 def _parsed(snapshot: _Snapshot) -> OffsiteSnapshot:
     # With restic 0.11, earlier releases have stored all tags as one.
-    tags = dict(tag.partition("=")[::2] for tag in ",".join(snapshot.tags or ()).split(","))
+    tags = {}
+    for tag in ",".join(snapshot.tags or ()).split(","):
+        name, _, value = tag.partition("=")
+        tags[name] = value
     return OffsiteSnapshot(
         id=snapshot.id,
         at=Timestamp(int(snapshot.time.timestamp()) * SECOND_NS),

@@ -1,8 +1,8 @@
 """Runs restore tests of the backups on this node, as the leader orders.
 
-A test reads every file of a backup, and then starts the service's container on clones, which are
-anonymous volumes and go with it. That container is made like a task's, so ``--forbid`` holds for
-it, and what a killed process has left is removed as a leftover.
+A test reads every file of a backup, and then starts the service's container on clones of it. The
+clones are anonymous volumes, so they are removed with the container. The container is created like
+that of a task: ``--forbid`` applies to it, and it is removed as a leftover if stackd is killed.
 """
 
 import asyncio
@@ -11,7 +11,7 @@ import os
 import posixpath
 from collections.abc import AsyncIterator, Container, Mapping
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import BinaryIO, Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -49,7 +49,7 @@ STEADY_S: Final = 10.0
 """A container without a health check must not fail for so long."""
 
 _POLL_S: Final = 0.2
-_NAMED_FILES: Final = 3
+_NAMED_FILES: Final = 3  # in an error; the other damaged ones are counted
 
 
 class RestoreTests:
@@ -114,23 +114,10 @@ class RestoreTests:
     async def _try(
         self, order: RestoreTestOrder, controller: ContainerController
     ) -> RestoreTestResult:
+        """Start a prepared container on the backups, and give it the dumps among them."""
         name = controller.task.container_name
-        directories = self._directories
         async with contextlib.AsyncExitStack() as opened:
-            dumps = {}
-            async with contextlib.AsyncExitStack() as locked:
-                for volume in sorted(order.generations):
-                    await locked.enter_async_context(directories.locks[volume])
-                sources = {}
-                tested = await _tested(directories, order.generations, order.taken_at)
-                for volume, backup in tested.items():
-                    files = await directories.directory(volume, backup.id) / FILES
-                    if backup.is_dump:  # it stays readable when a backup run replaces it
-                        dump = _within(files, DUMP_FILE).open("rb")
-                        dumps[volume] = opened.enter_context(dump)
-                    else:
-                        sources[volume] = files
-                await self._clone(order.task, sources, dumps)
+            dumps = await self._load_backups(order, opened)
             await controller.start()
             has_check = await self._wait_ready(controller)
             for volume, dump in dumps.items():
@@ -138,21 +125,48 @@ class RestoreTests:
                     raise FailedPrecondition(
                         f"the backup of {volume} is a dump, but x-stack.restore is not set"
                     )
-                code, said = await read_dump(self._engine, name, order.restore[volume], dump)
+                code, output = await read_dump(self._engine, name, order.restore[volume], dump)
                 if code:
-                    raise FailedPrecondition(f"restore exited with {code}: {said}")
+                    raise FailedPrecondition(f"restore exited with {code}: {output}")
         if dumps and has_check:  # it was healthy without the data
-            code, said = await controller.run_hook(check_command(await self._engine.inspect(name)))
+            code, output = await controller.run_hook(
+                check_command(await self._engine.inspect(name))
+            )
             if code:
-                raise FailedPrecondition(f"its health check failed after the restore: {said}")
+                raise FailedPrecondition(f"its health check failed after the restore: {output}")
         return RestoreTestResult(reached="healthy" if has_check else "started")
+
+    async def _load_backups(
+        self, order: RestoreTestOrder, opened: contextlib.AsyncExitStack
+    ) -> dict[str, BinaryIO]:
+        """Clone the backups of files into the container's volumes; return the dumps by volume.
+
+        The dumps stay open as long as `opened`, so a backup run may replace them meanwhile.
+        """
+        directories = self._directories
+        dumps: dict[str, BinaryIO] = {}
+        sources = {}
+        async with contextlib.AsyncExitStack() as locked:
+            for volume in sorted(order.generations):
+                await locked.enter_async_context(directories.locks[volume])
+            tested = await _tested(directories, order.generations, order.taken_at)
+            for volume, backup in tested.items():
+                files = await directories.directory(volume, backup.id) / FILES
+                if backup.is_dump:
+                    dumps[volume] = opened.enter_context(_within(files, DUMP_FILE).open("rb"))
+                else:
+                    sources[volume] = files
+            await self._clone(order.task, sources, dumps)
+        return dumps
 
     async def _clone(self, task: Task, sources: Mapping[str, Path], dumps: Container[str]) -> None:
         """Fill the anonymous volumes that stand where the service has these volumes."""
         fill = TemplateContext(task, await self._node.describe()).fill
         made = (await self._engine.inspect(task.container_name))["Mounts"]
         roots = {
-            one["Destination"].strip("/"): Path(one["Source"]) for one in made if one.get("Name")
+            point["Destination"].strip("/"): Path(point["Source"])
+            for point in made
+            if point.get("Name")
         }
         for mount in mounts_of(task.spec):
             name = fill(mount.source, "source")
@@ -175,20 +189,22 @@ class RestoreTests:
         """Wait until the container is healthy, or steady; return whether it has a health check."""
         loop = asyncio.get_running_loop()
         began_s = loop.time()
-        while (seen := controller.container) is not None and seen.phase == "running":
+        seen = controller.container
+        while seen is not None and seen.phase == "running":
             waited_s = loop.time() - began_s
             if seen.health == "healthy" or (seen.health == "none" and waited_s >= STEADY_S):
                 return seen.health == "healthy"
             if seen.health == "unhealthy" or waited_s >= START_TIMEOUT_S:
-                said = await controller.check_output()
-                raise FailedPrecondition(f"it was not healthy after {waited_s:.0f} s: {said}")
+                output = await controller.check_output()
+                raise FailedPrecondition(f"it was not healthy after {waited_s:.0f} s: {output}")
             await asyncio.sleep(_POLL_S)
+            seen = controller.container
         if seen is None or seen.exit_code is None:
             raise Unavailable("its container was removed")
         if seen.exit_code == 0 and seen.health == "none":  # a job
             return False
-        said = seen.cause or await last_lines(self._engine, controller.task)
-        raise FailedPrecondition(f"it exited with {seen.exit_code}: {said}")
+        output = seen.cause or await last_lines(self._engine, controller.task)
+        raise FailedPrecondition(f"it exited with {seen.exit_code}: {output}")
 
 
 class _OrderSource(NamedTuple):
@@ -210,10 +226,13 @@ def _isolated(task: Task) -> Task:
     """Return a task that reaches neither a network, nor the node, nor data of its service."""
     container = task.spec.container
     extensions = extensions_of(task.spec)
-    filled = {one.volume for one in extensions.container.volume_fills}
+    filled = {fill.volume for fill in extensions.container.volume_fills}
     hostname = container.hostname or task.id
-    own_names = {task.service_name, *(alias for one in task.spec.networks for alias in one.aliases)}
-    own_names |= set() if "{{" in hostname else {hostname}
+    # Without a network, the container's own names must still resolve.
+    own_names = {alias for network in task.spec.networks for alias in network.aliases}
+    own_names.add(task.service_name)
+    if "{{" not in hostname:
+        own_names.add(hostname)
     container = replace(
         container,
         labels=None,  # proxies and other tools would act on them
@@ -249,7 +268,11 @@ _KEPT_SETTINGS: Final = (
 
 
 def _harmless(mount: Mount, filled: Container[str]) -> Mount | None:
-    """Return what stands for a mount; of the node only single files, which cannot be written."""
+    """Return the mount that a test gets in place of a service's, or None if it gets none.
+
+    A volume becomes an anonymous one. Of the node's paths only single files stay, read-only.
+    `filled` are the volumes that get files of the project.
+    """
     if mount.type == "volume":
         own = mount.volume_options or VolumeOptions()
         options = VolumeOptions(no_copy=own.no_copy)
@@ -265,11 +288,11 @@ async def _tested(
     directories: BackupDirectories, generations: Mapping[str, int], at: Timestamp
 ) -> dict[str, VolumeBackup]:
     """Return the backups that show all these volumes `at` a moment; for 0, the newest ones."""
-    kept = [
-        one for one in await directories.list() if generations.get(one.volume) == one.generation
-    ]
-    for moment in [at] if at else sorted({one.taken_at for one in kept}, reverse=True):
-        shown = {one.volume: one for one in kept if one.shows(moment)}
+    listed = await directories.list()
+    kept = [backup for backup in listed if generations.get(backup.volume) == backup.generation]
+    moments = [at] if at else sorted({backup.taken_at for backup in kept}, reverse=True)
+    for moment in moments:
+        shown = {backup.volume: backup for backup in kept if backup.shows(moment)}
         if len(shown) == len(generations):
             return shown
     raise Unavailable(f"it has no backup of {', '.join(generations)} any more")

@@ -1,8 +1,10 @@
-"""The API's routes for off-site backups, an extension that only administrators may use."""
+"""Serves the API's routes for off-site backups, an extension that only administrators may use."""
 
 import hashlib
 from collections.abc import Mapping
 from functools import partial
+from http import HTTPStatus
+from typing import Final
 
 from aiohttp import web
 from msgspec.structs import replace
@@ -22,12 +24,13 @@ from cluster.features.backups.rules.health import offsite_statuses
 from cluster.features.volumes.routes import job_begun, named_node
 from cluster.locality.homes import homes_of, load_target
 from cluster.log import log
-from cluster.model.offsite import CLUSTER, Destination
-from cluster.model.spec_struct import SpecStruct
+from cluster.model.offsite import CLUSTER, Destination, Saved
+from cluster.model.spec_struct import Json, SpecStruct
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import VolumeJob
 
 ROUTES = Routes()
+_JOB_ID_CHARACTERS: Final = 25  # as in all other IDs
 
 
 class _Setting(SpecStruct, frozen=True, kw_only=True, gc=False):
@@ -42,21 +45,14 @@ async def show(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     setting = rules.the_offsite(state)
     homes = homes_of(state)
     awaited = {name for name, home in homes.items() if home.is_awaited}
-    saved = {one.name: one.saved for one in offsite_statuses(state, api.clock.now())}
+    saved = {status.name: status.saved for status in offsite_statuses(state, api.clock.now())}
     return json_response(
         {
             "Url": setting.destination.url,
             "Keep": dict(setting.keep),
             "IsPaused": setting.is_paused,
             "Saved": [
-                {
-                    "Volume": name,
-                    "Time": rfc3339(Timestamp(one.at - one.at % SECOND_NS)) if one.at else "",
-                    "Size": one.size_bytes,
-                    "Error": one.error,
-                    "IsAwaited": name in awaited,
-                }
-                for name, one in sorted(saved.items())
+                _saved_json(name, saved[name], is_awaited=name in awaited) for name in sorted(saved)
             ],
         }
     )
@@ -77,21 +73,21 @@ async def set_destination(api: RequestContext, request: ApiRequest) -> web.Strea
 async def remove_destination(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Forget the destination and its secrets; what is there stays."""
     await api.store.update(lambda tx: rules.write_offsite(tx, None))
-    return empty_response(204)
+    return empty_response(HTTPStatus.NO_CONTENT)
 
 
 @ROUTES.add("POST", "/stackyard/elsewhere/pause", audit="cluster elsewhere pause")
 async def pause(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Begin nothing more that writes to the destination."""
     await api.store.update(rules.pause)
-    return empty_response(204)
+    return empty_response(HTTPStatus.NO_CONTENT)
 
 
 @ROUTES.add("POST", "/stackyard/elsewhere/resume", audit="cluster elsewhere resume")
 async def resume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Write to the destination again."""
     await api.store.update(rules.resume)
-    return empty_response(204)
+    return empty_response(HTTPStatus.NO_CONTENT)
 
 
 @ROUTES.add("POST", "/stackyard/elsewhere/save", audit=NOT_AUDITED)
@@ -102,16 +98,19 @@ async def save(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """
     control = api.node.leading_part(OffsiteBackups)
     if "job" in request.query:
-        return json_response({"ID": control.begin_save(_volumes(request))}, status=201)
+        return json_response(
+            {"ID": control.begin_save(_volumes(request))}, status=HTTPStatus.CREATED
+        )
     await api.run_to_completion(control.save_now(_volumes(request)))
-    return empty_response(204)
+    return empty_response(HTTPStatus.NO_CONTENT)
 
 
 @ROUTES.add("GET", "/stackyard/elsewhere/generations", audit=NOT_AUDITED)
 async def list_snapshots(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """List the snapshots of the first of ``volumes``, or of the cluster; the newest is last."""
-    found = await api.node.leading_part(OffsiteBackups).snapshots((*_volumes(request), CLUSTER)[0])
-    return json_response([{"ID": one.id, "Time": rfc3339(one.at)} for one in found])
+    names = _volumes(request)
+    found = await api.node.leading_part(OffsiteBackups).snapshots(names[0] if names else CLUSTER)
+    return json_response([{"ID": snapshot.id, "Time": rfc3339(snapshot.at)} for snapshot in found])
 
 
 @ROUTES.add("POST", "/stackyard/elsewhere/restore", audit="volume restore")
@@ -144,12 +143,15 @@ async def restore_cluster(api: RequestContext, request: ApiRequest) -> web.Strea
     """
     wanted = replace(decode_restore_from(await request.body()), author=api.author)
     assert wanted.source is not None
-    job_id = hashlib.sha256(f"{wanted.source.url} {wanted.generation}".encode()).hexdigest()[:25]
+    digest = hashlib.sha256(f"{wanted.source.url} {wanted.generation}".encode()).hexdigest()
+    job_id = digest[:_JOB_ID_CHARACTERS]
     is_job = "job" in request.query
     is_member = api.node.info().local_state != "inactive"
     earlier = api.jobs.get(job_id) if is_job else None
-    if earlier is not None and (not earlier.is_done or (is_member and not earlier.error)):
-        return json_response({"ID": job_id, "IsNew": False})
+    if earlier is not None:
+        has_succeeded = is_member and not earlier.error
+        if not earlier.is_done or has_succeeded:
+            return json_response({"ID": job_id, "IsNew": False})
     if is_member:
         raise already_in_swarm()
     rules.check_destination(wanted.source, {})
@@ -172,7 +174,7 @@ async def restore_cluster(api: RequestContext, request: ApiRequest) -> web.Strea
 
     api.jobs[job_id] = VolumeJob()
     api.group.create_task(work(), name="restore the cluster")
-    return json_response({"ID": job_id, "IsNew": True}, status=201)
+    return json_response({"ID": job_id, "IsNew": True}, status=HTTPStatus.CREATED)
 
 
 @ROUTES.add("GET", "/stackyard/elsewhere/restore-cluster/{id}", owner="node")
@@ -186,5 +188,18 @@ async def show_restore(api: RequestContext, request: ApiRequest) -> web.StreamRe
     return json_response({"Steps": list(job.steps), "Error": job.error, "IsDone": job.is_done})
 
 
+def _saved_json(name: str, saved: Saved, *, is_awaited: bool) -> Json:
+    whole_second = Timestamp(saved.at - saved.at % SECOND_NS)
+    return {
+        "Volume": name,
+        "Time": rfc3339(whole_second) if saved.at else "",
+        "Size": saved.size_bytes,
+        "Error": saved.error,
+        "IsAwaited": is_awaited,
+    }
+
+
 def _volumes(request: ApiRequest) -> tuple[str, ...]:
-    return tuple(dict.fromkeys(filter(None, request.query.get("volumes", "").split(","))))
+    """Return the names in the parameter ``volumes``, each once."""
+    names = request.query.get("volumes", "").split(",")
+    return tuple(dict.fromkeys(name for name in names if name))

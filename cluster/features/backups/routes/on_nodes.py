@@ -10,10 +10,9 @@ from cluster.api.request import ApiRequest
 from cluster.api.routing import Routes
 from cluster.errors import NotFound, Unavailable
 from cluster.features.backups.leader.control import BackupControl
-from cluster.features.backups.rules.groups import BackupSet
+from cluster.features.backups.leader.restores import RestorePlan
 from cluster.features.volumes.routes import job_begun, named_node, record
 from cluster.locality.homes import homes_of
-from cluster.model.node import Node
 
 ROUTES = Routes()
 
@@ -83,7 +82,7 @@ def _used_volume(api: RequestContext, request: ApiRequest) -> str:
     return name
 
 
-def _recovery(api: RequestContext, request: ApiRequest) -> tuple[BackupSet, Node, list[str]]:
+def _recovery(api: RequestContext, request: ApiRequest) -> RestorePlan:
     node = named_node(api.store.view(), request)
     control = api.node.leading_part(BackupControl)
     return control.plan(request.parameter("name"), _backup_id(request), node)

@@ -1,8 +1,8 @@
-"""Finds the anonymous volumes that belong to the backups of a service's named ones.
+"""Finds the anonymous volumes that are backed up together with a service's named volumes.
 
-Their mounts have the policy of those. A dump stands for everything below its mount, so an anonymous
-volume there gets no backup, and begins empty when the dump is restored: the server in the container
-would otherwise read the dump into the data that it was made of.
+They get the same policy as the named ones, except below the mount of a volume that is backed up as
+a dump. The dump stands for everything there, so such a volume gets no backup, and begins empty when
+the dump is restored. Otherwise the server would read the dump into the data that it was made of.
 """
 
 import functools
@@ -37,7 +37,7 @@ class AnonymousVolume(NamedTuple):
 
     @property
     def labels(self) -> dict[str, str]:
-        """Those with which a task would create it."""
+        """The labels with which a task would create the volume."""
         spec = self.service.spec
         return anonymous_labels(stack_of(spec.labels), spec.name, self.slot, self.target)
 
@@ -46,8 +46,11 @@ def anonymous_of(service: Service, slot: int) -> Iterator[AnonymousVolume]:
     """Yield the anonymous volumes of a slot."""
     uses = [use for use in uses_of(service, slot) if not use.is_of_step]
     named = {use.mount.target: use for use in uses if not use.is_anonymous}
-    for use in (one for one in uses if one.is_anonymous):
-        above = mount_above([one.mount for one in named.values()], use.mount.target)
+    named_mounts = [use.mount for use in named.values()]
+    for use in uses:
+        if not use.is_anonymous:
+            continue
+        above = mount_above(named_mounts, use.mount.target)
         name_above = named[above.target].storage.name if above is not None else ""
         yield AnonymousVolume(use.storage.name, service, slot, use.mount.target, name_above)
 
@@ -56,19 +59,19 @@ def mount_above(mounts: Iterable[Mount], target: str) -> Mount | None:
     """Return the mount in which a path of a container lies; not one at that path itself."""
     path = normal_path(target)
     by_path = {normal_path(mount.target): mount for mount in mounts}
-    above = [one for one in by_path if one != path and is_within(path, one)]
+    above = [parent for parent in by_path if parent != path and is_within(path, parent)]
     return by_path[max(above, key=len)] if above else None
 
 
 def anonymous_in(storages: StorageMap, group: StorageGroup) -> dict[str, AnonymousVolume]:
     """Return the anonymous volumes of a group by name."""
-    return {
-        one.name: one
-        for service in group.services
-        for slot in storages.slots_of(service)
-        for one in anonymous_of(service, slot)
-        if Storage("volume", one.name) in group.storage
-    }
+    found = {}
+    for service in group.services:
+        for slot in storages.slots_of(service):
+            for volume in anonymous_of(service, slot):
+                if Storage("volume", volume.name) in group.storage:
+                    found[volume.name] = volume
+    return found
 
 
 def anonymous_with(state: ClusterState, name: str) -> dict[str, AnonymousVolume]:
@@ -93,6 +96,7 @@ def unadopted_volumes(nodes: Table[Node]) -> frozenset[str]:
 
 @functools.lru_cache(maxsize=2)
 def _reported(nodes: Table[Node]) -> dict[str, list[tuple[Node, NodeVolume]]]:
+    """Return the anonymous volumes that may have data, by the name of their service."""
     found: dict[str, list[tuple[Node, NodeVolume]]] = {}
     for node in nodes:
         for volume in node.volumes or ():

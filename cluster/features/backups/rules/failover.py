@@ -37,13 +37,13 @@ SeenDown = Mapping[tuple[NodeId, Timestamp], float]
 """For each outage of a node, the monotonic time at which this leader first saw it."""
 
 Fate = Literal["wait", "keep", "set aside", "discard"]
-"""Of a volume that was left; one to "discard" is set aside if its node finds data in it."""
+"""What happens to a volume that was left. "discard" sets it aside if its node finds data in it."""
 
 
 def seen_down(state: ClusterState, before: SeenDown, now_s: float) -> SeenDown:
     """Return the present outages; those that were not known `before` are seen now."""
     down = ((node.id, node.status.since) for node in state.nodes.find("state", "down"))
-    return {one: before.get(one, now_s) for one in down}
+    return {outage: before.get(outage, now_s) for outage in down}
 
 
 def due_volumes(state: ClusterState, seen: SeenDown, now_s: float) -> list[str]:
@@ -60,9 +60,10 @@ def is_due(state: ClusterState, name: str, seen: SeenDown, now_s: float) -> bool
         return False
     down_s = now_s - seen.get((node.id, node.status.since), now_s)
     try:
-        return 0 < stops_after_s(state, name) * DRIFT < down_s - MARGIN_S
+        lease_s = stops_after_s(state, name)
     except FailedPrecondition:  # the task that waits says why
         return False
+    return lease_s > 0 and lease_s * DRIFT < down_s - MARGIN_S
 
 
 def check_target(state: ClusterState, chosen: BackupSet) -> None:
@@ -80,14 +81,14 @@ def check_target(state: ClusterState, chosen: BackupSet) -> None:
 
 def mounted_paths(state: ClusterState, name: str) -> tuple[str, ...]:
     """Return the paths that a node must have to start the services of a volume."""
-    found = {
-        mount.source
-        for service in storage_map(state).group_of(Storage("volume", name)).services
-        for run in runs_of(service.spec)
-        for mount in mounts_of(run.spec.task_template)
-        if mount.type == "bind" and "{{" not in mount.source
-        if not (mount.bind_options and mount.bind_options.create_mountpoint)
-    }
+    found = set()
+    for service in storage_map(state).group_of(Storage("volume", name)).services:
+        for run in runs_of(service.spec):
+            for mount in mounts_of(run.spec.task_template):
+                is_template = "{{" in mount.source
+                is_created = mount.bind_options and mount.bind_options.create_mountpoint
+                if mount.type == "bind" and not is_template and not is_created:
+                    found.add(mount.source)
     return tuple(sorted(found))
 
 
@@ -98,7 +99,8 @@ def fate_of(state: ClusterState, left: LeftVolume, node: Node) -> Fate:
         return "wait"
     if home is not None and node.id in (home.node_id, *home.former_nodes):
         return "keep"  # a user has chosen this node since
-    there = {one.name: one for one in node.volumes or () if one.name in (left.name, left.aside)}
+    names = (left.name, left.aside)  # it gets the second name when it is set aside
+    there = {volume.name: volume for volume in node.volumes or () if volume.name in names}
     if not there or users_on(state, left.name, node.id):
         return "wait"
     is_begun = left.aside in there

@@ -17,13 +17,14 @@ from cluster.features.backups.rules.groups import (
     groups_of,
 )
 from cluster.locality.homes import homes_of
-from cluster.model.offsite import CLUSTER, Saved
+from cluster.model.offsite import CLUSTER, Offsite, Saved
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import VolumeHome
 from cluster.store.state import ClusterState
 
+MISSED_RUNS: Final = 2
 GRACE_NS: Final = 60 * SECOND_NS
-"""A backup is too old when two more should have been made, and this time has passed."""
+"""A backup is too old when `MISSED_RUNS` more should have been made, and this time has passed."""
 
 LATE: Final = "`stack cluster doctor` shows why"
 
@@ -43,27 +44,29 @@ class Health(NamedTuple):
 
     def trouble(self, now: Timestamp) -> str:
         """Return what is wrong, as the words that follow the volume's name; "" if nothing is."""
-        fresh = [one for one in self.sets if now - one.taken_at <= self.max_age_ns]
-        asked_at = self.group.members[self.name].service.meta.updated_at
-        is_under_way = not self.home.backup_error and (
-            now - max(asked_at, self.home.generation) <= GRACE_NS
-        )
+        fresh = [backups for backups in self.sets if now - backups.taken_at <= self.max_age_ns]
         if self.sets and not fresh:
             return "has only backups that are too old"
+        # Missing backups are no trouble just after the service or the volume's data has changed.
+        service = self.group.members[self.name].service
+        changed_at = max(service.meta.updated_at, self.home.generation)
+        is_under_way = not self.home.backup_error and now - changed_at <= GRACE_NS
         if len(fresh) < self.group.backups and not is_under_way:
-            some = f"has {len(fresh)} of {self.group.backups} backups"
-            return some if fresh else "has no backup of its current data yet"
+            if not fresh:
+                return "has no backup of its current data yet"
+            return f"has {len(fresh)} of {self.group.backups} backups"
         return "was not backed up last time" if self.home.backup_error else ""
 
 
 def max_age_ns(group: Group) -> int:
     """Return the age beyond which the backups of a group are too old."""
-    return 2 * group.every_ns + GRACE_NS
+    return MISSED_RUNS * group.every_ns + GRACE_NS
 
 
 def healths(state: ClusterState) -> Iterator[Health]:
     """Yield the volumes that have data and ask for backups on other nodes."""
-    for group in (with_data(state, one) for one in groups_of(state)):
+    for whole_group in groups_of(state):
+        group = with_data(state, whole_group)
         if group.names and group.backups:
             sets = good_sets(state, group)
             yield from (Health(name, group, homes_of(state)[name], sets) for name in group.names)
@@ -103,11 +106,13 @@ def with_data(state: ClusterState, group: Group) -> Group:
 
 def good_sets(state: ClusterState, group: Group) -> list[BackupSet]:
     """Return the undamaged backups that would outlive the volumes' node, the newest first."""
-    homes = {home.node_id for name in group.names if (home := homes_of(state).get(name))}
+    homes = homes_of(state)
+    home_nodes = {homes[name].node_id for name in group.names if name in homes}
     return [
-        one
-        for one in backup_sets(state, group.names)
-        if one.node.id not in homes and not any(backup.is_damaged for backup in one.backups)
+        found
+        for found in backup_sets(state, group.names)
+        if found.node.id not in home_nodes
+        and not any(backup.is_damaged for backup in found.backups)
     ]
 
 
@@ -124,31 +129,46 @@ class OffsiteStatus(NamedTuple):
 def offsite_statuses(state: ClusterState, now: Timestamp) -> Iterator[OffsiteStatus]:
     """Yield the cluster's backup if there is a destination, and the volumes that ask for one."""
     setting = offsite.offsite_of(state)
-    homes = homes_of(state)
-    asked = {CLUSTER: (offsite.BACKUP_EVERY_NS, setting.line)} if setting else {}
+    if setting is not None:
+        yield _offsite_status(state, setting, CLUSTER, offsite.BACKUP_EVERY_NS, setting.line, now)
     for group in offsite.groups_with(state, ()):
-        asked |= {n: (group.every_ns, w.service.meta.updated_at) for n, w in group.members.items()}
-    for name, (every_ns, asked_at) in asked.items():
-        saved = setting.saved.get(name, Saved()) if setting else Saved()
-        is_awaited = name in homes and homes[name].is_awaited
-        if name and setting and not setting.line and not is_awaited:
-            saved = replace(saved, error="")  # of fetching it, and a user has chosen other data
-        max_age_ns = 2 * every_ns + GRACE_NS
-        trouble = ""
-        reason = saved.error
-        if setting is None:
-            trouble = "is not backed up off-site"
-            reason = offsite.NOT_SET
-        elif is_awaited:
-            trouble = "is not restored from its off-site backup yet"
-        elif setting.is_paused:
-            trouble = "is not backed up off-site"
-            reason = offsite.PAUSED
-        elif saved.error:
-            trouble = "was not backed up off-site last time"
-        elif (name == CLUSTER or name in homes) and (
-            now - (saved.at or max(asked_at, setting.line)) > max_age_ns
-        ):
-            trouble = "has no recent off-site backup"
-            reason = LATE
-        yield OffsiteStatus(name, saved, max_age_ns, trouble, reason)
+        for name, desired in group.members.items():
+            asked_at = desired.service.meta.updated_at
+            yield _offsite_status(state, setting, name, group.every_ns, asked_at, now)
+
+
+def _offsite_status(
+    state: ClusterState,
+    setting: Offsite | None,
+    name: str,
+    every_ns: int,
+    asked_at: int,
+    now: Timestamp,
+) -> OffsiteStatus:
+    """Judge a backup that is to be renewed every `every_ns`, and was asked for at `asked_at`."""
+    max_age_ns = MISSED_RUNS * every_ns + GRACE_NS
+    if setting is None:
+        return OffsiteStatus(
+            name, Saved(), max_age_ns, "is not backed up off-site", offsite.NOT_SET
+        )
+    home = homes_of(state).get(name)
+    is_awaited = home is not None and home.is_awaited
+    saved = setting.saved.get(name, Saved())
+    if name != CLUSTER and not setting.line and not is_awaited:
+        # The error is from fetching the volume after a restore. A user has chosen other data since.
+        saved = replace(saved, error="")
+    has_data = name == CLUSTER or home is not None
+    waiting_since = saved.at or max(asked_at, setting.line)
+    trouble = ""
+    reason = saved.error
+    if is_awaited:
+        trouble = "is not restored from its off-site backup yet"
+    elif setting.is_paused:
+        trouble = "is not backed up off-site"
+        reason = offsite.PAUSED
+    elif saved.error:
+        trouble = "was not backed up off-site last time"
+    elif has_data and now - waiting_since > max_age_ns:
+        trouble = "has no recent off-site backup"
+        reason = LATE
+    return OffsiteStatus(name, saved, max_age_ns, trouble, reason)

@@ -1,7 +1,7 @@
-"""Tells the doctor what the loss of a node would leave there, and what one has left.
+"""Tells the doctor which data the loss of a node would cost, and which data a loss has left behind.
 
-`obstacles` finds what would keep services waiting. It is a warning for a stack that has backups, as
-its user relies on them, and a note for any other.
+`rules.obstacles` finds what would keep services waiting. That is a warning for a stack that has
+backups, because its user relies on them, and a note for any other stack.
 """
 
 from collections.abc import Iterator, Sequence, Set
@@ -21,6 +21,7 @@ from cluster.locality.homes import homes_of, left_volumes
 from cluster.locality.renewal import is_dispensable
 from cluster.locality.storage import Storage, storage_map
 from cluster.model.diagnosis import Finding, finding
+from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.volume import NodeVolume
 from cluster.model.volume_mounts import mounts_of, volumes_of_service
@@ -30,41 +31,42 @@ from stack.engine_api.anonymous_volumes import SERVICE_LABEL, TARGET_LABEL, is_a
 from stack.engine_api.host_paths import normal_path
 from stack.engine_api.wording import name_some
 
-_MOST_NAMED: Final = 5
+_MOST_NAMED: Final = 5  # in one finding; the others are counted
+_TOPIC_CHARACTERS: Final = 200  # alerts store the topic of each open problem
 
 
 def loss_findings(state: ClusterState, needed: Set[str]) -> Iterator[Finding]:
     """Yield what the loss of a node would cost; `needed` are the volumes of services that run."""
     relying = owners_with_backups(state)
     found = obstacles(state)
-    for one in (one for one in found if one.owner in relying):
-        topic = f"return of {one.owner} without {one.name}"[:200]
-        yield finding("warning", "volumes", one.node, one.text, one.remedy, topic)
-    warned = (one for one in state.services if owner_name(one) in relying)
-    bare = (needed & homes_of(state).keys()).difference(*map(volumes_of_service, warned))
-    bare -= _anonymous_places(state).keys()  # they follow the named ones, or have their own note
-    if names := sorted(_plain_name(state, name) for name in bare if not group_of(state, name)):
-        text = f"volumes without a backup are lost with their node: {name_some(names, _MOST_NAMED)}"
-        yield finding("note", "volumes", None, text, f"give them {backup_key(state)}")
-    yield from _notes([one for one in found if one.owner not in relying])
+    for obstacle in found:
+        if obstacle.owner in relying:
+            topic = f"return of {obstacle.owner} without {obstacle.name}"[:_TOPIC_CHARACTERS]
+            yield finding(
+                "warning", "volumes", obstacle.node, obstacle.text, obstacle.remedy, topic
+            )
+    yield from _without_backups(state, needed, relying)
+    yield from _notes([obstacle for obstacle in found if obstacle.owner not in relying])
     yield from _unbound_anonymous(state)
 
 
 def left_findings(state: ClusterState) -> Iterator[Finding]:
     """Yield the data that services have left on a node, while it is away and afterwards."""
-    left = {(one.name, node.id) for one, node in left_volumes(state)}
+    left = _left_places(state)
     anonymous = _anonymous_places(state)
     for node in state.nodes:
         waiting = [
-            one
-            for one in node.volumes or ()
-            if (one.name, node.id) in left and not holds_no_data(one)
+            volume
+            for volume in node.volumes or ()
+            if (volume.name, node.id) in left and not holds_no_data(volume)
         ]
         if node.status.state == "ready":
             yield from (_not_aside(node, volume) for volume in waiting)
             yield from _aside(state, node, anonymous)
         elif waiting:
-            names = (anonymous.get(one.name) or _plain_name(state, one.name) for one in waiting)
+            names = (
+                anonymous.get(volume.name) or _plain_name(state, volume.name) for volume in waiting
+            )
             text = (
                 "services went on without data that is on this node:"
                 f" {name_some(sorted(names), _MOST_NAMED)}"
@@ -72,27 +74,46 @@ def left_findings(state: ClusterState) -> Iterator[Finding]:
             yield finding("note", "volumes", node, text, "it is set aside when the node is back")
 
 
+def _without_backups(state: ClusterState, needed: Set[str], warned: Set[str]) -> Iterator[Finding]:
+    """Yield one note for the `needed` volumes without backups, except those of `warned` owners."""
+    volumes = homes_of(state).keys() & needed
+    for service in state.services:
+        if owner_name(service) in warned:
+            volumes.difference_update(volumes_of_service(service))
+    volumes -= _anonymous_places(state).keys()  # they follow the named ones, or have their own note
+    names = sorted(_plain_name(state, name) for name in volumes if not group_of(state, name))
+    if names:
+        text = f"volumes without a backup are lost with their node: {name_some(names, _MOST_NAMED)}"
+        yield finding("note", "volumes", None, text, f"give them {backup_key(state)}")
+
+
 def _notes(found: Sequence[Obstacle]) -> Iterator[Finding]:
-    """Yield one note for each kind of obstacle; `stack deploy --take-over` is for one stack."""
-    for one in (one for one in found if one.kind == "project path"):
-        yield finding("note", "volumes", one.node, one.text, one.remedy)
+    """Yield one note for each kind of obstacle.
+
+    The paths of projects get a note each, because their remedy works on one stack at a time.
+    """
+    for obstacle in found:
+        if obstacle.kind == "project path":
+            yield finding("note", "volumes", obstacle.node, obstacle.text, obstacle.remedy)
     headlines = {
         "host path": "bind mounts have no backups, and their services wait if their node is lost",
         "constraints": "services have constraints that only one node meets, and wait if it is lost",
     }
     for kind, headline in headlines.items():
-        if same := [one for one in found if one.kind == kind]:
-            places = (f"{one.name} on {one.node.shown_name}" for one in same)
+        if of_kind := [obstacle for obstacle in found if obstacle.kind == kind]:
+            places = (f"{obstacle.name} on {obstacle.node.shown_name}" for obstacle in of_kind)
             text = f"{headline}: {name_some(dict.fromkeys(places), _MOST_NAMED)}"
-            yield finding("note", "volumes", None, text, same[0].remedy)
+            yield finding("note", "volumes", None, text, of_kind[0].remedy)
 
 
 def _unbound_anonymous(state: ClusterState) -> Iterator[Finding]:
     """Yield one note for all services that would move away from their anonymous volumes."""
     storages = storage_map(state)
     places = set[tuple[str, str]]()
-    left = {(one.name, node.id) for one, node in left_volumes(state)}
-    for service in (one for one in state.services if not one.spec.is_global):
+    left = _left_places(state)
+    for service in state.services:
+        if service.spec.is_global:
+            continue
         mounts = mounts_of(service.spec.task_template)
         hidden = {normal_path(mount.target) for mount in mounts if mount.source}
         for node, volume in reported_anonymous(state, service):
@@ -119,8 +140,10 @@ def _not_aside(node: Node, volume: NodeVolume) -> Finding:
 def _aside(state: ClusterState, node: Node, anonymous: dict[str, str]) -> Iterator[Finding]:
     """Yield the volumes of a node that were set aside; anonymous ones in one finding."""
     of_anonymous = []
-    for volume in (one for one in node.volumes or () if ASIDE_LABEL in one.labels):
-        former = volume.labels[ASIDE_LABEL]
+    for volume in node.volumes or ():
+        former = volume.labels.get(ASIDE_LABEL)  # the name that it had before
+        if former is None:
+            continue
         if former in anonymous:
             of_anonymous.append(f"{anonymous[former]} in {volume.name}")
             continue
@@ -140,13 +163,18 @@ def _aside(state: ClusterState, node: Node, anonymous: dict[str, str]) -> Iterat
         yield finding("warning", "volumes", node, text, remedy)
 
 
+def _left_places(state: ClusterState) -> set[tuple[str, NodeId]]:
+    """Return the name and node of each volume that is still to be set aside."""
+    return {(left.name, node.id) for left, node in left_volumes(state)}
+
+
 def _anonymous_places(state: ClusterState) -> dict[str, str]:
     """Return "/data of shop_db" for each anonymous volume that a node reports, by its name."""
     return {
-        one.name: f"{one.labels.get(TARGET_LABEL)} of {one.labels[SERVICE_LABEL]}"
+        volume.name: f"{volume.labels.get(TARGET_LABEL)} of {volume.labels[SERVICE_LABEL]}"
         for node in state.nodes
-        for one in node.volumes or ()
-        if is_anonymous(one.name, one.labels)
+        for volume in node.volumes or ()
+        if is_anonymous(volume.name, volume.labels)
     }
 
 

@@ -1,8 +1,8 @@
 """Finds what would keep the services of a stack waiting after the loss of a node.
 
-`stranded` is the storage that backups do not bring along. The doctor and the listing of backups ask
-for it while the node is alive, through `obstacles`. A restore and a failover ask for it afterwards,
-so what they find missing was named before.
+`stranded` yields the storage that backups do not bring along. While a node is alive, the doctor and
+the listing of backups show it through `obstacles`. After the node's loss, restores and failovers
+use the same function, so they miss only storage that the user was warned about.
 """
 
 from collections import defaultdict
@@ -41,7 +41,7 @@ from stack.engine_api.path_records import PathRecord
 from stack.engine_api.project_files import shown_path
 from stack.engine_api.wording import name_some
 
-_MOST_NAMED: Final = 5
+_MOST_NAMED: Final = 5  # in one message; the others are counted
 
 Kind = Literal["volume", "project path", "host path", "constraints", "keeper"]
 
@@ -54,7 +54,10 @@ class Stranded(NamedTuple):
 
 
 class Obstacle(NamedTuple):
-    """Something that keeps services of `owner` waiting for a node, if that is lost."""
+    """Something that would keep services of `owner` waiting if `node` were lost.
+
+    The kind "keeper" means that the services cannot start on the nodes that keep their backups.
+    """
 
     owner: str  # see `owner_name`
     node: Node
@@ -96,8 +99,8 @@ def stranded(
 def lacking_with(state: ClusterState, chosen: BackupSet) -> list[Storage]:
     """Return the storage for which services would wait after these backups were restored."""
     group = storage_map(state).group_of(Storage("volume", chosen.names[0]))
-    left = stranded(state, group, chosen.names, chosen.dumps)
-    return [one.storage for one in left if chosen.node.id not in one.nodes]
+    left_behind = stranded(state, group, chosen.names, chosen.dumps)
+    return [left.storage for left in left_behind if chosen.node.id not in left.nodes]
 
 
 def obstacles(state: ClusterState, owners: Collection[str] | None = None) -> list[Obstacle]:
@@ -106,13 +109,17 @@ def obstacles(state: ClusterState, owners: Collection[str] | None = None) -> lis
     def is_asked(service: Service) -> bool:
         return owners is None or owner_name(service) in owners
 
-    found = list(_of_constraints(state, list(filter(is_asked, state.services))))
+    services = [service for service in state.services if is_asked(service)]
+    found = list(_constraint_obstacles(state, services))
     for group in storage_map(state).groups:
-        if any(map(is_asked, group.services)):
-            found += _of_storage(state, group)
-            found += _of_placement(state, group)
-    asked = (one for one in found if owners is None or one.owner in owners)
-    return sorted(_with_paths_joined(list(asked)), key=lambda one: (one.owner, one.node.id))
+        if any(is_asked(service) for service in group.services):
+            found += _storage_obstacles(state, group)
+            found += _placement_obstacles(state, group)
+    if owners is not None:  # a group may also have services of other owners
+        found = [obstacle for obstacle in found if obstacle.owner in owners]
+    return sorted(
+        _with_paths_joined(found), key=lambda obstacle: (obstacle.owner, obstacle.node.id)
+    )
 
 
 def owner_name(service: Service) -> str:
@@ -149,33 +156,44 @@ def backup_key(state: ClusterState) -> str:
 
 
 def _nodes_of_path(state: ClusterState, group: StorageGroup, path: Storage) -> frozenset[NodeId]:
-    nodes = {one.node_id for one in kept_paths(state, group.services) if one.path == path}
+    """Return the nodes with the data of a bind mount, unless it is on a network file system."""
+    nodes = {kept.node_id for kept in kept_paths(state, group.services) if kept.path == path}
     if not nodes:  # services of earlier releases have no record
-        tasks = (task for one in group.services for task in state.tasks_of_service(one.id))
+        tasks = (task for service in group.services for task in state.tasks_of_service(service.id))
         nodes = {task.node_id for task in tasks if task.is_wanted and task.node_id}
     return frozenset(node_id for node_id in nodes if not is_on_network(state, node_id, path))
 
 
-def _of_storage(state: ClusterState, group: StorageGroup) -> Iterator[Obstacle]:
-    desired = {name: one for name, one in desired_backups(state).items() if name in group.volumes}
-    dumps = [name for name, one in desired.items() if one.policy.dump]
-    left = list(stranded(state, group, desired, dumps))
+def _owners_of(group: StorageGroup) -> list[str]:
+    return sorted({owner_name(service) for service in group.services})
+
+
+def _storage_obstacles(state: ClusterState, group: StorageGroup) -> Iterator[Obstacle]:
+    """Yield the storage of a group that has no backups, for each of its owners and nodes."""
+    policies = {
+        name: desired.policy
+        for name, desired in desired_backups(state).items()
+        if name in group.volumes
+    }
+    dumps = [name for name, policy in policies.items() if policy.dump]
+    has_failover = any(policy.failover_after_s for policy in policies.values())
+    left_behind = list(stranded(state, group, policies, dumps))
     storages = storage_map(state)
     anonymous = anonymous_in(storages, group)
-    named = {one.storage for one in left if one.storage.name not in anonymous}
-    has_failover = any(one.policy.failover_after_s for one in desired.values())
-    for storage, nodes in left:
-        own = anonymous.get(storage.name)
-        if own is not None and named & storages.needs_of_slot(own.service, own.slot):
+    named = {left.storage for left in left_behind if left.storage.name not in anonymous}
+    for storage, nodes in left_behind:
+        volume = anonymous.get(storage.name)
+        if volume is not None and named & storages.needs_of_slot(volume.service, volume.slot):
             continue  # it gets backups as soon as the other storage of its slot does
         shown = shown_name(state, storage)
         reason = f"{shown} has no backups"
         if has_failover:
             reason += "; there is no automatic failover without it"
         kind, remedy = _advice(state, group, storage, anonymous)
-        for owner in sorted(set(map(owner_name, group.services))):
-            for node in filter(None, map(state.node, sorted(nodes))):
-                yield Obstacle(owner, node, kind, shown, reason, remedy)
+        for owner in _owners_of(group):
+            for node_id in sorted(nodes):
+                if node := state.node(node_id):
+                    yield Obstacle(owner, node, kind, shown, reason, remedy)
 
 
 def _advice(
@@ -210,16 +228,9 @@ def adoption_advice(service: Service) -> str:
 
 
 def _where_to_add(state: ClusterState, group: StorageGroup, volume: Storage) -> str:
+    """Return where in the compose file a named volume or a project's path gets backups."""
     key = backup_key(state)
-    slots_of = storage_map(state).slots_of
-    users = [
-        (service, use)
-        for service in group.services
-        for slot in slots_of(service)
-        for use in uses_of(service, slot)
-        if use.storage == volume
-    ]
-    service, use = min(users, key=lambda one: _distance(one[1]))
+    service, use = _main_use(state, group, volume)
     prefix = f"{stack_of(service.spec.labels)}_"
     or_scratch = "or `scratch: true` in its place if the data may be lost"
     if path := _project_path([service], volume.name):
@@ -232,41 +243,60 @@ def _where_to_add(state: ClusterState, group: StorageGroup, volume: Storage) -> 
     return f"add `{key}` to {where} in the compose file, {or_scratch}"
 
 
-def _distance(use: Use) -> int:
-    """Rank the mounts of a volume: a service's own, writable mount of the whole comes first."""
+def _main_use(state: ClusterState, group: StorageGroup, volume: Storage) -> tuple[Service, Use]:
+    """Return the mount of a volume that should get its policy, with the service that has it."""
+    storages = storage_map(state)
+    candidates: list[tuple[Service, Use]] = []
+    for service in group.services:
+        for slot in storages.slots_of(service):
+            candidates += (
+                (service, use) for use in uses_of(service, slot) if use.storage == volume
+            )
+    return min(candidates, key=lambda candidate: _drawbacks(candidate[1]))
+
+
+def _drawbacks(use: Use) -> int:
+    """Count in how many ways a mount is not a service's own, writable mount of a whole volume."""
     options = use.mount.volume_options
-    return sum((use.is_of_step, not use.is_written, bool(options and options.subpath)))
+    is_partial = bool(options and options.subpath)
+    return [use.is_of_step, not use.is_written, is_partial].count(True)
 
 
 def _project_path(services: Sequence[Service], volume: str) -> str:
-    containers = (extensions_of(one.spec.task_template).container for one in services)
-    fills = (fill for container in containers for fill in container.volume_fills)
-    return next((fill.path for fill in fills if fill.volume == volume), "")
+    """Return the path of a project with which the services fill a volume; "" if there is none."""
+    for service in services:
+        for fill in extensions_of(service.spec.task_template).container.volume_fills:
+            if fill.volume == volume:
+                return fill.path
+    return ""
 
 
 def _record_of(state: ClusterState, path: Storage) -> PathRecord | None:
+    """Return the record of the project's path that has become this bind mount, if one has."""
     records = state.cluster.project_paths.get(path.stack, ()) if state.cluster else ()
-    binds = (one for one in records if one.kind == "bind")
-    return next((one for one in binds if normal_path(one.directory) == path.name), None)
+    for record in records:
+        if record.kind == "bind" and normal_path(record.directory) == path.name:
+            return record
+    return None
 
 
 def _is_of_project(state: ClusterState, group: StorageGroup, path: Storage) -> bool:
-    """Whether a bind mount was made of a relative path, and the compose file has not asked so."""
+    """Whether a relative path has become a bind mount without the compose file asking for that."""
     if (record := _record_of(state, path)) is not None:
         return not record.is_declared
-    return any(path.name in held_paths_in(one.spec.labels) for one in group.services)
+    return any(path.name in held_paths_in(service.spec.labels) for service in group.services)
 
 
 def _with_paths_joined(found: Sequence[Obstacle]) -> Iterator[Obstacle]:
     """Yield one obstacle for all bind mounts of a project on a node, as they have one remedy."""
     joined: defaultdict[tuple[str, NodeId], list[Obstacle]] = defaultdict(list)
-    for one in found:
-        if one.kind == "project path":
-            joined[one.owner, one.node.id].append(one)
+    for obstacle in found:
+        if obstacle.kind == "project path":
+            joined[obstacle.owner, obstacle.node.id].append(obstacle)
         else:
-            yield one
+            yield obstacle
     for paths in joined.values():
-        names = name_some(sorted(one.name for one in paths), _MOST_NAMED)
+        names = name_some(sorted(path.name for path in paths), _MOST_NAMED)
         reason = f"bind mounts without backups keep its services there ({names})"
         yield paths[0]._replace(name=names, reason=reason)
 
@@ -274,10 +304,13 @@ def _with_paths_joined(found: Sequence[Obstacle]) -> Iterator[Obstacle]:
 # -- placement -------------------------------------------------------------------------------
 
 
-def _of_constraints(state: ClusterState, services: Sequence[Service]) -> Iterator[Obstacle]:
+def _constraint_obstacles(state: ClusterState, services: Sequence[Service]) -> Iterator[Obstacle]:
+    """Yield the services whose own constraints only one node meets, by owner and node."""
     pinned: defaultdict[tuple[str, NodeId], list[str]] = defaultdict(list)
     nodes: dict[NodeId, Node] = {}
-    for service in (one for one in services if not one.spec.is_global):
+    for service in services:
+        if service.spec.is_global:
+            continue
         if node := _only_node(state, [service]):
             nodes[node.id] = node
             pinned[owner_name(service), node.id].append(service.spec.name)
@@ -285,19 +318,30 @@ def _of_constraints(state: ClusterState, services: Sequence[Service]) -> Iterato
         yield _pinned(owner, nodes[node_id], names)
 
 
-def _of_placement(state: ClusterState, group: StorageGroup) -> Iterator[Obstacle]:
-    """Yield why the services of a group could not run together where their backups are."""
-    if node := _only_node(state, group.services):
-        if not any(_only_node(state, [service]) for service in group.services):
-            for owner in sorted(set(map(owner_name, group.services))):
-                own = [one.spec.name for one in group.services if owner_name(one) == owner]
-                yield _pinned(owner, node, own)
+def _placement_obstacles(state: ClusterState, group: StorageGroup) -> Iterator[Obstacle]:
+    """Yield why the services of a group could not run together on another node."""
+    node = _only_node(state, group.services)
+    if node is None:
+        yield from _keeper_obstacles(state, group)
         return
-    asking = next(filter(None, (group_of(state, name) for name in group.volumes)), None)
-    if asking is None or not (names := with_data(state, asking).names):
+    if any(_only_node(state, [service]) for service in group.services):
+        return  # `_constraint_obstacles` reports that service
+    for owner in _owners_of(group):
+        names = [service.spec.name for service in group.services if owner_name(service) == owner]
+        yield _pinned(owner, node, names)
+
+
+def _keeper_obstacles(state: ClusterState, group: StorageGroup) -> Iterator[Obstacle]:
+    """Yield an obstacle if a group has backups, but its services can start on no node with one."""
+    with_policy = next(filter(None, (group_of(state, name) for name in group.volumes)), None)
+    if with_policy is None:
+        return
+    backed_up = with_data(state, with_policy)
+    names = backed_up.names
+    if not names:
         return
     home = state.node(homes_of(state)[names[0]].node_id)
-    keepers = [one.node for one in good_sets(state, with_data(state, asking))]
+    keepers = [backups.node for backups in good_sets(state, backed_up)]
     reasons = [why_not_on(state, keeper, names) for keeper in keepers]
     if home is None or not keepers or not all(reasons):
         return
@@ -305,16 +349,18 @@ def _of_placement(state: ClusterState, group: StorageGroup) -> Iterator[Obstacle
     there = keepers[0].shown_name
     reason = f"the backup of {shown} is on {there}, where its services cannot start: {reasons[0]}"
     remedy = f"change that on {there}, or keep backups on more nodes with x-stack.backups"
-    for owner in sorted(set(map(owner_name, group.services))):
+    for owner in _owners_of(group):
         yield Obstacle(owner, home, "keeper", shown, reason, remedy)
 
 
 def _only_node(state: ClusterState, services: Sequence[Service]) -> Node | None:
-    """Return the one node of several that meets the constraints of all these services."""
-    specs = [one.spec.task_template for one in services]
-    if len(state.nodes) == 1 or not any(
-        one.placement and one.placement.constraints for one in specs
-    ):
+    """Return the node that meets the constraints of all these services, if no other one does.
+
+    The result is None in a cluster of one node, and for services without constraints.
+    """
+    specs = [service.spec.task_template for service in services]
+    has_constraints = any(spec.placement and spec.placement.constraints for spec in specs)
+    if len(state.nodes) == 1 or not has_constraints:
         return None
     fitting = [node for node in state.nodes if all(suits(spec, node) for spec in specs)]
     return fitting[0] if len(fitting) == 1 else None

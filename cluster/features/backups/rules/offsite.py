@@ -1,7 +1,9 @@
 """Validates and stores the off-site destination, and decides what is backed up and restored.
 
-A cluster that was restored from any backup is paused: it may be a trial beside the real one, or
-have older data. When an administrator lets it write, it begins a line of its own.
+A cluster that was restored from any backup is paused, because it may be a trial beside the real
+one, or have older data. When an administrator lets it write again, it begins a new line. A line is
+a series of snapshots, and is identified by the time at which it began. A cluster that finds a newer
+line at the destination has been replaced, and stops writing.
 """
 
 from __future__ import annotations
@@ -62,7 +64,12 @@ _S3: Final = re.compile(rf"s3:(https?://)?{_HOST}(:\d+)?/{_PATH}", re.ASCII)
 _SFTP: Final = re.compile(rf"sftp:({_USER}{_HOST}:|//{_USER}{_HOST}(:\d+)?/)/?{_PATH}", re.ASCII)
 _OF_S3: Final = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
 _OF_SFTP: Final = ("SSH_KEY", "SSH_KNOWN_HOSTS")
-_MOST_CHARACTERS: Final = 65_536
+# The cluster object stores these values, so their sizes are limited.
+_MOST_URL_CHARACTERS: Final = 500
+_MOST_CHARACTERS: Final = 65_536  # of the password and the credentials together
+_MOST_KEPT: Final = 10_000  # snapshots by one rule
+_SHOWN_ID_CHARACTERS: Final = 64  # of what a user has typed; no snapshot's ID is longer
+_OVERDUE_INTERVALS: Final = 2  # after so many, a backup no longer waits for a task that starts
 
 
 class ClusterBackup(NamedTuple):
@@ -89,7 +96,7 @@ class Retry(NamedTuple):
 
     def after_failure(self, now_s: float) -> Retry:
         """Return the next wait. It doubles, as each attempt pauses a service."""
-        wait_s = min(2 * self.wait_s or RETRY_S, LONGEST_RETRY_S)
+        wait_s = min(2 * self.wait_s, LONGEST_RETRY_S) if self.wait_s else RETRY_S
         return Retry(wait_s, now_s + wait_s)
 
 
@@ -101,10 +108,8 @@ def check_destination(destination: Destination, keep: Mapping[str, int]) -> None
     """
     url = destination.url
     password = destination.password
-    given = destination.credentials
-    if len(url) > 500 or not (
-        _DIRECTORY.fullmatch(url) or _S3.fullmatch(url) or _SFTP.fullmatch(url)
-    ):
+    forms = (_DIRECTORY, _S3, _SFTP)
+    if len(url) > _MOST_URL_CHARACTERS or not any(form.fullmatch(url) for form in forms):
         raise InvalidArgument(
             "invalid destination: expected s3:https://HOST/BUCKET[/DIRECTORY],"
             " sftp:USER@HOST:/DIRECTORY, sftp://USER@HOST:PORT//DIRECTORY or /DIRECTORY, without a"
@@ -115,14 +120,24 @@ def check_destination(destination: Destination, keep: Mapping[str, int]) -> None
             f"the password needs at least {SHORTEST_PASSWORD} characters, and no leading or"
             " trailing space"
         )
-    needed = {"s3": _OF_S3, "sftp": _OF_SFTP}.get(url.partition(":")[0], ())
-    further = ("AWS_DEFAULT_REGION", "CA_CERT") if needed == _OF_S3 else ()
-    if set(given) - {*needed, *further} or not all(map(given.get, (*needed, *given))):
+    _check_credentials(destination)
+    if not all(rule in _RULES and 0 < count <= _MOST_KEPT for rule, count in keep.items()):
+        raise InvalidArgument(f"invalid keep: expected 1 to {_MOST_KEPT} for {', '.join(_RULES)}")
+
+
+def _check_credentials(destination: Destination) -> None:
+    """Check that a destination has the credentials that it needs, and no empty or other one."""
+    url = destination.url
+    given = destination.credentials
+    scheme = url.partition(":")[0]
+    needed = {"s3": _OF_S3, "sftp": _OF_SFTP}.get(scheme, ())
+    optional = ("AWS_DEFAULT_REGION", "CA_CERT") if scheme == "s3" else ()
+    unknown = given.keys() - {*needed, *optional}
+    missing = set(needed) - given.keys()
+    if unknown or missing or not all(given.values()):
         raise InvalidArgument(f"{url} takes these credentials: {', '.join(needed) or 'none'}")
-    if sum(map(len, (password, *given.values()))) > _MOST_CHARACTERS:
+    if len(destination.password) + sum(map(len, given.values())) > _MOST_CHARACTERS:
         raise InvalidArgument(f"the credentials have more than {_MOST_CHARACTERS} characters")
-    if not all(rule in _RULES and 0 < count <= 10_000 for rule, count in keep.items()):
-        raise InvalidArgument(f"invalid keep: expected 1 to 10000 for {', '.join(_RULES)}")
 
 
 def offsite_of(state: ClusterState) -> Offsite | None:
@@ -159,7 +174,11 @@ def with_destination(setting: Offsite, destination: Destination) -> Offsite:
 
 
 def without_upgraded_nodes(state: ClusterState) -> Offsite | None:
-    """Return the setting with those of its `older_nodes` that are still older; none is added."""
+    """Return the setting without the `older_nodes` that have been upgraded or removed.
+
+    These are the nodes that get the credentials, as they cannot use the relay. A setting of an
+    earlier release has no such list, and begins with all nodes that cannot.
+    """
     if (setting := offsite_of(state)) is None:
         return None
     nodes = state.nodes if setting.older_nodes is None else map(state.node, setting.older_nodes)
@@ -176,7 +195,8 @@ def needs_relay(state: ClusterState, node: Node) -> bool:
     setting = without_upgraded_nodes(state)
     known = state.node(node.id)
     is_manager = known is not None and known.role == known.spec.role == "manager"
-    is_relayed = not (is_manager or (setting and node.id in (setting.older_nodes or ())))
+    is_older = setting is not None and node.id in (setting.older_nodes or ())
+    is_relayed = not is_manager and not is_older
     if not (known or node).supports(RELAY_FEATURE if is_relayed else FEATURE):
         raise FailedPrecondition(
             f"node {node.shown_name} has an older release, which cannot make off-site backups"
@@ -202,27 +222,30 @@ def after_restore(tx: Transaction, source: Destination | None) -> None:
     if (setting := offsite_of(tx.state)) is None:
         return
     destination = source or setting.destination
-    saved = {name: replace(one, error="") for name, one in setting.saved.items()}
+    saved = {name: replace(last, error="") for name, last in setting.saved.items()}
     paused = replace(with_destination(setting, destination), is_paused=True, line=0, saved=saved)
     write_offsite(tx, paused)
-    for name, desired in desired_backups(tx.state).items() if source else ():
+    if source is None:
+        return
+    for name, desired in desired_backups(tx.state).items():
         if desired.policy.offsite:
             set_home(tx, name, VolumeHome(node_id=NodeId(""), node_name="", is_awaited=True))
 
 
 def note(tx: Transaction, url: str, name: str, **outcome: Any) -> None:
-    """Record members of `Saved`, unless the destination is another one by now."""
+    """Change members of the `Saved` record of `name`, if the destination is still `url`."""
     setting = offsite_of(tx.state)
     if setting is not None and setting.destination.url == url:
         known = {CLUSTER, name, *homes_of(tx.state), *_of_removed_stacks(tx.state)}
-        saved = {one: what for one, what in setting.saved.items() if one in known}
+        saved = {other: last for other, last in setting.saved.items() if other in known}
         saved[name] = replace(saved.get(name, Saved()), **outcome)
         write_offsite(tx, replace(setting, saved=saved))
 
 
 def _of_removed_stacks(state: ClusterState) -> set[str]:
     """Return the volumes that a rollback may start empty; it then names their snapshots."""
-    specs = (spec for one in state.revisions if is_archived(one.stack) for spec in one.services)
+    archived = (revision for revision in state.revisions if is_archived(revision.stack))
+    specs = (spec for revision in archived for spec in revision.services)
     return {mount.source for spec in specs for mount in mounts_of(spec.task_template)}
 
 
@@ -240,8 +263,9 @@ def due_jobs(
     """
     jobs: list[Job] = [*due_groups(state, now)]
     expected = (node.status for node in unreported_nodes(state) if not node.status.has_left)
-    if not any(0 <= now - status.since < RETURN_NS for status in expected):
-        jobs += map(Fetch, awaited(state))
+    may_nodes_return = any(0 <= now - status.since < RETURN_NS for status in expected)
+    if not may_nodes_return:
+        jobs += (Fetch(names) for names in awaited(state))
     if is_backup_due(state, now, saved_places):
         jobs.append(ClusterBackup())
     free = (job for job in jobs if busy.isdisjoint(job.names))
@@ -257,9 +281,10 @@ def circumstances(state: ClusterState) -> object:
 
 
 def places_of(state: ClusterState) -> object:
-    """Return a value that changes when data gets a node, is moved or is replaced."""
+    """Return a value that changes when data gets a node, is moved or is replaced; None if none."""
     volumes = {(name, home.node_id, home.generation) for name, home in homes_of(state).items()}
-    return volumes | {(one.service, one.path, one.node_id) for one in path_homes(state)} or None
+    paths = {(home.service, home.path, home.node_id) for home in path_homes(state)}
+    return (volumes | paths) or None
 
 
 def is_backup_due(state: ClusterState, now: Timestamp, saved_places: object = None) -> bool:
@@ -281,8 +306,14 @@ def groups_with(state: ClusterState, names: Sequence[str]) -> list[Group]:
     Raises:
         NotFound: a name is in none.
     """
-    parts = ({n: w for n, w in g.members.items() if w.policy.offsite} for g in groups_of(state))
-    groups = [Group(part) for part in parts if part and (not names or part.keys() & names)]
+    groups = []
+    for group in groups_of(state):
+        members = {
+            name: desired for name, desired in group.members.items() if desired.policy.offsite
+        }
+        is_asked = not names or any(name in members for name in names)
+        if members and is_asked:
+            groups.append(Group(members))
     if unknown := set(names).difference(*(group.names for group in groups)):
         raise NotFound(f"no service has a volume {min(unknown)} with `x-stack: {{offsite: true}}`")
     return groups
@@ -297,22 +328,33 @@ def due_groups(state: ClusterState, now: Timestamp) -> Iterator[Group]:
     for group in groups_with(state, ()):
         places = [homes.get(name) for name in group.names]
         nodes = [home.node_id for home in places if home and home.node_id and not home.hold]
-        if len(nodes) < len(places) or any(doubt_about(state, name) for name in group.names):
+        are_all_in_place = len(nodes) == len(places)
+        if not are_all_in_place or any(doubt_about(state, name) for name in group.names):
             continue
         saved = [setting.saved.get(name, Saved()) for name in group.names]
-        is_overdue = all(0 < one.at < now - 2 * group.every_ns for one in saved)
+        overdue_before = now - _OVERDUE_INTERVALS * group.every_ns
+        is_overdue = all(0 < last.at < overdue_before for last in saved)
         if not is_overdue and is_starting(state, group, nodes[0]):
             continue  # a database that is half set up makes no good backup
-        if any(one.error or not 0 <= now - one.at < group.every_ns for one in saved):
+        is_fresh = all(not last.error and 0 <= now - last.at < group.every_ns for last in saved)
+        if not is_fresh:
             yield group
 
 
 def awaited(state: ClusterState) -> list[tuple[str, ...]]:
-    """Return the volumes that a restored cluster still lacks, by group."""
-    names = {name for name, home in homes_of(state).items() if home.is_awaited}
-    has_begun = names and any(n.volumes is not None for n in state.nodes.each("state", "ready"))
-    groups = groups_with(state, ()) if has_begun and offsite_of(state) else ()
-    return [found for group in groups if (found := tuple(n for n in group.names if n in names))]
+    """Return the volumes that a restored cluster still lacks, by group.
+
+    There are none until some node has reported its volumes.
+    """
+    lacking = {name for name, home in homes_of(state).items() if home.is_awaited}
+    if not lacking or offsite_of(state) is None:
+        return []
+    if all(node.volumes is None for node in state.nodes.each("state", "ready")):
+        return []
+    by_group = (
+        tuple(name for name in group.names if name in lacking) for group in groups_with(state, ())
+    )
+    return [names for names in by_group if names]
 
 
 def labels_of(state: ClusterState, name: str) -> Labels:
@@ -330,24 +372,28 @@ def labels_of(state: ClusterState, name: str) -> Labels:
 def choose(
     found: Mapping[str, Sequence[OffsiteSnapshot]], wanted: str
 ) -> dict[str, OffsiteSnapshot]:
-    """Return a snapshot for each name, as far as possible all of one moment.
+    """Return a snapshot for each name, all of one moment; `found` has them with the newest last.
 
-    `wanted` begins the ID of one of the first name; with "" it is the newest moment that all have.
+    `wanted` is the beginning of the ID of a snapshot of the first name. If it is empty, the newest
+    moment that all names have is chosen.
 
     Raises:
         NotFound: there is none.
     """
     first = next(iter(found))
     if lacking := [name or "the cluster" for name in found if not found[name]]:
-        hint = ": `stack volume use` begins with an empty one" * (first != CLUSTER)
+        hint = "" if first == CLUSTER else ": `stack volume use` begins with an empty one"
         raise NotFound(f"the destination has no snapshot of {lacking[0]}{hint}")
-    fitting = [one for one in found[first] if one.id.startswith(wanted)]
-    if wanted and len(fitting) != 1:
-        raise NotFound(f"{first or 'the cluster'} has {len(fitting)} snapshots {wanted[:64]!r}")
-    by_time = {name: {one.at: one for one in snapshots} for name, snapshots in found.items()}
-    for one in reversed(fitting):
-        if all(one.at in times for times in by_time.values()):
-            return {**{name: times[one.at] for name, times in by_time.items()}, first: one}
+    candidates = [snapshot for snapshot in found[first] if snapshot.id.startswith(wanted)]
+    if wanted and len(candidates) != 1:
+        shown = wanted[:_SHOWN_ID_CHARACTERS]
+        raise NotFound(f"{first or 'the cluster'} has {len(candidates)} snapshots {shown!r}")
+    by_time = {name: {snapshot.at: snapshot for snapshot in found[name]} for name in found}
+    for candidate in reversed(candidates):
+        if all(candidate.at in snapshots for snapshots in by_time.values()):
+            chosen = {name: snapshots[candidate.at] for name, snapshots in by_time.items()}
+            chosen[first] = candidate  # it may have several snapshots of that moment
+            return chosen
     raise NotFound(
         f"the destination has no matching snapshot of {', '.join(found)} together: restore them"
         " one by one, with `stack backup restore --offsite`"

@@ -23,9 +23,14 @@ from stack.engine_api.backup_policy import BackupPolicy
 LEAST_PAUSE_NS: Final = 3000 * SECOND_NS
 """Between two restore tests that nobody has asked for: each reads all data."""
 
-RETRY_S: Final = 300.0
-LATE_NS: Final = 6 * 3600 * SECOND_NS
-_MOST_CHARACTERS: Final = 600
+RETRY_S: Final = 300.0  # after a test that has stored no result
+LATE_NS: Final = 6 * 3600 * SECOND_NS  # the doctor reports a test that is overdue for so long
+_MOST_CHARACTERS: Final = 600  # of a stored error
+
+# A test may take an hour, and longer for more data. One that hangs must still end within a night.
+_SHORTEST_LIMIT_S: Final = 3600
+_LONGEST_LIMIT_S: Final = 6 * 3600
+_SLOWEST_BYTES_PER_S: Final = 100_000
 
 
 def due_restore_tests(
@@ -35,17 +40,20 @@ def due_restore_tests(
 
     `ended_s` has the monotonic time at which the last test of each ended; infinity until it has.
     """
-    return [
-        name
-        for group in groups.groups_of(state)
-        for name in [n for n in group.names if _is_due(state, group, n, now)][:1]
-        if name not in ended_s or now_s - ended_s[name] >= RETRY_S
-    ]
+    due = []
+    for group in groups.groups_of(state):
+        name = next((name for name in group.names if _is_due(state, group, name, now)), None)
+        if name is None:
+            continue
+        if name not in ended_s or now_s - ended_s[name] >= RETRY_S:
+            due.append(name)
+    return due
 
 
 def time_limit_s(tested: groups.BackupSet) -> float:
-    """Return how long a node may take to pull, clone, start and restore: one to six hours."""
-    return min(3600 + sum(one.size_bytes for one in tested.backups) / 100_000, 6 * 3600)
+    """Return how long a node may take to pull, clone, start and restore."""
+    size_bytes = sum(backup.size_bytes for backup in tested.backups)
+    return min(_SHORTEST_LIMIT_S + size_bytes / _SLOWEST_BYTES_PER_S, _LONGEST_LIMIT_S)
 
 
 def _is_due(state: ClusterState, group: groups.Group, name: str, now: Timestamp) -> bool:
@@ -57,15 +65,17 @@ def next_restore_test(
 ) -> Timestamp:
     """Return when the backups of a volume are or were to be verified; 0 if it has had none."""
     home = homes_of(state).get(name)
-    times = desired.policy.verify_at
     if home is None or not home.generation or not desired.policy.backups:
         return Timestamp(0)
-    since = home.generation if home.restore_test is None else home.restore_test.at + LEAST_PAUSE_NS
+    since: int = home.generation  # the time of the first backup of this data
+    if home.restore_test is not None:
+        since = home.restore_test.at + LEAST_PAUSE_NS
     if since > now + LATE_NS:  # the clock was wrong then
         return now
-    return next_time(
-        BackupPolicy().verify_at if schedule_problem(times) else times, Timestamp(since)
-    )
+    schedule = desired.policy.verify_at
+    if schedule_problem(schedule):
+        schedule = BackupPolicy().verify_at
+    return next_time(schedule, Timestamp(since))
 
 
 def unreached_data(state: ClusterState, group: groups.Group) -> str:

@@ -78,6 +78,10 @@ async def hang(*_: object, **__: object) -> None:
     await asyncio.Event().wait()
 
 
+def start_quickly(queue: Queue) -> None:
+    queue._limits = queue._limits._replace(start_s=0.1)
+
+
 async def hold(queue: Queue, name: str) -> None:
     async with queue.turn([name]):
         await hang()
@@ -199,7 +203,7 @@ async def test_hanging_dumps_of_many_owners_hold_no_turn(lab: Lab, start: Start)
     add_token(lab.store, "ci", "none")
     deploy(lab.store, *PREVIEWS, backups=1, **HANGING)
     deploy(lab.store, SHOP, backups=1)
-    lab.runs.turns.runs.start_s = 0.1
+    start_quickly(lab.runs.turns.runs)
     start(lab.runs.run())
     await until(
         lambda: lab.a.actions.count("dump") == 9 and "publish" in lab.b.actions + lab.c.actions
@@ -269,7 +273,7 @@ async def test_a_hanging_restore_test_stops_only_its_owner_and_fails_at_its_time
     clock = Mock(now=in_two_days, monotonic_s=lambda: 0)
     tests = restore_tests.RestoreTests(lab.store, lab.requests, lab.runs, clock, lab.new_id)
     monkeypatch.setattr(restore_tests, "LOOK_EVERY_S", 0.05)
-    lab.runs.turns.nightly_tests.start_s = 0.1
+    start_quickly(lab.runs.turns.nightly_tests)
     leading = start(tests.run())
     await until(lambda: homes_of(lab.store.view())[SHOP].restore_test)
     await tests.verify(SHOP, lab.said.append)
