@@ -1,5 +1,7 @@
 """Handles the requests to run a cron job now and to pull images ahead, extensions of the API."""
 
+from typing import Final
+
 from aiohttp import web
 
 from cluster.api.context import RequestContext
@@ -13,14 +15,18 @@ from cluster.dispatcher.dispatcher import Dispatcher
 from cluster.errors import InvalidArgument
 from cluster.features.cron.admission import run_now
 from cluster.model.hooks import extensions_of, images_of
+from cluster.model.ids import NodeId
 from cluster.model.image_origin import registry_host
 from cluster.model.node_images import ImagesOrder, ImagesReport
+from cluster.model.service import Service
 from cluster.model.volume_mounts import volumes_of_service
 from cluster.orchestrator.global_services import fitting_nodes
+from cluster.store.state import ClusterState
 from stack.engine_api.well_known import REGISTRY_AUTH_HEADER
 
 ROUTES = Routes()
-_PULL_WAIT_S = 5.0  # pulls go on after it, and the next request waits for the same ones
+_PULL_WAIT_S: Final = 5.0  # pulls go on after it, and the next request waits for the same ones
+_NODES_PER_USED_NODE: Final = 3  # with more fitting nodes than this, most will get no task
 
 
 @ROUTES.add(
@@ -40,7 +46,7 @@ async def pull_images(api: RequestContext, request: ApiRequest) -> web.StreamRes
     service = find_service(api.state, request.parameter("id"))
     template = service.spec.task_template
     registry = registry_host(service.spec.image)
-    images = tuple(one for one in images_of(template) if one and registry_host(one) == registry)
+    images = tuple(name for name in images_of(template) if name and registry_host(name) == registry)
     nodes = {n.id: n.shown_name for n in fitting_nodes(state, service) if n.accepts_tasks}
     auth = service.registry_auth
     if image := request.query.get("image"):
@@ -50,14 +56,27 @@ async def pull_images(api: RequestContext, request: ApiRequest) -> web.StreamRes
             check_registry(api.caller.token, api.state, image)
         images = (image,)
         auth = decode_login(request.http.headers.get(REGISTRY_AUTH_HEADER, ""))
-        used = {task.node_id for task in state.tasks_of_service(service.id) if task.is_active}
-        if len(nodes) > 3 * len(used) or volumes_of_service(service):  # most will get no task
-            nodes = {key: name for key, name in nodes.items() if key in used}
+        nodes = _likely_nodes(state, service, nodes)
     is_due = image or (service.timetable and auth)
     if not is_due or extensions_of(template).pull_policy == "never":
         nodes = {}
     orders = dict.fromkeys(nodes, ImagesOrder(id=api.new_id(), pull=images, auth=auth))
     queries = api.node.leading_part(Dispatcher).queries
     done = await queries.run(orders, ImagesReport, timeout_s=_PULL_WAIT_S)
-    errors = {nodes[key]: one.content.error for key, one in done.items() if one.content.error}
-    return json_response({"Pending": [nodes[n] for n in nodes if n not in done], "Errors": errors})
+    pending = [name for node_id, name in nodes.items() if node_id not in done]
+    errors = {
+        nodes[node_id]: response.content.error
+        for node_id, response in done.items()
+        if response.content.error
+    }
+    return json_response({"Pending": pending, "Errors": errors})
+
+
+def _likely_nodes(
+    state: ClusterState, service: Service, fitting: dict[NodeId, str]
+) -> dict[NodeId, str]:
+    """Return those of the `fitting` nodes that are likely to get the service's next tasks."""
+    used = {task.node_id for task in state.tasks_of_service(service.id) if task.is_active}
+    if len(fitting) > _NODES_PER_USED_NODE * len(used) or volumes_of_service(service):
+        return {node_id: name for node_id, name in fitting.items() if node_id in used}
+    return fitting

@@ -1,8 +1,7 @@
-"""Ends the one-off tasks whose client has gone, or for which `rules` finds another reason."""
+"""Ends the one-off tasks whose client has gone, or that `rules.is_due` names for another reason."""
 
 import asyncio
 from contextlib import suppress
-from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
@@ -14,23 +13,30 @@ from cluster.store.transaction import ClusterStore
 _PERIOD_S: Final = 1.0
 
 
-@dataclass
 class RunLeases:
-    """When the leader last heard from each client. A new leader gives all of them the full time."""
+    """Knows when each task's client was last heard. A new leader gives each the full time."""
 
-    _store: ClusterStore
-    _clock: Clock
-    renewed_s: dict[str, float] = field(default_factory=dict)  # monotonic, by task
+    def __init__(self, store: ClusterStore, clock: Clock) -> None:
+        self._store = store
+        self._clock = clock
+        self._renewed_s: dict[str, float] = {}  # monotonic, by task
+
+    def renew(self, task_id: str) -> None:
+        """Record that the client of a task is still there."""
+        self._renewed_s[task_id] = self._clock.monotonic_s()
 
     async def run(self) -> None:
         """Watch the tasks during one term."""
-        self.renewed_s.clear()
+        self._renewed_s.clear()
         while True:
             state = self._store.view()
             now_s = self._clock.monotonic_s()
             tasks = state.tasks.find("one-off", "")
-            self.renewed_s = {task.id: self.renewed_s.get(task.id, now_s) for task in tasks}
-            if due := [t.id for t in tasks if is_due(state, t, now_s - self.renewed_s[t.id])]:
-                with suppress(ClusterError):  # the next round tries again
+            self._renewed_s = {task.id: self._renewed_s.get(task.id, now_s) for task in tasks}
+            due = [
+                task.id for task in tasks if is_due(state, task, now_s - self._renewed_s[task.id])
+            ]
+            if due:
+                with suppress(ClusterError):  # the next look tries again
                     await self._store.update(partial(end_runs, task_ids=due))
             await asyncio.sleep(_PERIOD_S)

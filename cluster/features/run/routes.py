@@ -1,5 +1,6 @@
 """Handles requests for one-off tasks, an extension of the API."""
 
+from http import HTTPStatus
 from typing import Final
 
 from aiohttp import web
@@ -22,7 +23,7 @@ from cluster.task_group import wait_at_most
 
 ROUTES = Routes()
 
-_WAIT_S: Final = 3.0
+_WAIT_S: Final = 3.0  # far shorter than a lease, which the client's next request renews
 
 
 @ROUTES.add("POST", "/stackyard/runs", audit="run", tokens="stack")
@@ -45,7 +46,7 @@ async def make_run(api: RequestContext, request: ApiRequest) -> web.StreamRespon
     task = await store.update(
         lambda tx: create_run(tx, wanted, api.new_id, is_detached=detach, has_own_command=is_own)
     )
-    return json_response({"ID": task.id, "IsGuarded": True}, status=201)
+    return json_response({"ID": task.id, "IsGuarded": True}, status=HTTPStatus.CREATED)
 
 
 @ROUTES.add("POST", "/stackyard/runs/{id}", audit=NOT_AUDITED, tokens="stack")
@@ -59,14 +60,17 @@ async def renew_run(api: RequestContext, request: ApiRequest) -> web.StreamRespo
     until = TaskState.__members__.get(request.query.get("until", "new").upper())
     if until is None:
         raise InvalidArgument("until: expected the state of a task, such as ready or running")
-    api.node.part(RunLeases).renewed_s[task_id] = api.clock.monotonic_s()
+    api.node.part(RunLeases).renew(task_id)
     if until is TaskState.RUNNING:
         await store.update(lambda tx: start_run(tx, task_id))
 
     async def wait() -> None:
         async with store.subscribe() as feed:
             changes = aiter(feed)
-            while (task := store.view().task(task_id)) and task.status.state < until:
+            while True:
+                task = store.view().task(task_id)
+                if task is None or task.status.state >= until:
+                    return
                 await anext(changes)
 
     await wait_at_most(_WAIT_S, wait())
@@ -79,7 +83,7 @@ async def delete_run(api: RequestContext, request: ApiRequest) -> web.StreamResp
     store = api.node.store()
     task = _find(api, request)
     await store.update(lambda tx: end_runs(tx, [task.id]))
-    return empty_response(204)
+    return empty_response(HTTPStatus.NO_CONTENT)
 
 
 def _find(api: RequestContext, request: ApiRequest) -> Task:
@@ -91,5 +95,6 @@ def _find(api: RequestContext, request: ApiRequest) -> Task:
 
 
 def _check_token(api: RequestContext) -> None:
-    if (token := api.caller.token) is not None and "exec" not in token.allowed:
+    token = api.caller.token
+    if token is not None and "exec" not in token.allowed:
         raise denied(token, "run a command", "ask an administrator for a token with --allow exec")

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 from contextlib import suppress
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -15,10 +15,11 @@ from cluster.commands.token_scope import registry_of
 from cluster.errors import ClusterError, FailedPrecondition
 from cluster.locality.runs import tasks_at_work, why_not_beside
 from cluster.locality.storage import has_storage_of_slots, storage_map, uses_of
-from cluster.model.container import HealthCheck
-from cluster.model.ids import NewId, ServiceId, TaskId
+from cluster.model.container import HealthCheck, Mount
+from cluster.model.ids import NewId, NodeId, ServiceId, TaskId
 from cluster.model.meta import Meta
 from cluster.model.placement import Placement
+from cluster.model.registry_login import RegistryAuth
 from cluster.model.service import RestartPolicy, Service, ServiceSpec, TaskSpec
 from cluster.model.stack import stack_of
 from cluster.model.task import ONE_OFF, OneOff, Task
@@ -32,8 +33,16 @@ from cluster.store.transaction import Transaction
 from stack.engine_api.extensions import Extensions, label_text
 from stack.engine_api.well_known import EXTENSION_LABEL
 
-LEASE_S: Final = 30.0
-_PROXY_LABELS: Final = ("traefik.", "caddy")
+LEASE_S: Final = 30.0  # a task ends when its client has been silent for so long
+_PROXY_LABELS: Final = ("traefik.", "caddy")  # with these, a proxy would send requests to the task
+
+
+class _Place(NamedTuple):
+    """Where a replica runs. The smallest is the best place for a one-off task."""
+
+    lacks_support: bool  # its node cannot run one-off tasks
+    slot: int
+    node_id: NodeId
 
 
 def create_run(
@@ -46,25 +55,29 @@ def create_run(
 ) -> Task:
     """Create a task that waits for `start_run`, and the objects that come with its one service.
 
-    It is refused as that service would be. With `has_own_command` the user has named no command, so
-    it is the service's, even if the deployed spec has another or there is none yet.
+    The task is refused whenever that service would be. `has_own_command` means that the user has
+    named no command. The task then counts as having the service's command, even if the deployed
+    service has another one or does not exist yet.
 
     Raises:
         FailedPrecondition: it has the command of a service that runs on the same data.
     """
-    (sent,), task_id = wanted.services, new_id()
+    [sent] = wanted.services
+    task_id = new_id()
     stack = stack_of(sent.spec.labels)
-    origin = tx.state.service_by_name(sent.spec.name)
-    origin = origin if origin and stack_of(origin.spec.labels) == stack else None
+    origin = tx.state.service_by_name(sent.spec.name)  # the deployed service, if there is one
+    if origin is not None and stack_of(origin.spec.labels) != stack:
+        origin = None
     made = create_objects(tx, stack, wanted, new_id)
     spec = _for_one_run(with_file_ids(tx.state, sent.spec), origin.id if origin else task_id)
     spec = validate_service_spec(tx.state, spec, origin.spec if origin else None, must_start=True)
     tx.admit(spec)
     version = origin.spec_version if origin and sent.service_id else tx.revision
     service = Service(id=ServiceId(task_id), meta=Meta(), spec=spec, spec_version=version)
-    shared = {one for run in _runs_of(tx.state, stack) for one in run.made}
+    # This task may use what other runs have made, so that must stay until it has ended too.
+    shared = _made_by_runs(tx.state, stack)
     one_off = OneOff(
-        auth=sent.auth or next((s.registry_auth for s in _with_login(tx.state, spec)), None),
+        auth=sent.auth or _stored_login(tx.state, spec),
         made=tuple(sorted({*made.networks, *made.secrets, *made.configs, *shared})),
         is_detached=is_detached,
         ends_with_stack=has_services(tx.state, stack),
@@ -73,16 +86,19 @@ def create_run(
         has_service=origin is not None,
     )
     task = new_task(service, 1, task_id, now=tx.now, desired_state=TaskState.READY)
-    own = {use.storage for use in uses_of(service)}
-    if origin and own and own <= {use.storage for use in uses_of(origin)}:
-        task = _beside(tx.state, task, origin)
-        one_off = replace(one_off, mode=origin.spec.mode)
-    elif origin and origin.anonymous_targets and not own:  # another node may have an old copy
-        task = _beside(tx.state, task, origin)
     if origin is not None:
+        storage = {use.storage for use in uses_of(service)}
+        origin_storage = {use.storage for use in uses_of(origin)}
+        if storage and storage <= origin_storage:
+            task = _beside(tx.state, task, origin)
+            one_off = replace(one_off, mode=origin.spec.mode)
+        elif origin.anonymous_targets and not storage:  # another node may have an old copy
+            task = _beside(tx.state, task, origin)
         task = _with_idle_volumes(tx.state, task, origin)
     task = replace(task, one_off=one_off)
-    serving = (one for one in tasks_at_work(tx.state) if one.is_wanted and one.one_off is None)
+    serving = (
+        other for other in tasks_at_work(tx.state) if other.is_wanted and other.one_off is None
+    )
     if why := why_not_beside(task, serving, tx.state):
         raise FailedPrecondition(f"{why}, or name a COMMAND")
     tx.create(task)
@@ -91,65 +107,88 @@ def create_run(
 
 def start_run(tx: Transaction, task_id: TaskId) -> None:
     """Let the node start the container; a repeated request changes nothing."""
-    if (task := tx.state.task(task_id)) and task.desired_state is TaskState.READY:
+    task = tx.state.task(task_id)
+    if task is not None and task.desired_state is TaskState.READY:
         tx.update(replace(task, desired_state=TaskState.RUNNING))
 
 
 def is_due(state: ClusterState, task: Task, silent_s: float) -> bool:
     """Whether a task must end, if its client has been silent for so long."""
     assert task.one_off is not None
-    node = state.node(task.node_id)
     has_started = task.desired_state is TaskState.RUNNING
-    return (
-        (silent_s > LEASE_S and not (task.one_off.is_detached and has_started and task.is_active))
-        or (task.one_off.ends_with_stack and not has_services(state, stack_of(task.service_labels)))
-        or any(one.network_id not in state.networks for one in task.networks)
-        or (node is not None and node.spec.availability == "drain")
-    )
+    runs_without_client = task.one_off.is_detached and has_started and task.is_active
+    if silent_s > LEASE_S and not runs_without_client:
+        return True
+    if task.one_off.ends_with_stack and not has_services(state, stack_of(task.service_labels)):
+        return True
+    if any(attachment.network_id not in state.networks for attachment in task.networks):
+        return True
+    node = state.node(task.node_id)
+    return node is not None and node.spec.availability == "drain"
 
 
 def end_runs(tx: Transaction, task_ids: Iterable[str]) -> None:
     """Have tasks stopped and removed, and remove the objects that only they have needed."""
-    for task in filter(None, map(tx.state.tasks.get, task_ids)):
+    for task_id in task_ids:
+        task = tx.state.tasks.get(task_id)
+        if task is None:
+            continue
         assert task.one_off is not None
         tx.update(with_desired_state(task, TaskState.REMOVE, tx.now))
-        others = _runs_of(tx.state, stack_of(task.service_labels))
-        for one in sorted({*task.one_off.made}.difference(*(run.made for run in others))):
+        still_needed = _made_by_runs(tx.state, stack_of(task.service_labels))
+        for object_id in sorted(set(task.one_off.made) - still_needed):
             with suppress(ClusterError):  # it is gone, or a deployment has taken it over
-                if one in tx.state.networks:
-                    remove_network(tx, one)
-                else:
-                    remove_file(tx, "secret" if one in tx.state.secrets else "config", one)
+                _remove_object(tx, object_id)
+
+
+def _remove_object(tx: Transaction, object_id: str) -> None:
+    if object_id in tx.state.networks:
+        remove_network(tx, object_id)
+    elif object_id in tx.state.secrets:
+        remove_file(tx, "secret", object_id)
+    else:
+        remove_file(tx, "config", object_id)
 
 
 def _for_one_run(spec: ServiceSpec, service_id: str) -> ServiceSpec:
-    """Drop what attracts requests, what only one task can have, and what repeats or ends a task."""
+    """Return the part of a service's spec that a one-off task gets.
+
+    It loses whatever attracts requests (ports, aliases, labels for proxies), what only one task can
+    have (the MAC address), and what repeats or ends a task (restarts, the health check).
+    """
     template = spec.task_template
     extensions = decode_extensions(spec.labels)
     container = template.container
-    labels = {k: v for k, v in (container.labels or {}).items() if not k.startswith(_PROXY_LABELS)}
-    mounts = tuple(
-        replace(m, source=m.source.replace(".Service.ID", f'"{service_id}"'))
-        if "{{" in m.source
-        else m
-        for m in container.mounts
-    )
+    labels = {
+        key: value
+        for key, value in (container.labels or {}).items()
+        if not key.startswith(_PROXY_LABELS)
+    }
+    mounts = tuple(_with_service_id(mount, service_id) for mount in container.mounts)
     resources = template.resources
-    if resources and (reserved := resources.reservations):  # the data's node may lack the room
-        resources = replace(resources, reservations=replace(reserved, nano_cpus=0, memory_bytes=0))
+    if resources and resources.reservations:  # the node with the data may lack the room
+        unreserved = replace(resources.reservations, nano_cpus=0, memory_bytes=0)
+        resources = replace(resources, reservations=unreserved)
     unchecked = HealthCheck(test=("NONE",))
     template = TaskSpec(
         container_spec=replace(container, labels=labels, mounts=mounts, health_check=unchecked),
         resources=resources,
         restart_policy=RestartPolicy(condition="none"),
         placement=template.placement,
-        networks=tuple(replace(one, aliases=()) for one in template.networks),
+        networks=tuple(replace(network, aliases=()) for network in template.networks),
         log_driver=template.log_driver,
     )
     settings = replace(extensions.container, mac_address="")
     kept = Extensions(container=settings, pull_policy=extensions.pull_policy or "missing")
     labels = {**spec.labels, EXTENSION_LABEL: label_text(kept)}
     return ServiceSpec(name=spec.name, labels=labels, task_template=template)
+
+
+def _with_service_id(mount: Mount, service_id: str) -> Mount:
+    """Put the service's ID into a template, so that the task gets the service's own volume."""
+    if "{{" not in mount.source:
+        return mount
+    return replace(mount, source=mount.source.replace(".Service.ID", f'"{service_id}"'))
 
 
 def _is_sole_writer(spec: ServiceSpec, origin: Service | None, *, has_own_command: bool) -> bool:
@@ -166,7 +205,7 @@ def _is_sole_writer(spec: ServiceSpec, origin: Service | None, *, has_own_comman
 
 def _with_idle_volumes(state: ClusterState, task: Task, origin: Service) -> Task:
     """Give a task the anonymous volumes of a service without placed tasks, as for a repair."""
-    if any(one.is_active and one.node_id for one in state.tasks_of_service(origin.id)):
+    if any(replica.is_active and replica.node_id for replica in state.tasks_of_service(origin.id)):
         return task
     slot = storage_map(state).slots_of(origin)[0]
     targets = origin.anonymous_targets.get(slot)
@@ -174,26 +213,34 @@ def _with_idle_volumes(state: ClusterState, task: Task, origin: Service) -> Task
 
 
 def _beside(state: ClusterState, task: Task, origin: Service) -> Task:
-    """Keep a task on the node of a replica: also storage without a recorded home is there."""
-    places = [
-        (not node.supports(ONE_OFF), one.slot, node.id)
-        for one in state.tasks_of_service(origin.id)
-        if one.is_active and (node := state.node(one.node_id)) and node.accepts_tasks
-    ]
+    """Pin a task to the node of a replica, which has all its storage, with or without a home."""
+    places = []
+    for replica in state.tasks_of_service(origin.id):
+        node = state.node(replica.node_id)
+        if replica.is_active and node is not None and node.accepts_tasks:
+            places.append(_Place(not node.supports(ONE_OFF), replica.slot, node.id))
     if not places:
         return task
-    _, slot, node_id = min(places)
-    placement = Placement(constraints=(f"node.id=={node_id}",))
-    return replace(task, slot=slot, spec=replace(task.spec, placement=placement))
+    best = min(places)
+    placement = Placement(constraints=(f"node.id=={best.node_id}",))
+    return replace(task, slot=best.slot, spec=replace(task.spec, placement=placement))
 
 
-def _with_login(state: ClusterState, spec: ServiceSpec) -> list[Service]:
-    """Return the services of the stack with a login for the image's registry, its own first."""
-    services = state.services.find("stack", stack_of(spec.labels))
-    found = (s for s in services if s.registry_auth and registry_of(s.spec) == registry_of(spec))
-    return sorted(found, key=lambda one: one.spec.name != spec.name)
+def _stored_login(state: ClusterState, spec: ServiceSpec) -> RegistryAuth | None:
+    """Return a login that the stack has for the image's registry, if possible the service's own."""
+    with_login = (
+        service
+        for service in state.services.find("stack", stack_of(spec.labels))
+        if service.registry_auth and registry_of(service.spec) == registry_of(spec)
+    )
+    best = min(with_login, key=lambda service: service.spec.name != spec.name, default=None)
+    return best.registry_auth if best is not None else None
 
 
-def _runs_of(state: ClusterState, stack: str) -> list[OneOff]:
-    tasks = state.tasks.find("one-off", "")
-    return [t.one_off for t in tasks if t.one_off and stack_of(t.service_labels) == stack]
+def _made_by_runs(state: ClusterState, stack: str) -> set[str]:
+    """Return the IDs of the networks, secrets and configs made for a stack's one-off tasks."""
+    made: set[str] = set()
+    for task in state.tasks.find("one-off", ""):
+        if task.one_off and stack_of(task.service_labels) == stack:
+            made.update(task.one_off.made)
+    return made

@@ -1,14 +1,14 @@
 """Decides what nodes check for `stack cluster doctor`, and finds problems in their reports; pure.
 
-Other problems show in the cluster's state. `node_queries` sends the orders. All nodes run their
-checks at the same time, as they answer each other's packets.
+It adds the problems that show in the cluster's state. `leader.queries` sends the orders. All nodes
+run their checks at the same time, because they answer each other's packets.
 """
 
 import re
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from shlex import quote
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -37,6 +37,7 @@ from cluster.model.network import MTU_OPTION
 from cluster.model.network_view import PeerNode, neighbours
 from cluster.model.node import Node
 from cluster.model.units import SECOND_NS, Timestamp
+from cluster.network.device_names import VXLAN_OVERHEAD_V4_BYTES, VXLAN_OVERHEAD_V6_BYTES
 from cluster.raft.quorum import majority
 from cluster.store.state import ClusterState
 from stack.engine_api.well_known import FREE_SPACE
@@ -49,7 +50,9 @@ _CAUSES: Final = ("nodes", "managers", "engine", "disk")
 
 SKEW_WARNING_S: Final = 1.0
 SKEW_ERROR_S: Final = 30.0
-_SMALLEST_MTU: Final = 576
+_SMALLEST_MTU: Final = 576  # every IP path carries this, so a smaller measurement says nothing
+_SAFE_MANAGERS: Final = 3  # the fewest that survive the loss of one
+_MEGABYTE: Final = 1_000_000
 RENEWAL_OVERDUE: Final = 0.1
 """A certificate is overdue when less than this part of its lifetime is left."""
 
@@ -78,27 +81,43 @@ FIREWALLS: Final = {
 """The finding and the remedy for each firewall problem that a node may report."""
 
 Responses = Mapping[NodeId, Response[NodeDiagnosis]]
-_Tested = tuple[Node, NetworkDiagnosis]
+
+
+class _Tested(NamedTuple):
+    """A node with the results of its probes."""
+
+    node: Node
+    network: NetworkDiagnosis
 
 
 def orders_for(state: ClusterState, order_id: str) -> dict[NodeId, DiagnosisOrder]:
     """Return what each node is to check; it probes those of its neighbours that are ready."""
     ring = _ring(state)
-    nodes = (node for node in state.nodes if node.status.state == "ready")
-    peers = (PeerNode(index=n.network_index, address=n.status.addr, node_id=n.id) for n in nodes)
-    ready = {peer.index: peer for peer in peers}
+    ready = {
+        node.network_index: PeerNode(
+            index=node.network_index, address=node.status.addr, node_id=node.id
+        )
+        for node in state.nodes
+        if node.status.state == "ready"
+    }
+
+    def peers_of(node: Node) -> tuple[PeerNode, ...]:
+        indexes = sorted(neighbours(ring, node.network_index))
+        return tuple(ready[index] for index in indexes if index in ready)
+
+    plain_networks = (network for network in state.networks if not network.is_encrypted)
     common = DiagnosisOrder(
         id=order_id,
         managers=tuple(sorted(n.manager_status.addr for n in state.nodes if n.manager_status)),
         data_port=tunnel_ports(state)[0],
-        mtu=max((mtu_of(one) for one in state.networks if not one.is_encrypted), default=0),
+        mtu=max(map(mtu_of, plain_networks), default=0),
     )
     ports = exposure.open_ports(state)
     has_encryption = any(network.is_encrypted for network in state.networks)
     return {
         node.id: replace(
             common,
-            peers=tuple(filter(None, map(ready.get, sorted(neighbours(ring, node.network_index))))),
+            peers=peers_of(node),
             has_encryption=has_encryption and node.encrypts,
             own_index=node.network_index,
             own_address=node.status.addr,
@@ -139,11 +158,14 @@ def findings(
     found += storage_findings(state)
     found += limit_findings(state, responses)
     found += exposure.encryption_findings(state)
-    bypassed = {key: n.bypassed for key, one in responses.items() if (n := one.content.network)}
+    bypassed = {
+        node_id: response.content.network.bypassed
+        for node_id, response in responses.items()
+        if response.content.network is not None
+    }
     found += exposure.firewall_findings(state, bypassed)
-    found += dict.fromkeys(_between(state, responses))
-    found.sort(key=lambda f: (f.severity == "note", f.severity, f.check, f.node, f.text))
-    return tuple(sorted(found, key=lambda f: (*_CAUSES, f.check).index(f.check)))
+    found += dict.fromkeys(_between(state, responses))  # plain and encrypted networks may agree
+    return tuple(sorted(found, key=_rank))
 
 
 def clock_offset_s(response: Response[NodeDiagnosis]) -> tuple[float, float]:
@@ -155,6 +177,13 @@ def clock_offset_s(response: Response[NodeDiagnosis]) -> tuple[float, float]:
     there = diagnosis.asked_at - response.sent_at
     back = diagnosis.answered_at - response.received_at
     return (there + back) / 2 / SECOND_NS, max(0, there - back) / 2 / SECOND_NS
+
+
+def _rank(problem: Finding) -> tuple[int, int, str, str, str]:
+    """Return the key that sorts likely causes first, and otherwise the most severe problems."""
+    cause = _CAUSES.index(problem.check) if problem.check in _CAUSES else len(_CAUSES)
+    severity = ("error", "warning", "note").index(problem.severity)
+    return cause, severity, problem.check, problem.node, problem.text
 
 
 def _lagging_managers(state: ClusterState, lagging: Sequence[ManagerLag]) -> Iterator[Finding]:
@@ -188,7 +217,7 @@ def _of_node(
     free_bytes = response.content.full_disks if response else {}
     for directory in sorted({*free_bytes, *node.full_disks}):
         free = free_bytes.get(directory)
-        amount = "" if free is None else f": {free // 1_000_000} MB are free"
+        amount = "" if free is None else f": {free // _MEGABYTE} MB are free"
         text = f"the disk of {directory} is nearly full{amount}; it gets no new tasks or images"
         yield finding("error", "disk", node, text, FREE_SPACE)
     if response is not None:
@@ -214,6 +243,11 @@ def _of_ready_node(
             yield finding("error", "manager port", node, text, remedy)
     yield from _clock(node, response)
     yield from _internal_names(node, state)
+    yield from _networks(node, diagnosis)
+
+
+def _networks(node: Node, diagnosis: NodeDiagnosis) -> Iterator[Finding]:
+    """Yield what a node's stack-netd has found, or that it has not answered."""
     if diagnosis.network is None and diagnosis.engine_error:
         return  # stack-netd waits for the engine
     if diagnosis.network is None:
@@ -294,21 +328,28 @@ def _few_managers(state: ClusterState) -> Iterator[Finding]:
     members = [node for node in state.nodes if not node.status.has_left]
     workers = [node for node in members if node.spec.role != "manager"]
     ready = sorted((node for node in workers if node.is_reporting), key=lambda n: n.shown_name)
-    if 0 < (managers := len(members) - len(workers)) < 3 <= len(members):
-        names = " ".join(_typed_name(node, state) for node in ready[: 3 - managers])
-        text = f"the cluster does not survive the loss of a manager: it has only {managers}"
+    managers = len(members) - len(workers)
+    missing = _SAFE_MANAGERS - managers
+    if managers == 0 or missing <= 0 or len(members) < _SAFE_MANAGERS:
+        return
+    text = f"the cluster does not survive the loss of a manager: it has only {managers}"
+    if len(ready) >= missing:
+        names = " ".join(_typed_name(node, state) for node in ready[:missing])
         remedy = f"stack node promote {names}"
-        if managers + len(ready) < 3:
-            remedy = "bring back or replace the nodes that are down, then run the doctor again"
-        yield finding("warning", "quorum", None, text, remedy)
+    else:
+        remedy = "bring back or replace the nodes that are down, then run the doctor again"
+    yield finding("warning", "quorum", None, text, remedy)
 
 
 def _versions(state: ClusterState) -> Iterator[Finding]:
     """Name the nodes whose stackd is of another release than on most nodes."""
     ready = [node for node in state.nodes if node.status.state == "ready"]
     known = Counter(node.stackd_version for node in ready if node.stackd_version)
-    for usual, _ in known.most_common(1):
-        for node in (one for one in ready if one.stackd_version != usual):
+    if not known:
+        return
+    [(usual, _)] = known.most_common(1)
+    for node in ready:
+        if node.stackd_version != usual:
             text = f"runs stackd {node.stackd_version or 'of an older release'}, others {usual}"
             remedy = "finish the upgrade: install the same release on all nodes"
             yield finding("warning", "versions", node, text, remedy)
@@ -349,22 +390,25 @@ def _certificate(node: Node, state: ClusterState, now: Timestamp) -> Iterator[Fi
 
 
 def _between(state: ClusterState, responses: Responses) -> Iterator[Finding]:
-    tested = [
-        (node, network)
-        for node in sorted(state.nodes, key=lambda node: (node.hostname, node.id))
-        if node.network_index and node.id in responses
-        if (network := responses[node.id].content.network) is not None
-    ]
-    kinds = {network.is_encrypted for network in state.networks}
-    data_port, port = tunnel_ports(state)
-    if kinds != {True}:  # otherwise the port of plain networks may well be closed
-        yield from _of_pairs(_pairs(state, tested), data_port, 0)
-    encrypted = [(node, own.encrypted) for node, own in tested if own.encrypted is not None]
-    yield from _of_pairs(_pairs(state, encrypted), port, ENCRYPTION_OVERHEAD_BYTES)
+    """Yield the problems of the paths between nodes, for plain and for encrypted networks."""
+    plain = []
+    encrypted = []
+    for node in sorted(state.nodes, key=lambda node: (node.hostname, node.id)):
+        network = responses[node.id].content.network if node.id in responses else None
+        if network is None or not node.network_index:
+            continue
+        plain.append(_Tested(node, network))
+        if network.encrypted is not None:
+            encrypted.append(_Tested(node, network.encrypted))
+    plain_port, encrypted_port = tunnel_ports(state)
+    are_all_encrypted = {network.is_encrypted for network in state.networks} == {True}
+    if not are_all_encrypted:  # otherwise the port of plain networks may well be closed
+        yield from _of_pairs(_pairs(state, plain), plain_port, 0)
+    yield from _of_pairs(_pairs(state, encrypted), encrypted_port, ENCRYPTION_OVERHEAD_BYTES)
 
 
 def _of_pairs(
-    pairs: Iterator[tuple[_Tested, _Tested]], port: int, encryption_bytes: int
+    pairs: Iterable[tuple[_Tested, _Tested]], port: int, encryption_bytes: int
 ) -> Iterator[Finding]:
     """Yield the problems of plain networks, or of encrypted ones, whose packets are smaller."""
     networks = "encrypted networks" if encryption_bytes else "networks"
@@ -382,7 +426,7 @@ def _of_pairs(
             text = f"and {name} do not reach each other's {networks}"
             remedy = f"open UDP {port} between the nodes, in both directions"
             yield finding("error", "data port", node, text, remedy)
-        elif any(one.has_small and not one.has_large for one in (reach, back)):
+        elif any(way.has_small and not way.has_large for way in (reach, back)):
             ways = ((own.mtu, reach), (others.mtu, back))
             size, passing = max((mtu, way.largest) for mtu, way in ways if not way.has_large)
             text = f"and {name} lose packets of {size} bytes, which tasks may send"
@@ -401,10 +445,11 @@ def _ring(state: ClusterState) -> list[int]:
 def _pairs(state: ClusterState, tested: Sequence[_Tested]) -> Iterator[tuple[_Tested, _Tested]]:
     """Yield the nodes that have probed each other, each pair once."""
     ring = _ring(state)
-    position = {node.network_index: at for at, (node, _) in enumerate(tested)}
-    for at, one in enumerate(tested):
-        others = (position.get(index, -1) for index in neighbours(ring, one[0].network_index))
-        yield from ((one, tested[other]) for other in others if other > at)
+    positions = {first.node.network_index: position for position, first in enumerate(tested)}
+    for position, first in enumerate(tested):
+        for index in neighbours(ring, first.node.network_index):
+            if index in positions and positions[index] > position:
+                yield first, tested[positions[index]]
 
 
 def _smaller_mtu(passing: int, family: str, encryption_bytes: int) -> str:
@@ -414,7 +459,8 @@ def _smaller_mtu(passing: int, family: str, encryption_bytes: int) -> str:
             "set the same MTU on all nodes and the devices between them, or a smaller one on"
             f" networks: -o {MTU_OPTION}=BYTES"
         )
-    link = passing + encryption_bytes + (70 if family == "IPv6" else 50)  # the headers of vxlan
+    header_bytes = VXLAN_OVERHEAD_V6_BYTES if family == "IPv6" else VXLAN_OVERHEAD_V4_BYTES
+    link = passing + encryption_bytes + header_bytes
     return (
         f"the path carries {link} bytes: raise its MTU, or run 'ip link set DEVICE mtu {link}' on"
         f" all nodes and restart the tasks; no network's {MTU_OPTION} may be above {passing}"

@@ -1,12 +1,12 @@
-"""Finds what outsiders can reach: ports that bypass a firewall, and plain networks; pure.
+"""Finds what outsiders can reach: ports that bypass a firewall, and unencrypted networks; pure.
 
-`diagnosis` puts the ports into its orders. Each node compares them with its firewall
-(`cluster.network.firewall_bypass`).
+`cluster` puts the published ports into the orders for nodes. Each node compares them with its
+firewall (`cluster.network.firewall_bypass`).
 """
 
 from collections.abc import Iterator, Mapping
 from ipaddress import ip_address
-from typing import Final
+from typing import Final, NamedTuple
 
 from cluster.dispatcher.network_views import published_ports
 from cluster.model.diagnosis import BypassedFirewall, Finding, OpenPort, Severity, finding
@@ -22,18 +22,29 @@ _OPENING: Final = {
     "firewalld": "firewall-cmd --permanent --add-port {}; firewall-cmd --reload",
 }
 _NAMED_NODES: Final = 3
+_NAMED_NETWORKS: Final = 5
 _ENCRYPT = "create them again with the option 'encrypted': see docs/operations/networking.md"
+
+
+class _Bypass(NamedTuple):
+    """A port of a service, such as "80/tcp", that is open although a firewall closes it."""
+
+    service: str
+    port: str
+    firewall: str
 
 
 def open_ports(state: ClusterState) -> dict[NodeId, dict[OpenPort, ServiceId]]:
     """Return the ports without allowed sources that each node publishes, with their services."""
-    everywhere = {
-        OpenPort(
-            protocol=one.protocol, port=one.published_port, addresses=one.bound_to
-        ): one.service_id
-        for one in published_ports(state)
-        if not one.allow
-    }
+    everywhere = {}
+    for published in published_ports(state):
+        if not published.allow:
+            port = OpenPort(
+                protocol=published.protocol,
+                port=published.published_port,
+                addresses=published.bound_to,
+            )
+            everywhere[port] = published.service_id
     return {node.id: everywhere | dict(_in_host_mode(state, node.id)) for node in state.nodes}
 
 
@@ -43,13 +54,16 @@ def firewall_findings(
     """Yield one finding for each port and kind of firewall, however many nodes report it."""
     if not any(reports.values()):
         return
-    found: dict[tuple[str, str, str], dict[NodeId, set[str]]] = {}
+    found: dict[_Bypass, dict[NodeId, set[str]]] = {}  # with the address families on each node
     for node_id, ports in open_ports(state).items():
         services = {(port.protocol, port.port): service for port, service in ports.items()}
-        for one in reports.get(node_id, ()):
-            if service := state.service(services.get((one.protocol, one.port), ServiceId(""))):
-                key = service.spec.name, f"{one.port}/{one.protocol}", one.firewall
-                found.setdefault(key, {}).setdefault(node_id, set()).add(one.family)
+        for report in reports.get(node_id, ()):
+            service_id = services.get((report.protocol, report.port), ServiceId(""))
+            if service := state.service(service_id):
+                bypass = _Bypass(
+                    service.spec.name, f"{report.port}/{report.protocol}", report.firewall
+                )
+                found.setdefault(bypass, {}).setdefault(node_id, set()).add(report.family)
     for (name, port, firewall), families in found.items():
         nodes = (node for node in state.nodes if node.id in families)
         first, *others = sorted(nodes, key=lambda node: (node.shown_name, node.id))
@@ -57,43 +71,66 @@ def firewall_findings(
         over = " and ".join(sorted(set().union(*families.values())))
         opening = _OPENING.get(firewall, "open {} in the firewall").format(port)
         text = f"port {port} of {name} is open to everybody over {over}, although {firewall}"
-        text += f" closes it{also and f'; also on {also}'}"
+        text += " closes it"
+        if also:
+            text += f"; also on {also}"
         remedy = f"close it with 'x-allow: cluster' at the port; if it should be public: {opening}"
         yield finding("warning", "firewall", first, text, remedy)
 
 
 def _in_host_mode(state: ClusterState, node_id: NodeId) -> Iterator[tuple[OpenPort, ServiceId]]:
+    """Yield the ports without allowed sources that tasks publish on their own node."""
     for task in state.tasks.find("node", node_id):
         if not task.status.ports or not task.is_wanted:
             continue
-        settings = {numbers_of(one): one for one in port_settings_of(task.service_labels)}
-        networks = (state.network(one.network_id) for one in task.networks)
+        settings = {
+            numbers_of(setting): setting for setting in port_settings_of(task.service_labels)
+        }
+        networks = (state.network(attachment.network_id) for attachment in task.networks)
         is_routed = any(network is not None and network.spec.ingress for network in networks)
         for port in task.status.ports:
             target, number, protocol = numbers_of(port)
-            said = settings.get((target, number, protocol)) or settings.get((target, 0, protocol))
-            if said is None or not said.allow:
-                addresses = said.addresses if said is not None else ()
-                one = OpenPort(
+            # The compose file may have left the choice of the number to the node.
+            setting = settings.get((target, number, protocol)) or settings.get(
+                (target, 0, protocol)
+            )
+            if setting is None or not setting.allow:
+                addresses = setting.addresses if setting is not None else ()
+                opened = OpenPort(
                     protocol=protocol, port=number, addresses=addresses, is_routed=is_routed
                 )
-                yield one, task.service_id
+                yield opened, task.service_id
 
 
 def encryption_findings(state: ClusterState) -> Iterator[Finding]:
     """Yield the findings; a node that cannot encrypt is an error if published ports need that."""
+    plain = []
     for network in state.networks:
-        if found := why_plain(network, state):
-            yield finding("warning", "encryption", None, *found)
-    plain = [n.spec.name for n in state.networks if not (n.is_encrypted or why_plain(n, state))]
+        if problem := why_plain(network, state):
+            text, remedy = problem
+            yield finding("warning", "encryption", None, text, remedy)
+        elif not network.is_encrypted:
+            plain.append(network.spec.name)
     addresses = (ip_address(node.status.addr) for node in state.nodes if node.status.addr)
-    if plain and len(state.nodes) > 1 and any(one.is_global for one in addresses):
-        text = f"networks are not encrypted between public addresses: {name_some(sorted(plain), 5)}"
+    if plain and len(state.nodes) > 1 and any(address.is_global for address in addresses):
+        names = name_some(sorted(plain), _NAMED_NETWORKS)
+        text = f"networks are not encrypted between public addresses: {names}"
         yield finding("warning", "encryption", None, text, _ENCRYPT)
+    yield from _excluded_nodes(state)
+
+
+def _excluded_nodes(state: ClusterState) -> Iterator[Finding]:
+    """Yield the nodes that cannot join the encrypted networks, if there are any."""
     encrypted = [network for network in state.networks if network.is_encrypted]
-    has_ingress = any(network.spec.ingress for network in encrypted)
-    lacks = "gets no tasks of encrypted networks" + (", and publishes no ports" * has_ingress)
-    for node in state.nodes if encrypted else ():
-        if node.status.state == "ready" and (found := why_excluded(node)):
-            severity: Severity = "error" if has_ingress else "warning"
-            yield finding(severity, "encryption", node, f"{found[0]}: it {lacks}", found[1])
+    if not encrypted:
+        return
+    severity: Severity = "warning"
+    consequence = "gets no tasks of encrypted networks"
+    if any(network.spec.ingress for network in encrypted):
+        severity = "error"
+        consequence += ", and publishes no ports"
+    for node in state.nodes:
+        problem = why_excluded(node) if node.status.state == "ready" else None
+        if problem:
+            reason, remedy = problem
+            yield finding(severity, "encryption", node, f"{reason}: it {consequence}", remedy)

@@ -1,7 +1,8 @@
-"""Finds storage that is not what its services expect: split between nodes, or with others; pure.
+"""Finds storage that is split between nodes, has other options or has a second writer; pure.
 
-`cluster.locality.storage` says who needs what on one node. The scheduler keeps new tasks together,
-but moves none that run: services of an earlier release, and replicas, may be apart.
+`cluster.locality.storage` says which services need which storage on one node. The scheduler keeps
+new tasks together, but it moves no running task. So the tasks of an earlier release, and the
+replicas of one service, may be apart.
 """
 
 from collections import defaultdict
@@ -46,11 +47,11 @@ def storage_findings(state: ClusterState) -> Iterator[Finding]:
 def mount_findings(state: ClusterState) -> Iterator[Finding]:
     """Yield volumes that have other options than a service asks for, or a second writer."""
     for service in state.services:
-        for one in other_options(state, service.spec):
-            name = one.mount.source
-            text = f"volume {name} has {one.text}, which service {service.spec.name} asks for"
-            severity: Severity = "error" if one.is_other_data else "warning"
-            yield finding(severity, "volumes", one.node, text, way_out(name))
+        for conflict in other_options(state, service.spec):
+            name = conflict.mount.source
+            text = f"volume {name} has {conflict.text}, which service {service.spec.name} asks for"
+            severity: Severity = "error" if conflict.is_other_data else "warning"
+            yield finding(severity, "volumes", conflict.node, text, way_out(name))
         if service.spec.is_global or service.spec.replicas:
             for node, text, remedy in other_writers(state, service.spec):
                 yield finding("warning", "volumes", node, text, remedy)
@@ -76,7 +77,7 @@ def _users(state: ClusterState) -> dict[Storage, list[_User]]:
 
 def _split(state: ClusterState, storage: Storage, users: Sequence[_User]) -> Iterator[Finding]:
     """Yield a finding if tasks on several nodes each have storage that should be one."""
-    if len({user.node.id for user in users}) < 2:
+    if len({user.node.id for user in users}) <= 1:
         return
     node = _node_with_data(state, storage, users)
     if node is None:
@@ -133,8 +134,8 @@ def _stands_for(state: ClusterState, path: Storage, relative: str) -> bool:
     records = state.cluster.project_paths.get(path.stack) if state.cluster else None
     if records is None:
         return path.name.endswith(f"/{relative}")
-    binds = (one for one in records if one.kind == "bind" and not one.is_declared)
-    return any((one.directory, one.path) == (path.name, relative) for one in binds)
+    binds = (record for record in records if record.kind == "bind" and not record.is_declared)
+    return any(bind.directory == path.name and bind.path == relative for bind in binds)
 
 
 def _node_with_data(state: ClusterState, storage: Storage, users: Sequence[_User]) -> Node | None:
@@ -149,9 +150,11 @@ def _node_with_data(state: ClusterState, storage: Storage, users: Sequence[_User
             return None
         for recorded in homes_of_path(state, storage):
             return state.node(recorded.node_id)
-    if len({user.service.id for user in users}) < 2:
+    if len({user.service.id for user in users}) <= 1:
         return None
-    bound = [u for u in users if u.use.is_binding and (u.use.is_written or storage.kind != "path")]
+    bound = [user for user in users if user.use.is_binding]
+    if storage.kind == "path":  # a path counts where it is written
+        bound = [user for user in bound if user.use.is_written]
     # A task with further storage cannot simply follow, so the others come to it.
     storages = storage_map(state)
     bound.sort(key=lambda user: (-len(storages.needs_of(user.service)), user.service.spec.name))
@@ -164,9 +167,12 @@ def _gathering(state: ClusterState, storage: Storage, node: Node, services: dict
     homes = homes_of(state)
     volumes = storage_map(state).group_of(storage).volumes
     away = [name for name in volumes if name in homes and homes[name].node_id != node.id]
-    commands = [f"service scale {' '.join(f'{name}=0' for name in services)}"]
+    stopped = " ".join(f"{name}=0" for name in services)
+    started = " ".join(f"{name}={replicas}" for name, replicas in services.items())
+    commands = [f"service scale {stopped}"]
     if storage.kind != "temporary":
         commands.append(f"volume use {quote(storage.name)} {there}")
-    commands += (f"volume move {quote(name)} {there}" for name in away[:1])  # takes the others too
-    commands.append(f"service scale {' '.join(f'{name}={n}' for name, n in services.items())}")
+    if away:  # moving one volume takes the others along
+        commands.append(f"volume move {quote(away[0])} {there}")
+    commands.append(f"service scale {started}")
     return " && ".join(f"stack {command}" for command in commands)

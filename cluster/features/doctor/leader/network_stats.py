@@ -1,6 +1,6 @@
 """Combines the nodes' traffic counters of one network, and decides which nodes to query; pure.
 
-`node_queries` sends the orders. A node that does not respond is listed with the reason.
+`queries` sends the orders. A node that does not respond is listed with the reason.
 """
 
 from collections.abc import Mapping
@@ -37,7 +37,8 @@ def summary(
     for node in sorted(members, key=lambda node: (node.hostname, node.id)):
         answer = responses[node.id].content if node.id in responses else None
         named = {"NodeID": node.id, "Node": node.shown_name}
-        if answer is not None and (counters := answer.counters) is not None:
+        counters = answer.counters if answer is not None else None
+        if counters is not None:
             ports = counters.ports if network.spec.ingress else {}
             of_node = {"RefusedTunnelPackets": counters.refused_tunnel_packets, "Ports": ports}
             for shown in map(all_members, counters.networks):

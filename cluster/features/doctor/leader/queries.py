@@ -2,8 +2,7 @@
 
 import asyncio
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, Final
 
 from cluster.clock import Clock
 from cluster.dispatcher.dispatcher import Dispatcher
@@ -18,22 +17,33 @@ from cluster.model.network_counters import CountersOrder, CountersReport
 from cluster.store.transaction import ClusterStore
 from cluster.task_group import TaskGroup
 
-ASK_EVERY_S = 900.0
-CONFIRM_AFTER_S = 50.0  # a change in what nodes report, before it causes an alert
+ASK_EVERY_S: Final = 900.0  # for alerts; the checks load all nodes for some seconds
+CONFIRM_AFTER_S: Final = 50.0  # a change in what nodes report is checked before it causes an alert
 
 
-@dataclass(eq=False, repr=False)
 class Doctor:
-    """The doctor's queries; each raises `NotLeader` unless this manager leads."""
+    """The doctor's queries; each raises `NotLeader` unless this manager leads.
 
-    _store: ClusterStore
-    _dispatcher: Dispatcher
-    _clock: Clock
-    _new_id: NewId
-    _of_features: Sequence[Findings] = ()
-    _try_logins: Loop = field(default=lambda: asyncio.sleep(0))
-    _asking: asyncio.Lock = field(default_factory=asyncio.Lock)  # nodes run one at a time
-    _diagnosing: asyncio.Lock = field(default_factory=asyncio.Lock)
+    `of_features` find the problems of features, and `try_logins` runs beside each query of nodes.
+    """
+
+    def __init__(
+        self,
+        store: ClusterStore,
+        dispatcher: Dispatcher,
+        clock: Clock,
+        new_id: NewId,
+        of_features: Sequence[Findings] = (),
+        try_logins: Loop = lambda: asyncio.sleep(0),
+    ) -> None:
+        self._store = store
+        self._dispatcher = dispatcher
+        self._clock = clock
+        self._new_id = new_id
+        self._of_features = of_features
+        self._try_logins = try_logins
+        self._asking = asyncio.Lock()  # nodes run one diagnosis at a time
+        self._diagnosing = asyncio.Lock()  # held for a user
 
     async def diagnose(self) -> tuple[Finding, ...]:
         """Let all nodes run their checks, and return the problems found.
@@ -48,19 +58,23 @@ class Doctor:
 
     def monitor(self) -> Monitor:
         """Return a function that finds problems in the state, and seldom asks the nodes too."""
-        of_nodes: dict[str, Finding] = {}
+        of_nodes: dict[str, Finding] = {}  # by subject, what only the last query of nodes found
         ask_at_s = self._clock.monotonic_s()
 
         async def current() -> Sequence[Finding]:
             nonlocal of_nodes, ask_at_s
             is_due = self._clock.monotonic_s() >= ask_at_s
             asked = await self._ask_nodes() if is_due else ()
-            found = {one.subject: one for one in self._findings(None, {})}
+            in_state = {problem.subject: problem for problem in self._findings(None, {})}
             if is_due:
-                new = {one.subject: one for one in asked if one.subject not in found}
-                pause_s = ASK_EVERY_S if new.keys() == of_nodes.keys() else CONFIRM_AFTER_S
-                of_nodes, ask_at_s = new, self._clock.monotonic_s() + pause_s
-            return [*(found | of_nodes).values()]
+                latest = {
+                    problem.subject: problem for problem in asked if problem.subject not in in_state
+                }
+                has_changed = latest.keys() != of_nodes.keys()
+                pause_s = CONFIRM_AFTER_S if has_changed else ASK_EVERY_S
+                of_nodes = latest
+                ask_at_s = self._clock.monotonic_s() + pause_s
+            return list((in_state | of_nodes).values())
 
         return current
 
@@ -78,7 +92,7 @@ class Doctor:
     ) -> tuple[Finding, ...]:
         state = self._store.view()
         now = self._clock.now()
-        further = [one for find in self._of_features for one in find(state, now)]
+        further = [problem for find in self._of_features for problem in find(state, now)]
         return diagnosis.findings(state, responses, now, self._dispatcher.lagging(), hosts, further)
 
     async def count(self, network_id: NetworkId) -> dict[str, Any]:

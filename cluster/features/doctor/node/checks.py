@@ -60,13 +60,15 @@ async def diagnose(
     """Test the connections to managers and to other nodes' networks; read the clock."""
     asked_at = clock.now()
     async with TaskGroup() as group:
-        errors = {one: group.create_task(connection_error(addr_of(one))) for one in order.managers}
+        errors = {
+            addr: group.create_task(connection_error(addr_of(addr))) for addr in order.managers
+        }
         networks = group.create_task(_diagnose_networks(order, network_process))
     network, error = networks.result()
     return NodeDiagnosis(
         asked_at=asked_at,
         answered_at=clock.now(),
-        managers={addr: one.result() for addr, one in errors.items()},
+        managers={addr: attempt.result() for addr, attempt in errors.items()},
         network=network,
         error=error,
     )
@@ -77,7 +79,7 @@ async def check_engine(engine: Engine, state_dir: Path) -> tuple[str, dict[str, 
     directories = [str(state_dir)]
     problem = ""
     try:
-        directories[:0] = engine_directories(await engine.info(ENGINE_TIMEOUT_S))
+        directories = [*engine_directories(await engine.info(ENGINE_TIMEOUT_S)), *directories]
     except ClusterError as error:
         problem = str(error)
     full = nearly_full(await asyncio.to_thread(measure, directories))
@@ -114,7 +116,7 @@ async def read_counters(
     counters, error = await _within(COUNTERS_TIMEOUT_S, network_process.counters())
     if counters is None:
         return CountersReport(error=error)
-    networks = tuple(one for one in counters.networks if one.id == order.network_id)
+    networks = tuple(network for network in counters.networks if network.id == order.network_id)
     return CountersReport(counters=replace(counters, networks=networks))
 
 
@@ -124,10 +126,10 @@ async def task_limits(engine: Engine) -> dict[str, TaskLimits]:
     with contextlib.suppress(ClusterError, TimeoutError):  # another check names the engine
         async with asyncio.timeout(LIMITS_TIMEOUT_S):
             filters = {"label": [SERVICE_ID_LABEL], "status": ["running"]}
-            for one in await engine.list_containers(filters):
+            for container in await engine.list_containers(filters):
                 with contextlib.suppress(ClusterError, OSError):  # it has ended meanwhile
-                    limits = await asyncio.to_thread(_limits, await engine.inspect(one["Id"]))
-                    service = one["Labels"][SERVICE_ID_LABEL]
+                    limits = await asyncio.to_thread(_limits, await engine.inspect(container["Id"]))
+                    service = container["Labels"][SERVICE_ID_LABEL]
                     if limits.log_bytes >= found.get(service, limits).log_bytes:
                         found[service] = limits
     return found
@@ -137,7 +139,8 @@ def _limits(container: dict[str, Any]) -> TaskLimits:
     log = container["HostConfig"].get("LogConfig") or {}
     is_endless = log.get("Type") == "json-file" and "max-size" not in (log.get("Config") or {})
     text = Path(f"/proc/{container['State']['Pid']}/limits").read_text()
-    files = re.search(r"^Max open files +\d+ +(\d+)", text, re.MULTILINE)  # programs move the soft
+    # The hard limit counts, because programs change their soft limit.
+    files = re.search(r"^Max open files +\d+ +(\d+)", text, re.MULTILINE)
     return TaskLimits(
         log_bytes=Path(container["LogPath"]).stat().st_size if is_endless else 0,
         open_files=int(files[1]) if files else 0,
