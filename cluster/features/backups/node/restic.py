@@ -3,6 +3,8 @@
 restic runs in a mount namespace that hides the host (`closed_host`), because anyone who can write
 to a repository decides which paths are restored. It gets its secrets through the environment, and
 through files of that namespace, which exist only in memory.
+
+This module matches text of restic.
 """
 
 import asyncio

@@ -21,6 +21,7 @@ from cluster.features.doctor.findings.storage import storage_findings
 from cluster.locality.restored import way_to_reports
 from cluster.model.address_family import ONE_FAMILY, family_of
 from cluster.model.diagnosis import (
+    LEFTOVER,
     DiagnosisOrder,
     Finding,
     NetworkDiagnosis,
@@ -259,7 +260,7 @@ def _networks(node: Node, diagnosis: NodeDiagnosis) -> Iterator[Finding]:
         if problem in FIREWALLS:  # a later release may report others
             yield finding("warning", "firewall", node, *FIREWALLS[problem])
     for leftover in diagnosis.network.leftovers:
-        text = f"leftover: {leftover}"
+        text = f"{LEFTOVER}: {leftover}"
         remedy = "stack-netd removes it within two minutes; if not, check its log"
         yield finding("warning", "leftovers", node, text, remedy)
     for where, problem in sorted(diagnosis.network.problems.items()):

@@ -1,4 +1,7 @@
-"""Runs the doctor's checks on this node, and reads the traffic counters of its networks."""
+"""Runs the doctor's checks on this node, and reads the traffic counters of its networks.
+
+This module matches text of the kernel.
+"""
 
 import asyncio
 import contextlib
