@@ -250,7 +250,7 @@ class ContainerController:
         except NotFound as error:
             if "image" not in str(error).lower():
                 raise
-            pushed = self._node.images.pushed  # the managers are no registry
+            pushed = self._node.images.pushed.value  # the managers are no registry
             if pull_policy == "never" and not (
                 pushed and pushed.name_of(image) and await pushed.has(image)
             ):

@@ -19,7 +19,7 @@ import asyncio
 import contextlib
 import re
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -30,6 +30,7 @@ from cluster.engine.engine import Engine
 from cluster.errors import ClusterError, NotFound, Unavailable
 from cluster.executor.image_pulls import ImagePulls, NoRoom
 from cluster.executor.shared_calls import SharedCalls
+from cluster.extension_point import ExtensionPoint
 from cluster.log import log
 from cluster.model.hooks import is_step
 from cluster.model.ids import ServiceId
@@ -73,7 +74,10 @@ class Images:
 
     _engine: Engine
     _records: PulledImages
-    pushed: ClusterImages | None = None  # the images of users
+    # the images of users, which the registry provides
+    pushed: ExtensionPoint[ClusterImages | None] = field(
+        default_factory=lambda: ExtensionPoint(None)
+    )
     directories: Callable[[], Sequence[str]] = tuple  # where the engine keeps its data
 
     def __post_init__(self) -> None:
@@ -180,19 +184,20 @@ class Images:
             NotFound: the engine cannot use it, for example as it is for another platform.
             Unavailable: the engine or the managers cannot be reached.
         """
-        if self.pushed is None:
+        pushed = self.pushed.value
+        if pushed is None:
             return ""
-        name = self.pushed.name_of(image)
+        name = pushed.name_of(image)
         if not name:
             return ""
         if await self._engine.image_origin(name) is not None:
             return name
         with Unavailable.wraps(f"cannot ask the managers for image {image}", Unavailable):
-            if not await self.pushed.has(image):
+            if not await pushed.has(image):
                 return ""
         log.info("pulling image from the managers", image=image)
         try:
-            await self.pulls.pull(name, self.pushed.login, image=image)
+            await self.pulls.pull(name, pushed.login, image=image)
         except (Unavailable, NoRoom):
             raise
         except ClusterError as error:

@@ -17,6 +17,8 @@ from cluster.model.spec_struct import ObjectStruct
 from cluster.model.units import Timestamp
 from cluster.model.volume import VolumeHome
 
+_TOPIC_CHARACTERS: Final = 200  # of a headline, which suffice to tell problems apart
+
 Severity = Literal["error", "warning", "note"]
 _Place = Node | VolumeHome | None
 
@@ -153,7 +155,7 @@ def finding(
     elif node is not None:
         node_id = node.node_id
         name = node.node_name
-    topic = topic or re.sub(r" [\d.]+ ", " ", headline(text))[:200]
+    topic = topic or re.sub(r" [\d.]+ ", " ", headline(text))[:_TOPIC_CHARACTERS]
     return Finding(severity, check, node_id, name, text, remedy, f"{node_id}/{check}/{topic}")
 
 

@@ -58,7 +58,8 @@ class ClusterClock:
         self._callers: dict[NodeId, _Caller] = {}
         self._managers: set[NodeId] = set()  # all that have called as managers
         self._decided_s = host.monotonic_s()
-        self._origin_ns = self._host_origin_ns = self._origin_of(host.now())
+        self._host_origin_ns = self._origin_of(host.now())
+        self._origin_ns = self._host_origin_ns  # of the elected clock
         self._held_until_s = math.inf
         self.is_doubtful = not _is_valid(own, host.now())
         self._set_by_s = self._decided_s + (SETTING_S if self.is_doubtful else 0.0)
@@ -116,6 +117,7 @@ class ClusterClock:
         return bool(self._error_ns(now)) and not _is_valid(identity, now)
 
     def _error_ns(self, host_now: Timestamp) -> int:
+        """Return how far the host's clock is ahead; vote again if that is due, or it has jumped."""
         host_ns = self._origin_of(host_now)
         now_s = self.monotonic_s()
         if now_s - self._decided_s >= _DECIDE_EVERY_S or not _agree(host_ns, self._host_origin_ns):
@@ -125,7 +127,10 @@ class ClusterClock:
         return 0 if self._origin_ns == self._host_origin_ns else host_ns - self._origin_ns
 
     def _elect(self, host_ns: int, *, since_s: float) -> int:
-        """Return the clock with most managers, then with most nodes, then the one held so far."""
+        """Return the clock with most managers, then with most nodes, then the one held so far.
+
+        Each clock is given by its `_origin_of`. Only nodes that have called since `since_s` vote.
+        """
 
         def voters(among: Iterable[NodeId]) -> list[_Caller]:
             callers = (self._callers.get(one) for one in among if one != self.own.node_id)
@@ -134,7 +139,9 @@ class ClusterClock:
         known = voters(sorted(self._managers))
         managers = [caller.origin_ns for caller in known if caller.identity.role == "manager"]
         others = [one for one in (self._origin_ns, *managers) if not _agree(one, host_ns)]
-        nodes = [host_ns, *(caller.origin_ns for caller in voters(self._callers))] if others else []
+        nodes = []
+        if others:  # counting all nodes is needed only if a clock contradicts the host's
+            nodes = [host_ns, *(caller.origin_ns for caller in voters(self._callers))]
         if managers:  # the only manager would always outvote its workers
             managers.append(host_ns)
 
@@ -147,11 +154,16 @@ class ClusterClock:
 
         elected = max((host_ns, *others), key=support) if others else host_ns
         now_s = self.monotonic_s()
+        # A time behind the host's that no manager confirms is held for `HOLD_S` at most.
         is_held = elected < host_ns and not any(_agree(elected, one) for one in managers)
         self._held_until_s = min(self._held_until_s, now_s + HOLD_S) if is_held else math.inf
         return elected if now_s < self._held_until_s else host_ns
 
     def _origin_of(self, time: Timestamp) -> int:
+        """Return what a clock that shows `time` now showed at the monotonic time 0.
+
+        That stays the same while the clock runs, so readings from different moments compare.
+        """
         return time - round(self.monotonic_s() * SECOND_NS)
 
 

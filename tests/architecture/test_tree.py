@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import ast
+import graphlib
 import re
 import tomllib
 from pathlib import Path
+
+import grimp
 
 ROOT = Path(__file__).parents[2]
 SOURCES = ("stack", "cluster")
@@ -85,6 +88,26 @@ def test_modules_named_in_comments_exist() -> None:
             if not (place.is_dir() or place.with_suffix(".py").exists() or is_inside):
                 gone.append(f"{_relative(path)}: {name}")
     assert not gone, f"these are named, but do not exist: {gone}"
+
+
+def test_no_modules_import_each_other_even_for_types() -> None:
+    """The contracts of import-linter leave out the imports under ``TYPE_CHECKING``."""
+    graph = grimp.build_graph(*SOURCES, cache_dir=None)
+    imports = {module: graph.find_modules_directly_imported_by(module) for module in graph.modules}
+    graphlib.TopologicalSorter(imports).prepare()  # raises an error that names the cycle
+
+
+def test_a_feature_assigns_to_no_member_of_the_core() -> None:
+    """A second feature would silently replace the first: use a list or an `ExtensionPoint`."""
+    assigned = [
+        f"{_relative(path)}: {ast.unparse(target)}"
+        for path in ROOT.glob("cluster/features/*/feature.py")
+        for statement in ast.walk(ast.parse(path.read_text()))
+        if isinstance(statement, ast.Assign)
+        for target in statement.targets
+        if ast.unparse(target).startswith(("node.", "manager."))
+    ]
+    assert not assigned
 
 
 def test_no_module_has_a_meaningless_name() -> None:

@@ -44,7 +44,7 @@ def _on_node(node: NodeContext) -> None:
         async with cleaning:
             return await node.executor.clean_images(order)
 
-    node.executor.parts.images.pushed = registry
+    node.executor.parts.images.pushed.provide(registry)
     node.executor.parts.fills.blobs.provide(blobs)
     node.servers.append(registry.serving)
     node.queries.handle(ImagesOrder, respond, methods.REPORT_IMAGES)

@@ -9,6 +9,7 @@ from cluster.engine.errors import EngineFailure
 from cluster.errors import NotFound, Unavailable
 from cluster.executor.image_pulls import NoRoom
 from cluster.executor.images import FILE_NAME, MAX_RECORDS, Images, PulledImages
+from cluster.extension_point import ExtensionPoint
 from cluster.model.ids import ServiceId
 from cluster.model.image_origin import ImageOrigin
 from cluster.model.registry_login import RegistryAuth
@@ -161,7 +162,7 @@ async def test_a_newer_image_that_does_not_fit_fails_one_task(
 ) -> None:
     puller = Puller(EngineFailure("write /x: no space left on device"))
     puller.origin = FROM_ITS_REGISTRY
-    images = Images(puller, pulled, None, lambda: [str(tmp_path)])  # type: ignore[arg-type]
+    images = Images(puller, pulled, directories=lambda: [str(tmp_path)])  # type: ignore[arg-type]
     with pytest.raises(NoRoom, match=f"no room for image app:1: the disk of {tmp_path}"):
         await images.refresh("app:1", None, WEB, 1)
     await images.refresh("app:1", None, WEB, 1)  # a restart takes the image that is here
@@ -185,7 +186,7 @@ class Managers:
 
 async def test_no_registry_is_asked_in_place_of_a_slow_manager(pulled: PulledImages) -> None:
     puller, managers = Puller(), Managers()
-    images = Images(puller, pulled, managers)  # type: ignore[arg-type]
+    images = Images(puller, pulled, ExtensionPoint(managers))  # type: ignore[arg-type]
     with pytest.raises(Unavailable, match=r"cannot ask the managers .* m1 did not respond"):
         await images.pull("app@sha256:1", None)
     managers.is_slow = False
@@ -208,7 +209,7 @@ async def test_a_platform_that_the_managers_lack_comes_from_the_registry(
 
     puller, managers = OtherPlatform(), Managers()
     managers.is_slow = False
-    images = Images(puller, pulled, managers)  # type: ignore[arg-type]
+    images = Images(puller, pulled, ExtensionPoint(managers))  # type: ignore[arg-type]
     assert await images.pull("app@sha256:1", None) == "app@sha256:1"
     puller.error = EngineFailure("unauthorized")
     with pytest.raises(NotFound, match="from the managers: manifest unknown"):
