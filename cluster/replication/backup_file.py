@@ -21,7 +21,7 @@ from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 from cluster.errors import InvalidArgument, Unauthenticated
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.units import Timestamp
-from cluster.replication.encryption import CorruptData, FileCipher, new_salt
+from cluster.replication.encryption import KEY_BYTES, CorruptData, FileCipher, new_salt
 from cluster.store.codec import NewerFormat, decode_snapshot, encode_snapshot
 from cluster.store.state import ClusterState
 
@@ -32,6 +32,7 @@ _LENGTH: Final = struct.Struct("<I")
 _CHUNK_BYTES: Final = 1 << 20
 _MAX_HEADER_BYTES: Final = 4096
 _MAX_STATE_BYTES: Final = 4 << 30
+_BLOCK_SIZE: Final = 8  # scrypt's r, which the header does not store: it is part of the format
 _COST: Final = 1 << 16
 _MAX_COST: Final = 1 << 20
 _CHECK = b"check"
@@ -126,9 +127,8 @@ def _check_passphrase(cipher: FileCipher, encrypted: bytes, digest: bytes) -> No
 
 
 def _cipher(passphrase: str, header: BackupHeader) -> FileCipher:
-    return FileCipher(
-        Scrypt(salt=header.salt, length=32, n=header.cost, r=8, p=1).derive(passphrase.encode())
-    )
+    derivation = Scrypt(salt=header.salt, length=KEY_BYTES, n=header.cost, r=_BLOCK_SIZE, p=1)
+    return FileCipher(derivation.derive(passphrase.encode()))
 
 
 def _frames(cipher: FileCipher, digest: bytes, body: bytes) -> Iterator[bytes]:

@@ -15,8 +15,11 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
+KEY_BYTES: Final = 32  # AES-256
+TAG_BYTES: Final = 16  # GCM adds them to each encrypted part
 SALT_BYTES: Final = 16
 KEY_ID_BYTES: Final = 8
+_NONCE_BYTES: Final = 12
 
 
 class CorruptData(Exception):
@@ -38,7 +41,7 @@ class FileCipher:
             data: the plaintext.
             label: authenticated but not stored; `decrypt` needs the same.
         """
-        return self._cipher.encrypt(number.to_bytes(12, "big"), data, label)
+        return self._cipher.encrypt(number.to_bytes(_NONCE_BYTES, "big"), data, label)
 
     def decrypt(self, number: int, encrypted: bytes, label: bytes) -> bytes:
         """Return the plaintext of a part.
@@ -47,7 +50,7 @@ class FileCipher:
             CorruptData: key, number, label or data differ from those of `encrypt`.
         """
         try:
-            return self._cipher.decrypt(number.to_bytes(12, "big"), encrypted, label)
+            return self._cipher.decrypt(number.to_bytes(_NONCE_BYTES, "big"), encrypted, label)
         except InvalidTag:
             raise CorruptData("decryption failed") from None
 
@@ -59,7 +62,7 @@ class DataKey:
 
     def __init__(self, key: bytes) -> None:
         """Use a key of 32 bytes, which is kept as `secret` to be stored."""
-        assert len(key) == 32
+        assert len(key) == KEY_BYTES
         self.secret = key
         self.id = hashlib.sha256(b"stackyard data key id" + key).digest()[:KEY_ID_BYTES]
 
@@ -73,8 +76,8 @@ class DataKey:
             salt: `SALT_BYTES` random bytes, stored in the file.
             purpose: kind of file, so that one kind cannot be replaced with another.
         """
-        derived = HKDF(algorithm=SHA256(), length=32, salt=salt, info=purpose).derive(self.secret)
-        return FileCipher(derived)
+        derivation = HKDF(algorithm=SHA256(), length=KEY_BYTES, salt=salt, info=purpose)
+        return FileCipher(derivation.derive(self.secret))
 
 
 def new_salt() -> bytes:

@@ -57,7 +57,7 @@ from cluster.errors import DamagedState, FatalStorageError
 from cluster.metrics.histogram import Histogram
 from cluster.raft.entry import Entry, HardState, Snapshot
 from cluster.replication.data_keys import DataKeys
-from cluster.replication.encryption import new_salt
+from cluster.replication.encryption import TAG_BYTES, new_salt
 from cluster.replication.log_content import LogContent
 from cluster.replication.segment import (
     ALIGNMENT,
@@ -301,8 +301,7 @@ def _records(
 
 def _estimate(records: list[tuple[Kind, bytes]]) -> int:
     """Return an upper bound of the records' size on disk."""
-    tag_bytes = 16
-    return sum(len(plain) + tag_bytes + RECORD.size + ALIGNMENT for _, plain in records)
+    return sum(len(plain) + TAG_BYTES + RECORD.size + ALIGNMENT for _, plain in records)
 
 
 def _pwrite_all(descriptor: int, data: bytes, offset: int) -> None:
