@@ -46,7 +46,7 @@ SETTLE_S: Final = 0.2
 """Volumes of one deployment are reported together."""
 
 BUDGETS: Final = (8192, 1024, 0)
-"""The characters of one volume's labels or options: the first with which the report fits."""
+"""Limits for the characters of one volume's labels or options, tried until the report fits."""
 
 _NEEDED: Final = frozenset(
     {
@@ -56,8 +56,8 @@ _NEEDED: Final = frozenset(
 )
 """The labels and options by which the managers decide. They are shortened, but never left out."""
 
-_LONGEST_NEEDED: Final = 255
-_LARGEST_BYTES: Final = MAX_DESCRIPTION_BYTES - 4096
+_LONGEST_NEEDED: Final = 255  # characters of the value of such a label or option
+_LARGEST_BYTES: Final = MAX_DESCRIPTION_BYTES - 4096  # leaves room for the rest of the message
 
 
 class Volumes(Protocol):
@@ -146,23 +146,31 @@ class VolumeReports:
                 volumes = await self._volumes.list()
                 backups = await self.list_backups.value()
                 request = VolumesReport(volumes=volumes, removed=removed, backups=backups)
-                if may_skip and request == sent == VolumesReport():
+                is_still_empty = request == VolumesReport() and request == sent
+                if may_skip and is_still_empty:
                     continue
                 await self._session.call(
                     methods.REPORT_VOLUMES, within_limit(request), timeout_s=CALL_TIMEOUT_S
                 )
             except ClusterError as error:
                 self._is_due.set()
-                is_old = isinstance(error, Unimplemented)
-                if not is_old and str(error) != self.error:
-                    self.error = str(error)
-                    if not isinstance(error, Unavailable):  # the session logs lost managers
-                        log.warning("cannot report the volumes", error=self.error)
-                await asyncio.sleep(OLD_MANAGER_RETRY_S if is_old else RETRY_S)
+                if isinstance(error, Unimplemented):
+                    await asyncio.sleep(OLD_MANAGER_RETRY_S)
+                else:
+                    self._note_failure(error)
+                    await asyncio.sleep(RETRY_S)
             else:
                 self.error = ""
                 sent = request
                 self._removed.difference_update(removed)
+
+    def _note_failure(self, error: ClusterError) -> None:
+        """Remember why a report has failed, and log each new reason."""
+        if str(error) == self.error:
+            return
+        self.error = str(error)
+        if not isinstance(error, Unavailable):  # the session logs lost managers
+            log.warning("cannot report the volumes", error=self.error)
 
 
 def within_limit(report: VolumesReport) -> VolumesReport:

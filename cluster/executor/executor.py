@@ -1,8 +1,8 @@
-"""Implements the port through which the agent runs tasks: here on the local Docker Engine.
+"""Implements the port through which the agent runs tasks, on the local Docker Engine.
 
 The port is `cluster.agent.executor`. `container` controls the container of one task, and
-`container_monitor` tracks the state of all of them. Here are the description of the node, the logs
-of tasks, and the removal of leftovers.
+`container_monitor` tracks the state of all of them. This module describes the node, reads the logs
+of tasks, and removes leftover containers.
 """
 
 import asyncio

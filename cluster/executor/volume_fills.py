@@ -46,6 +46,9 @@ CLONE_LABEL: Final = "com.stackyard.clone-of"
 """On an anonymous volume that takes the place of a named one, as in a restore test."""
 
 _WHOLE: Final = "/.stackyard-volumes"
+"""A masked directory of the container, in which it has the whole volumes of mounted parts."""
+
+_TARGET_HASH_DIGITS: Final = 16  # enough to tell the mounts of one container apart
 _MASKED: Final = (
     "/proc/asound /proc/acpi /proc/interrupts /proc/kcore /proc/keys /proc/latency_stats "
     "/proc/timer_list /proc/timer_stats /proc/sched_debug /proc/scsi /sys/firmware "
@@ -62,6 +65,15 @@ class _Started(NamedTuple):
     task: Task
     source: TaskSource
     fill: VolumeFill
+
+
+class _FilledMount(NamedTuple):
+    """A task's mount of a volume that stands for a path of the project."""
+
+    number: int  # its position among all mounts of the task
+    fill: VolumeFill
+    mount: Mount
+    target: str  # with its templates filled in
 
 
 class VolumeFills:
@@ -81,16 +93,20 @@ class VolumeFills:
     ) -> None:
         """Replace the mounts in a ``HostConfig`` whose ``Subpath`` the engine cannot follow."""
         places: list[Json] = []
-        for number, _, mount, target in _filled_mounts(task, templates):
+        for filled in _filled_mounts(task, templates):
+            mount = filled.mount
             if not _subpath(mount) or (has_subpaths and mount.source):
                 continue
             places = places or self._make_places(task)
-            whole = next(one for one in host["Mounts"] if one["Target"] == target)
+            whole = next(other for other in host["Mounts"] if other["Target"] == filled.target)
             del whole["VolumeOptions"]["Subpath"]
-            whole["Target"] = whole_target(target)
-            host["Mounts"].append(places[number] | {"Target": target, "ReadOnly": mount.read_only})
-            if mount.source and _WHOLE not in host.setdefault("MaskedPaths", _MASKED.split()):
-                host["MaskedPaths"].append(_WHOLE)
+            whole["Target"] = whole_target(filled.target)
+            part = places[filled.number] | {"Target": filled.target, "ReadOnly": mount.read_only}
+            host["Mounts"].append(part)
+            if mount.source:
+                masked = host.setdefault("MaskedPaths", _MASKED.split())
+                if _WHOLE not in masked:
+                    masked.append(_WHOLE)
 
     def follow(self, task: Task, source: TaskSource) -> None:
         """Note that a task's container runs, or is about to; restore tests have only clones."""
@@ -106,8 +122,9 @@ class VolumeFills:
             self._files.discard(part_id(task.id, "volumes"))
 
     def _make_places(self, task: Task) -> list[Json]:
-        files = [MountedFile(target="", content=b"", uid=0, gid=0, mode=0)]
-        files *= len(mounts_of(task.spec))
+        """Make an empty file in memory for each mount of a task; return bind mounts of them."""
+        empty = MountedFile(target="", content=b"", uid=0, gid=0, mode=0)
+        files = [empty] * len(mounts_of(task.spec))
         self._files.write(part_id(task.id, "volumes"), files)
         return self._files.mounts(part_id(task.id, "volumes"), files)
 
@@ -120,25 +137,10 @@ class VolumeFills:
             Unavailable: retry.
             ClusterError: a volume cannot be made ready; the message says why.
         """
-        if not (mounts := list(_filled_mounts(task, templates))):
+        mounts = list(_filled_mounts(task, templates))
+        if not mounts:
             return {}
-        container = await self._engine.inspect(container_id)
-        targets = tuple(target for *_, target in mounts)
-        users = await self.users.at(container, targets, self._files.rules.root_of(task))
-        made = {normal_path(one["Destination"]): one.get("Name") for one in container["Mounts"]}
-        has_places = any(whole_target(target) in made for target in targets)
-        places = self._make_places(task) if has_places else []
-        uses: dict[tuple[str, VolumeFill], list[Use]] = {}
-        for number, fill, mount, target in mounts:
-            whole = made.get(whole_target(target))
-            use = Use(
-                subpath=_subpath(mount),
-                writes=not mount.read_only,
-                user=users[target],
-                mount_points=tuple(_mount_points(container, target)),
-                place=Path(places[number]["Source"]) if whole else None,
-            )
-            uses.setdefault((whole or made[normal_path(target)], fill), []).append(use)
+        uses = await self._uses_of(task, container_id, mounts)
         self.follow(task, source)
         unapplied: dict[str, str] = {}
         async with self._archives(task, source, [fill for _, fill in uses]) as archives:
@@ -151,6 +153,32 @@ class VolumeFills:
                 subpaths = [one.subpath for one in of_volume]
                 unapplied |= warnings_of(plan, fill, subpaths, is_file=supply.is_file)
         return unapplied
+
+    async def _uses_of(
+        self, task: Task, container_id: str, mounts: list[_FilledMount]
+    ) -> dict[tuple[str, VolumeFill], list[Use]]:
+        """Return how a created container uses each volume, by its engine's name and its fill."""
+        container = await self._engine.inspect(container_id)
+        targets = tuple(filled.target for filled in mounts)
+        users = await self.users.at(container, targets, self._files.rules.root_of(task))
+        volume_at = {
+            normal_path(made["Destination"]): made.get("Name") for made in container["Mounts"]
+        }
+        has_places = any(whole_target(target) in volume_at for target in targets)
+        places = self._make_places(task) if has_places else []
+        uses: dict[tuple[str, VolumeFill], list[Use]] = {}
+        for filled in mounts:
+            whole = volume_at.get(whole_target(filled.target))  # if `mount_parts` has moved it
+            use = Use(
+                subpath=_subpath(filled.mount),
+                writes=not filled.mount.read_only,
+                user=users[filled.target],
+                mount_points=tuple(_mount_points(container, filled.target)),
+                place=Path(places[filled.number]["Source"]) if whole else None,
+            )
+            name = whole or volume_at[normal_path(filled.target)]
+            uses.setdefault((name, filled.fill), []).append(use)
+        return uses
 
     async def take_back(self, task: Task) -> None:
         """Undo what a task has delivered that never came to run, or that has run only once.
@@ -215,19 +243,20 @@ def _fills_of(task: Task) -> tuple[VolumeFill, ...]:
 
 def whole_target(target: str) -> str:
     """Return where a container has the volume of which this process has mounted a part."""
-    return f"{_WHOLE}/{hashlib.sha256(target.encode()).hexdigest()[:16]}"
+    return f"{_WHOLE}/{hashlib.sha256(target.encode()).hexdigest()[:_TARGET_HASH_DIGITS]}"
 
 
-def _filled_mounts(
-    task: Task, templates: TemplateContext
-) -> Iterator[tuple[int, VolumeFill, Mount, str]]:
-    """Yield the mounts of filled volumes, each with its number, its fill and its target."""
-    fills = {one.volume: one for one in _fills_of(task)}
-    for number, mount in enumerate(mounts_of(task.spec) if fills else ()):
+def _filled_mounts(task: Task, templates: TemplateContext) -> Iterator[_FilledMount]:
+    """Yield the mounts of the volumes that the task fills."""
+    fills = {fill.volume: fill for fill in _fills_of(task)}
+    if not fills:
+        return
+    for number, mount in enumerate(mounts_of(task.spec)):
         labels = (mount.volume_options or VolumeOptions()).labels or {}
         name = mount.source or labels.get(CLONE_LABEL, "")
         if mount.type == "volume" and name in fills:
-            yield number, fills[name], mount, templates.fill(mount.target, "a mount's target")
+            target = templates.fill(mount.target, "a mount's target")
+            yield _FilledMount(number, fills[name], mount, target)
 
 
 def _subpath(mount: Mount) -> str:
