@@ -30,7 +30,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
 from typing import Any
 
 import msgspec
@@ -76,6 +75,7 @@ from cluster.log import log
 from cluster.model.hooks import HookResult, extensions_of, step_task
 from cluster.model.ids import ClusterId, SecretId
 from cluster.model.ipv6 import named_by
+from cluster.model.network_view import SHORT_ID
 from cluster.model.node import NodeDescription
 from cluster.model.observed_container import ObservedContainer
 from cluster.model.port_guard import ContainerGuards
@@ -116,19 +116,27 @@ class NodeParts(msgspec.Struct, kw_only=True):
     hooks: ExtensionPoint[VolumeHooks]
 
 
-@dataclass(eq=False, repr=False)
 class ContainerController:
     """The container of one task; methods without a docstring are described in `TaskController`."""
 
-    task: Task
-    _node: NodeParts
-    _on_change: Callable[[], None]  # called after each change of the container's state
-    has_login: bool = True  # the login of the service is for the registry of the image
+    def __init__(
+        self, task: Task, node: NodeParts, on_change: Callable[[], None], *, has_login: bool = True
+    ) -> None:
+        """Begin to listen for the container's events; `close` ends that.
 
-    def __post_init__(self) -> None:
-        self._engine = self._node.engine
-        self._monitor = self._node.monitor
-        self._files = self._node.files
+        Args:
+            task: the task, or one of its `pre_start` steps.
+            node: the parts that all containers of the node share.
+            on_change: called after each change of the container's state.
+            has_login: whether the login of the service is for the registry of the image.
+        """
+        self.task = task
+        self._node = node
+        self._on_change = on_change
+        self._has_login = has_login
+        self._engine = node.engine
+        self._monitor = node.monitor
+        self._files = node.files
         self._changed = asyncio.Event()
         self.unapplied: dict[str, str] = {}  # see `VolumeFills.make_ready`
         self._steps: dict[int, ContainerController] = {}
@@ -140,15 +148,17 @@ class ContainerController:
     @property
     def container(self) -> ObservedContainer | None:
         found = self._monitor.container(self.task.id)
-        if found and found.exit_code and (cause := self._node.hooks.value.why_ended(self.task)):
-            return msgspec.structs.replace(found, cause=cause)
-        return found
+        if found is None or not found.exit_code:
+            return found
+        cause = self._node.hooks.value.why_ended(self.task)
+        return msgspec.structs.replace(found, cause=cause) if cause else found
 
     @property
     def warnings(self) -> list[str]:
-        every = (*self._steps.values(), self)
-        advice = {text: way for one in every for text, way in one.unapplied.items()}
-        return [f"{text}: {way}" for text, way in advice.items()]
+        unapplied: dict[str, str] = {}
+        for controller in (*self._steps.values(), self):
+            unapplied |= controller.unapplied
+        return [f"{text}: {advice}" for text, advice in unapplied.items()]
 
     def update(self, task: Task) -> None:
         if keeps_anonymous(task.service_labels) and not keeps_anonymous(self.task.service_labels):
@@ -194,7 +204,8 @@ class ContainerController:
         stack = stack_of(self.task.service_labels)
         await check_volumes(self._engine, payload, self._node.compared_since_s, stack)
         try:
-            host, templates = payload["HostConfig"], TemplateContext(self.task, node)
+            host = payload["HostConfig"]
+            templates = TemplateContext(self.task, node)
             has_subpaths = api_version >= HAS_SUBPATHS
             self._node.fills.mount_parts(self.task, templates, host, has_subpaths=has_subpaths)
             host.setdefault("Mounts", []).extend(await self._write_files(node))
@@ -228,12 +239,12 @@ class ContainerController:
             engine_name = await self._node.engine_networks.ensure(network)
             is_ingress = self._node.networks.is_ingress(network.id)
             options = driver_options(self.task, network.id)
-            one = JoinedNetwork(attachment, network, is_ingress, engine_name, options)
+            entry = JoinedNetwork(attachment, network, is_ingress, engine_name, options)
             if network.ipv6 is not None:
                 version = (await self._engine.running()).newest
                 named = named_by(self.task.spec, network.name)
-                one = one._replace(address6=named, api_version=version)
-            joined.append(one)
+                entry = entry._replace(address6=named, api_version=version)
+            joined.append(entry)
         return joined
 
     async def _create_with_image(self, payload: dict[str, Any], api_version: ApiVersion) -> None:
@@ -250,10 +261,7 @@ class ContainerController:
         except NotFound as error:
             if "image" not in str(error).lower():
                 raise
-            pushed = self._node.images.pushed.value  # the managers are no registry
-            if pull_policy == "never" and not (
-                pushed and pushed.name_of(image) and await pushed.has(image)
-            ):
+            if pull_policy == "never" and not await self._is_on_managers(image):
                 raise NotFound(
                     f"{NO_SUCH_IMAGE}: {image} ({NEVER_PULLED}: load it on this node, or "
                     "allow pulling)"
@@ -262,8 +270,15 @@ class ContainerController:
             container_id = await self._create(payload, api_version)
         self._monitor.record_created(self.task.id, container_id)
 
+    async def _is_on_managers(self, image: str) -> bool:
+        """Whether the image was pushed to the managers; ``pull_policy`` allows fetching those."""
+        pushed = self._node.images.pushed.value
+        if pushed is None or not pushed.name_of(image):
+            return False
+        return await pushed.has(image)
+
     def _login(self) -> RegistryAuth | None:
-        return self._node.source.registry_auth(self.task.service_id) if self.has_login else None
+        return self._node.source.registry_auth(self.task.service_id) if self._has_login else None
 
     async def run_step(self, number: int) -> HookResult:
         step = self._step(number)
@@ -406,7 +421,7 @@ class ContainerController:
             if self._runs():
                 await self._monitor.refresh(self.task.id, container.container_id)
         if self._runs():
-            raise Unavailable(f"container {container.container_id[:12]} does not stop")
+            raise Unavailable(f"container {container.container_id[:SHORT_ID]} does not stop")
         await self._drop_guards(container.container_id)
         await self._node.slots.release(self.task)
 
@@ -517,7 +532,7 @@ class ContainerController:
         if labels.get(TASK_ID_LABEL) != self.task.id or CLUSTER_LABEL not in labels:
             raise FailedPrecondition(
                 f"container name {name} is in use by another container "
-                f"({found['Id'][:12]}): remove or rename that one"
+                f"({found['Id'][:SHORT_ID]}): remove or rename that one"
             )
         if found["State"]["Status"] in {"dead", "removing"}:
             await remove_container(self._engine, found["Id"])
