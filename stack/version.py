@@ -8,6 +8,9 @@ from pathlib import Path
 VERSION = "0.5.0.dev"
 """This release; between releases the next one with ``.dev``, such as ``0.5.0.dev``."""
 
+_GIT_TIMEOUT_S = 10
+"""A git that hangs, as on a network file system, must not hold up a command or a daemon."""
+
 _ROOT = Path(__file__).resolve().parent.parent
 
 
@@ -32,6 +35,8 @@ def source_version() -> str:
     git = ["git", f"--git-dir={_ROOT / '.git'}", "log", "-1", "--abbrev=7", "--format=%ct+g%h"]
     path = {"PATH": os.environ.get("PATH", os.defpath)}
     with suppress(OSError, subprocess.SubprocessError):
-        done = subprocess.run(git, env=path, capture_output=True, text=True, timeout=10, check=True)
+        done = subprocess.run(
+            git, env=path, capture_output=True, text=True, timeout=_GIT_TIMEOUT_S, check=True
+        )
         return VERSION + done.stdout.strip()
     return f"{VERSION}0"

@@ -1,7 +1,7 @@
 """``stack build``, and --build of other commands: build a project's images, and push them.
 
-Without --build a deployment builds what it lacks, as ``docker compose up`` does;
-`stack.console.image_options` finds out which images these are.
+Without --build, a deployment builds only the images that the cluster lacks, as ``docker compose
+up`` does. `stack.console.image_options` finds out which images these are.
 """
 
 import os
@@ -80,8 +80,8 @@ def built_stack(
     judge(client, wanted)
     engine, names = _build_for(client, builds)
     if images.resolve != "never":
-        here = [name for name in images_without_registry(wanted, names) if engine.has(name)]
-        names += [name for name in here if _is_of_no_registry(client, name, wanted.name)]
+        local = [name for name in images_without_registry(wanted, names) if engine.has(name)]
+        names += [name for name in local if _is_of_no_registry(client, name, wanted.name)]
     if is_dry:
         return pin_images(wanted, as_if_pushed(engine, client, names))
     if plan is not None:  # before the push, as later deployments take what was pushed last
@@ -99,7 +99,7 @@ def _build_for(client: EngineClient, builds: tuple[Build, ...]) -> tuple[LocalEn
 
 
 def _is_of_no_registry(client: EngineClient, image: str, stack: str) -> bool:
-    """Whether the cluster knows an image from nowhere but an earlier push, and takes it."""
+    """Whether no outside registry has an image, and the cluster would accept a push of it."""
     with suppress(EngineError):  # no registry has it
         if not client.distribution(image, stack=stack).get("IsPushed"):
             return False
@@ -112,33 +112,59 @@ def _is_of_no_registry(client: EngineClient, image: str, stack: str) -> bool:
 def supply_images(
     client: EngineClient, loaded: Loaded, lacking: Mapping[str, Unbuilt], judge: Callable[[], None]
 ) -> dict[str, Distribution]:
-    """Bring images to the cluster, and return their digests; `judge` is called before any work.
+    """Build and push the images that the cluster lacks, and return their digests.
+
+    An image of the kind "local" is pushed as it is. `judge` is called before any work, and may
+    raise to prevent it.
 
     Raises:
         StackError: a missing image cannot be built here; nothing was pushed.
     """
-    why = {image: why_not_built(client, image) for image in lacking}
-    cannot = [(one, f"{one.text}, {why[image]}") for image, one in lacking.items() if why[image]]
-    if errors := [text for one, text in cannot if one.kind == "missing"]:
-        raise StackError("\n".join(errors))
-    print_warnings(text for one, text in cannot if one.kind == "always")
-    wanted = {image: one for image, one in lacking.items() if not why[image]}
+    wanted = _without_unbuildable(client, lacking)
     if not wanted:
         return {}
     engine = LocalEngine(find_local_engine(os.environ))
-    built = {image for image, one in wanted.items() if one.kind != "local"}
-    images = [one for one in wanted if one in built or _is_only_here(client, engine, one)]
-    if not images:
+    to_build = {image for image, unbuilt in wanted.items() if unbuilt.kind != "local"}
+    to_push = [
+        image for image in wanted if image in to_build or _is_only_here(client, engine, image)
+    ]
+    if not to_push:
         return {}
     judge()
-    builds = read_builds(loaded.root, loaded.environment, lambda one: print_warnings([one]))
-    needed = _with_bases(builds, built)
-    for image in images:
-        show_progress(f"{wanted[image].text}: it is {'built and ' * (image in built)}pushed")
+    builds = read_builds(loaded.root, loaded.environment, lambda notice: print_warnings([notice]))
+    needed = _with_bases(builds, to_build)
+    for image in to_push:
+        action = "built and pushed" if image in to_build else "pushed"
+        show_progress(f"{wanted[image].text}: it is {action}")
         if "/" in image and wanted[image].kind != "always":
             print_warnings([f"deployments now use the pushed {image} instead of pulling it"])
     build_images(needed, engine.endpoint, show_progress)
-    return push_images(engine, client, images, show_progress)
+    return push_images(engine, client, to_push, show_progress)
+
+
+def _without_unbuildable(
+    client: EngineClient, lacking: Mapping[str, Unbuilt]
+) -> dict[str, Unbuilt]:
+    """Leave out the images that cannot be built here, with a warning if a policy asks for a build.
+
+    Raises:
+        StackError: no node has one of these images, so the deployment cannot do without it.
+    """
+    buildable: dict[str, Unbuilt] = {}
+    errors = []
+    warnings = []
+    for image, unbuilt in lacking.items():
+        obstacle = why_not_built(client, image)
+        if not obstacle:
+            buildable[image] = unbuilt
+        elif unbuilt.kind == "missing":
+            errors.append(f"{unbuilt.text}, {obstacle}")
+        elif unbuilt.kind == "always":
+            warnings.append(f"{unbuilt.text}, {obstacle}")
+    if errors:
+        raise StackError("\n".join(errors))
+    print_warnings(warnings)
+    return buildable
 
 
 def _with_bases(builds: tuple[Build, ...], images: set[str]) -> tuple[Build, ...]:
@@ -150,5 +176,5 @@ def _with_bases(builds: tuple[Build, ...], images: set[str]) -> tuple[Build, ...
 
 
 def _is_only_here(client: EngineClient, engine: LocalEngine, image: str) -> bool:
-    """Whether the manager's image is this machine's, and other nodes may need it."""
+    """Whether the manager's image is the same as this machine's, and there are other nodes."""
     return engine.image_id(image) == client.image(image).get("Id") and len(client.nodes()) > 1

@@ -79,5 +79,5 @@ def check(
             say(sarif_report(findings, RULES, package_version()))
         case _:
             say(text_report(findings))
-    worst = {Severity.ERROR, Severity.WARNING} if strict else {Severity.ERROR}
-    return int(any(finding.severity in worst for finding in findings))
+    failing = {Severity.ERROR, Severity.WARNING} if strict else {Severity.ERROR}
+    return 1 if any(finding.severity in failing for finding in findings) else 0

@@ -23,7 +23,7 @@ from stack.cli.node_hosts import upgrade
 from stack.console.command_context import api_client, context_of, given_host, pass_client
 from stack.console.confirmation import confirm, yes_option
 from stack.console.files import read_text
-from stack.console.node_options import node_options, print_address_warnings
+from stack.console.node_options import UNPRIVILEGED_PORT, node_options, print_address_warnings
 from stack.console.output.tables import object_format_option, show_objects
 from stack.console.remembered_manager import use_manager
 from stack.console.terminal import say
@@ -78,7 +78,7 @@ def use(host: str) -> None:
 )
 @click.option(
     "--encryption-port",
-    type=click.IntRange(1024, 65535),
+    type=UNPRIVILEGED_PORT,
     metavar="PORT",
     help=f"UDP port of encrypted networks on all nodes. Default: {DEFAULT_ENCRYPTION_PORT}.",
 )
@@ -111,7 +111,8 @@ def init(
     if depose_managers and not force_new_cluster:
         raise UsageError("--depose-managers requires --force-new-cluster")
     labels = {ENCRYPT_LABEL: "true"} if encrypt else {}
-    labels |= {ENCRYPTION_PORT_LABEL: str(encryption_port)} if encryption_port else {}
+    if encryption_port:
+        labels[ENCRYPTION_PORT_LABEL] = str(encryption_port)
     if labels and force_new_cluster:
         raise UsageError(
             "--force-new-cluster keeps the cluster's encryption: leave its options out"
@@ -215,8 +216,11 @@ def leave(ctx: click.Context, *, force: bool, yes: bool) -> None:
     output says where, and how to restore it.
     """
     client = _node_of(ctx)
-    swarm = client.info().get("Swarm") or {} if force else {}
-    if is_last := swarm.get("ControlAvailable") and swarm.get("Managers") == 1:
+    swarm: Json = {}
+    if force:  # without it, a manager refuses to leave
+        swarm = client.info().get("Swarm") or {}
+    is_last = swarm.get("ControlAvailable") and swarm.get("Managers") == 1
+    if is_last:
         confirm(
             "This is the last manager: the cluster ends, and its services stop on all nodes that "
             "leave. Its state is kept on this host for 7 days. Continue?",
@@ -233,7 +237,8 @@ def leave(ctx: click.Context, *, force: bool, yes: bool) -> None:
 def _print_restore_steps(kept: Json, *, is_alone: bool) -> None:
     """Print how to restore the cluster whose last manager has left."""
     directory = PurePosixPath(kept["Folder"])
-    say(f"\nThe cluster's state is kept until {kept['Until'][:10]} in {directory}")
+    last_day = kept["Until"].partition("T")[0]
+    say(f"\nThe cluster's state is kept until {last_day} in {directory}")
     say("To restore it, run on this host, before it joins another cluster:\n")
     say("    systemctl stop stackd")
     say(f"    cp -a {directory}/. {directory.parent.parent}/")
@@ -283,9 +288,11 @@ def _join_instructions(client: EngineClient, role: str) -> str:
 
 
 def _manager_address(info: Json) -> str:
+    """Return the address at which nodes join: that of the connected manager, else of any other."""
     swarm = info.get("Swarm") or {}
     managers = {one["NodeID"]: one["Addr"] for one in swarm.get("RemoteManagers") or []}
-    if address := managers.get(swarm.get("NodeID", "")) or next(iter(managers.values()), ""):
+    own_address = managers.get(swarm.get("NodeID", ""))
+    if address := own_address or next(iter(managers.values()), ""):
         return str(address)
     if not swarm.get("NodeAddr"):
         raise StackError("the node reports no address of a manager")
@@ -293,7 +300,9 @@ def _manager_address(info: Json) -> str:
 
 
 def _with_port(address: str) -> str:
-    if address.rpartition("]")[2].count(":") == 1:
+    """Add the managers' default port to an address that has none; IPv6 gets brackets."""
+    has_port = address.rpartition("]")[2].count(":") == 1
+    if has_port:
         return address
     if address.count(":") > 1 and "[" not in address:
         address = f"[{address}]"

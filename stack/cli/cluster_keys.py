@@ -8,6 +8,7 @@ from stack.compose.quantities import duration_ns
 from stack.console.command_context import pass_client
 from stack.console.confirmation import read_secret
 from stack.console.files import read_text
+from stack.console.node_options import UNPRIVILEGED_PORT
 from stack.console.terminal import say
 from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient
@@ -76,16 +77,16 @@ def ca(
         return
     if detach:
         return
-    late = StackError(
+    timeout = StackError(
         f"timed out after {_ROTATION_TIMEOUT_S:.0f} s; the rotation continues in the background:"
         " column TLS of 'stack node ls' shows which nodes are missing; a manager that is down"
         " must come back, or be demoted and removed"
     )
-    Poller().wait_until(lambda: _is_rotated(client), lambda: late, _ROTATION_TIMEOUT_S)
-    behind = [node_name(node) for node in client.nodes() if node["Status"]["State"] == "down"]
+    Poller().wait_until(lambda: _is_rotated(client), lambda: timeout, _ROTATION_TIMEOUT_S)
+    down_nodes = [node_name(node) for node in client.nodes() if node["Status"]["State"] == "down"]
     say("Root CA replaced. The join tokens have changed: see 'stack cluster token worker'.")
-    if behind:
-        say(f"Nodes that are down, and renew when they come back: {', '.join(sorted(behind))}")
+    if down_nodes:
+        say(f"Nodes that are down, and renew when they come back: {', '.join(sorted(down_nodes))}")
 
 
 def _is_rotated(client: EngineClient) -> bool:
@@ -163,7 +164,7 @@ def lock(client: EngineClient, *, switch: str) -> None:
 @click.option("--rotate", is_flag=True, help="Have each node replace its key, one after another.")
 @click.option(
     "--port",
-    type=click.IntRange(1024, 65535),
+    type=UNPRIVILEGED_PORT,
     metavar="PORT",
     help="Move WireGuard to this UDP port on all nodes.",
 )
@@ -182,8 +183,9 @@ def encryption(client: EngineClient, *, rotate: bool, port: int | None) -> None:
         found = client.cluster()
         labels = {**(found["Spec"].get("Labels") or {}), ENCRYPTION_PORT_LABEL: str(port)}
         client.update_cluster(found["Version"]["Index"], {**found["Spec"], "Labels": labels})
-    for node in sorted(client.nodes(), key=node_name) if rotate else ():
-        say(f"{node_name(node)}: {_rotate(client, node)}")
+    if rotate:
+        for node in sorted(client.nodes(), key=node_name):
+            say(f"{node_name(node)}: {_rotate(client, node)}")
     for line in list(encryption_summary(client)) or ["No network is encrypted with WireGuard."]:
         say(line)
 
@@ -205,4 +207,5 @@ def _rotate(client: EngineClient, node: Node) -> str:
 
 
 def _key_of(node: Node) -> str:
+    """Return the node's public key for WireGuard; "" if it has reported none."""
     return str(((node.get("Description") or {}).get("WireGuard") or {}).get("PublicKey", ""))

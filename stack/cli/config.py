@@ -38,7 +38,10 @@ _HELP_OF_LISTS = {
 _list_options = option_group(
     "lists",
     lambda lists: lists,
-    *(click.option(f"--{k}", "lists", flag_value=k, help=v) for k, v in _HELP_OF_LISTS.items()),
+    *(
+        click.option(f"--{name}", "lists", flag_value=name, help=text)
+        for name, text in _HELP_OF_LISTS.items()
+    ),
 )
 
 
@@ -102,6 +105,7 @@ def config(**values: Any) -> None:
 
 
 def _project(options: _Options) -> str:
+    """Resolve the project, print its warnings, and return the text that the options ask for."""
     project = options.project
     source = project.source()
     resolved = resolve(
@@ -137,17 +141,17 @@ def _report_as_deployed(
         loaded = load(
             source, options.stack, project.profiles, builds=options.builds, resolved=resolved
         )
-        wanted, of_paths = _first_deployed(loaded)
+        wanted, path_warnings = _first_deployed(loaded)
     except ComposeError as error:
         if project.strict:
             raise
         report([f"{error} (stack deploy fails)"], strict=False)
         return
-    said = set(reported)
-    further = [notice for notice in loaded.notices if notice not in said]
+    already_reported = set(reported)
+    further = [notice for notice in loaded.notices if notice not in already_reported]
     ending = "" if project.strict else " (stack deploy fails)"
     refused = (f"{one}{ending}" for one in refusals(wanted))
-    report([*further, *of_paths, *wanted.notes, *refused], strict=project.strict)
+    report([*further, *path_warnings, *wanted.notes, *refused], strict=project.strict)
 
 
 def _first_deployed(loaded: Loaded) -> tuple[StackSpec, list[str]]:
@@ -194,8 +198,8 @@ def _objects(options: _Options) -> str:
     from stack.check.refusals import refusals
 
     loaded = load_project(options.project, options.stack, builds=options.builds)
-    spec, of_paths = _first_deployed(loaded)
-    report(of_paths, strict=options.project.strict)
+    spec, path_warnings = _first_deployed(loaded)
+    report(path_warnings, strict=options.project.strict)
     refused = refusals(spec)
     if not all(one.is_of_stackd for one in refused):  # no server would create these objects
         raise ComposeError("\n".join(map(str, refused)))

@@ -165,13 +165,19 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
         preflight = Preflight(
             output.show, prune, is_detached=waiting.is_detached, is_dry=dry_run, ignored=ignored
         )
-        judge, connect = None, lambda: api_client(ctx)
+        connect = functools.partial(api_client, ctx)
+        judge = None  # applies the managers' rules later, if they have not been applied at once
         if builds:
             from stack.cli.build import built_stack  # other deployments do not need it
 
-            client, check = api_client(ctx), preflight.before_build
             wanted = built_stack(
-                client, project, stack, images, is_dry=dry_run, plan=plan, judge=check
+                connect(),
+                project,
+                stack,
+                images,
+                is_dry=dry_run,
+                plan=plan,
+                judge=preflight.before_build,
             )
         elif dry_run or project.strict:
             loaded = load_project(project, stack)
@@ -242,6 +248,7 @@ def _show_dry_run(
 
 
 def _show_addresses(client: EngineClient, wanted: StackSpec, output: Output) -> None:
+    """Show the URLs of the stack's domains, or warn that the reverse proxy does not serve them."""
     routes = [(one["Name"], route) for one in wanted.services for route in routes_of(one["Labels"])]
     try:
         if routes and not client.proxy()["Nodes"]:
@@ -249,7 +256,8 @@ def _show_addresses(client: EngineClient, wanted: StackSpec, output: Output) -> 
                 "the reverse proxy is not running; an administrator starts it with 'stack proxy up'"
             )
     except StackError as error:
-        output.show(WarningEvent(message=f"{routes[0][1].name} is not served: {error}"))
+        _, first_route = routes[0]
+        output.show(WarningEvent(message=f"{first_route.name} is not served: {error}"))
         return
     for service, route in routes:
         target = f"redirect to {route.redirect}" if route.redirect else f"port {route.port}"
@@ -268,7 +276,7 @@ def _check_exclusions(*, builds: bool, no_build: bool, renew: bool, has_plan: bo
 def _check_times(waiting: WaitOptions) -> None:
     for option, seconds in (("--timeout", waiting.timeout_s), ("--stable", waiting.stable_s)):
         if seconds > LONGEST_ROLLOUT_S:
-            days = LONGEST_ROLLOUT_S // 86400
+            days = LONGEST_ROLLOUT_S // (24 * 3600)
             raise UsageError(f"{option}: with --atomic it is at most {days} days ({days}d)")
 
 

@@ -1,4 +1,4 @@
-"""Translates a loaded project for a deployment, and ends it if the managers would refuse a part.
+"""Translates a loaded project for a deployment, and fails if the managers would refuse part of it.
 
 That happens before anything is built or created. `stack.check.refusals` applies the rules.
 """
@@ -6,6 +6,7 @@ That happens before anything is built or created. `stack.check.refusals` applies
 import contextlib
 import re
 from collections.abc import Callable
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -20,6 +21,10 @@ from stack.errors import ComposeError, EngineUnreachable, StackError
 from stack.translate.object_names import full_name, scoped, stack_label
 from stack.translate.stack_spec import PathTable, StackSpec
 
+_FORMER_SERVICE_NAME_LENGTH: Final = 63
+_FORMER_FILE_NAME_LENGTH: Final = 64
+"""The longest names of services, and of secrets and configs, that Docker Swarm accepts."""
+
 _NEWER_NAME = (
     "with the stack's prefix, Docker Swarm and managers of earlier releases allow a service 63 "
     "characters without dots, and a secret or config 64: rename it, or run `stack cluster upgrade`"
@@ -33,8 +38,10 @@ def deployable(loaded: Loaded, connect: Callable[[], EngineClient], *, strict: b
         ComposeError: all that would be refused, or with `strict` not applied, a line for each.
     """
     wanted = with_secret_values(stack_of(loaded, connect, strict=strict), loaded)
-    report([*wanted.notes, *map(str, refusals(wanted) if strict else ())], strict=strict)
-    if not strict:
+    if strict:
+        report([*wanted.notes, *map(str, refusals(wanted))], strict=True)
+    else:
+        report(wanted.notes, strict=False)
         apply_rules(wanted, connect)
     return wanted
 
@@ -45,7 +52,7 @@ def stack_of(loaded: Loaded, connect: Callable[[], EngineClient], *, strict: boo
     The result must pass `with_secret_values` before it is deployed.
 
     Raises:
-        ComposeError: what no request can say, or a mounted path that cannot be deployed.
+        ComposeError: the API cannot express a setting, or a mounted path cannot be deployed.
     """
     _refuse_newer_names(loaded, connect)
     if not loaded.compose.mounts_own_paths and loaded.choices == PathChoices():
@@ -56,11 +63,19 @@ def stack_of(loaded: Loaded, connect: Callable[[], EngineClient], *, strict: boo
 
 
 def _selected(whole: StackSpec, loaded: Loaded) -> StackSpec:
-    """Keep what the named services need. Their specs are those of a whole deployment."""
-    if not (names := [scoped(whole.name, one) for one in loaded.services]):
+    """Reduce a stack to the services that the user has named, and to the objects that they need.
+
+    Their specs are the same as in a deployment of the whole stack.
+    """
+    names = [scoped(whole.name, service) for service in loaded.services]
+    if not names:
         return whole
-    specs = in_order((s for s in whole.services if s["Name"] in names or not loaded.no_deps), names)
-    used = set(re.findall(r"[\w.-]+", str(specs)))  # also by pre_start steps, which are in a label
+    candidates = list(whole.services)
+    if loaded.no_deps:
+        candidates = [spec for spec in candidates if spec["Name"] in names]
+    specs = in_order(candidates, names)  # these services and their dependencies among `candidates`
+    # Every word of the specs counts as used, as pre_start steps name objects inside a label.
+    used = set(re.findall(r"[\w.-]+", str(specs)))
     return replace(
         whole,
         services=tuple(specs),
@@ -74,30 +89,39 @@ def _selected(whole: StackSpec, loaded: Loaded) -> StackSpec:
 
 
 def _table_of_selected(whole: StackSpec, used: set[str]) -> PathTable | None:
-    """Keep the records of directories as they are that only other services would take over."""
+    """Return the table of mounted paths for a deployment of some services only.
+
+    A directory whose volume is not among the `used` names is not taken over now, so its path keeps
+    the record that it had before.
+    """
     table = whole.path_table
     if table is None:
         return None
-    waiting = {one.path for one in whole.take_overs if one.volume not in used}
-    after = [one for one in table.after if one.path not in waiting]
-    after += (one for one in table.before if one.path in waiting)
+    postponed = {one.path for one in whole.take_overs if one.volume not in used}
+    after = [one for one in table.after if one.path not in postponed]
+    after += (one for one in table.before if one.path in postponed)
     return replace(table, after=tuple(sorted(after, key=lambda one: one.path)))
 
 
 def apply_rules(wanted: StackSpec, connect: Callable[[], EngineClient]) -> None:
     """Raise a `ComposeError` with all that the server would refuse; warn of what it lets pass."""
-    found = refused = refusals(wanted)
+    found = refusals(wanted)
+    refused = found
     if found:
         with contextlib.suppress(StackError):  # the files have to be fixed all the same
             refused = _refused_there(connect(), wanted, found)
-    ending = set(refused)
-    report((str(one) for one in found if one not in ending), strict=False)
+    fatal = set(refused)
+    report((str(one) for one in found if one not in fatal), strict=False)
     if refused:
         raise ComposeError("\n".join(map(str, refused)))
 
 
 def _refused_there(client: EngineClient, wanted: StackSpec, found: list[Refusal]) -> list[Refusal]:
-    """Leave out what Docker Swarm may accept, or what services have from an earlier release."""
+    """Return those of the `found` refusals that hold for this server.
+
+    Docker Swarm may accept what only stackd refuses. stackd tolerates settings that running
+    services have from an earlier release.
+    """
     components = {one["Name"] for one in client.version().get("Components") or ()}
     if "stackd" not in components and not client.is_stackd():
         return [one for one in found if not one.is_of_stackd]
@@ -106,20 +130,27 @@ def _refused_there(client: EngineClient, wanted: StackSpec, found: list[Refusal]
 
 
 def _refuse_newer_names(loaded: Loaded, connect: Callable[[], EngineClient]) -> None:
-    """Refuse the names that only upgraded managers take, unless the server takes them."""
-    compose = loaded.compose
-    found = [
-        f"services.{one.name}"
-        for one in compose.services
-        if "." in one.name or len(scoped(compose.name, one.name)) > 63
-    ]
-    for section, files in (("secrets", compose.secrets), ("configs", compose.configs)):
-        found += (f"{section}.{k}" for k in files if len(full_name(compose.name, files[k])) > 64)
-    with contextlib.suppress(EngineUnreachable):  # that is reported after slips in the files
-        if found and not connect().has_project_files(compose.name):  # of the same release
+    """Refuse names that only upgraded managers accept, unless the server is one of them."""
+    keys = _keys_with_newer_names(loaded)
+    with contextlib.suppress(EngineUnreachable):  # that is reported after mistakes in the files
+        # The longer names came in the same release as the support for project files.
+        if keys and not connect().has_project_files(loaded.compose.name):
             from stack.check.compose_keys import place_of_key
 
-            lines = (
-                f"{place_of_key(loaded.root, key).mark}: {key}: {_NEWER_NAME}" for key in found
-            )
+            lines = (f"{place_of_key(loaded.root, key).mark}: {key}: {_NEWER_NAME}" for key in keys)
             raise ComposeError("\n".join(lines))
+
+
+def _keys_with_newer_names(loaded: Loaded) -> list[str]:
+    """Return the keys, such as "services.web.v2", whose names older servers refuse."""
+    compose = loaded.compose
+    keys = []
+    for service in compose.services:
+        is_too_long = len(scoped(compose.name, service.name)) > _FORMER_SERVICE_NAME_LENGTH
+        if "." in service.name or is_too_long:
+            keys.append(f"services.{service.name}")
+    for section, files in (("secrets", compose.secrets), ("configs", compose.configs)):
+        for key, file in files.items():
+            if len(full_name(compose.name, file)) > _FORMER_FILE_NAME_LENGTH:
+                keys.append(f"{section}.{key}")
+    return keys

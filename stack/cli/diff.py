@@ -2,6 +2,7 @@
 
 import json
 import os
+from typing import Final
 
 import click
 import msgspec
@@ -24,6 +25,9 @@ from stack.engine.client import EngineClient
 from stack.engine.payloads import node_name
 from stack.translate.object_names import stack_label
 from stack.translate.stack_spec import StackSpec
+
+_SALT_BYTES: Final = 16
+"""Each plan salts its digests anew, so that they do not give away guessable secrets."""
 
 CHANGES_EXIT_CODE = 10
 
@@ -86,7 +90,7 @@ def show_differences(
 ) -> int:
     """Print what a deployment would change; returns the exit code.
 
-    Unless it `is_tried` already, the managers are asked what they would say of it.
+    The managers are asked what they would refuse, unless the caller has done so (`is_tried`).
 
     Raises:
         UsageError: `out` cannot be written.
@@ -104,6 +108,7 @@ def show_differences(
     if not is_tried:
         steps = make_plan(pinned, observed, prune=prune)
         print_warnings(foreseen(client, wanted, steps, prune=prune))
+    has_changes = bool(wanted.take_overs) or any(change.is_carried_out for change in changes)
     if form == "json":
         say(json.dumps([msgspec.to_builtins(change) for change in changes], indent=2))
     else:
@@ -112,12 +117,9 @@ def show_differences(
                 say(line)
         for one in wanted.take_overs:
             say(f"+ volume {one.volume}: takes over {one.directory}")
-        if not (unchangeable or wanted.take_overs) and not any(
-            change.is_carried_out for change in changes
-        ):
+        if not (has_changes or unchangeable):
             say(f"stack {wanted.name}: no changes")
     if out:
-        plan = plan_file(pinned, observed, changes, prune=prune, salt=os.urandom(16).hex())
+        plan = plan_file(pinned, observed, changes, prune=prune, salt=os.urandom(_SALT_BYTES).hex())
         write_private(out, msgspec.json.format(msgspec.json.encode(plan)) + b"\n")
-    has_changes = bool(wanted.take_overs) or any(change.is_carried_out for change in changes)
     return CHANGES_EXIT_CODE if has_changes else 0

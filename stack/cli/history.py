@@ -1,8 +1,10 @@
-"""``stack history``, ``rollback``, ``wait``: list or restore a stack's revisions, wait for it."""
+"""``stack history``, ``rollback`` and ``wait``: list or restore revisions, and wait for a stack."""
 
 import json
 import os
+from http import HTTPStatus
 from itertools import zip_longest
+from typing import Final
 
 import click
 
@@ -32,6 +34,12 @@ from stack.engine_api.wording import name_some
 from stack.errors import NotFound, StackError
 from stack.translate.object_names import stack_label
 
+_SHOWN_DIGEST_LENGTH: Final = 7
+"""Enough to tell the images of a stack apart, as with the short IDs of git."""
+
+_SHOWN_PATHS: Final = 3
+"""More paths would not fit a row of the table."""
+
 _NO_REVISIONS = "the server does not support stack revisions: connect to stackd"
 _COLUMNS = table_columns(
     "Revision", "Age", "Author=BY", "Message=NOTE", "Services", "NewImages=IMAGES"
@@ -50,7 +58,7 @@ def history(client: EngineClient, stack: str, *, revision: int | None, listing: 
     in the revision, with shortened digests. FILES lists the mounted project paths that were added
     or edited. Contents of files, secrets and configs are not shown.
     """
-    with if_unsupported(NotFound(404, _NO_REVISIONS)):
+    with if_unsupported(NotFound(HTTPStatus.NOT_FOUND, _NO_REVISIONS)):
         if revision is not None:
             say(json.dumps(client.stack_revision(stack, revision), indent=2))
             return
@@ -59,21 +67,7 @@ def history(client: EngineClient, stack: str, *, revision: int | None, listing: 
         say(json.dumps(found, indent=2))
         return
     now_s = client.now_s()
-    rows = [
-        {
-            "Revision": one["Number"],
-            "Age": age(one["CreatedAt"], now_s),
-            "Author": one["Author"],
-            "Message": one["Message"],
-            "Services": len(one["Services"]),
-            "Images": ", ".join(
-                dict.fromkeys(service["Image"].split("@")[0] for service in one["Services"])
-            ),
-            "NewImages": _new_images(one, former),
-            "NewFiles": _new_files(one, former or {}),
-        }
-        for one, former in zip_longest(found, found[1:])
-    ]
+    rows = [_row(later, former, now_s) for later, former in zip_longest(found, found[1:])]
     has_files = any("ProjectFiles" in one for one in found)
     listing.show(rows, _COLUMNS | ({"NewFiles": "FILES"} if has_files else {}))
     if listing.form == "table" and found and client.stack(stack).get("HasDrifted"):
@@ -84,16 +78,42 @@ def history(client: EngineClient, stack: str, *, revision: int | None, listing: 
         )
 
 
+def _row(revision: Json, former: Json | None, now_s: float) -> Json:
+    """Return the row of a revision; `former` is the revision before it, if that is still kept."""
+    images = [service["Image"].split("@")[0] for service in revision["Services"]]
+    return {
+        "Revision": revision["Number"],
+        "Age": age(revision["CreatedAt"], now_s),
+        "Author": revision["Author"],
+        "Message": revision["Message"],
+        "Services": len(revision["Services"]),
+        "Images": ", ".join(dict.fromkeys(images)),
+        "NewImages": _new_images(revision, former),
+        "NewFiles": _new_files(revision, former or {}),
+    }
+
+
 def _new_images(revision: Json, former: Json | None) -> str:
-    known = {(one["Name"], one["Image"]) for one in former["Services"]} if former else set()
-    new = (one["Image"] for one in revision["Services"] if (one["Name"], one["Image"]) not in known)
-    parts = (image.partition("@sha256:") for image in dict.fromkeys(new))
-    return ", ".join(f"{name}@{digest[:7]}" if digest else name for name, _, digest in parts)
+    """List the images that services did not have in the former revision, each once."""
+    former_services = former["Services"] if former else ()
+    former_images = {service["Name"]: service["Image"] for service in former_services}
+    new_images = [
+        service["Image"]
+        for service in revision["Services"]
+        if service["Image"] != former_images.get(service["Name"])
+    ]
+    return ", ".join(map(_with_short_digest, dict.fromkeys(new_images)))
+
+
+def _with_short_digest(image: str) -> str:
+    name, _, digest = image.partition("@sha256:")
+    return f"{name}@{digest[:_SHOWN_DIGEST_LENGTH]}" if digest else name
 
 
 def _new_files(revision: Json, former: Json) -> str:
+    """List the mounted paths that were added, or whose content differs from the former revision."""
     new = revision.get("ProjectFiles", {}).items() - former.get("ProjectFiles", {}).items()
-    return name_some(sorted(shown_path(path) for path, _ in new), 3)
+    return name_some(sorted(shown_path(path) for path, _ in new), _SHOWN_PATHS)
 
 
 @click.command()
@@ -127,12 +147,12 @@ def rollback(
     ):
         seen = list_ended(client, stack)
         request = {"Revision": revision, "Author": author(), "Lease": lease.token}
-        with if_unsupported(NotFound(404, _NO_REVISIONS)):
+        with if_unsupported(NotFound(HTTPStatus.NOT_FOUND, _NO_REVISIONS)):
             if with_login:
-                known = RegistryLogins(os.environ, lambda text: report([text], strict=False))
-                kept = client.stack_history(stack)
-                images = {service["Image"] for one in kept for service in one["Services"]}
-                request["RegistryAuth"] = {image: known.encoded(image) for image in images}
+                logins = RegistryLogins(os.environ, lambda text: report([text], strict=False))
+                revisions = client.stack_history(stack)
+                images = {service["Image"] for one in revisions for service in one["Services"]}
+                request["RegistryAuth"] = {image: logins.encoded(image) for image in images}
             response = client.roll_back_stack(stack, request)
         for warning in response["Warnings"]:
             output.show(WarningEvent(message=warning))

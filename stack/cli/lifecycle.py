@@ -1,4 +1,7 @@
-"""``stack stop``, ``start`` and ``restart``: apply `stack.deploy.stopping` in order, and wait."""
+"""``stack stop``, ``start`` and ``restart``: change services in the order of their dependencies.
+
+`stack.deploy.stopping` makes the changes to the specs. The commands then wait for the tasks.
+"""
 
 from collections.abc import Callable, Sequence
 
@@ -6,7 +9,7 @@ import click
 
 from stack.cli.anonymous_data import check_kept, discard_anonymous, renew_option
 from stack.console.command_context import pass_client, print_warnings
-from stack.console.duration_type import seconds_option
+from stack.console.duration_type import TASKS_TIMEOUT_S, seconds_option
 from stack.console.output.deploy_output import output_of
 from stack.console.project_choice import stack_here
 from stack.console.service_names import find_service
@@ -28,7 +31,9 @@ services_argument = click.argument("names", nargs=-1, metavar="[SERVICE]...")
 
 @click.command()
 @services_argument
-@seconds_option("--timeout", "timeout_s", default=300.0, text="How long to wait for the tasks.")
+@seconds_option(
+    "--timeout", "timeout_s", default=TASKS_TIMEOUT_S, text="How long to wait for the tasks."
+)
 @renew_option
 @pass_client
 def stop(client: EngineClient, names: tuple[str, ...], *, timeout_s: float, renew: bool) -> None:
@@ -46,7 +51,9 @@ def stop(client: EngineClient, names: tuple[str, ...], *, timeout_s: float, rene
 def start(client: EngineClient, names: tuple[str, ...], *, waiting: WaitOptions) -> None:
     """Start stopped services of the project, and those that they depend on."""
     chosen = [one["Name"] for one in _chosen(client, names)]
-    _roll(client, in_order((one["Spec"] for one in client.services()), chosen), start_spec, waiting)
+    all_specs = [service["Spec"] for service in client.services()]
+    with_dependencies = in_order(all_specs, chosen)
+    _roll(client, with_dependencies, start_spec, waiting)
 
 
 @click.command()
@@ -63,7 +70,10 @@ def restart(client: EngineClient, names: list[str], *, waiting: WaitOptions, ren
 
 
 def _chosen(client: EngineClient, names: Sequence[str], *, keeps_data: bool = False) -> list[Json]:
-    """Return the specs of the named services, or of all in the project; dependencies first."""
+    """Return the specs of the named services, or of all in the project; dependencies come first.
+
+    With `keeps_data`, `check_kept` first makes sure that the data in anonymous volumes is kept.
+    """
     found = [find_service(client, name) for name in names]
     if not found:
         stack = stack_here("name a stack with 'stack -p STACK'")
@@ -77,6 +87,7 @@ def _chosen(client: EngineClient, names: Sequence[str], *, keeps_data: bool = Fa
 def _roll(
     client: EngineClient, specs: list[Json], change: Callable[[Json], None], waiting: WaitOptions
 ) -> None:
+    """Apply `change` to the spec of each service in turn, and wait until the new tasks run."""
     ids = [client.service(one["Name"])["ID"] for one in specs]
     seen = list_ended(client, "", ids)
     for service_id in ids:

@@ -15,6 +15,7 @@ import msgspec
 
 from stack.console.command_context import parse_since, pass_client
 from stack.console.option_groups import option_group, text_option
+from stack.console.output.tables import short_id
 from stack.console.project_choice import stack_here
 from stack.console.service_names import find_service
 from stack.console.terminal import one_line
@@ -133,24 +134,28 @@ def _show(client: EngineClient, sources: list[_Source], shown: _Format) -> None:
 
 
 def _print(client: EngineClient, log: Iterable[list[LogLine]], shown: _Format) -> None:
-    names: dict[str, bytes] = {}  # what the lines of each task begin with
-    unfinished: tuple[str, bool] | None = None  # whose line goes on: long ones come in parts
-    for lines in log:
-        for source, some in groupby(lines, key=attrgetter("task_id", "is_error")):
+    """Print batches of lines, each line to the stream that its container wrote it to.
+
+    Long lines arrive in parts, of which only the first gets the task's name and the timestamp.
+    """
+    prefixes: dict[str, bytes] = {}  # by the ID of the task
+    unfinished: tuple[str, bool] | None = None  # the task and stream whose last line has no end yet
+    for batch in log:
+        for (task_id, is_error), lines in groupby(batch, key=attrgetter("task_id", "is_error")):
             parts = []
-            is_whole = unfinished != source
-            for line in some:
-                if is_whole:
-                    if not shown.raw and line.task_id not in names:
+            is_line_start = unfinished != (task_id, is_error)
+            for line in lines:
+                if is_line_start:
+                    if not shown.raw and task_id not in prefixes:
                         name = _task_name(client, line)
-                        names[line.task_id] = f"{one_line(name)} | ".encode()
-                    parts.append(names.get(line.task_id, b""))
+                        prefixes[task_id] = f"{one_line(name)} | ".encode()
+                    parts.append(prefixes.get(task_id, b""))
                     if shown.timestamps:
                         parts.append(f"{line.timestamp} ".encode())
                 parts.append(line.text)
-                is_whole = line.text.endswith(b"\n")
-            unfinished = None if is_whole else source
-            out = sys.stderr if source[1] else sys.stdout
+                is_line_start = line.text.endswith(b"\n")
+            unfinished = None if is_line_start else (task_id, is_error)
+            out = sys.stderr if is_error else sys.stdout
             out.buffer.write(b"".join(parts))
             out.flush()
 
@@ -177,10 +182,12 @@ def _task_name(client: EngineClient, line: LogLine) -> str:
         service = client.service(found["ServiceID"])["Spec"]["Name"]
         node = node_name(client.node(line.node_id))
         return f"{service}.{found.get('Slot') or line.node_id}@{node}"
-    task, node = line.task_id, line.node_id  # it has left the history: take what is still there
+    # The task has left the history, or its service or node is gone: IDs replace the missing names.
+    task = line.task_id
+    node = line.node_id
     if line.service_id:
         with suppress(NotFound):
-            task = f"{client.service(line.service_id)['Spec']['Name']}.{task[:12]}"
+            task = f"{client.service(line.service_id)['Spec']['Name']}.{short_id(task)}"
     with suppress(NotFound):
         node = node_name(client.node(node))
     return f"{task}@{node}"

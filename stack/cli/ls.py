@@ -40,18 +40,21 @@ def ls(client: EngineClient, *, listing: Listing) -> None:
         for name in sorted(stacks)
     ]
     columns = {"Name": "NAME", "Services": "SERVICES", "Health": "HEALTH"}
-    if listing.form not in WORDS and "Health" not in listing.form:  # as Docker's `{{json .}}`
+    # A template such as `{{json .}}` sees the same members as with Docker, unless it names Health.
+    if listing.form not in WORDS and "Health" not in listing.form:
         for row in (*rows, columns):
             del row["Health"]
     listing.show(rows, columns, "Name")
 
 
 def _health(stack: str, services: list[Service]) -> str:
-    troubles = sorted(
-        f"{str(service['Spec']['Name']).removeprefix(f'{stack}_')}: {trouble}"
-        for service in services
-        if (trouble := _trouble(service))
-    )
+    """Return "ok", or the first few services that do not run as requested, each with its state."""
+    troubles = []
+    for service in services:
+        if trouble := _trouble(service):
+            name = str(service["Spec"]["Name"]).removeprefix(f"{stack}_")
+            troubles.append(f"{name}: {trouble}")
+    troubles.sort()
     if len(troubles) > _MOST_NAMES:
         troubles[_MOST_NAMES:] = [f"and {len(troubles) - _MOST_NAMES} more"]
     return ", ".join(troubles) or "ok"
@@ -104,11 +107,13 @@ def services(client: EngineClient, stack: str, *, wanted: Wanted, listing: Listi
 def ps(client: EngineClient, stack: str, *, wanted: Wanted, listing: Listing) -> None:
     """List the tasks of a stack, including those that have ended, with full error messages."""
     tasks = client.tasks(within(of_tasks(client, wanted), "label", stack_label(stack)))
-    every = client.services() if listing.form == "table" or not tasks else ()
-    found = [
-        one for one in every if (one["Spec"].get("Labels") or {}).get(NAMESPACE_LABEL) == stack
+    all_services = client.services() if listing.form == "table" or not tasks else ()
+    own_services = [
+        one
+        for one in all_services
+        if (one["Spec"].get("Labels") or {}).get(NAMESPACE_LABEL) == stack
     ]
-    if not tasks and not any(map(is_scheduled, found)):
+    if not tasks and not any(map(is_scheduled, own_services)):
         raise StackError(f"nothing found in stack: {stack}")
     show_tasks(client, tasks, listing)
-    show_schedules(found, listing)
+    show_schedules(own_services, listing)

@@ -1,12 +1,16 @@
 """The entry point of ``stack``: runs a command and turns errors into messages and exit codes.
 
-`stack.cli.commands` has the commands, `stack.errors` the errors with their exit codes. They
-are imported late, as the remote end of SSH needs none of them, and Windows lacks their modules.
+`stack.cli.commands` has the commands, and `stack.errors` has the errors with their exit codes. Both
+are imported late, because ``dial-stdio`` at the remote end of SSH needs neither, and because the
+commands use modules that Windows lacks.
 """
 
 import gc
 import os
 import sys
+
+_INTERRUPTED_EXIT_CODE = 130
+"""Shells report a process that Ctrl-C has ended with this code."""
 
 _GC_THRESHOLD = 100_000
 """High on purpose: commands create few reference cycles, and GC costs 10 % of the run time."""
@@ -50,7 +54,7 @@ def run(arguments: list[str]) -> int:
 
     try:
         code = cli.main(arguments, prog_name="stack", standalone_mode=False)
-        sys.stdout.flush()  # here, as output may fit nowhere
+        sys.stdout.flush()  # here, so that a full disk is reported like other errors
         return code if isinstance(code, int) else 0
     except click.ClickException as error:
         context = getattr(error, "ctx", None)
@@ -63,7 +67,7 @@ def run(arguments: list[str]) -> int:
         return _failure("\n".join([str(error), *getattr(error, "__notes__", ())]), error.exit_code)
     except (KeyboardInterrupt, click.Abort):
         sys.stderr.write("interrupted\n")
-        return 130
+        return _INTERRUPTED_EXIT_CODE
     except (BrokenPipeError, SystemExit):  # click exits when a pipe is broken
         sys.stderr.close()  # or the interpreter would report the broken pipe once more
         return 1

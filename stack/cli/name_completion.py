@@ -23,7 +23,7 @@ from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.errors import StackError
 
 _TIMEOUT_S = 3.0
-_HARMLESS = re.compile(r"[\w.:/@=+-]+")  # in a command line; nodes may call themselves anything
+_HARMLESS = re.compile(r"[\w.:/@=+-]+")  # others could run code in a shell; nodes name themselves
 
 
 def complete_names(command: click.Command, group: str = "") -> None:
@@ -35,12 +35,8 @@ def complete_names(command: click.Command, group: str = "") -> None:
     for parameter in command.params:
         if isinstance(parameter, click.Argument):
             metavar = parameter.metavar or ("STACK" if parameter.name == "stack" else "")
-            words = re.findall("[A-Z]+", metavar.partition("=")[0])
-            kinds = [f"{group} NAME" if word == "NAME" else word for word in words]
-            kinds = ["FILE SERVICE"] if command.name in ("up", "pull") else kinds
-            kinds += ["FILE SERVICE"] * ((group, command.name, metavar) == ("", "run", "SERVICE"))
-            if known := [kind for kind in kinds if kind in _LISTS]:
-                parameter.type = _ObjectName(known, "=" if "=" in metavar else "")
+            if kinds := _kinds_of(group, command.name, metavar):
+                parameter.type = _ObjectName(kinds, "=" if "=" in metavar else "")
 
 
 def complete_contexts(incomplete: str) -> list[CompletionItem]:
@@ -48,8 +44,19 @@ def complete_contexts(incomplete: str) -> list[CompletionItem]:
     return _items(context_names(os.environ), incomplete)
 
 
+def _kinds_of(group: str, command: str | None, metavar: str) -> list[str]:
+    """Return the keys of `_LISTS` that an argument may name, as "SERVICE|TASK" names two."""
+    if command in ("up", "pull"):  # their services need not be deployed yet
+        return ["FILE SERVICE"]
+    words = re.findall("[A-Z]+", metavar.partition("=")[0])
+    kinds = [f"{group} NAME" if word == "NAME" else word for word in words]
+    if not group and command == "run" and metavar == "SERVICE":
+        kinds.append("FILE SERVICE")
+    return [kind for kind in kinds if kind in _LISTS]
+
+
 class _ObjectName(click.types.StringParamType):
-    """The name of an object of one of several kinds, with something that must follow it."""
+    """The name of an object of one of several kinds; a suffix such as "=" is completed with it."""
 
     def __init__(self, kinds: Sequence[str], suffix: str) -> None:
         self._kinds = kinds

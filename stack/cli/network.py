@@ -1,5 +1,6 @@
 """``stack network``: manages the cluster's networks."""
 
+from http import HTTPStatus
 from typing import Any
 
 import click
@@ -15,7 +16,7 @@ from stack.errors import NotFound, UsageError
 
 _COLUMNS = {"ID": "NETWORK ID", "Name": "NAME", "Driver": "DRIVER", "Scope": "SCOPE"}
 _CHECKS = ("stack-netd", "data port", "encryption", "mtu", "firewall", "leftovers", "networks")
-"""Those of 'stack cluster doctor' that concern networks."""
+"""The checks of 'stack cluster doctor' that concern networks."""
 
 
 @click.group()
@@ -113,18 +114,19 @@ def inspect(
     for name in names:
         one = client.network(name, scope="swarm", verbose=True)
         if one is None:
-            raise NotFound(404, f"network {name} not found")
+            raise NotFound(HTTPStatus.NOT_FOUND, f"network {name} not found")
         found.append(dict(one))
     if check:
-        findings = [f for f in client.diagnose() if f["Check"] in _CHECKS]
+        findings = [finding for finding in client.diagnose() if finding["Check"] in _CHECKS]
         for shown in found:
             shown["Findings"] = findings
-    for shown in found if counters else ():
-        shown["Counters"] = client.network_counters(shown["Id"])
-        print_warnings(
-            f"network {shown['Name']}: no counters from node {one['Node']}: {one['Reason']}"
-            for one in shown["Counters"]["Missing"]
-        )
+    if counters:
+        for shown in found:
+            shown["Counters"] = client.network_counters(shown["Id"])
+            print_warnings(
+                f"network {shown['Name']}: no counters from node {one['Node']}: {one['Reason']}"
+                for one in shown["Counters"]["Missing"]
+            )
     tables.show_objects(
         found, form, may_lack=("Counters", "Findings", "Services", "Peers", "Encryption")
     )

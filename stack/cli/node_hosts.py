@@ -1,11 +1,11 @@
 """``stack node add``, ``node uninstall`` and ``cluster upgrade``: work on hosts through ssh."""
 
-import contextlib
 import os
 import shutil
 import sys
 import time
 from pathlib import Path
+from typing import Final
 
 import click
 
@@ -17,7 +17,7 @@ from stack.console.command_context import (
     pass_client,
     print_warnings,
 )
-from stack.console.confirmation import confirm, yes_option
+from stack.console.confirmation import can_ask, confirm, yes_option
 from stack.console.duration_type import seconds_option
 from stack.console.option_groups import repeated_option, text_option
 from stack.console.remembered_manager import find_manager
@@ -41,6 +41,19 @@ from stack.hosts.steps import checked_address
 from stack.hosts.upgrade import Upgrade
 from stack.hosts.upgrade_order import is_older, member_of
 
+_HOST_TIMEOUT_S: Final = 600.0
+"""The default of --timeout for setting up and cleaning hosts, where apt may take minutes."""
+
+_RESTART_TIMEOUT_S: Final = 120
+"""The default of --timeout for an upgrade, in which a node only has to restart its daemons."""
+
+_MAX_MANAGERS: Final = 99
+"""Far more than any cluster should have; the limit only catches typing errors."""
+
+_DEFAULT_BATCH: Final = 5
+_MAX_BATCH: Final = 64
+"""The workers of a batch restart together, each with an SSH connection of its own."""
+
 _WORKER_VARIABLE = "STACK_WORKER_SUDO_PASSWORD"
 
 package_option = repeated_option(
@@ -62,7 +75,7 @@ Examples:
 @click.argument("hosts", nargs=-1, required=True, metavar="[USER@]HOST[:PORT][=ADDRESS]...")
 @click.option(
     "--managers",
-    type=click.IntRange(0, 99),
+    type=click.IntRange(0, _MAX_MANAGERS),
     metavar="N",
     help="The first N of these hosts become managers, the others workers. Default: 3 for a new"
     " cluster of three hosts or more, 1 for a smaller one, and 0 for an existing one.",
@@ -71,7 +84,9 @@ Examples:
     "--encrypt/--no-encrypt", default=None, help="Encrypt a new cluster's networks. Default: yes."
 )
 @package_option
-@seconds_option("--timeout", "timeout_s", default=600.0, text="How long to wait for apt or a node.")
+@seconds_option(
+    "--timeout", "timeout_s", default=_HOST_TIMEOUT_S, text="How long to wait for apt or a node."
+)
 @yes_option
 @click.pass_context
 def add(
@@ -119,7 +134,9 @@ def add(
     help="What to do with volumes that contain data: move them to other nodes, keep them on the "
     "host together with Docker, or delete them.",
 )
-@seconds_option("--timeout", "timeout_s", default=600.0, text="How long to wait for tasks or apt.")
+@seconds_option(
+    "--timeout", "timeout_s", default=_HOST_TIMEOUT_S, text="How long to wait for tasks or apt."
+)
 @yes_option
 @click.pass_context
 def uninstall(
@@ -136,21 +153,24 @@ def uninstall(
             raise StackError("nothing was changed: choose with --volumes move, keep or delete")
         if removal.ends_cluster and volumes == "move":
             raise UsageError("--volumes move: no node stays: see 'stack volume save'")
-        if removal.ends_cluster and not (yes or (sys.stdin.isatty() and sys.stderr.isatty())):
+        if removal.ends_cluster and not (yes or can_ask()):
             raise UsageError("this ends the cluster, with its stacks and secrets: pass --yes")
         if hosts := fleet.working(removal.hosts):
-            ending = " The cluster ends, with its stacks and secrets." * removal.ends_cluster
-            confirm(f"Uninstall {', '.join(one.name for one in hosts)}?{ending}", yes=yes)
-        is_own = client is not None and client.endpoint.url == own_cluster(os.environ)
+            question = f"Uninstall {', '.join(host.name for host in hosts)}?"
+            if removal.ends_cluster:
+                question += " The cluster ends, with its stacks and secrets."
+            confirm(question, yes=yes)
+        is_remembered = client is not None and client.endpoint.url == own_cluster(os.environ)
         removal.run(
             volumes or "keep",
             lambda api, name, node: move_volume(api, name, source=node, no_mirror=False),
-            _remember if is_own else lambda _: None,
+            _remember if is_remembered else lambda _: None,
         )
         _raise_failures(fleet, removal.hosts)
 
 
 def _with_address(text: str) -> tuple[Destination, str]:
+    """Split ``HOST=ADDRESS`` into the SSH destination and the address, which is "" if not given."""
     host, has_address, address = text.partition("=")
     destination = parse_destination(host)
     try:
@@ -163,16 +183,19 @@ def _cluster(ctx: click.Context) -> EngineClient | None:
     """Connect to the cluster that commands go to; None if they go to a Docker Engine by default."""
     client = api_client(ctx)
     followed = context_of(ctx)
-    is_named = (
-        given_host(ctx) or os.environ.get("DOCKER_HOST") or (followed and not followed.is_current)
-    )
+    has_host = bool(given_host(ctx) or os.environ.get("DOCKER_HOST"))
+    has_named_context = followed is not None and not followed.is_current
+    is_named = has_host or has_named_context
     if client.endpoint.address == DOCKER_SOCKET and not is_named:
         return None
-    is_local = followed and followed.is_current and client.endpoint.scheme == "unix"
-    with contextlib.suppress(*[EngineUnreachable] if is_local else []):  # as Docker Desktop, off
+    is_local_context = followed and followed.is_current and client.endpoint.scheme == "unix"
+    try:
         if client.is_stackd():
             client.cluster()  # refuses workers and deploy tokens
             return client
+    except EngineUnreachable:
+        if not is_local_context:  # such as Docker Desktop, which need not be running
+            raise
     if is_named or given_context(ctx):
         raise UsageError(
             f"{client.endpoint.url} is a Docker Engine, not stackd: connect to a manager, or unset "
@@ -182,6 +205,7 @@ def _cluster(ctx: click.Context) -> EngineClient | None:
 
 
 def _remember(manager: Destination | None) -> None:
+    """Make later commands go to this manager; None forgets the cluster."""
     remember_cluster(manager.endpoint.url if manager else "", os.environ)
     if manager:
         say(f"Commands of stack go to {manager} from now on ({cluster_file(os.environ)}).")
@@ -203,6 +227,7 @@ def open_fleet(*, err: bool = False) -> Fleet:
 
 
 def _password(role: str) -> str:
+    """Return the sudo password of the "managers" or "workers", from a variable or the terminal."""
     has_own = role == "workers" and _WORKER_VARIABLE in os.environ
     variable = _WORKER_VARIABLE if has_own else PASSWORD_VARIABLE
     password = os.environ.get(variable, "")
@@ -223,9 +248,14 @@ def _password(role: str) -> str:
     "SSH user for nodes not added with 'stack node add'. Default: from -H or your SSH config.",
 )
 @click.option(
-    "--batch", type=click.IntRange(1, 64), default=5, help="Workers at a time. Default: 5."
+    "--batch",
+    type=click.IntRange(1, _MAX_BATCH),
+    default=_DEFAULT_BATCH,
+    help=f"Workers at a time. Default: {_DEFAULT_BATCH}.",
 )
-@seconds_option("--timeout", "timeout_s", default=120, text="How long to wait for each node.")
+@seconds_option(
+    "--timeout", "timeout_s", default=_RESTART_TIMEOUT_S, text="How long to wait for each node."
+)
 @click.option(
     "--backup",
     type=click.Path(dir_okay=False, path_type=Path),
@@ -279,15 +309,16 @@ def upgrade(  # noqa: PLR0913
                 file = backup or Path(time.strftime("stackyard-%Y%m%d-%H%M%S.backup"))
                 write_backup(client, file, passphrase_file, "Passphrase for the backup")
             run.bring()
+        # Leaders of the first releases take a node that restarts for one that is down.
         has_older = brought.stored_format == 1 or not all(map(_waits_for_restarts, nodes))
         before = _running_tasks(client)
         if not dry_run:
             with run.rarer_heartbeats(is_needed=has_older and bool(steps)):
                 run.restart_all()
-    but = f" but {', '.join(skip)}" if skip else ""
-    say(f"All nodes{but} run {brought.version}.")
-    if steps and (ended := len(before - _running_tasks(client))):
-        print_warnings([f"{ended} of {len(before)} tasks have ended meanwhile: see 'stack ps'"])
+    exceptions = f" but {', '.join(skip)}" if skip else ""
+    say(f"All nodes{exceptions} run {brought.version}.")
+    if steps:
+        _warn_of_ended_tasks(client, before)
 
 
 def _check_release(
@@ -300,7 +331,9 @@ def _check_release(
             f"cannot go back to {packages.version}, which does not know {needs['Feature']}: the"
             " cluster needs a newer release, unless you restore a backup from before"
         )
-    for one in () if is_named else map(member_of, nodes):
+    if is_named:  # whoever names a package may go back on purpose
+        return
+    for one in map(member_of, nodes):
         if one.version and is_older(packages.version, one.version):
             raise StackError(
                 f"node {one.name} runs {one.version}, which is newer than this command"
@@ -312,6 +345,12 @@ def _waits_for_restarts(node: Node) -> bool:
     """Whether the node, if it became the leader, would wait for one that restarts."""
     features = (node.get("Description") or {}).get("Features") or ()
     return "ManagerStatus" not in node or "restart" in features
+
+
+def _warn_of_ended_tasks(client: EngineClient, before: set[str]) -> None:
+    """Warn if some of the tasks with the IDs in `before` no longer run."""
+    if ended := len(before - _running_tasks(client)):
+        print_warnings([f"{ended} of {len(before)} tasks have ended meanwhile: see 'stack ps'"])
 
 
 def _running_tasks(client: EngineClient) -> set[str]:

@@ -1,7 +1,8 @@
-"""Says what fails or works differently, before ``stack deploy`` builds or creates anything.
+"""Reports what would fail or work differently, before ``stack deploy`` builds or creates anything.
 
-The rules of ``stack check`` that call for an action are applied to the changed services. The
-managers try the deployment (`stack.deploy.trial`), and ask the nodes for paths and devices.
+The changed services are checked with those rules of ``stack check`` that call for an action. The
+managers also make a trial run of the deployment (`stack.deploy.trial`), in which they ask the nodes
+whether they have the mounted paths and devices.
 """
 
 from collections.abc import Callable, Collection, Sequence
@@ -46,13 +47,13 @@ class Preflight(msgspec.Struct):
         self.output(event)
 
     def before_build(self, client: EngineClient, wanted: StackSpec) -> None:
-        """Judge a stack whose images are unknown, also for all that the managers would refuse."""
+        """Check a stack before its images are built; this includes all that the managers refuse."""
         self._judge(client, wanted, *try_stack(client, wanted, prune=self.prune))
 
     def before_changes(
         self, client: EngineClient, wanted: StackSpec, steps: Sequence[Step]
     ) -> None:
-        """Judge the steps of a deployment, which itself learns what the managers refuse."""
+        """Check the planned steps; refusals are left to the deployment, which reports them."""
         verdict = Verdict()
         if any(map(_needs_nodes, steps)):
             with suppress(EngineError):
@@ -62,14 +63,17 @@ class Preflight(msgspec.Struct):
     def _judge(
         self, client: EngineClient, wanted: StackSpec, steps: Sequence[Step], verdict: Verdict
     ) -> None:
+        """Show the warnings about the steps, and fail if tasks cannot start for what nodes lack."""
         from stack.check.deploy_warnings import deploy_warnings  # an unchanged stack needs no rules
 
         changed = {step.name for step in steps if _is_changed_service(step)}
-        found = deploy_warnings(wanted, changed, self.ignored, lambda: len(client.nodes()))
-        refused = {} if self.is_detached else {t: why for t, why in verdict.lacks if why}
+        rule_warnings = deploy_warnings(wanted, changed, self.ignored, lambda: len(client.nodes()))
+        refused = {}  # the failure that is certain, by the description of what nodes lack
+        if not self.is_detached:
+            refused = {text: failure for text, failure in verdict.lacks if failure}
         lacks = (text for text, _ in verdict.lacks if text not in refused)
-        of_managers = verdict.warnings if verdict.is_tried or self.is_dry else ()
-        for text in (*found, *of_managers, *lacks):
+        manager_warnings = verdict.warnings if verdict.is_tried or self.is_dry else ()
+        for text in (*rule_warnings, *manager_warnings, *lacks):
             self.show(WarningEvent(message=text))
         if refused:  # with the exit code that the deployment would have ended with
             kind = StackError if "failed" in refused.values() else Unschedulable

@@ -1,14 +1,14 @@
 """``stack rm`` and ``stack down``: remove stacks; see `stack.deploy.removal`."""
 
 import re
-import sys
+from typing import Final
 
 import click
 
 from stack.cli.anonymous_data import anonymous_volumes, check_reachable, has_data, remove_anonymous
 from stack.compose.loader import load
 from stack.console.command_context import pass_client
-from stack.console.confirmation import confirm, yes_option
+from stack.console.confirmation import can_ask, confirm, yes_option
 from stack.console.duration_type import seconds_option
 from stack.console.project_choice import chosen_source, stack_here
 from stack.console.stack_removal import remove_stacks
@@ -21,13 +21,16 @@ from stack.errors import StackError, UsageError
 from stack.features.volumes.commands import remove_volumes
 from stack.translate.object_names import full_name, stack_label
 
+_STOP_TIMEOUT_S: Final = 60.0
+"""The default of --timeout, well above the ten seconds that a container usually gets to stop."""
+
 
 @click.command()
 @click.argument("stacks", nargs=-1, required=True, metavar="STACK...")
 @seconds_option(
     "--timeout",
     "timeout_s",
-    default=60.0,
+    default=_STOP_TIMEOUT_S,
     text="How long to wait until all tasks have stopped, and again for each dependency.",
 )
 @yes_option
@@ -73,7 +76,7 @@ def down(
     check_reachable(anonymous)
     if with_data := [*declared, *filter(has_data, anonymous)]:
         data = ", ".join(f"{one['Name']} on {one['Node']}" for one in with_data)
-        if not (yes or (sys.stdin.isatty() and sys.stderr.isatty())):
+        if not (yes or can_ask()):
             raise UsageError(f"-v removes all data of {data}: without a terminal, add --yes")
         confirm(f"Remove {stack}, and all data of {data}?", yes=yes)
     remove_stacks(
@@ -100,12 +103,14 @@ def _own_volumes(client: EngineClient, stack: str) -> list[Json]:
     """Return the volumes that the file declares, unless other stacks use them."""
     declared = load(chosen_source(), stack).compose.volumes.values()
     names = {full_name(stack, one) for one in declared if not (one.external or one.project)}
-    own = {one["Spec"]["Name"] for one in client.services({"label": stack_label(stack)})}
+    own_services = {one["Spec"]["Name"] for one in client.services({"label": stack_label(stack)})}
 
     def is_declared(volume: Json) -> bool:
+        """Whether the file names the volume, possibly with {{.Task.Slot}} for a number in it."""
         is_of_stack = volume.get("Labels", {}).get(NAMESPACE_LABEL) == stack
         slots = re.findall("[0-9]+", volume["Name"]) if is_of_stack else ()
         of_slots = {name.replace("{{.Task.Slot}}", slot) for name in names for slot in slots}
         return volume["Name"] in names | of_slots
 
-    return [v for v in client.volumes()["Volumes"] if is_declared(v) and own >= {*v["Services"]}]
+    volumes = client.volumes()["Volumes"]
+    return [one for one in volumes if is_declared(one) and own_services.issuperset(one["Services"])]

@@ -1,6 +1,7 @@
 """``stack secret`` and ``stack configs``: manage the files that services get from the cluster."""
 
 import base64
+from typing import Final
 
 import click
 
@@ -16,6 +17,9 @@ from stack.engine.client import EngineClient
 from stack.engine.payloads import FileKind, Json, Named
 from stack.engine_api.project_files import archived_paths, shown_path
 from stack.engine_api.wording import name_some
+
+_SHOWN_PATHS: Final = 3
+"""More paths would not fit a row of the table."""
 
 _COLUMNS = {"ID": "ID", "Name": "NAME", "CreatedAt": "CREATED", "UpdatedAt": "UPDATED"}
 
@@ -87,17 +91,20 @@ configs = _group(
 
 
 def _rows(found: list[Named], now_s: float) -> list[dict[str, str]]:
-    rows = [
-        {
-            "ID": item["ID"],
-            "Name": str(item["Spec"]["Name"]),
-            "CreatedAt": tables.age(item.get("CreatedAt", ""), now_s),
-            "UpdatedAt": tables.age(item.get("UpdatedAt", ""), now_s),
-            "Driver": str((item["Spec"].get("Driver") or {}).get("Name", "")),
-            "Labels": tables.label_list(item["Spec"].get("Labels")),
-        }
-        | ({"ProjectFiles": name_some(map(shown_path, paths), 3)} if paths else {})
-        for item in found
-        for paths in [archived_paths(item["Spec"].get("Labels"))]
-    ]
-    return sorted(rows, key=lambda row: row["Name"])
+    return sorted((_row(item, now_s) for item in found), key=lambda row: row["Name"])
+
+
+def _row(item: Named, now_s: float) -> dict[str, str]:
+    """Return the row of a secret or config; only one that holds project files has that column."""
+    spec = item["Spec"]
+    row = {
+        "ID": item["ID"],
+        "Name": str(spec["Name"]),
+        "CreatedAt": tables.age(item.get("CreatedAt", ""), now_s),
+        "UpdatedAt": tables.age(item.get("UpdatedAt", ""), now_s),
+        "Driver": str((spec.get("Driver") or {}).get("Name", "")),
+        "Labels": tables.label_list(spec.get("Labels")),
+    }
+    if paths := archived_paths(spec.get("Labels")):
+        row["ProjectFiles"] = name_some(map(shown_path, paths), _SHOWN_PATHS)
+    return row

@@ -14,7 +14,7 @@ import msgspec
 
 from stack.compose.env_file import read_raw_env_text
 from stack.console.command_context import pass_client, print_warnings
-from stack.console.duration_type import seconds_option
+from stack.console.duration_type import TASKS_TIMEOUT_S, seconds_option
 from stack.console.files import read_text
 from stack.console.image_options import IMAGE_OPTIONS, ImageOptions
 from stack.console.option_groups import choice_option, option_group, repeated_option, text_option
@@ -57,7 +57,7 @@ class _Waiting(msgspec.Struct, frozen=True):
     def wait(
         self, client: EngineClient, service_id: str, seen: frozenset[str] = frozenset()
     ) -> None:
-        """Wait until the tasks run; what is in `seen` is no news."""
+        """Wait until the tasks run; failures in `seen` happened earlier, and are ignored."""
         if not self.detach:
             show = _show_failures if self.quiet else output_of().show
             converge(client, "", [service_id], seen, WaitOptions(self.timeout_s, stable_s=0), show)
@@ -68,7 +68,9 @@ _waiting = option_group(
     _Waiting,
     click.option("-d", "--detach", is_flag=True, help="Do not wait for the tasks."),
     click.option("-q", "--quiet", is_flag=True, help="Show no progress, only failures."),
-    seconds_option("--timeout", "timeout_s", default=300.0, text="How long to wait for the tasks."),
+    seconds_option(
+        "--timeout", "timeout_s", default=TASKS_TIMEOUT_S, text="How long to wait for the tasks."
+    ),
 )
 
 
@@ -113,7 +115,7 @@ def _number(replicas: str | None) -> int | None:
 
 
 def _variable(text: str) -> str:
-    """Complete a name without a value by the shell's value, if there is one."""
+    """Return NAME=VALUE for a bare NAME that the shell has set; return other texts unchanged."""
     value = None if "=" in text else os.environ.get(text)
     return text if value is None else f"{text}={value}"
 
@@ -317,7 +319,7 @@ def _apply(
 
 
 def _has_run(client: EngineClient, before: Service, error: NotConverged) -> bool:
-    """Whether a rollback would return to the spec before an update, and that had not failed."""
+    """Whether a rollback would return to the spec `before` the update, and that spec had worked."""
     if isinstance(error, RolledBack) or update_state(before) in PAUSED:
         return False
     now = client.services({"id": [before["ID"]]})

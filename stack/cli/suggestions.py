@@ -1,6 +1,10 @@
 """Suggests what to use instead of a command that ``stack`` does not have, such as ``kill``."""
 
 from collections.abc import Sequence
+from typing import Final
+
+_MIN_SIMILARITY: Final = 0.7
+"""A name that is less similar than this is taken for another word, and not for a typing error."""
 
 INSTEAD = {
     "create": "'stack deploy' creates a stack, 'stack service create' a service",
@@ -39,7 +43,7 @@ INSTEAD = {
     "cron": "a cron job is a service with 'x-stack: {schedule: ...}': 'stack service runs SERVICE' "
     "lists its runs, 'stack service run SERVICE' starts one",
 }
-"""What does the work of commands that people know from Docker, Compose and other tools."""
+"""The advice for commands that people know from Docker, Compose and other tools."""
 
 
 _OF_SERVICES = ("pause", "unpause", "kill", "stats", "events")
@@ -64,7 +68,9 @@ def suggest(name: str, commands: Sequence[str]) -> str:
     from difflib import get_close_matches
 
     if name not in INSTEAD:
-        similar = get_close_matches(name.lower(), [*commands, *INSTEAD], n=1, cutoff=0.7)
+        similar = get_close_matches(
+            name.lower(), [*commands, *INSTEAD], n=1, cutoff=_MIN_SIMILARITY
+        )
         if not similar:
             return ""
         if similar[0] in commands:

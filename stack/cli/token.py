@@ -1,4 +1,4 @@
-"""``stack token``: manages tokens, which may deploy certain stacks, or only read."""
+"""``stack token``: manages deploy tokens, which may deploy certain stacks or only read."""
 
 import re
 
@@ -7,7 +7,7 @@ import click
 from stack.console.command_context import pass_client, print_warnings
 from stack.console.option_groups import repeated_option
 from stack.console.output.rows import table_columns
-from stack.console.output.tables import Listing, age, list_options
+from stack.console.output.tables import Listing, age, date_and_time, list_options
 from stack.console.project import ProjectOptions, source_options
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
@@ -16,7 +16,7 @@ from stack.errors import StackError, UsageError
 
 _COLUMNS = table_columns("Name", "Stacks", "Allow", "Networks", "Created", "Expires", "Remote")
 _ROOT = "gives root access to every node to anyone who has the token"
-_AMOUNTS = {
+_RISKS = {
     "privileged": _ROOT,
     "host-binds": _ROOT,
     "devices": _ROOT,
@@ -100,7 +100,8 @@ def create(  # noqa: PLR0913 (one for each option)
     """
     if addresses and not remote:
         raise UsageError("--address needs --remote")
-    if read_only and (stacks or allow or networks or project.files):
+    has_grants = bool(stacks or allow or networks or project.files)
+    if read_only and has_grants:
         raise UsageError("--read-only: cannot be combined with --stack, --allow, --network or -c")
     if not (read_only or stacks):
         raise UsageError(
@@ -114,7 +115,8 @@ def create(  # noqa: PLR0913 (one for each option)
     if project.files:
         from stack.cli.token_project import planned_stack  # slow to import
 
-        wanted = planned_stack(client, project, stacks[0].replace("*", "x"))
+        matching_name = stacks[0].replace("*", "x")  # any name that the pattern allows will do
+        wanted = planned_stack(client, project, matching_name)
         request |= {"Services": wanted.services, "Networks": networks + wanted.external_networks}
     if expires is not None:
         request["Until"] = _expiry(expires, client)
@@ -124,9 +126,11 @@ def create(  # noqa: PLR0913 (one for each option)
         raise StackError("--remote and -c need newer managers: run `stack cluster upgrade`")
     if project.files:
         allow = made["Allow"]
-        grants = [f"--allow {one}" for one in allow] + [f"--network {n}" for n in made["Networks"]]
-        say(f"Granted: {' '.join([*(f'--stack {one}' for one in stacks), *grants])}", err=True)
-    print_warnings(f"--allow {word} {_AMOUNTS[word]}" for word in allow if word in _AMOUNTS)
+        grants = [f"--stack {stack}" for stack in stacks]
+        grants += [f"--allow {permission}" for permission in allow]
+        grants += [f"--network {network}" for network in made["Networks"]]
+        say(f"Granted: {' '.join(grants)}", err=True)
+    print_warnings(f"--allow {word} {_RISKS[word]}" for word in allow if word in _RISKS)
     _print_token(client, made)
 
 
@@ -147,9 +151,7 @@ def ls(client: EngineClient, *, listing: Listing) -> None:
             "Allow": "" if one.get("ReadOnly") else ", ".join(one["Allow"]),
             "Networks": ", ".join(one["Networks"]),
             "Created": age(one["CreatedAt"], now_s),
-            "Expires": "disabled"
-            if one.get("Disabled")
-            else one["ExpiresAt"][:19].replace("T", " ") or "never",
+            "Expires": _validity(one),
             "Remote": "yes" if one.get("Fingerprint") else "",
         }
         for one in found
@@ -189,6 +191,13 @@ def rm(client: EngineClient, names: tuple[str, ...]) -> None:
     for name in names:
         client.remove_token(name)
         say(name)
+
+
+def _validity(listed: Json) -> str:
+    """Return when a token expires, or "never" or "disabled"."""
+    if listed.get("Disabled"):
+        return "disabled"
+    return date_and_time(listed["ExpiresAt"]) or "never"
 
 
 def _print_token(client: EngineClient, made: Json) -> None:

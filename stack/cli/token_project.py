@@ -1,10 +1,12 @@
 """Translates a project as a pipeline will deploy it, so that its token gets what it needs."""
 
+from collections.abc import Iterator
+
 from msgspec.structs import replace
 
 from stack.cli.project_paths import stack_with_paths
 from stack.compose.loader import load
-from stack.compose.resolve import Options, resolve
+from stack.compose.resolve import Options, Resolved, resolve
 from stack.console.command_context import print_warnings
 from stack.console.project import ProjectOptions
 from stack.engine.client import EngineClient
@@ -20,10 +22,20 @@ def planned_stack(client: EngineClient, project: ProjectOptions, name: str) -> S
     loaded = load(source, name, resolved=replace(resolved, root=root))
     print_warnings(loaded.notices)
     print_warnings(
-        f"{kind}.{key}: a token cannot use it, as it is outside the stack: remove name and external"
-        for kind in ("secrets", "configs", "networks")
-        for key, entry in resolved.root.entries_at(kind).items()
-        if not entry.value.text_at("name").startswith(f"{name}_")
-        and (kind != "networks" or entry.value.text_at("external") != "true")
+        f"{key}: a token cannot use it, as it is outside the stack: remove name and external"
+        for key in _keys_outside(resolved, name)
     )
     return stack_with_paths(loaded, client, strict=False, is_remote=True)
+
+
+def _keys_outside(resolved: Resolved, stack: str) -> Iterator[str]:
+    """Yield the keys of objects whose names lack the stack's prefix, such as "secrets.tls".
+
+    External networks are left out, because the token is granted those.
+    """
+    for kind in ("secrets", "configs", "networks"):
+        for key, entry in resolved.root.entries_at(kind).items():
+            has_prefix = entry.value.text_at("name").startswith(f"{stack}_")
+            is_granted = kind == "networks" and entry.value.text_at("external") == "true"
+            if not (has_prefix or is_granted):
+                yield f"{kind}.{key}"

@@ -6,6 +6,7 @@ import sys
 import webbrowser
 from contextlib import suppress
 from getpass import getuser
+from http import HTTPStatus
 
 import click
 
@@ -38,7 +39,7 @@ def ui(client: EngineClient, *, port: int, no_browser: bool) -> None:
             client.dashboard_session()
     except NotFound:
         raise NotFound(
-            404,
+            HTTPStatus.NOT_FOUND,
             "the server has no dashboard: upgrade stackd there, or connect to an upgraded manager",
         ) from None
     try:
@@ -59,7 +60,8 @@ def _tunnel(port: int) -> str:
     """Say how to reach the port from the user's own machine, if that may be another one."""
     user = os.environ.get("SUDO_USER")
     if connection := os.environ.get("SSH_CONNECTION"):
-        when, host = "this is an SSH session:", connection.split()[2]  # the address the user knows
+        when = "this is an SSH session:"
+        host = connection.split()[2]  # the server's address, as the user's machine reaches it
     elif user:  # sudo drops the variables of SSH
         when = "if this is an SSH session:"
         host = socket.gethostname()

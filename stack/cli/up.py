@@ -1,7 +1,7 @@
 """``stack up`` and ``stack pull``: Compose's commands on top of `stack.cli.deploy`."""
 
 from concurrent.futures import ThreadPoolExecutor, wait
-from typing import Any
+from typing import Any, Final
 
 import click
 
@@ -18,6 +18,12 @@ from stack.deploy.progress import has_ended
 from stack.deploy.stack_reader import read_stack
 from stack.engine.client import EngineClient
 from stack.errors import UsageError
+
+_POLL_S: Final = 1
+"""How often the command looks whether all tasks have ended, while it follows their logs."""
+
+_LAST_LINES_S: Final = 2
+"""How long it then waits for lines that are still on their way."""
 
 _LEFT_OUT = ("stack", "is_detached", "dry_run", "plan_path")
 
@@ -36,23 +42,34 @@ def up(ctx: click.Context, /, *, detach: bool, force_recreate: bool, **options: 
     if options["names"] and options["prune"]:
         raise UsageError("--prune and --remove-orphans need the whole project: name no services")
     client = api_client(ctx)
-    before = {one["Spec"]["Name"]: one["Spec"]["TaskTemplate"] for one in client.services()}
-    since = str(client.now_s() - 1)
+    former_templates = {
+        one["Spec"]["Name"]: one["Spec"]["TaskTemplate"] for one in client.services()
+    }
+    since = str(client.now_s() - 1)  # a little earlier, so that no first line is missed
     wanted = ctx.invoke(deploy, **options)
     names = [f"{wanted.name}_{one}" for one in options["names"]]
     names = names or [one["Name"] for one in wanted.services]
-    same = (one for one in names if client.service(one)["Spec"]["TaskTemplate"] == before.get(one))
-    if force_recreate and (kept := list(same)):
-        ctx.invoke(restart, names=kept, timeout_s=options["timeout_s"], stable_s=0)
-    if detach:
-        return
+    if force_recreate:
+        unchanged = [
+            name
+            for name in names
+            if client.service(name)["Spec"]["TaskTemplate"] == former_templates.get(name)
+        ]
+        if unchanged:
+            ctx.invoke(restart, names=unchanged, timeout_s=options["timeout_s"], stable_s=0)
+    if not detach:
+        _follow_logs(ctx, client, names, since)
+
+
+def _follow_logs(ctx: click.Context, client: EngineClient, names: list[str], since: str) -> None:
+    """Print the logs of services until all their tasks have ended; Ctrl-C stops the services."""
     try:
         say("Following the logs; Ctrl-C stops the services.", err=True)
         thread = ThreadPoolExecutor(1)  # ends with the process
         logs = thread.submit(ctx.invoke, stack_logs, names=names, since=since, follow=True)
         while not logs.done() and not all(map(has_ended, client.tasks({"service": names}))):
-            wait([logs], 1)
-        if wait([logs], 2).done:  # the last lines may still be on their way
+            wait([logs], _POLL_S)
+        if wait([logs], _LAST_LINES_S).done:
             logs.result()
     except KeyboardInterrupt:
         ctx.invoke(stop, names=names)

@@ -12,13 +12,18 @@ from stack.errors import StackError, UsageError
 yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 
 
+def can_ask() -> bool:
+    """Whether a person at a terminal could see a question and answer it."""
+    return sys.stdin.isatty() and sys.stderr.isatty()
+
+
 def confirm(question: str, *, yes: bool) -> None:
     """Ask for confirmation on a terminal; scripts are not asked.
 
     Raises:
         StackError: the user declined.
     """
-    if yes or not (sys.stdin.isatty() and sys.stderr.isatty()):
+    if yes or not can_ask():
         return
     if not click.confirm(harmless(question, err=True), err=True):
         raise StackError("aborted, nothing was changed")

@@ -1,9 +1,14 @@
 """Options that take a time: seconds, or a duration as in compose files."""
 
+from typing import Final
+
 import click
 
 from stack.compose.quantities import duration_ns
 from stack.console.option_groups import Decorator
+
+TASKS_TIMEOUT_S: Final = 300.0
+"""How long commands wait for tasks by default; that leaves time to pull a large image."""
 
 
 def duration(value: str | float) -> float:

@@ -65,7 +65,10 @@ class ImageOptions(msgspec.Struct, frozen=True):
         """
         missing = (one for one in resolved.unbuilt.values() if one.kind == "missing")
         unbuilt = [f"{one.text}: add --build, or run `stack build --push`" for one in missing]
-        refused = (*resolved.refused, *(() if self.is_preview and self.may_build else unbuilt))
+        refused = list(resolved.refused)
+        would_be_built = self.is_preview and self.may_build
+        if not would_be_built:
+            refused += unbuilt
         report((text for text in resolved.warnings if text not in printed), strict=self.strict)
         if refused:
             raise StackError("\n".join(refused))
@@ -75,7 +78,7 @@ Supply = Callable[[Mapping[str, image_digests.Unbuilt]], Mapping[str, image_dige
 
 
 class StackPinning:
-    """Pins the images of one stack, with one registry request per image and each line once."""
+    """Pins the images of one stack. It asks a registry once per image, and repeats no message."""
 
     def __init__(
         self, choice: ImageOptions, client: EngineClient, supply: Supply | None = None
@@ -87,7 +90,7 @@ class StackPinning:
         self._choice = msgspec.structs.replace(choice, with_login=True) if choice.stores else choice
         self._client = client
         self.refresh()
-        self._who = image_digests.pusher_lookup(client)
+        self._pusher_of = image_digests.pusher_lookup(client)
         self._printed: set[str] = set()
 
     def refresh(self) -> None:
@@ -96,7 +99,7 @@ class StackPinning:
         self._local = image_digests.engine_lookup(self._client)
 
     def pinned(self, wanted: StackSpec, observed: ObservedStack) -> StackSpec:
-        """Return the stack with pinned images, and say which come from elsewhere than before.
+        """Return the stack with pinned images, and say which of them have a new origin.
 
         Warnings name the registries that do not respond.
 
@@ -133,7 +136,7 @@ class StackPinning:
         choice.report(resolved, self._printed)
         self._printed.update(resolved.warnings)
         for line in image_digests.new_origins(
-            wanted.name, specs, resolved.services, with_steps, self._who
+            wanted.name, specs, resolved.services, with_steps, self._pusher_of
         ):
             if line not in self._printed:
                 say(line, err=True)
@@ -150,9 +153,11 @@ class StackPinning:
         for image, one in unbuilt.items():
             from stack.deploy.build import why_not_built  # most projects lack no image
 
-            if one.kind != "local" and (why := why_not_built(self._client, image)):
-                report([f"{one.text}, {why}"], strict=False)
-            elif one.kind != "local":
+            if one.kind == "local":
+                continue
+            if obstacle := why_not_built(self._client, image):
+                report([f"{one.text}, {obstacle}"], strict=False)
+            else:
                 say(f"{one.text}: stack deploy builds and pushes it", err=True)
 
 

@@ -34,11 +34,15 @@ node_options = option_group(
         "Availability",
     ),
 )
-"""The command gets the members of the API's request as `node`."""
+"""The command gets these options as `node`, under their names in the API."""
 
 
 def print_address_warnings(node: Json, info: Json) -> None:
-    """Print the warnings in ``GET /info`` about an address that the options `node` have chosen."""
+    """Print the warnings in ``GET /info`` if the user has given --advertise-addr."""
     if node["AdvertiseAddr"]:
         warnings = (info.get("Swarm") or {}).get("Warnings") or ()
         print_warnings(str(warning).removeprefix("WARNING: ") for warning in warnings)
+
+
+UNPRIVILEGED_PORT = click.IntRange(1024, 65535)
+"""The type of an option that names a port; lower ports belong to the host's own services."""

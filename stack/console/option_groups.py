@@ -27,6 +27,7 @@ def option_group(name: str, kind: Function, *options: Decorator) -> Decorator:
     def add(command: Function) -> Function:
         @functools.wraps(command)
         def run(*arguments: Any, **values: Any) -> Any:
+            # A throwaway command with only these options tells which names click gives them.
             keys = {str(one.name) for one in click.command(with_options(lambda: None)).params}
             made = kind(**{key: values.pop(key) for key in keys})
             return command(*arguments, **{name: made}, **values)

@@ -116,7 +116,8 @@ def report(notices: Iterable[Notice | str], *, strict: bool) -> None:
     """
     notices = list(notices)
     harmless = {str(one) for one in notices if not isinstance(one, str) and one.harmless}
-    refused = dict.fromkeys(str(one) for one in notices if strict and str(one) not in harmless)
-    print_warnings(one for one in notices if str(one) not in refused)
-    if refused:
+    texts = dict.fromkeys(map(str, notices))
+    print_warnings(text for text in texts if text in harmless or not strict)
+    refused = [text for text in texts if text not in harmless]
+    if strict and refused:
         raise ComposeError("\n".join([*refused, "aborted because of --strict"]))

@@ -1,23 +1,31 @@
-"""Follows the cluster that this machine remembers, or a remote token names, across its managers.
+"""Connects to any working manager of the remembered cluster, or of the one in a remote token.
 
-`stack.engine.own_cluster` keeps the managers. A cluster is recognized by their node IDs: its own ID
-would not do, as a backup that was restored for a rehearsal has the same.
+`stack.engine.own_cluster` stores the managers. A cluster is recognized by their node IDs. Its own
+ID would not do, because a backup that was restored for a rehearsal has the same one.
 """
 
 import os
 from contextlib import suppress
 from dataclasses import replace
+from http import HTTPStatus
 from typing import Any
 
 from stack.console.terminal import one_line, say
 from stack.engine.client import EngineClient
 from stack.engine.endpoint import Endpoint, find_address, remembered_host
-from stack.engine.own_cluster import cluster_file, known_managers, remember_cluster
+from stack.engine.own_cluster import (
+    NO_MANAGERS,
+    KnownManagers,
+    cluster_file,
+    known_managers,
+    remember_cluster,
+)
 from stack.engine.payloads import Node
 from stack.errors import EngineError, EngineUnreachable, StackError, Unavailable, UsageError
 from stack.hosts.destination import SSH_LABEL, address_of, parse_destination
 
-_CONNECT_TIMEOUT_S = 8  # if there are other managers
+_CONNECT_TIMEOUT_S = 8
+"""How long a manager gets to accept the connection if there are others to try."""
 
 
 class FollowingClient(EngineClient):
@@ -25,7 +33,7 @@ class FollowingClient(EngineClient):
 
     def __init__(self, endpoint: Endpoint) -> None:
         super().__init__(endpoint)
-        self._known = ("", {}) if endpoint.managers else known_managers(os.environ)
+        self._known = NO_MANAGERS if endpoint.managers else known_managers(os.environ)
 
     def request(self, method: str, path: str, *arguments: Any, **options: Any) -> Any:
         """Send a request; only a GET is repeated if the connection is lost."""
@@ -33,7 +41,7 @@ class FollowingClient(EngineClient):
         try:
             response = super().request(method, path, *arguments, **options)
         except (EngineUnreachable, Unavailable) as error:
-            self._prefix = ""
+            self._prefix = ""  # so that `_version` chooses a manager again
             if method != "GET" or isinstance(error, Unavailable):
                 raise
             self._version()
@@ -44,15 +52,19 @@ class FollowingClient(EngineClient):
         return response
 
     def _version(self) -> str:
+        """Return the prefix of the API's paths; it is empty until a manager has been chosen."""
         if not self._prefix and not self.is_pinned:
             self._choose()
         return super()._version()
 
     def _choose(self) -> None:
-        """Take the first manager that has a leader, or else the first host that can say why not."""
+        """Connect to the first manager that has a leader, else to the first host that responds.
+
+        That host's error then tells the user what is wrong.
+        """
         first = self.endpoint
         others = [replace(first, address=host) for host in first.managers]
-        others += [find_address(url, os.environ) for url in self._known[1].values() if url]
+        others += [find_address(url, os.environ) for url in self._known.by_id.values() if url]
         timeout_s = _CONNECT_TIMEOUT_S if len(others) > 1 or first.managers else 0
         failures = []
         answering = []
@@ -64,7 +76,10 @@ class FollowingClient(EngineClient):
                 failures.append(f"{url} is not a manager, is locked or has no leader")
                 answering.append(self.endpoint)
             except StackError as error:
-                if first.managers and isinstance(error, EngineError) and error.status == 401:
+                is_refused = (
+                    isinstance(error, EngineError) and error.status == HTTPStatus.UNAUTHORIZED
+                )
+                if first.managers and is_refused:  # a remote token
                     raise  # all managers would say the same
                 failures.append(one_line(str(error)))
             self.close()
@@ -86,22 +101,28 @@ class FollowingClient(EngineClient):
         if self.endpoint.managers:
             return True  # its key proves the cluster, and it accepts a token only with a leader
         url = self.endpoint.url
-        known = self._known[1]
+        known = self._known.by_id
         try:
             nodes = super().request("GET", "/nodes", {"filters": {"role": ["manager"]}})
             ids = {node["ID"] for node in nodes}
         except Unavailable:
-            nodes, swarm = [], super().request("GET", "/info")["Swarm"]
+            nodes = []
+            swarm = super().request("GET", "/info")["Swarm"]
             ids = {swarm["NodeID"]} if swarm.get("ControlAvailable") else set()
         if known and ids and ids.isdisjoint(known):
             raise EngineUnreachable(f"{url} manages another cluster now, or a restored one")
         if nodes:
-            before = self._known
-            self._known = url, known if self.endpoint.token else _logins(nodes, self.endpoint)
-            with suppress(UsageError):  # the file may be read-only, or name another cluster by now
-                if self._known != before == known_managers(os.environ):
-                    remember_cluster(url, os.environ, self._known[1])
+            logins = known if self.endpoint.token else _logins(nodes, self.endpoint)
+            self._remember(KnownManagers(last_used=url, by_id=logins))
         return bool(nodes)
+
+    def _remember(self, managers: KnownManagers) -> None:
+        """Store changed managers, unless another command has rewritten the file meanwhile."""
+        before = self._known
+        self._known = managers
+        with suppress(UsageError):  # the file may be read-only
+            if managers != before and known_managers(os.environ) == before:
+                remember_cluster(managers.last_used, os.environ, managers.by_id)
 
 
 def use_manager(client: EngineClient) -> None:
@@ -112,18 +133,22 @@ def use_manager(client: EngineClient) -> None:
 
 
 def follow_restore(client: EngineClient, nodes: list[Node]) -> None:
-    """Switch to a restored cluster if a remembered manager is among its `nodes`, and all are gone.
+    """Make later commands go to a restored cluster, if it replaces the remembered one.
 
-    One that still manages stays, as the restore may be a rehearsal.
+    It does if a remembered manager is among its `nodes`, and no other remembered manager still
+    works. If one does, the restore may be a rehearsal, and nothing is changed.
     """
     former = remembered_host(None, os.environ)
     url = client.endpoint.url
     if not former or client.endpoint.scheme != "ssh":
         return
-    known = known_managers(os.environ)[1]
+    known = known_managers(os.environ).by_id
     restored = _logins(nodes, client.endpoint)
-    is_same = {former, *known, *known.values()} - {""} & {url, *restored, *restored.values()}
-    if is_same and (former := find_manager()) in ("", url):
+    remembered_names = {former, *known, *known.values()} - {""}  # node IDs and logins
+    is_same_cluster = not remembered_names.isdisjoint({url, *restored, *restored.values()})
+    if is_same_cluster:
+        former = find_manager()
+    if is_same_cluster and former in ("", url):
         use_manager(client)
     else:
         say(f"Commands of stack still go to {former}: 'stack cluster use {url}' changes that.")
@@ -140,14 +165,17 @@ def find_manager() -> str:
 def _logins(nodes: list[Node], working: Endpoint) -> dict[str, str]:
     """Return how ssh reaches nodes, by ID: as their labels say, else at their addresses.
 
-    If no label has the user of the `working` login, they are a colleague's, and that user is taken.
+    If no label names the user of the `working` login, a colleague has added the nodes. The user of
+    the working login then replaces those of the labels.
     """
     found = {node["ID"]: "" for node in nodes}
     labels = [(node["Spec"].get("Labels") or {}).get(SSH_LABEL, "") for node in nodes]
-    is_own = working.user in {one.removeprefix("ssh://").rpartition("@")[0] for one in labels}
+    is_own = working.user in {
+        destination.removeprefix("ssh://").rpartition("@")[0] for destination in labels
+    }
     for node, label in zip(nodes, labels, strict=True):
         with suppress(UsageError):  # an invalid label must not stop the command that corrects it
-            one = parse_destination(label or f"[{address_of(node)}]:{working.port}")
-            user = one.user if label and is_own else working.user
-            found[node["ID"]] = one._replace(user=user).endpoint.url
+            destination = parse_destination(label or f"[{address_of(node)}]:{working.port}")
+            user = destination.user if label and is_own else working.user
+            found[node["ID"]] = destination._replace(user=user).endpoint.url
     return found

@@ -13,8 +13,8 @@ from stack.errors import NotFound, StackError, UsageError
 def find_service(client: EngineClient, name: str, *, in_any_stack: bool = False) -> Service:
     """Return the service with this name, short name or ID; see `service_called`.
 
-    Commands that change a service, and that with which scripts ask whether it exists, take short
-    names only from the current project.
+    By default a short name is looked up only in the current project. That is the safe choice for
+    commands that change a service, and for scripts that ask whether one exists.
 
     Raises:
         NotFound: it does not exist; the error suggests full names.
@@ -45,21 +45,27 @@ def service_called(
     for service in services:
         if name in (service["Spec"]["Name"], service["ID"]):
             return service
-    short = _by_full_name(services, name)
-    in_any_stack = in_any_stack and not (root_option("project_name") or root_option("file"))
-    if not short or (in_any_stack and len(short) == 1):
-        return next(iter(short.values()), None)
+    candidates = _by_full_name(services, name)
+    if not candidates:
+        return None
+    if root_option("project_name") or root_option("file"):
+        in_any_stack = False
+    if in_any_stack and len(candidates) == 1:
+        return next(iter(candidates.values()))
     with suppress(UsageError, KeyError):
-        return short[f"{stack_here()}_{name}"]
+        return candidates[f"{stack_here()}_{name}"]
     if in_any_stack:
-        names = ", ".join(sorted(short))
+        names = ", ".join(sorted(candidates))
         raise StackError(f"several stacks have a service {name}: write one of {names}")
     return None
 
 
 def _by_full_name(services: Sequence[Service], name: str) -> dict[str, Service]:
-    return {
-        one["Spec"]["Name"]: one
-        for one in services
-        if one["Spec"]["Name"] == f"{(one['Spec'].get('Labels') or {}).get(NAMESPACE_LABEL)}_{name}"
-    }
+    """Return the services that their stacks call `name`, by their full names."""
+    found = {}
+    for service in services:
+        spec = service["Spec"]
+        stack = (spec.get("Labels") or {}).get(NAMESPACE_LABEL)
+        if spec["Name"] == f"{stack}_{name}":
+            found[spec["Name"]] = service
+    return found

@@ -2,8 +2,12 @@
 
 import os
 import sys
-from typing import TextIO
+from typing import Final, TextIO
 from unicodedata import combining, east_asian_width
+
+_DEFAULT_COLUMNS: Final = 80
+_DEFAULT_LINES: Final = 24
+"""The size of a classic terminal, for output that goes to none."""
 
 _MAX_COLUMNS = 10_000
 
@@ -19,7 +23,7 @@ _ESCAPES = {
     for codes in (range(32), range(127, 160), range(0x2028, 0x202F), range(0x2066, 0x206A))
     for code in codes
 }
-"""Control characters as JSON writes them: those of terminals, and of the order of letters."""
+"""JSON's escapes for the characters that control a terminal or the direction of text."""
 
 _LINE_ESCAPES = {code: text for code, text in _ESCAPES.items() if chr(code) not in "\n\t"}
 
@@ -33,11 +37,11 @@ def size() -> tuple[int, int]:
     text = os.environ.get("COLUMNS", "")
     if text.isascii() and text.isdigit() and 0 < int(text) < _MAX_COLUMNS:
         columns = int(text)
-    return columns or 80, lines or 24
+    return columns or _DEFAULT_COLUMNS, lines or _DEFAULT_LINES
 
 
 def is_capable(stream: TextIO) -> bool:
-    """Whether a stream shows colours and can be redrawn; NO_COLOR is about colours alone."""
+    """Whether a stream is a terminal that shows colours and can be redrawn; ignores NO_COLOR."""
     return stream.isatty() and os.environ.get("TERM", "") != "dumb"
 
 
@@ -58,7 +62,7 @@ def say(message: object = "", *, err: bool = False) -> None:
 
 
 def harmless(text: str, *, err: bool = False) -> str:
-    """Return a text for a terminal, which obeys no control characters in it except `paint`'s."""
+    """Escape a text's control characters, except line breaks, tabs and colours from `paint`."""
     if text.isprintable():
         return text
     shown = text.translate(_LINE_ESCAPES)
@@ -69,7 +73,7 @@ def harmless(text: str, *, err: bool = False) -> str:
 
 
 def one_line(text: str) -> str:
-    """Return a user's text, such as a name, for a line with other things."""
+    """Make a user's text, such as a name, fit one line, and escape its control characters."""
     return text if text.isprintable() else " ".join(text.split()).translate(_ESCAPES)
 
 
@@ -86,9 +90,14 @@ def text_width(text: str) -> int:
     """Return how many columns a text takes."""
     if text.isascii():
         return len(text)
-    return sum(
-        0 if combining(letter) else 2 if east_asian_width(letter) in "WF" else 1 for letter in text
-    )
+    return sum(map(_letter_width, text))
+
+
+def _letter_width(letter: str) -> int:
+    if combining(letter):  # such as an accent, which shares the column of the letter before it
+        return 0
+    is_wide = east_asian_width(letter) in ("W", "F")
+    return 2 if is_wide else 1
 
 
 def show_progress(line: str) -> None:

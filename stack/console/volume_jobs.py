@@ -7,7 +7,9 @@ from stack.errors import StackError
 
 
 def follow_job(client: EngineClient, name: str, job_id: str, path: str = "") -> None:
-    """Print the steps of a job until it is done; `path` is that of jobs which no leader runs.
+    """Print the steps of a job until it is done.
+
+    `path` is the API's route for jobs that a node runs itself, without the leader.
 
     Raises:
         StackError: it failed.

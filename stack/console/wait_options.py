@@ -2,12 +2,14 @@
 
 import click
 
-from stack.console.duration_type import seconds_option
+from stack.console.duration_type import TASKS_TIMEOUT_S, seconds_option
 from stack.console.option_groups import option_group
 from stack.deploy.options import StackOptions, WaitOptions
 
 _TIMES = (
-    seconds_option("--timeout", "timeout_s", default=300.0, text="How long to wait for the tasks."),
+    seconds_option(
+        "--timeout", "timeout_s", default=TASKS_TIMEOUT_S, text="How long to wait for the tasks."
+    ),
     seconds_option(
         "--stable",
         "stable_s",

@@ -1,16 +1,31 @@
-"""Remembers the cluster that ``stack node add`` has made, for the commands that follow.
+"""Remembers the cluster that ``stack node add`` has set up, for the commands that follow.
 
-It is no context of Docker's client, so ``docker`` stays with its engine. The file names the context
-that was current: while ``docker context use`` has chosen another, that one decides.
+This is not a Docker context, so ``docker`` keeps using its own engine. The file records which
+context was current when it was written. If ``docker context use`` has chosen another one since,
+that context takes precedence.
 """
 
 import json
 import os
 from collections.abc import Mapping
 from pathlib import Path
+from typing import NamedTuple
 
 from stack.engine.docker_contexts import config_directory, current_context
 from stack.errors import UsageError
+
+_SUFFIX_BYTES = 4
+"""The random part of a temporary file's name, as commands may run side by side."""
+
+
+class KnownManagers(NamedTuple):
+    """The managers of the remembered cluster, as values of -H; empty if there is none."""
+
+    last_used: str
+    by_id: Mapping[str, str]
+
+
+NO_MANAGERS = KnownManagers(last_used="", by_id={})
 
 
 def cluster_file(environment: Mapping[str, str]) -> str:
@@ -20,10 +35,10 @@ def cluster_file(environment: Mapping[str, str]) -> str:
 
 def own_cluster(environment: Mapping[str, str]) -> str:
     """Return the remembered manager as a value of -H; "" if there is none, or it does not apply."""
-    return known_managers(environment)[0]
+    return known_managers(environment).last_used
 
 
-def known_managers(environment: Mapping[str, str]) -> tuple[str, dict[str, str]]:
+def known_managers(environment: Mapping[str, str]) -> KnownManagers:
     """Return the manager that has answered last, and all managers by node ID, as values of -H.
 
     Raises:
@@ -31,12 +46,13 @@ def known_managers(environment: Mapping[str, str]) -> tuple[str, dict[str, str]]
     """
     path = cluster_file(environment)
     if not os.path.exists(path):  # noqa: PTH110 - never raises
-        return "", {}
+        return NO_MANAGERS
     try:
         found = json.loads(Path(path).read_bytes())
+        # Adding "" raises a TypeError for a value that is not a string.
         managers = {key: "" + url for key, url in found.get("managers", {}).items()}
         applies = found["context"] == _context(environment)
-        return ("" + found["host"], managers) if applies else ("", {})
+        return KnownManagers("" + found["host"], managers) if applies else NO_MANAGERS
     except (OSError, ValueError, TypeError, KeyError, AttributeError, RecursionError):
         raise UsageError(f"{path}: cannot be read: remove it, or name a manager with -H") from None
 
@@ -56,7 +72,7 @@ def remember_cluster(
             return
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         content = {"host": url, "context": _context(environment), "managers": managers}
-        fresh = path.with_suffix(f".{os.urandom(4).hex()}")  # commands may run side by side
+        fresh = path.with_suffix(f".{os.urandom(_SUFFIX_BYTES).hex()}")
         fresh.write_text(json.dumps(content) + "\n")
         fresh.replace(path)
     except OSError as error:

@@ -5,6 +5,7 @@
 
 import re
 from collections.abc import Iterable, Mapping
+from typing import NamedTuple
 
 from stack.console.command_context import print_warnings
 from stack.console.output.rows import is_table, table_columns
@@ -71,8 +72,18 @@ def _counts(mode: Json, status: ServiceStatus | None) -> str:
     return f"{counts} ({completed}/{total} completed)"
 
 
-def _numbers(port: Json) -> tuple[int, int, str]:
-    return port.get("TargetPort", 0), port.get("PublishedPort", 0), port.get("Protocol", "tcp")
+class _Port(NamedTuple):
+    target: int
+    published: int  # 0 if any free port will do, or none is published
+    protocol: str
+
+
+def _port_of(port: Json) -> _Port:
+    return _Port(
+        target=port.get("TargetPort", 0),
+        published=port.get("PublishedPort", 0),
+        protocol=port.get("Protocol", "tcp"),
+    )
 
 
 def show_tasks(client: EngineClient, tasks: Iterable[Task], listing: Listing) -> None:
@@ -102,8 +113,11 @@ def show_tasks(client: EngineClient, tasks: Iterable[Task], listing: Listing) ->
 
 def show_schedules(services: Iterable[Service], listing: Listing) -> None:
     """Say below a table when these services run next, and how their last runs went."""
-    lines = [f"{one['Spec']['Name']}: {line}" for one in services if (line := schedule_line(one))]
-    for line in sorted(lines) if listing.form == "table" else ():
+    if listing.form != "table":
+        return
+    schedules = {service["Spec"]["Name"]: schedule_line(service) for service in services}
+    lines = [f"{name}: {schedule}" for name, schedule in schedules.items() if schedule]
+    for line in sorted(lines):
         say(one_line(line), err=True)
 
 
@@ -136,18 +150,21 @@ def _image(template: Json) -> str:
 def _ports(ports: Iterable[Json], service: Service | None) -> str:
     """Describe ports with the addresses and allowed sources that their service gives them."""
     spec = service["Spec"] if service else {}
-    named = set(map(_numbers, (spec.get("EndpointSpec") or {}).get("Ports") or ()))
-    settings = port_settings_of(spec.get("Labels") or {})
-    said = {(one.target, one.published, str(one.protocol)): one for one in settings}
+    requested = set(map(_port_of, (spec.get("EndpointSpec") or {}).get("Ports") or ()))
+    settings = {
+        _Port(one.target, one.published, str(one.protocol)): one
+        for one in port_settings_of(spec.get("Labels") or {})
+    }
     texts = []
-    for target, published, protocol in map(_numbers, ports):
-        asked = published if (target, published, protocol) in named else 0  # 0: any free port
-        limits = said.get((target, asked, protocol), PortExtensions(target=target))
+    for port in map(_port_of, ports):
+        # The settings of a port that the cluster has chosen are stored under the number 0.
+        as_requested = port if port in requested else port._replace(published=0)
+        limits = settings.get(as_requested, PortExtensions(target=port.target))
         only = f" (only {' '.join(limits.allow)})" if limits.allow else ""
         for address in limits.addresses or ("*",):
             host = f"[{address}]" if ":" in address else address
-            front = f"{host}:{published or ''}->" if published or limits.addresses else ""
-            texts.append(f"{front}{target}/{protocol}{only}")
+            front = f"{host}:{port.published or ''}->" if port.published or limits.addresses else ""
+            texts.append(f"{front}{port.target}/{port.protocol}{only}")
     return ", ".join(dict.fromkeys(texts))  # engines list IPv4 and IPv6 separately
 
 

@@ -88,9 +88,9 @@ def _usage_error(form: str, error: TemplateError) -> UsageError:
     found = re.match(r"[^\s}]+", _text(form)[error.at :]) if error.at else None
     word = found[0] if found else ""
     if isinstance(error, UnknownName):
-        what = "function" if isinstance(error, UnknownFunction) else "field"
+        noun = "function" if isinstance(error, UnknownFunction) else "field"
         known = f": expected one of {', '.join(error.known)}" if error.known else ""
-        return UsageError(f"--format {form!r}: unknown {what} {word!r}{known}")
+        return UsageError(f"--format {form!r}: unknown {noun} {word!r}{known}")
     near = f" near {word!r}" if word else ""
     return UsageError(f"--format {form!r}: {error.problem}{near}")
 
@@ -101,7 +101,8 @@ def _record(row: Row) -> Record:
     if labels is None:
         return Record(row)
     if not isinstance(labels, Mapping):
-        labels = dict(pair.partition("=")[::2] for pair in labels.split(","))
+        parts = (pair.partition("=") for pair in labels.split(","))
+        labels = {key: value for key, _, value in parts}
     return Record(row, {"Label": lambda key: str(labels.get(key, ""))})
 
 
@@ -132,8 +133,9 @@ def _title(text: str) -> str:
 
 
 def _pad(text: Value, before: Value, after: Value) -> str:
-    blanks = [" " * _length(number) for number in (before, after)]
-    return blanks[0] + text_of(text) + blanks[1] if text else ""
+    left = " " * _length(before)
+    right = " " * _length(after)
+    return left + text_of(text) + right if text else ""
 
 
 def _length(value: Value) -> int:

@@ -4,7 +4,7 @@ import json
 import sys
 from collections.abc import Mapping, Sequence
 from datetime import datetime
-from typing import Any
+from typing import Any, Final
 
 import click
 
@@ -15,6 +15,9 @@ from stack.console.terminal import ellipsis, harmless, one_line, say, size, text
 from stack.engine_api.wording import counted
 from stack.errors import UsageError
 
+_SHORT_ID_LENGTH: Final = 12
+"""Docker's client shows as many characters of an ID."""
+
 
 def list_form(value: str) -> str:
     """Check the form of a list: a word, or a template.
@@ -23,14 +26,14 @@ def list_form(value: str) -> str:
         UsageError: the template is wrong.
     """
     if value not in WORDS:
-        from stack.console.output.row_templates import check_template  # only who gives one needs it
+        from stack.console.output.row_templates import check_template  # slow to import
 
         check_template(value)
     return value
 
 
 _LONGEST_CELL = 1000
-"""All cells of a column are as long as its longest."""
+"""Longer cells are cut, because every cell of a column is padded to the longest one."""
 
 
 class Listing:
@@ -96,12 +99,13 @@ list_options = option_group(
 
 
 def object_form(value: str) -> str:
-    """Check the form of whole objects: json, or a template.
+    """Check the --format of commands that show whole objects: json, or a template.
 
-    An empty one is json, as a script's variable may be that is not set.
+    An empty value means json, since a script may pass a variable that is not set.
 
     Raises:
-        UsageError: the template is wrong, or a word that lists and other clients know.
+        UsageError: the template is invalid, or the value is a format that only lists or other
+            clients have.
     """
     if value in {"pretty", "raw"} or is_table(value):
         raise UsageError(f"--format {value} is not supported: use json or a template")
@@ -138,7 +142,7 @@ def show_objects(
 
 
 def _write(text: str) -> None:
-    """Print a text that a user's template gives, for programs with all characters."""
+    """Print the output of a user's template; control characters are escaped only on a terminal."""
     sys.stdout.write(harmless(text) if sys.stdout.isatty() else text)
 
 
@@ -168,7 +172,12 @@ def markdown_table(rows: Sequence[Sequence[str]], headings: Sequence[str]) -> st
 
 def short_id(identifier: str) -> str:
     """An ID as tables show it; it still names the object in every command."""
-    return identifier[:12]
+    return identifier[:_SHORT_ID_LENGTH]
+
+
+def date_and_time(timestamp: str) -> str:
+    """An RFC 3339 time as tables show it, without fractions and zone: "2026-03-01 12:30:00"."""
+    return timestamp[: len("YYYY-MM-DDThh:mm:ss")].replace("T", " ")
 
 
 def label_list(labels: Mapping[str, str] | None) -> str:
@@ -176,7 +185,8 @@ def label_list(labels: Mapping[str, str] | None) -> str:
     return ",".join(f"{key}={value}" for key, value in sorted((labels or {}).items()))
 
 
-_AGES = ((1, "second"), (60, "minute"), (3600, "hour"), (86400, "day"), (604800, "week"))
+_UNITS_S = {"week": 604800, "day": 86400, "hour": 3600, "minute": 60, "second": 1}
+"""The units of ages, the longest first."""
 
 
 def age(timestamp: str, now_s: float) -> str:
@@ -187,5 +197,5 @@ def age(timestamp: str, now_s: float) -> str:
     seconds = max(0, int(now_s - moment.timestamp()))
     if seconds < 1:
         return "less than a second ago"
-    length_s, unit = next(one for one in reversed(_AGES) if seconds >= one[0])
-    return f"{counted(seconds // length_s, unit)} ago"
+    unit = next(unit for unit, length_s in _UNITS_S.items() if seconds >= length_s)
+    return f"{counted(seconds // _UNITS_S[unit], unit)} ago"

@@ -1,6 +1,6 @@
-"""Lays out tables for a terminal: with colours, and no wider than it.
+"""Lays out tables for a terminal: in colour, and shortened to its width.
 
-`stack.console.output.tables` prints them, and has tabulate lay out those for files and pipes.
+`stack.console.output.tables` prints them. For files and pipes it uses tabulate instead.
 """
 
 import re

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from cluster.model.token import GRANTABLE
-from stack.cli.token import _AMOUNTS
+from stack.cli.token import _RISKS
 from tests.unit.stack.cli.command_line import Cli
 
 
@@ -18,7 +18,7 @@ def test_a_granted_permission_is_explained(cli: Cli) -> None:
 
 
 def test_every_permission_is_explained() -> None:
-    assert _AMOUNTS.keys() == GRANTABLE.keys()
+    assert _RISKS.keys() == GRANTABLE.keys()
 
 
 def test_a_token_either_deploys_or_only_reads(cli: Cli) -> None:
