@@ -32,7 +32,7 @@ def add(client: EngineClient, url: str, *, heartbeat: bool) -> None:
     lasted a minute, and a message when it is resolved. With '-' the URL is read from standard
     input.
     """
-    _receivers(client)
+    _receivers(client)  # fails with advice if the server has no alerts
     url = sys.stdin.readline().strip() if url == "-" else url
     body = {"Url": url, "Kind": "heartbeat" if heartbeat else "webhook"}
     say(f"Added receiver {client.request('POST', _PATH, body=body)['Name']}; it accepted a test")
@@ -59,12 +59,17 @@ def rm(client: EngineClient, name: str) -> None:
 @pass_client
 def send_test(client: EngineClient) -> None:
     """Send a test message to all receivers; the exit code is 1 if one fails."""
-    errors = []
-    for one in _receivers(client):
-        errors.append(client.request("POST", f"{_PATH}/{quote(one['Name'])}/test")["Error"])
-        say(f"{one['Name']}: {errors[-1] or 'accepted'}")
-    if any(errors) or not errors:
-        raise StackError("a test failed" if errors else "no receivers: run 'stack alert add URL'")
+    receivers = _receivers(client)
+    if not receivers:
+        raise StackError("no receivers: run 'stack alert add URL'")
+    has_failed = False
+    for receiver in receivers:
+        error = client.request("POST", f"{_PATH}/{quote(receiver['Name'])}/test")["Error"]
+        say(f"{receiver['Name']}: {error or 'accepted'}")
+        if error:
+            has_failed = True
+    if has_failed:
+        raise StackError("a test failed")
 
 
 def _receivers(client: EngineClient) -> list[Json]:

@@ -102,7 +102,10 @@ def restore(
     first, as they cannot rejoin. Workers reconnect if they find a manager at an address they know;
     otherwise they must join again.
     """
-    if (file is None) != bool(source) or (file and (snapshot or any(credentials.values()))):
+    has_offsite_options = bool(source or snapshot or any(credentials.values()))
+    is_from_file = file is not None and not has_offsite_options
+    is_from_offsite = file is None and bool(source)
+    if not (is_from_file or is_from_offsite):
         raise UsageError("name either a FILE, or a destination with --from and its options")
     client.is_pinned = True
     passphrase = read_secret(passphrase_file, offsite.PASSPHRASE_VARIABLE, "Passphrase")

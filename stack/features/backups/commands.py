@@ -4,6 +4,8 @@
 """
 
 from collections.abc import Callable, Sequence
+from http import HTTPStatus
+from typing import Final
 from urllib.parse import quote
 
 import click
@@ -22,16 +24,19 @@ from stack.features.backups.cluster import cluster
 from stack.features.backups.offsite import FORMER_OPTIONS, offsite, restore_volumes, snapshot_option
 from stack.features.backups.output import all_backups, backup_warnings, backups_text, show_backups
 
+_MAX_RATE_MB_PER_S: Final = 100_000
+"""More than any network carries; the limit catches a rate that was given in bytes."""
+
 _volumes_argument = click.argument("names", nargs=-1, required=True, metavar="VOLUME...")
 
 
-def _id_option(what: str) -> Callable[[Callable[..., None]], Callable[..., None]]:
+def _id_option(verb: str) -> Callable[[Callable[..., None]], Callable[..., None]]:
     def check(_context: click.Context, _option: click.Parameter, value: str | None) -> str:
         if value is not None and not value.isalnum():  # an empty one must not mean all
             raise click.BadParameter(f"{value!r} is not an ID from 'stack backup ls'")
         return value or ""
 
-    text = f"{what} the backup with this ID in 'stack backup ls'."
+    text = f"{verb} the backup with this ID in 'stack backup ls'."
     return click.option("--id", "backup_id", metavar="ID", callback=check, help=text)
 
 
@@ -61,7 +66,9 @@ def ls(client: EngineClient, names: tuple[str, ...], *, listing: Listing) -> Non
     answer = client.volumes()
     listed = [one for one in answer.get("Copies", ()) if not names or one["Name"] in names]
     if unknown := sorted(set(names) - {one["Name"] for one in listed}):
-        raise NotFound(404, f"volume {unknown[0]} has no backups: see 'stack backup ls'")
+        raise NotFound(
+            HTTPStatus.NOT_FOUND, f"volume {unknown[0]} has no backups: see 'stack backup ls'"
+        )
     show_backups(listing, {**answer, "Copies": listed}, client.now_s())
     if not listing.quiet:
         print_warnings(backup_warnings(listed))
@@ -155,8 +162,8 @@ def restore(  # noqa: PLR0913 - one for each option
     for sentence in plan["Consequences"]:
         say(sentence)
     if not dry_run:
-        there = plan.get("Target", plan["Node"])
-        confirm(f"Restore {', '.join(plan['Volumes'])} on {there}?", yes=yes)
+        target = plan.get("Target", plan["Node"])
+        confirm(f"Restore {', '.join(plan['Volumes'])} on {target}?", yes=yes)
         if backup_id:
             job_id = _on_backup(client, "POST", name, f"{backup_id}/restore", plan["NodeID"])["ID"]
         else:
@@ -195,36 +202,51 @@ def remove_backups(
 ) -> None:
     """Remove as many backups of volumes as possible, and fail if some are left."""
     answer = client.volumes()
-    listed = {one["Name"]: all_backups(one) for one in answer.get("Copies", ())}
-    ready = (one for one in answer["Volumes"] if one.get("NodeState", "ready") == "ready")
-    with_data = {one["Name"] for one in ready if one["Use"] != "copy"}
-    what = f"backup {backup_id}" if backup_id else f"{'stale ' * only_stale}backups"
-    shown = {}
+    backups_of = {copies["Name"]: all_backups(copies) for copies in answer.get("Copies", ())}
+    with_data = {
+        volume["Name"]
+        for volume in answer["Volumes"]
+        if volume.get("NodeState", "ready") == "ready" and volume["Use"] != "copy"
+    }
+    if backup_id:
+        subject = f"backup {backup_id}"
+    elif only_stale:
+        subject = "stale backups"
+    else:
+        subject = "backups"
+
+    descriptions = {}
     for name in names:
-        kept = [one for one in listed.get(name, ()) if not (only_stale and one["IsRenewed"])]
-        kept = [one for one in kept if one.get("ID", "").startswith(backup_id)]
-        if not kept:
-            raise NotFound(404, f"volume {name} has no {what}")
-        shown[name] = f"{name} ({backups_text({'Kept': kept}, client.now_s())})"
-        if name not in with_data and len(kept) == len(listed[name]):
+        chosen = [
+            one for one in backups_of.get(name, ()) if one.get("ID", "").startswith(backup_id)
+        ]
+        if only_stale:
+            chosen = [one for one in chosen if not one["IsRenewed"]]
+        if not chosen:
+            raise NotFound(HTTPStatus.NOT_FOUND, f"volume {name} has no {subject}")
+        descriptions[name] = f"{name} ({backups_text({'Kept': chosen}, client.now_s())})"
+        if name not in with_data and len(chosen) == len(backups_of[name]):
             print_warnings([f"no ready node has volume {name}: these backups may be its only data"])
-    confirm(f"Remove the {what} of {' and '.join(shown.values())}?", yes=yes)
-    left = []
-    for name in shown:
+    confirm(f"Remove the {subject} of {' and '.join(descriptions.values())}?", yes=yes)
+
+    errors = []
+    for name in descriptions:
         try:
             if backup_id:
                 nodes = _on_backup(client, "DELETE", name, backup_id)["Nodes"]
             else:
                 nodes = client.remove_backups(name, only_stale=only_stale)
-            say(f"{what} of {name} on {', '.join(nodes)}")
+            say(f"{subject} of {name} on {', '.join(nodes)}")
         except StackError as error:
-            left.append(str(error))
-    if left:
-        raise StackError("; ".join(left))
+            errors.append(str(error))
+    if errors:
+        raise StackError("; ".join(errors))
 
 
 @backup.command("rate")
-@click.argument("megabytes", type=click.IntRange(1, 100_000), required=False, metavar="[MEGABYTES]")
+@click.argument(
+    "megabytes", type=click.IntRange(1, _MAX_RATE_MB_PER_S), required=False, metavar="[MEGABYTES]"
+)
 @pass_client
 def rate(client: EngineClient, megabytes: int | None) -> None:
     """Show or set the bandwidth limit of backups.

@@ -21,7 +21,12 @@ from stack.errors import StackError, UsageError
 _PATH = "/stackyard/elsewhere"
 PASSPHRASE_VARIABLE = "STACK_BACKUP_PASSPHRASE"  # noqa: S105 - its variable
 _SLOW_S = 900.0
-_OF_S3 = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_DEFAULT_REGION")
+"""The time limit of requests in which the server waits for the destination."""
+
+_POLL_S = 0.5
+_SHORT_ID_LENGTH = 8
+"""restic shows as many characters of a snapshot's ID."""
+_S3_VARIABLES = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_DEFAULT_REGION")
 _FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 _COLUMNS = {"Volume": "VOLUME", "Time": "NEWEST", "State": "STATE"}
 
@@ -60,7 +65,7 @@ def destination_of(url: str, password: str, files: Json) -> Json:
     """Return a destination for the API; the keys of S3 come from the environment."""
     given = {name: read_text(str(file)) for name, file in files.items() if file is not None}
     if url.startswith("s3:"):
-        given |= {name: os.environ[name] for name in _OF_S3 if os.environ.get(name)}
+        given |= {name: os.environ[name] for name in _S3_VARIABLES if os.environ.get(name)}
         if os.environ.get("AWS_SESSION_TOKEN"):
             print_warnings(["AWS_SESSION_TOKEN is ignored: backups need a key that never expires"])
     if url.startswith("sftp:") and not {"SSH_KEY", "SSH_KNOWN_HOSTS"} <= set(given):
@@ -103,14 +108,23 @@ def set_destination(
     $AWS_SECRET_ACCESS_KEY, sftp:USER@HOST:/DIRECTORY, or a /DIRECTORY that managers share. Keep
     the passphrase, of at least 16 characters, outside the cluster: you cannot restore without it.
     """
-    try:
-        rules = {k: int(n) for k, n in (one.split("=") for one in keep.split(",") if one)}
-    except ValueError:
-        raise UsageError(f"--keep {keep}: expected rules such as last=3,daily=7") from None
+    rules = _retention_rules(keep)
     password = read_secret(passphrase_file, PASSPHRASE_VARIABLE, "Passphrase", twice=True)
     body = {"Destination": destination_of(destination, password, credentials), "Keep": rules}
     print_warnings(ask_destination(client, "POST", "", body=body)["Warnings"])
     say(f"Off-site backups go to {destination}: see 'stack backup offsite ls'.")
+
+
+def _retention_rules(keep: str) -> dict[str, int]:
+    """Read the value of --keep: the number of snapshots for each rule."""
+    rules = {}
+    try:
+        for pair in filter(None, keep.split(",")):
+            rule, count = pair.split("=")
+            rules[rule] = int(count)
+    except ValueError:
+        raise UsageError(f"--keep {keep}: expected rules such as last=3,daily=7") from None
+    return rules
 
 
 @offsite.command("ls")
@@ -122,12 +136,22 @@ def ls(client: EngineClient, *, listing: Listing) -> None:
     if listing.form == "table" and not listing.quiet:
         keep = ",".join(f"{rule}={count}" for rule, count in answer["Keep"].items())
         say(f"Destination: {answer['Url']}\nKeep: {keep}\n")
-    rows = []
-    for one in answer["Saved"]:
-        notes = ("awaited" * one["IsAwaited"], "paused" * answer["IsPaused"], one["Error"])
-        state = ", ".join(filter(None, notes)) or ("saved" if one["Time"] else "not saved yet")
-        rows.append({**one, "Volume": one["Volume"] or "(cluster)", "State": state})
+    rows = [_row(saved, is_paused=answer["IsPaused"]) for saved in answer["Saved"]]
     listing.show(rows, _COLUMNS, "Volume")
+
+
+def _row(saved: Json, *, is_paused: bool) -> Json:
+    """Return the row of a volume, or of the cluster's state, whose name is empty."""
+    notes = []
+    if saved["IsAwaited"]:  # a restored cluster still has to fetch it
+        notes.append("awaited")
+    if is_paused:
+        notes.append("paused")
+    if saved["Error"]:
+        notes.append(saved["Error"])
+    if not notes:
+        notes.append("saved" if saved["Time"] else "not saved yet")
+    return {**saved, "Volume": saved["Volume"] or "(cluster)", "State": ", ".join(notes)}
 
 
 @offsite.command("run")
@@ -152,7 +176,9 @@ def run(client: EngineClient, names: tuple[str, ...]) -> None:
 def snapshots(client: EngineClient, name: str, *, listing: Listing) -> None:
     """List the snapshots of a volume, or of the cluster's state."""
     found = ask_destination(client, "GET", "/generations", {"volumes": name})
-    listing.show([{**one, "ID": one["ID"][:8]} for one in found], {"ID": "ID", "Time": "TIME"})
+    listing.show(
+        [{**one, "ID": one["ID"][:_SHORT_ID_LENGTH]} for one in found], {"ID": "ID", "Time": "TIME"}
+    )
 
 
 @offsite.command("pause")
@@ -206,22 +232,23 @@ def wait_for_volumes(client: EngineClient) -> None:
         StackError: some cannot be restored for now.
     """
     poller = Poller()
-    shown = {""}
+    restored: set[str] = set()
     saved = client.request("GET", _PATH)["Saved"]
     if names := [one["Volume"] for one in saved if one["IsAwaited"]]:
         say(f"Restoring volume {', '.join(names)}; that goes on if this command is interrupted.")
     while True:
         saved = client.request("GET", _PATH)["Saved"]
         for one in saved:
-            if not one["IsAwaited"] and one["Volume"] not in shown:
-                shown.add(one["Volume"])
-                say(f"{one['Volume']}: back as of {one['Time']}")
+            name = one["Volume"]  # empty for the cluster's state
+            if name and not one["IsAwaited"] and name not in restored:
+                restored.add(name)
+                say(f"{name}: back as of {one['Time']}")
         awaited = [one for one in saved if one["IsAwaited"]]
-        if all(one["Error"] for one in awaited):
+        if all(one["Error"] for one in awaited):  # also if none is left
             break
-        poller.sleep(0.5)
+        poller.sleep(_POLL_S)
     away = [node_name(one) for one in client.nodes({}) if one["Status"]["State"] == "down"]
-    if away and len(shown) > 1:
+    if away and restored:
         print_warnings([f"nodes that are not back may have newer data: {', '.join(sorted(away))}"])
     say("This cluster writes nothing to the destination until 'stack backup offsite resume'.")
     if awaited:

@@ -4,9 +4,10 @@ They are the members ``Copies`` and ``Proof`` in the response of ``GET /stackyar
 """
 
 from collections.abc import Iterator, Sequence
+from typing import NamedTuple
 
 from stack.console.output.rows import table_columns
-from stack.console.output.tables import Listing, age
+from stack.console.output.tables import Listing, age, date_and_time
 from stack.engine.payloads import Json
 from stack.engine_api.backup_policy import ID_CHARACTERS
 from stack.engine_api.wording import format_size
@@ -14,8 +15,10 @@ from stack.engine_api.wording import format_size
 _COLUMNS = table_columns(
     "Volume", "Location", "TakenAt=TAKEN", "Size", "State", "Verified", "ID", "KeptAs=KEPT AS"
 )
-_NOT_ENOUGH = "not enough"  # its stack needs more than its backups to come back
+_NOT_ENOUGH = "not enough"  # a stack would need more than these backups to come back
 _LIMITS = {"healthy": "", "started": " (no health check)", "checksums": " (files only)"}
+"""What a restore test could not check, by how far it got."""
+
 _WORDS = {word: word for word in ("backups", "off-site", "stale")}
 _WORDS_IN_DATA = {"backups": "copies", "off-site": "elsewhere", "stale": "old"}
 """Programs read the JSON and the templates of ``stack volume ls``, so these keep their words."""
@@ -23,49 +26,82 @@ _WORDS_IN_DATA = {"backups": "copies", "off-site": "elsewhere", "stale": "old"}
 
 def show_backups(listing: Listing, answer: Json, now_s: float) -> None:
     """Print a row for each backup, and one for each volume that has none yet."""
-    tests = {one["Name"]: one["Proof"] for one in answer["Volumes"] if "Proof" in one}
+    tests = {volume["Name"]: volume["Proof"] for volume in answer["Volumes"] if "Proof" in volume}
     rows = []
-    for one in answer.get("Copies", ()):
-        test = tests.get(one["Name"]) if one.get("IsVerified", True) else None
-        verified = verified_text(test, now_s)
-        is_enough = one.get("IsEnough", True)
-        tested = [kept for kept in one["Kept"] if kept["IsRenewed"]] or one["Kept"]
-        found = [
-            (k["Node"], k, _state(k, is_enough=is_enough), verified if k in tested else "")
-            for k in all_backups(one)
-        ]
-        if one["Wanted"] and not found:
-            found.append(("", {}, "none yet", ""))
-        if there := one.get("Elsewhere"):
-            good = "ok" if is_enough else _NOT_ENOUGH
-            state = "failing" if there["Error"] else good if there["TakenAt"] else "none yet"
-            found.append(("off-site", there, state, ""))
-        for location, backup, state, result in found[:1] if listing.quiet else found:
-            taken_at = backup.get("TakenAt", "")
-            size = backup.get("Size")
-            if listing.form != "json":
-                taken_at = taken_at and age(taken_at, now_s)
-                size = size_text(size)
-            backup_id = backup.get("ID", "")[:ID_CHARACTERS]
-            why = backup.get("KeptAs", ())
-            cells = (
-                one["Name"],
-                location,
-                taken_at,
-                size,
-                state,
-                result,
-                backup_id,
-                ", ".join(why),
-            )
-            rows.append(dict(zip(_COLUMNS, cells, strict=True)))
+    for backups in answer.get("Copies", ()):
+        test = tests.get(backups["Name"]) if backups.get("IsVerified", True) else None
+        entries = _entries(backups, verified_text(test, now_s))
+        if listing.quiet:  # it prints each volume's name once
+            entries = entries[:1]
+        rows += [_row(backups["Name"], entry, listing.form, now_s) for entry in entries]
     listing.show(rows, _COLUMNS, "Volume")
+
+
+class _Entry(NamedTuple):
+    """One backup of a volume, or the lack of any."""
+
+    location: str  # a node, or "off-site"
+    backup: Json  # as the API lists it; empty if there is none yet
+    state: str
+    verified: str = ""
+
+
+def _entries(backups: Json, verified: str) -> list[_Entry]:
+    """Return the backups of a volume on nodes, then the off-site one.
+
+    `verified` is the result of the restore test. It applies to the backups that are still updated,
+    or to the newest one of each node if all are stale.
+    """
+    is_enough = backups.get("IsEnough", True)
+    tested = [backup for backup in backups["Kept"] if backup["IsRenewed"]] or backups["Kept"]
+    entries = [
+        _Entry(
+            location=backup["Node"],
+            backup=backup,
+            state=_state(backup, is_enough=is_enough),
+            verified=verified if backup in tested else "",
+        )
+        for backup in all_backups(backups)
+    ]
+    if backups["Wanted"] and not entries:
+        entries.append(_Entry(location="", backup={}, state="none yet"))
+    if offsite := backups.get("Elsewhere"):
+        state = _offsite_state(offsite, is_enough=is_enough)
+        entries.append(_Entry(location="off-site", backup=offsite, state=state))
+    return entries
+
+
+def _offsite_state(offsite: Json, *, is_enough: bool) -> str:
+    if offsite["Error"]:
+        return "failing"
+    if not offsite["TakenAt"]:
+        return "none yet"
+    return "ok" if is_enough else _NOT_ENOUGH
+
+
+def _row(volume: str, entry: _Entry, form: str, now_s: float) -> Json:
+    """Return the row of a backup; in JSON, its time and size stay as the API gives them."""
+    taken_at = entry.backup.get("TakenAt", "")
+    size = entry.backup.get("Size")
+    if form != "json":
+        taken_at = age(taken_at, now_s)
+        size = size_text(size)
+    return {
+        "Volume": volume,
+        "Location": entry.location,
+        "TakenAt": taken_at,
+        "Size": size,
+        "State": entry.state,
+        "Verified": entry.verified,
+        "ID": entry.backup.get("ID", "")[:ID_CHARACTERS],
+        "KeptAs": ", ".join(entry.backup.get("KeptAs", ())),
+    }
 
 
 def all_backups(backups: Json) -> list[Json]:
     """Return the backups of a volume on nodes, the newest first."""
     found = (*backups["Kept"], *backups.get("Older", ()))
-    return sorted(found, key=lambda one: one["TakenAt"][:19], reverse=True)
+    return sorted(found, key=lambda backup: date_and_time(backup["TakenAt"]), reverse=True)
 
 
 def add_backups(
@@ -73,14 +109,14 @@ def add_backups(
 ) -> None:
     """Give the first row of each volume its backups; a volume that is gone gets a `blank` row."""
     words = _WORDS if listing.form in ("table", "markdown") else _WORDS_IN_DATA
-    unshown = {one["Name"]: one for one in listed}
+    unshown = {backups["Name"]: backups for backups in listed}
     for row in rows:
         found = unshown.pop(row["Name"], None)
         row["Copies"] = backups_text(found, now_s, words) if found else ""
-    for name, one in unshown.items():
-        if any(node in ("", kept["Node"], kept["NodeID"]) for kept in one["Kept"]):
+    for name, backups in unshown.items():
+        if any(node in ("", kept["Node"], kept["NodeID"]) for kept in backups["Kept"]):
             row = {**blank, "ID": name, "Name": name, "State": f"only {words['backups']}"}
-            rows.append({**row, "Copies": backups_text(one, now_s, words)})
+            rows.append({**row, "Copies": backups_text(backups, now_s, words)})
 
 
 def backups_text(backups: Json, now_s: float, words: Json = _WORDS) -> str:
@@ -89,10 +125,12 @@ def backups_text(backups: Json, now_s: float, words: Json = _WORDS) -> str:
     for one in backups["Kept"]:
         facts = (age(one["TakenAt"], now_s), size_text(one["Size"]), *_notes(one, words))
         shown.append(f"{one['Node']}: {', '.join(filter(None, facts))}")
-    if words is _WORDS and (older := backups.get("Older")):
+    older = backups.get("Older")
+    if older and words is _WORDS:  # the text that programs read does not mention them
         shown.append(f"{len(older)} older")
-    if (there := backups.get("Elsewhere")) and there["TakenAt"]:
-        shown.append(f"{words['off-site']}: {age(there['TakenAt'], now_s)}")
+    offsite = backups.get("Elsewhere")
+    if offsite and offsite["TakenAt"]:
+        shown.append(f"{words['off-site']}: {age(offsite['TakenAt'], now_s)}")
     return "; ".join(shown) or "none yet"
 
 
@@ -100,19 +138,21 @@ def verified_text(test: Json | None, now_s: float) -> str:
     """Return when a restore test last passed, and whether one has failed since."""
     if test is None:
         return ""
-    worked = "WorkedAt" in test and age(test["WorkedAt"], now_s) + _LIMITS[test["Reached"]]
+    worked = ""
+    if "WorkedAt" in test:
+        worked = age(test["WorkedAt"], now_s) + _LIMITS[test["Reached"]]
     if test["Error"]:
         return f"FAILED {age(test['At'], now_s)}; worked {worked or 'never'}"
-    return str(worked)
+    return worked
 
 
 def backup_warnings(listed: Sequence[Json]) -> Iterator[str]:
     """Yield a sentence for each volume whose backups are missing, too old or failing."""
-    for one in listed:
-        what = "the cluster" if one["Name"] == "(cluster)" else f"volume {one['Name']}"
-        for part in (one, one.get("Elsewhere", {})):
+    for backups in listed:
+        subject = "the cluster" if backups["Name"] == "(cluster)" else f"volume {backups['Name']}"
+        for part in (backups, backups.get("Elsewhere", {})):
             if part.get("Trouble"):
-                yield f"{what} {part['Trouble']}: {part['Error']}".rstrip(": ")
+                yield f"{subject} {part['Trouble']}: {part['Error']}".rstrip(": ")
 
 
 def size_text(number: int | None) -> str:

@@ -44,19 +44,21 @@ def doctor(client: EngineClient, *, strict: bool, listing: Listing) -> None:
         listing.show(problems if listing.quiet else found, _COLUMNS, "Node")
     if is_for_people and not problems:
         say("No problems found.")
-    if is_for_people and not any(one["Check"] == "managers" for one in found):  # or no state
+    # The summary needs the cluster's state, which managers with a problem may not provide.
+    if is_for_people and not any(one["Check"] == "managers" for one in found):
         with contextlib.suppress(StackError):
             for line in encryption_summary(client):
                 say(line)
-    if count := sum(strict or one["Severity"] == "error" for one in problems):
-        raise StackError(f"{counted(count, 'problem' if strict else 'error')} found")
+    failures = problems if strict else [one for one in problems if one["Severity"] == "error"]
+    if failures:
+        raise StackError(f"{counted(len(failures), 'problem' if strict else 'error')} found")
 
 
 _MAX_NAMED = 10
 
 
 def encryption_summary(client: EngineClient) -> Iterator[str]:
-    """Yield lines that say what is encrypted with what; none if nothing is."""
+    """Yield lines about the encrypted networks and each node's WireGuard; none if all are plain."""
     networks = client.networks({"scope": ["swarm"]})
     encrypted = [one["Name"] for one in networks if one.get("Encryption")]
     if not encrypted:
@@ -69,13 +71,15 @@ def encryption_summary(client: EngineClient) -> Iterator[str]:
     yield f"Encrypted with WireGuard{where}: {_named(encrypted)}{new}"
     if plain := [one["Name"] for one in networks if not one.get("Encryption")]:
         yield f"Not encrypted: {_named(plain)}"
-    nodes: dict[str, list[str]] = {}
-    for node in () if has_token else client.nodes():
+    if has_token:
+        return
+    nodes: dict[str, list[str]] = {}  # their names, by the implementation of WireGuard
+    for node in client.nodes():
         wireguard = (node.get("Description") or {}).get("WireGuard") or {}
         nodes.setdefault(wireguard.get("Implementation", ""), []).append(node_name(node))
     for kind, names in sorted(nodes.items(), reverse=True):
-        what = {"": "no WireGuard", "kernel": "the kernel's WireGuard"}.get(kind, kind)
-        yield f"Nodes with {what}: {_named(names)}"
+        implementation = {"": "no WireGuard", "kernel": "the kernel's WireGuard"}.get(kind, kind)
+        yield f"Nodes with {implementation}: {_named(names)}"
 
 
 def _named(names: list[str]) -> str:

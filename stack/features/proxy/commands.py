@@ -7,7 +7,7 @@ import ipaddress
 import re
 import ssl
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import click
 
@@ -26,10 +26,14 @@ from stack.console.wait_options import waiting_options
 from stack.deploy.deployment import Deployment, DeployOptions
 from stack.deploy.options import WaitOptions
 from stack.engine.client import EngineClient
+from stack.engine.payloads import Json
 from stack.engine_api.proxy import ON_MANAGERS, STACK
 from stack.errors import StackError, UsageError
 from stack.features.proxy.probe import expiry_of, problems_of
 from stack.features.proxy.rules import IMAGE, LETS_ENCRYPT, LOCAL_CA, ProxyOptions, proxy_project
+
+_STOP_TIMEOUT_S: Final = 60.0
+"""How long ``stack proxy down`` waits for the tasks, which get 40 s to finish open requests."""
 
 _COLUMNS = {"Address": "ADDRESS", "Target": "TARGET", "Issuer": "ISSUER", "Expires": "EXPIRES"}
 
@@ -103,7 +107,7 @@ def up(
 
 
 def _check(options: ProxyOptions) -> None:
-    """Refuse what Caddy would fail with; it would also fill in placeholders in braces."""
+    """Refuse options that Caddy would fail with, and braces, which it takes for placeholders."""
     if options.ca != LOCAL_CA and not options.ca.startswith("https://"):
         raise UsageError(f"--ca {options.ca}: give a URL with https://, or {LOCAL_CA}")
     if {"{", "}"} & {*options.ca, *options.email}:
@@ -140,27 +144,33 @@ def status(client: EngineClient, *, listing: Listing) -> int:
     """
     found = client.proxy()
     problems = problems_of(client, found)
-    rows = [
-        {
-            **route,
-            "Address": f"https://{route['Name']}{route['Path']}",
-            "Target": f"redirect to {route['Redirect']}"
-            if route["Redirect"]
-            else f"{route['Service']}:{route['Port']}",
-            "Issuer": one["Issuer"] if (one := route["Certificate"]) else "",
-            "Expires": expiry_of(route) if one else "",
-            "Problems": texts,
-        }
-        for route, texts in zip(found["Routes"], problems, strict=True)
-    ]
+    rows = [_row(route, texts) for route, texts in zip(found["Routes"], problems, strict=True)]
     if found["Nodes"] and listing.form == "table" and not listing.quiet:
         say(f"The reverse proxy runs on {', '.join(found['Nodes'])}.")
     listing.show(rows, _COLUMNS, "Address")
     print_warnings(dict.fromkeys(text for texts in problems for text in texts))
     if not found["Nodes"]:
-        way = f"see why with 'stack ps {STACK}'" if found["IsDeployed"] else "run 'stack proxy up'"
-        raise StackError(f"the reverse proxy is not running: {way}")
-    return int(any(problems))
+        remedy = (
+            f"see why with 'stack ps {STACK}'" if found["IsDeployed"] else "run 'stack proxy up'"
+        )
+        raise StackError(f"the reverse proxy is not running: {remedy}")
+    return 1 if any(problems) else 0
+
+
+def _row(route: Json, problems: list[str]) -> Json:
+    certificate = route["Certificate"]
+    if route["Redirect"]:
+        target = f"redirect to {route['Redirect']}"
+    else:
+        target = f"{route['Service']}:{route['Port']}"
+    return {
+        **route,
+        "Address": f"https://{route['Name']}{route['Path']}",
+        "Target": target,
+        "Issuer": certificate["Issuer"] if certificate else "",
+        "Expires": expiry_of(route) if certificate else "",
+        "Problems": problems,
+    }
 
 
 @proxy.command("down")
@@ -169,4 +179,4 @@ def status(client: EngineClient, *, listing: Listing) -> int:
 def down(client: EngineClient, *, yes: bool) -> None:
     """Remove the reverse proxy; managers keep its certificates."""
     confirm("Remove the reverse proxy, so that no domain is served any more?", yes=yes)
-    remove_stacks(client, (STACK,), timeout_s=60.0, yes=True, wait_s=0.0)
+    remove_stacks(client, (STACK,), timeout_s=_STOP_TIMEOUT_S, yes=True, wait_s=0.0)

@@ -7,6 +7,7 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from http.client import HTTP_PORT, HTTPS_PORT
 from typing import Final
 
 from stack.engine.client import EngineClient
@@ -16,6 +17,13 @@ from stack.engine_api.proxy import PROBE_PATH, UP_AGAIN
 _CONNECT_S: Final = 3.0
 _RESPONSE_S: Final = 10.0
 _RENEW_OWN_S: Final = 14 * 86_400
+"""A user's own certificate is reported so long before it expires, as nothing renews it."""
+
+_AT_ONCE: Final = 32
+"""So many routes are tested at a time, as each may wait for several time limits."""
+
+_BODY_BYTES: Final = 100
+"""Enough of a response to compare it with the cluster's ID."""
 _ADVICE: Final = {
     "connection_refused": "nothing listens there; write {Name}:PORT, and listen on 0.0.0.0",
     "destination_unavailable": "its tasks cannot be reached; run 'stack cluster doctor'",
@@ -42,7 +50,7 @@ def problems_of(client: EngineClient, proxy: Json) -> list[list[str]]:
         found.append(certificate_problem(route, now_s))
         return [f"{route['Name']} {text}" for text in found if text]
 
-    with ThreadPoolExecutor(32) as pool:
+    with ThreadPoolExecutor(_AT_ONCE) as pool:
         return list(pool.map(of_route, proxy["Routes"]))
 
 
@@ -50,7 +58,7 @@ def certificate_problem(route: Json, now_s: float) -> str:
     """Return what is wrong with the certificate of a route, "" if nothing."""
     certificate = route["Certificate"]
     error = route.get("CertificateError", "")
-    why = error and f": {error}"
+    why = f": {error}" if error else ""
     if certificate is None:
         return f"has no certificate yet{why}"
     if certificate["IsOwn"] and certificate["Expires"] < now_s + _RENEW_OWN_S:
@@ -67,17 +75,21 @@ def expiry_of(route: Json) -> str:
 
 
 def _connection_problems(route: Json, cluster_id: str, nodes: set[str]) -> Iterator[str]:
+    """Yield why visitors would not reach a route's service, for each address of its domain.
+
+    `nodes` has the addresses of the cluster's nodes. On port 80, our proxy identifies itself with
+    the `cluster_id`.
+    """
     name = route["Name"]
     service = route["Service"]
     try:
-        addresses = {
-            str(one[4][0]) for one in socket.getaddrinfo(name, 80, flags=socket.AI_ADDRCONFIG)
-        }
+        found = socket.getaddrinfo(name, HTTP_PORT, flags=socket.AI_ADDRCONFIG)
+        addresses = {str(socket_address[0]) for *_, socket_address in found}
     except OSError:
         addresses = set()
         yield "has no address: add a DNS record with the public address of a node"
     for address in sorted(addresses):
-        status, body = _ask(address, name, "GET", PROBE_PATH, port=80)
+        status, body = _ask(address, name, "GET", PROBE_PATH, port=HTTP_PORT)
         if not status and address in nodes:
             yield f"points to {address}, where port 80 is closed: open it in the firewall"
         elif not status:
@@ -85,7 +97,7 @@ def _connection_problems(route: Json, cluster_id: str, nodes: set[str]) -> Itera
         elif body != cluster_id:
             yield f"points to {address}, where another server answers: correct its DNS record"
         elif route["Certificate"] and route["Tasks"]:
-            status, body = _ask(address, name, "OPTIONS", route["Path"] or "/", port=443)
+            status, body = _ask(address, name, "OPTIONS", route["Path"] or "/", port=HTTPS_PORT)
             if not status:
                 yield f"points to {address}, where port 443 does not answer: check the firewall"
             elif status == http.HTTPStatus.BAD_GATEWAY:
@@ -97,18 +109,24 @@ def _connection_problems(route: Json, cluster_id: str, nodes: set[str]) -> Itera
 
 
 def _ask(address: str, name: str, method: str, path: str, *, port: int) -> tuple[int, str]:
-    """Return the status, 0 for none, and the proxy's error or the beginning of the response."""
+    """Send a request for the domain `name` to one of its addresses.
+
+    Returns the status, or 0 if there is no response. The text is the header Proxy-Status if the
+    proxy reports an error, and else the beginning of the body.
+    """
     try:
         with closing(http.client.HTTPConnection(name)) as connection:
             connection.sock = socket.create_connection((address, port), _CONNECT_S)
             connection.sock.settimeout(_RESPONSE_S)
-            if port != 80:
+            if port != HTTP_PORT:
                 context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-                context.check_hostname, context.verify_mode = False, ssl.CERT_NONE  # sends no data
+                # Any certificate will do, as the request has no data and only tests the way.
+                context.check_hostname = False
+                context.verify_mode = ssl.CERT_NONE
                 connection.sock = context.wrap_socket(connection.sock, server_hostname=name)
             connection.request(method, path)
             response = connection.getresponse()
-            body = response.read(100).decode(errors="replace")
+            body = response.read(_BODY_BYTES).decode(errors="replace")
             return response.status, response.getheader("Proxy-Status", body)
     except (OSError, http.client.HTTPException):
         return 0, ""

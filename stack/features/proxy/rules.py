@@ -1,11 +1,17 @@
 """Makes the compose project of the reverse proxy: Caddy, with a fixed configuration.
 
-Caddy closes kept connections whenever it loads a configuration. So this one has no domains: each
-request finds its certificate, password and route among files (docs/design/reverse-proxy.md).
+Caddy closes idle connections whenever it loads a configuration, so this one names no domains and
+never changes. Each request looks up its certificate, password and route in files, which the leader
+writes to `DIRECTORY` (docs/design/reverse-proxy.md).
+
+In Caddy's configuration a route has a matcher and a handler, and a request passes through the
+routes in order until a handler responds. Names in braces are placeholders that Caddy fills in for
+each request; ``{http.regexp.NAME.1}`` is the first group of the pattern that was called NAME.
 """
 
 import ipaddress
 import json
+from http import HTTPStatus
 from typing import Final, NamedTuple
 
 from stack.engine.payloads import Json
@@ -17,16 +23,27 @@ LETS_ENCRYPT: Final = "https://acme-v02.api.letsencrypt.org/directory"
 LOCAL_CA: Final = "local"
 
 _ADDRESSES: Final = ("0.0.0.0", "[::]")  # noqa: S104
+_PORTS: Final = (80, 443)
 _HOST: Final = "{http.regexp.name.1}"
+"""The domain of a request, once `_if_known` has checked it."""
+
 _LOCAL: Final = "127.0.0.1:2020"
+"""The address of the server that only Caddy itself and the health check use."""
+
 _CLAIMS: Final = ("Forwarded", "X-Forwarded-*", "X_Forwarded_*", "X_Real_IP")
-_ERRORS: Final = {  # their names are those of RFC 9209
+"""The headers with which a client could claim another address."""
+
+_MAX_HEADER_BYTES: Final = 64 * 1024
+"""Enough for large cookies, and little enough that many connections fit into the memory limit."""
+
+_ERRORS: Final = {
     "connection refused": "connection_refused",
     "^dial ": "destination_unavailable",
     "tls: ": "tls_protocol_error",
     "malformed HTTP|http2: ": "http_protocol_error",
     ".": "connection_terminated",
 }
+"""Patterns of Caddy's error messages, with the names that RFC 9209 has for these errors."""
 
 
 class ProxyOptions(NamedTuple):
@@ -45,15 +62,17 @@ class ProxyOptions(NamedTuple):
 def proxy_project(options: ProxyOptions, cluster_id: str, replicas: int) -> bytes:
     """Return the content of the reverse proxy's compose file."""
     files = {f"own-{number}": path for number, path in enumerate(options.certificate)}
-    config = json.dumps(_config(options, cluster_id, [f"/run/secrets/{name}" for name in files]))
-    files |= {"ca-root": options.ca_root} if options.ca_root else {}
+    own_certificates = [f"/run/secrets/{name}" for name in files]
+    config = json.dumps(_config(options, cluster_id, own_certificates))
+    if options.ca_root:
+        files["ca-root"] = options.ca_root
     check = ["CMD", "wget", "-qO-", f"http://{_LOCAL}/"]
     caddy = {
         "image": options.image,
         "entrypoint": ["caddy", "run", "--config", "/entry.json"],
         "labels": {proxy.FILES_LABEL: "1"},
         # With an IPv6 address of its own it sees those of clients.
-        "ports": [f"{at}:{port}:{port}" for port in (80, 443) for at in _ADDRESSES],
+        "ports": [f"{address}:{port}:{port}" for port in _PORTS for address in _ADDRESSES],
         "read_only": True,
         "environment": {"XDG_DATA_HOME": "/dev/shm"},  # noqa: S108
         "mem_limit": "1g",
@@ -73,19 +92,22 @@ def proxy_project(options: ProxyOptions, cluster_id: str, replicas: int) -> byte
     }
     project = {"services": {"caddy": caddy}, "configs": {"caddy": {"content": config}}}
     secrets = {name: {"file": path} for name, path in files.items()}
-    return json.dumps({**project, "secrets": secrets}).replace("$", "$$").encode()
+    text = json.dumps({**project, "secrets": secrets})
+    return text.replace("$", "$$").encode()  # or Compose would take them for variables
 
 
-def _config(options: ProxyOptions, cluster_id: str, own: list[str]) -> Json:
-    # The leader reads the issuer. Caddy only answers its challenges, as it is refused any order.
+def _config(options: ProxyOptions, cluster_id: str, own_certificates: list[str]) -> Json:
+    """Return Caddy's whole configuration; `own_certificates` are paths in its container."""
+    # The leader reads the issuer from here and orders the certificates. Caddy only answers the
+    # challenges: its own request for permission to order goes to /refuse.
     issuer = {"module": "acme", "ca": options.ca, "email": options.email}
     source = {"via": "http", "url": f"http://{_LOCAL}/key"}
     automation = {
         "policies": [{"issuers": [issuer], "get_certificate": [source]}],
         "on_demand": {"permission": {"module": "http", "endpoint": f"http://{_LOCAL}/refuse"}},
     }
-    loaded = {"load_files": [{"certificate": path, "key": path} for path in own]}
-    servers = {"local": _server(_LOCAL, _local()), **_public(options, cluster_id)}
+    loaded = {"load_files": [{"certificate": path, "key": path} for path in own_certificates]}
+    servers = {"local": _server(_LOCAL, _local_routes()), **_public_servers(options, cluster_id)}
     tls = {"automation": automation, "certificates": loaded, "disable_storage_clean": True}
     http = {"servers": servers, "shutdown_delay": "5s", "grace_period": "30s"}
     return {
@@ -95,42 +117,27 @@ def _config(options: ProxyOptions, cluster_id: str, own: list[str]) -> Json:
     }
 
 
-def _public(options: ProxyOptions, cluster_id: str) -> Json:
+def _public_servers(options: ProxyOptions, cluster_id: str) -> Json:
     """Return the servers of ports 80 and 443."""
-    balancers = [str(ipaddress.ip_network(one)) for one in options.behind]
-    # Clients leave their kept connections before a task that ends closes them.
-    closing = _route(
-        {"vars": {"{http.shutting_down}": ["true"]}},
-        {"handler": "headers", "response": {"set": {"Connection": ["close"]}, "deferred": True}},
-    )
-    # Only its labels give a host in lower case. Empty or surplus ones would vanish there.
-    labels = (f"{{http.request.host.labels.{number}}}" for number in range(MAX_LABELS, -1, -1))
-    is_whole = _matches("{http.request.host}", "whole", rf"^([^.]+\.){{0,{MAX_LABELS}}}[^.]*$")
-    naming = _route(is_whole, {"handler": "vars", "host": ".".join(labels)})
-    unknown = _route({}, _response(404, "no service has this name and path\n"))
-    decrypted = {"remote_ip": {"ranges": balancers}, "header": {"X-Forwarded-Proto": ["https"]}}
-    claims = _route({"not": [{"remote_ip": {"ranges": balancers}}]}, _headers(delete=_CLAIMS))
-    first = [closing, naming, claims]
-    plain = [
-        _route({"path": [proxy.PROBE_PATH]}, _response(200, cluster_id)),
-        _route(decrypted, _then(_named())),
+    balancers = [str(ipaddress.ip_network(network)) for network in options.behind]
+    from_balancer = {"remote_ip": {"ranges": balancers}}
+    drop_claims = _route({"not": [from_balancer]}, _headers(delete=_CLAIMS))
+    preparations = [_close_at_shutdown(), _lower_case_host(), drop_claims]
+    not_found = _route({}, _response(HTTPStatus.NOT_FOUND, "no service has this name and path\n"))
+
+    decrypted_by_balancer = {**from_balancer, "header": {"X-Forwarded-Proto": ["https"]}}
+    http_routes = [
+        *preparations,
+        _route({"path": [proxy.PROBE_PATH]}, _response(HTTPStatus.OK, cluster_id)),
+        _route(decrypted_by_balancer, _then(_serve_domain())),
         _if_known("host", _redirect(_HOST)),
+        not_found,
     ]
-    errors = []
-    for text, name in _ERRORS.items():
-        failed = _response(502, "", {"Proxy-Status": f"stackyard; error={name}"})
-        errors.append(_route(_matches("{http.error.message}", "error", text), failed))
-    both = {
-        "trusted_proxies": {"source": "static", "ranges": balancers},
-        "trusted_proxies_strict": 1,  # a balancer appends to what the client has claimed
-        "expected_underscore_headers": [one for one in options.header if "_" in one],
-        "expected_dot_headers": [one for one in options.header if "." in one],
-        "max_header_bytes": 64 * 1024,
-        "errors": {"routes": errors},
-    }
-    both = {key: value for key, value in both.items() if value}  # an older --image lacks some
-    http = _server(":80", [*first, *plain, unknown]) | both
-    https = _server(":443", [*first, _named(), unknown]) | both | {"tls_connection_policies": [{}]}
+    https_routes = [*preparations, _serve_domain(), not_found]
+
+    settings = _server_settings(options, balancers)
+    http = _server(":80", http_routes) | settings
+    https: Json = _server(":443", https_routes) | settings | {"tls_connection_policies": [{}]}
     if balancers:
         wrapper = {"wrapper": "proxy_protocol", "allow": balancers, "fallback_policy": "skip"}
         http["listener_wrappers"] = [wrapper]
@@ -138,27 +145,85 @@ def _public(options: ProxyOptions, cluster_id: str) -> Json:
     return {"http": http, "https": https}
 
 
-def _named() -> Json:
-    """Return the route that finds the file with the longest path, and follows it."""
-    parts = f"(?:/({PATH_PART})" * MAX_PATH_PARTS + ")?" * MAX_PATH_PARTS
-    paths = [
-        "".join(f",{{http.regexp.path.{number + 1}}}" for number in range(length))
-        for length in range(MAX_PATH_PARTS, -1, -1)
-    ]
-    found = "{http.matchers.file.relative}"
-    address = "=([0-9.]+):([0-9]+)"
-    stopped = _response(503, "This service is stopped. Try again later.\n", {"Retry-After": "60"})
-    tls = {"server_name": _HOST, "insecure_skip_verify": True}  # the cluster has chosen the task
-    follow = _then(
-        _route(_matches(found, "to", f"{address}$"), _forward()),
-        _route(_matches(found, "to", f"{address}grpc$"), _forward(versions=["h2c"])),
-        _route(_matches(found, "to", f"{address}https$"), _forward(tls=tls)),
-        _route(_matches(found, "to", "=stopped$"), stopped),
-        _route(_matches(found, "to", "=(.+)$"), _redirect("{http.regexp.to.1}")),
+def _close_at_shutdown() -> Json:
+    """Return the route that makes clients leave their connections before an ending task does."""
+    return _route(
+        {"vars": {"{http.shutting_down}": ["true"]}},
+        {"handler": "headers", "response": {"set": {"Connection": ["close"]}, "deferred": True}},
     )
-    split = {"path_regexp": {"name": "path", "pattern": f"^{parts}(?:/|$)"}}
-    files = _exists(*(f"/routes/{_HOST}/{path}=*" for path in paths))
-    return _if_known("host", _then(_password(), _route(split, _then(_route(files, follow)))))
+
+
+def _lower_case_host() -> Json:
+    """Return the route that sets the variable "host" to the request's host in lower case.
+
+    Caddy offers only the single labels in lower case, so they are joined again. A host with empty
+    labels or too many would turn into another name that way, so it gets no variable.
+    """
+    labels = (f"{{http.request.host.labels.{number}}}" for number in range(MAX_LABELS, -1, -1))
+    is_whole = _matches("{http.request.host}", "whole", rf"^([^.]+\.){{0,{MAX_LABELS}}}[^.]*$")
+    return _route(is_whole, {"handler": "vars", "host": ".".join(labels)})
+
+
+def _server_settings(options: ProxyOptions, balancers: list[str]) -> Json:
+    """Return what both public servers have in common; an older --image lacks some of the keys."""
+    settings = {
+        "trusted_proxies": {"source": "static", "ranges": balancers},
+        "trusted_proxies_strict": 1,  # a balancer appends to what the client has claimed
+        "expected_underscore_headers": [name for name in options.header if "_" in name],
+        "expected_dot_headers": [name for name in options.header if "." in name],
+        "max_header_bytes": _MAX_HEADER_BYTES,
+        "errors": {"routes": _error_routes()},
+    }
+    return {key: value for key, value in settings.items() if value}
+
+
+def _error_routes() -> list[Json]:
+    """Return the routes that name the reason in Proxy-Status when a service does not answer."""
+    routes = []
+    for pattern, name in _ERRORS.items():
+        response = _response(
+            HTTPStatus.BAD_GATEWAY, "", {"Proxy-Status": f"stackyard; error={name}"}
+        )
+        routes.append(_route(_matches("{http.error.message}", "error", pattern), response))
+    return routes
+
+
+def _serve_domain() -> Json:
+    """Return the route that checks a domain's password, and follows its longest matching path.
+
+    The route of /api/v1 is the file ``routes/DOMAIN/,api,v1=TARGET``. The request's path is split
+    into its first parts, and the file names are tried from the longest path to the empty one.
+    """
+    # The optional groups are nested, so that a part counts only after those before it.
+    parts = f"(?:/({PATH_PART})" * MAX_PATH_PARTS + ")?" * MAX_PATH_PARTS
+    split_path = {"path_regexp": {"name": "path", "pattern": f"^{parts}(?:/|$)"}}
+    groups = [f",{{http.regexp.path.{number}}}" for number in range(1, MAX_PATH_PARTS + 1)]
+    paths = ["".join(groups[:length]) for length in range(MAX_PATH_PARTS, -1, -1)]
+    has_route_file = _exists(*(f"/routes/{_HOST}/{path}=*" for path in paths))
+    follow_path = _route(split_path, _then(_route(has_route_file, _follow_route_file())))
+    return _if_known("host", _then(_password(), follow_path))
+
+
+def _follow_route_file() -> Json:
+    """Return the handler that acts on the target after "=" in the name of the file just found.
+
+    The target is ``ADDRESS:PORT`` with an optional protocol, "stopped", or a domain to redirect to.
+    """
+    file_name = "{http.matchers.file.relative}"
+    address = "=([0-9.]+):([0-9]+)"
+    stopped = _response(
+        HTTPStatus.SERVICE_UNAVAILABLE,
+        "This service is stopped. Try again later.\n",
+        {"Retry-After": "60"},
+    )
+    tls = {"server_name": _HOST, "insecure_skip_verify": True}  # the cluster has chosen the task
+    return _then(
+        _route(_matches(file_name, "to", f"{address}$"), _forward()),
+        _route(_matches(file_name, "to", f"{address}grpc$"), _forward(versions=["h2c"])),
+        _route(_matches(file_name, "to", f"{address}https$"), _forward(tls=tls)),
+        _route(_matches(file_name, "to", "=stopped$"), stopped),
+        _route(_matches(file_name, "to", "=(.+)$"), _redirect("{http.regexp.to.1}")),
+    )
 
 
 def _password() -> Json:
@@ -169,7 +234,9 @@ def _password() -> Json:
     )
     is_known = _exists(f"/passwords/{_HOST}/={{http.regexp.login.1}}")
     ask = _response(
-        401, "This site needs a password.\n", {"WWW-Authenticate": 'Basic realm="site"'}
+        HTTPStatus.UNAUTHORIZED,
+        "This site needs a password.\n",
+        {"WWW-Authenticate": 'Basic realm="site"'},
     )
     check = _then(
         _route({}, as_file_name),
@@ -181,6 +248,7 @@ def _password() -> Json:
 
 
 def _forward(**transport: object) -> Json:
+    """Return the handler that passes a request to the address that the pattern "to" has matched."""
     client = dict.fromkeys(("X-Forwarded-For", "X-Real-IP"), ("{http.vars.client_ip}",))
     # The cluster balances and drains connections, so each request has its own.
     transport |= {"protocol": "http", "keep_alive": {"enabled": False}, "compression": False}
@@ -193,14 +261,14 @@ def _forward(**transport: object) -> Json:
     }
 
 
-def _local() -> list[Json]:
+def _local_routes() -> list[Json]:
     """Return the routes from which Caddy itself gets certificates, and that of the health check."""
     rewrite = _route({}, {"handler": "rewrite", "uri": f"/keys/{_HOST}"})
     key = _then(rewrite, _route({}, {"handler": "file_server", "root": DIRECTORY}))
     return [
         _if_known("{http.request.uri.query.server_name}", key),
-        _route({"path": ["/"], **_exists("/written")}, _response(200)),
-        _route({}, _response(404)),
+        _route({"path": ["/"], **_exists("/written")}, _response(HTTPStatus.OK)),
+        _route({}, _response(HTTPStatus.NOT_FOUND)),
     ]
 
 
@@ -215,20 +283,26 @@ def _server(address: str, routes: list[Json]) -> Json:
 
 
 def _route(match: Json, handler: Json) -> Json:
+    """Return a route; an empty matcher takes every request."""
     return {"match": [match], "handle": [handler]}
 
 
 def _then(*routes: Json) -> Json:
+    """Return a handler that passes a request through further routes."""
     return {"handler": "subroute", "routes": routes}
 
 
 def _if_known(variable: str, handler: Json) -> Json:
-    """Return a route for a name with a directory; only what the pattern admits gets into a path."""
+    """Return a route that applies if `variable` holds a domain that has a directory of routes.
+
+    The domain becomes part of file paths as `_HOST`, so the pattern admits only harmless names.
+    """
     is_name = _matches(variable, "name", r"^\.*([a-z0-9][a-z0-9.-]*[a-z0-9])\.?$")
     return _route(is_name, _then(_route(_exists(f"/routes/{_HOST}/"), handler)))
 
 
 def _exists(*paths: str) -> Json:
+    """Return a matcher that takes the first of these files that exists in `DIRECTORY`."""
     return {"file": {"root": DIRECTORY, "try_files": paths}}
 
 
@@ -237,13 +311,16 @@ def _headers(**changes: object) -> Json:
 
 
 def _matches(variable: str, name: str, pattern: str) -> Json:
+    """Return a matcher for a pattern, whose groups later handlers know by `name`."""
     return {"vars_regexp": {variable: {"name": name, "pattern": pattern}}}
 
 
-def _response(status: int, body: str = "", headers: dict[str, str] | None = None) -> Json:
+def _response(status: HTTPStatus, body: str = "", headers: dict[str, str] | None = None) -> Json:
     lists = {name: [value] for name, value in (headers or {}).items()}
     return {"handler": "static_response", "status_code": status, "body": body, "headers": lists}
 
 
 def _redirect(name: str) -> Json:
-    return _response(308, "", {"Location": f"https://{name}{{http.request.uri}}"})
+    return _response(
+        HTTPStatus.PERMANENT_REDIRECT, "", {"Location": f"https://{name}{{http.request.uri}}"}
+    )

@@ -12,7 +12,7 @@ from stack.console.terminal import say, show_progress
 from stack.engine.client import EngineClient
 from stack.engine.local_engine import LocalEngine, find_local_engine
 from stack.engine.payloads import Json
-from stack.features.registry.push import check_server, push_images
+from stack.features.registry.push import check_server, push_images, short_digest
 from stack.translate.object_names import pinned_image
 
 _COLUMNS = table_columns("Name=IMAGE", "Digest", "Size", "Pushed", "Author=BY", "Stacks=FOR STACKS")
@@ -78,7 +78,7 @@ def prune(client: EngineClient, *, yes: bool) -> None:
     confirm("Remove unused images from all nodes?", yes=yes)
     found = client.prune_images()
     for one in found["Removed"]:
-        say(f"pushed image {one['Name']} ({one['Digest'][7:19]})")
+        say(f"pushed image {one['Name']} ({short_digest(one['Digest'])})")
     for node in found["Nodes"]:
         for name in node["Removed"]:
             say(f"{node['Node']}: {name}")
@@ -92,7 +92,7 @@ def prune(client: EngineClient, *, yes: bool) -> None:
 def _row(pushed: Json, now_s: float) -> Json:
     return {
         "Name": pushed["Name"],
-        "Digest": pushed["Digest"][7:19],
+        "Digest": short_digest(pushed["Digest"]),
         "Size": _size(pushed["Size"]),
         "Pushed": age(pushed["PushedAt"], now_s),
         "Author": pushed["Author"],

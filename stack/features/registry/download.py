@@ -1,9 +1,13 @@
-"""Downloads manifests and layers from a registry (OCI distribution), for `store`."""
+"""Downloads manifests and layers from a registry, by the OCI distribution protocol.
+
+`stack.features.registry.store` copies them to the cluster.
+"""
 
 import base64
 import json
 import os
 import re
+from http import HTTPStatus
 from http.client import HTTPResponse
 from typing import Final
 from urllib.error import HTTPError
@@ -14,6 +18,12 @@ from stack.deploy.image_digests import short_name
 from stack.engine.registry_logins import DOCKER_HUB, RegistryLogins, registry_of
 
 INSECURE: Final = "STACK_INSECURE_REGISTRIES"
+_TIMEOUT_S: Final = 60
+"""How long a registry may be silent; it does not limit the time of a whole download."""
+
+_MAX_TOKEN_RESPONSE_BYTES: Final = 1024 * 1024
+"""Tokens have a few kilobytes; the limit keeps a faulty server from filling the memory."""
+
 _MANIFESTS: Final = (
     "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, "
     "application/vnd.docker.distribution.manifest.list.v2+json, "
@@ -42,12 +52,16 @@ class Repository:
             return _open(f"{self._url}/{path}", self._authorization)
         except HTTPError as error:
             error.close()
-            if error.code != 401:
+            if error.code != HTTPStatus.UNAUTHORIZED:
                 raise
             self._authorization = self._log_in(error.headers.get("WWW-Authenticate", ""))
         return _open(f"{self._url}/{path}", self._authorization)
 
     def _log_in(self, challenge: str) -> str:
+        """Return the header Authorization for a registry's WWW-Authenticate; "" to go without.
+
+        A "Bearer" challenge names the server that exchanges the user's login for a token.
+        """
         pair = f"{self._login.get('username', '')}:{self._login.get('password', '')}"
         basic = f"Basic {base64.b64encode(pair.encode()).decode()}" if pair != ":" else ""
         if not challenge.lower().startswith("bearer"):
@@ -65,9 +79,10 @@ class Repository:
             basic = ""
             form = urlencode(query).encode()
         else:
-            url += f"{'&' if '?' in url else '?'}{urlencode(query)}"
+            separator = "&" if "?" in url else "?"
+            url += separator + urlencode(query)
         with _open(url, basic, form) as response:
-            granted = json.loads(response.read(1 << 20))
+            granted = json.loads(response.read(_MAX_TOKEN_RESPONSE_BYTES))
         return f"Bearer {granted.get('token') or granted.get('access_token')}"
 
 
@@ -75,5 +90,5 @@ def _open(url: str, authorization: str, form: bytes | None = None) -> HTTPRespon
     request = Request(url, form, {"Accept": f"{_MANIFESTS}, */*", "User-Agent": "stackyard"})  # noqa: S310 (only HTTP)
     if authorization:  # registries redirect to other hosts, which must not get it
         request.add_unredirected_header("Authorization", authorization)
-    response: HTTPResponse = urlopen(request, timeout=60)  # noqa: S310 (the same)
+    response: HTTPResponse = urlopen(request, timeout=_TIMEOUT_S)  # noqa: S310 (the same)
     return response

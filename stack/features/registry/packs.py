@@ -1,9 +1,13 @@
-"""Sends the packs of a project's large paths to the managers, as `store` does with images."""
+"""Sends the packs of a project's large mounted paths to the managers.
+
+The built-in registry stores them like an image: the packs are its blobs, and a manifest lists them.
+"""
 
 import re
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
+from http import HTTPStatus
 from io import BytesIO
 from typing import Final
 
@@ -17,7 +21,6 @@ from stack.project_files.content import Packed
 from stack.project_files.packing import content_of
 
 _PROGRESS_EVERY_S: Final = 5.0
-_FORBIDDEN: Final = 403
 
 
 def send_packs(
@@ -31,15 +34,16 @@ def send_packs(
     Raises:
         StackError: a file has changed since it was packed, or the managers have no room.
     """
-    for one in packs:
+    for packed in packs:
         try:
-            _send(client, one, notify)
-            _name(client, stack, one, notify)
+            _send(client, packed, notify)
+            _name(client, stack, packed, notify)
         except EngineError as error:
-            error.args = (f"{one.shown} cannot be stored on the managers: {error.args[0]}",)
+            error.args = (f"{packed.shown} cannot be stored on the managers: {error.args[0]}",)
             raise
-    for one in packs[:-1]:  # their hour begins now, however long the others have taken
-        _name(client, stack, one, notify)
+    # Naming them again restarts their hour, however long the later ones have taken to send.
+    for packed in packs[:-1]:
+        _name(client, stack, packed, notify)
 
 
 def has_packs(client: EngineClient, labels: Mapping[str, str]) -> bool:
@@ -52,7 +56,7 @@ def has_packs(client: EngineClient, labels: Mapping[str, str]) -> bool:
     try:
         return bool(client.pushed_blob(labels[PACKS_LABEL])["Complete"])
     except EngineError as error:
-        if error.status != _FORBIDDEN:
+        if error.status != HTTPStatus.FORBIDDEN:
             raise
         return True  # a token that may only read could not send them either
 
@@ -74,7 +78,7 @@ def _send(client: EngineClient, packed: Packed, notify: Callable[[str], None]) -
 
 
 def _name(client: EngineClient, stack: str, packed: Packed, notify: Callable[[str], None]) -> None:
-    """Name the manifest by its digest, so that it can take the place of no other."""
+    """Register a manifest under its digest instead of a tag, so that it replaces no other."""
     digest = packed.labels[PACKS_LABEL]
     repository = REPOSITORIES + "-".join(re.findall(r"[a-z0-9]+", stack.lower()))
     name_image(client, f"{repository}@{digest}", digest, notify, shown=packed.shown)

@@ -1,9 +1,9 @@
-"""Pushes images of the local engine to the managers of a cluster, without a registry.
+"""Pushes images of the local engine to the managers of a cluster, without an outside registry.
 
-The engine pushes to a registry in this process (`push_registry`), which sends what the cluster
-lacks. Blobs go in chunks: after a lost connection, or when the command is run again, the rest is
-sent. A dry run has the engine push in the same way, which alone gives the digests, and sends
-nothing.
+The engine pushes to a registry in this process (`stack.features.registry.relay`), which forwards
+the blobs that the cluster lacks. Blobs are sent in chunks, so that a push continues where it has
+stopped after a lost connection, or when the command is run again. In a dry run the engine pushes in
+the same way, because only a push reveals the digests, but nothing is forwarded.
 """
 
 import json
@@ -16,6 +16,7 @@ from queue import LifoQueue
 from threading import Lock
 from typing import BinaryIO, Final
 
+from stack.console.output.tables import short_id
 from stack.deploy.image_digests import Distribution
 from stack.engine.client import EngineClient
 from stack.engine.local_engine import LocalEngine
@@ -29,8 +30,15 @@ CHUNK_BYTES: Final = 4 * 1024 * 1024
 CONNECTIONS: Final = 3
 """Large layers that are sent at a time; each connection over SSH is a process."""
 
+
 RETRY_FOR_S: Final = 60.0
+"""How long a request is repeated; that outlasts an election and the restart of a manager."""
+
 COPY_FOR_S: Final = 600.0
+"""How long a push waits until a majority of the managers has copied an image."""
+
+_PUSH_ID_BYTES: Final = 8
+_UNKNOWN_DIGEST: Final = f"sha256:{'0' * 64}"
 _PAUSE_S: Final = 1.0
 _NOT_IN_PATHS: Final = re.compile(r"[^a-z0-9._/-]+")
 _OUT_OF_REACH: Final = (
@@ -48,7 +56,7 @@ class BlobSender:
 
     def __init__(self, client: EngineClient, notify: Callable[[str], None]) -> None:
         self._notify = notify
-        self._id = os.urandom(8).hex()  # the server tells pushes apart by it
+        self._id = os.urandom(_PUSH_ID_BYTES).hex()  # the server tells pushes apart by it
         self._shared = client
         self._sharing = Lock()
         self._clients: LifoQueue[EngineClient] = LifoQueue()
@@ -90,7 +98,8 @@ class BlobSender:
         with self._client_for(size) as client:
             state = _patiently(lambda: client.pushed_blob(digest, push=self._id))
             if state["Received"] and not state["Complete"]:
-                self._notify(f"{digest[7:19]}: continuing at {format_size(state['Received'])}")
+                received = format_size(state["Received"])
+                self._notify(f"{short_digest(digest)}: continuing at {received}")
             while not state["Complete"]:
                 if self._refusal is not None:
                     raise self._refusal
@@ -134,7 +143,7 @@ def check_server(client: EngineClient, images: Iterable[str]) -> None:
         StackError: it cannot be reached, is not a manager of such a cluster, or refuses a name.
     """
     for image in images:
-        client.pushed_blob(f"sha256:{'0' * 64}", image)
+        client.pushed_blob(_UNKNOWN_DIGEST, image)
 
 
 def push_images(
@@ -171,15 +180,24 @@ def as_if_pushed(
     with PushRegistry(_NoSender(client)) as registry:
         for image in images:
             manifest = _push(engine, registry, image)
-            parts = [one.get("platform") or {} for one in json.loads(manifest).get("manifests", ())]
-            named = [(one.get("architecture"), one.get("os")) for one in parts]
-            platforms = tuple(
-                {"Architecture": architecture, "OS": system}
-                for architecture, system in dict.fromkeys(named or [engine.platform(image)])
-                if architecture and architecture != "unknown"  # as attestations have
-            )
-            found[image] = Distribution(digest_of(manifest), platforms)
+            found[image] = Distribution(digest_of(manifest), _platforms(engine, image, manifest))
     return found
+
+
+def short_digest(digest: str) -> str:
+    """Return the beginning of a digest without its algorithm, as Docker's client shows it."""
+    return short_id(digest.removeprefix("sha256:"))
+
+
+def _platforms(engine: LocalEngine, image: str, manifest: bytes) -> tuple[Json, ...]:
+    """Return the platforms that an index lists; for a single image, the engine is asked."""
+    listed = [part.get("platform") or {} for part in json.loads(manifest).get("manifests", ())]
+    pairs = [(platform.get("architecture"), platform.get("os")) for platform in listed]
+    return tuple(
+        {"Architecture": architecture, "OS": system}
+        for architecture, system in dict.fromkeys(pairs or [engine.platform(image)])
+        if architecture and architecture != "unknown"  # which attestations have
+    )
 
 
 def _push(engine: LocalEngine, registry: PushRegistry, image: str) -> bytes:
@@ -193,9 +211,9 @@ def _push(engine: LocalEngine, registry: PushRegistry, image: str) -> bytes:
             if "errorDetail" in progress or "error" in progress:  # deprecated since API 1.48
                 reason = (progress.get("errorDetail") or {}).get("message") or progress.get("error")
                 problem = f"cannot push {image}: {reason or 'the engine gives no reason'}"
-                raise registry.error or StackError(
-                    problem if registry.was_reached else f"{problem}: {_OUT_OF_REACH}"
-                )
+                if not registry.was_reached:
+                    problem += f": {_OUT_OF_REACH}"
+                raise registry.error or StackError(problem)
     finally:
         engine.untag(f"{repository}:{tag}")
     manifest = registry.manifests.get(f"{path}:{tag}")
@@ -228,7 +246,7 @@ def name_image(
 
 
 def _patiently(request: Callable[[], Json]) -> Json:
-    """Send a request, again if the server cannot be reached for a while."""
+    """Send a request, and repeat it for `RETRY_FOR_S` while the server cannot be reached."""
     deadline_s = time.monotonic() + RETRY_FOR_S
     while True:
         try:

@@ -1,11 +1,11 @@
-"""A registry on this machine's loopback, to which the local engine pushes images for the cluster.
+"""Runs a registry on this machine's loopback interface, which forwards pushes to the cluster.
 
-The engine knows best how its layers are stored, and asks for each one whether it is needed. So a
-registry is the way to get only new layers from it, whichever image store it has. This one keeps
-each layer in a temporary file until the cluster has it.
+The local engine knows best how its layers are stored, and it asks a registry about each one before
+it sends it. A registry is therefore the way to get only the new layers, whichever image store the
+engine has. This one keeps each layer in a temporary file until the cluster has it.
 
-The server demands a password that only the engine is given: other local users must not be able to
-push with the rights of this one.
+The registry demands a password that only the engine is given, so that other local users cannot push
+with the rights of the user who runs the command.
 """
 
 import base64
@@ -17,8 +17,8 @@ import secrets
 import socket
 import tempfile
 import threading
-from collections import deque
 from collections.abc import Iterable, Iterator
+from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import BinaryIO, Final, Protocol, Self
@@ -31,7 +31,9 @@ PORT: Final = 2373
 """The preferred port: engines remember by registry which layers they have pushed."""
 
 _USER: Final = "stack"
-_TLS_HANDSHAKE: Final = b"\x16"
+_PASSWORD_BYTES: Final = 32
+_UPLOAD_ID_BYTES: Final = 16
+_TLS_HANDSHAKE: Final = b"\x16"  # the first byte that a TLS client sends
 _CHUNK_BYTES: Final = 1024 * 1024
 _MAX_MANIFEST_BYTES: Final = 4 * 1024 * 1024
 _ROUTE: Final = re.compile(r"/v2/(.+)/(blobs/uploads|blobs|manifests)/([\w.:-]*)")
@@ -59,7 +61,7 @@ class PushRegistry(ThreadingHTTPServer):
         self.error: StackError | None = None  # why a blob could not be sent
         self.manifests: dict[str, bytes] = {}  # by "name:tag"
         self.was_reached = False  # by anybody
-        self._password = secrets.token_urlsafe(32)
+        self._password = secrets.token_urlsafe(_PASSWORD_BYTES)
         self.directory = tempfile.TemporaryDirectory(prefix="stack-push-")
         login = base64.b64encode(f"{_USER}:{self._password}".encode()).decode()
         self.authorization = f"Basic {login}".encode()
@@ -117,26 +119,31 @@ class _Handler(BaseHTTPRequestHandler):
         """Respond to a request of the push half of the registry API."""
         url = urlsplit(self.path)
         route = _ROUTE.fullmatch(url.path)
-        name, kind, last = route.groups() if route else ("", "", "")
+        name, kind, reference = route.groups() if route else ("", "", "")
         sent = self.headers.get("Authorization", "").encode()
-        is_known = hmac.compare_digest(sent, self.server.authorization)
-        if not (is_known and route and self.command in {"PATCH", "PUT"}):
-            deque(self._body(), 0)  # so that the connection can take another request
+        is_authorized = hmac.compare_digest(sent, self.server.authorization)
+        uses_body = is_authorized and route and self.command in {"PATCH", "PUT"}
+        if not uses_body:
+            for _ in self._body():  # it is read, so that the connection can take another request
+                pass
         match self.command, kind:
-            case _ if not is_known:
-                self._respond(401, {"WWW-Authenticate": 'Basic realm="stack"'})
+            case _ if not is_authorized:
+                self._respond(HTTPStatus.UNAUTHORIZED, {"WWW-Authenticate": 'Basic realm="stack"'})
             case "HEAD", "blobs":
-                self._show_blob(last)
+                self._show_blob(reference)
             case "POST", "blobs/uploads":
-                self._upload(name, secrets.token_hex(16), ())
-            case "GET" | "PATCH" | "PUT", "blobs/uploads" if last.isalnum():
-                self._upload(name, last, self._body(), parse_qs(url.query).get("digest", [""])[0])
+                self._upload(name, secrets.token_hex(_UPLOAD_ID_BYTES), ())
+            case "GET" | "PATCH" | "PUT", "blobs/uploads" if reference.isalnum():
+                digest = parse_qs(url.query).get("digest", [""])[0]
+                self._upload(name, reference, self._body(), digest)
             case "PUT", "manifests":
                 content = b"".join(self._body())[:_MAX_MANIFEST_BYTES]
-                self.server.manifests[f"{name}:{last}"] = content
-                self._upload(name, secrets.token_hex(16), [content], digest_of(content))
+                self.server.manifests[f"{name}:{reference}"] = content
+                self._upload(
+                    name, secrets.token_hex(_UPLOAD_ID_BYTES), [content], digest_of(content)
+                )
             case _:  # also for manifests, which are always sent
-                self._respond(200 if url.path == "/v2/" else 404)
+                self._respond(HTTPStatus.OK if url.path == "/v2/" else HTTPStatus.NOT_FOUND)
 
     do_GET = do_HEAD = do_POST = do_PATCH = do_PUT = _serve  # noqa: N815 (their names there)
 
@@ -145,25 +152,26 @@ class _Handler(BaseHTTPRequestHandler):
             size = self.server.target.size_of(digest)
         except StackError as error:
             self.server.error = error
-            return self._respond(500)
+            return self._respond(HTTPStatus.INTERNAL_SERVER_ERROR)
         if size is None:
-            return self._respond(404)
-        return self._respond(200, {"Docker-Content-Digest": digest}, length=size)
+            return self._respond(HTTPStatus.NOT_FOUND)
+        return self._respond(HTTPStatus.OK, {"Docker-Content-Digest": digest}, length=size)
 
-    def _upload(self, name: str, number: str, chunks: Iterable[bytes], digest: str = "") -> None:
+    def _upload(self, name: str, upload_id: str, chunks: Iterable[bytes], digest: str = "") -> None:
         """Add to an upload, and respond with its progress; a `digest` ends it."""
-        path = Path(self.server.directory.name, number)
+        path = Path(self.server.directory.name, upload_id)
         with path.open("ab") as file:
             file.writelines(chunks)
         if digest:
             self._send(digest, path)
             return path.unlink(missing_ok=True)
         headers = {
-            "Location": f"/v2/{name}/blobs/uploads/{number}",
-            "Docker-Upload-UUID": number,
+            "Location": f"/v2/{name}/blobs/uploads/{upload_id}",
+            "Docker-Upload-UUID": upload_id,
             "Range": f"0-{max(0, path.stat().st_size - 1)}",
         }
-        return self._respond(204 if self.command == "GET" else 202, headers)
+        status = HTTPStatus.NO_CONTENT if self.command == "GET" else HTTPStatus.ACCEPTED
+        return self._respond(status, headers)
 
     def _send(self, digest: str, path: Path) -> None:
         try:
@@ -172,10 +180,11 @@ class _Handler(BaseHTTPRequestHandler):
         except StackError as error:
             self.server.error = error
             is_refusal = isinstance(error, EngineError) and not isinstance(error, Unavailable)
-            self._respond(403 if is_refusal else 500)  # engines try again after the latter
+            # Engines give up after the first status, and try again after the second.
+            self._respond(HTTPStatus.FORBIDDEN if is_refusal else HTTPStatus.INTERNAL_SERVER_ERROR)
         else:
             place = f"/v2/blobs/{digest}"
-            self._respond(201, {"Location": place, "Docker-Content-Digest": digest})
+            self._respond(HTTPStatus.CREATED, {"Location": place, "Docker-Content-Digest": digest})
 
     def _body(self) -> Iterator[bytes]:
         if "chunked" in self.headers.get("Transfer-Encoding", "").lower():
@@ -196,11 +205,11 @@ class _Handler(BaseHTTPRequestHandler):
             yield chunk
 
     def _respond(
-        self, status: int, headers: dict[str, str] | None = None, *, length: int = 0
+        self, status: HTTPStatus, headers: dict[str, str] | None = None, *, length: int = 0
     ) -> None:
         self.send_response(status)
         for name, value in (headers or {}).items():
             self.send_header(name, value)
-        if status != 204:
+        if status != HTTPStatus.NO_CONTENT:
             self.send_header("Content-Length", str(length))
         self.end_headers()

@@ -8,6 +8,7 @@ import json
 import tempfile
 from collections.abc import Sequence
 from contextlib import closing
+from http import HTTPStatus
 from http.client import HTTPException
 from io import BytesIO
 
@@ -26,8 +27,9 @@ from stack.features.registry.relay import digest_of
 
 def store_images(client: EngineClient, steps: Sequence[Step]) -> None:
     """Copy the pinned images of services and their ``pre_start`` steps that the cluster lacks."""
-    specs = [one.request or one.current["Spec"] for one in steps if one.kind == "service"]
-    for image in sorted({image_of(one) for spec in specs for one in (spec, *step_specs(spec))}):
+    services = [step.request or step.current["Spec"] for step in steps if step.kind == "service"]
+    pre_start_steps = [spec for service in services for spec in step_specs(service)]
+    for image in sorted({image_of(spec) for spec in (*services, *pre_start_steps)}):
         name, _, digest = image.partition("@")
         if not digest:
             show_progress(f"warning: image {name} is not stored, because it has no digest")
@@ -42,10 +44,11 @@ def store_images(client: EngineClient, steps: Sequence[Step]) -> None:
 
 
 def _store(client: EngineClient, name: str, digest: str) -> None:
+    """Copy an image for the platforms that the server asks for, unless it has the image already."""
     try:
         platforms = client.pushed_blob(digest, f"{name}@{digest}").get("StoreFor")
     except EngineError as error:
-        if error.status in {400, 404}:
+        if error.status in {HTTPStatus.BAD_REQUEST, HTTPStatus.NOT_FOUND}:
             error.args = ("--store-images needs managers of Stackyard 0.4.0 or later",)
         raise
     if platforms is not None:
@@ -62,14 +65,24 @@ def _copy(source: Repository, sender: BlobSender, digest: str, platforms: Sequen
     if digest_of(content) != digest:
         raise ValueError(f"the manifest does not have the digest {digest}")
     manifest = json.loads(content)
-    for part in manifest.get("manifests") or ():
-        system, kind = (part.get("platform", {}).get(key, "") for key in ("os", "architecture"))
-        if not platforms or kind in {"", "unknown"} or f"{system}/{kind}" in platforms:
-            _copy(source, sender, part["digest"], ())
-    for part in () if "manifests" in manifest else (manifest["config"], *manifest["layers"]):
-        if sender.size_of(part["digest"]) is None:
-            _copy_blob(source, sender, part)
+    if "manifests" in manifest:  # an index, with a manifest for each platform
+        for part in manifest["manifests"] or ():
+            if _is_wanted(part, platforms):
+                _copy(source, sender, part["digest"], ())
+    else:
+        for part in (manifest["config"], *manifest["layers"]):
+            if sender.size_of(part["digest"]) is None:
+                _copy_blob(source, sender, part)
     sender.send(digest, len(content), BytesIO(content))
+
+
+def _is_wanted(part: Json, platforms: Sequence[str]) -> bool:
+    """Whether to copy a part of an index; `platforms` are like "linux/amd64", or empty for all."""
+    platform = part.get("platform", {})
+    architecture = platform.get("architecture", "")
+    if not platforms or architecture in {"", "unknown"}:  # attestations have no platform
+        return True
+    return f"{platform.get('os', '')}/{architecture}" in platforms
 
 
 def _copy_blob(source: Repository, sender: BlobSender, part: Json) -> None:

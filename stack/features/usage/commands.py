@@ -24,6 +24,13 @@ from stack.features.usage import output
 
 _INTERVAL_S = 2.0
 _KEYS = "c CPU  m memory  n network  a name  b by node, stack, service, task  q quit"
+_QUIT_KEYS = ("q", "\x1b", "\x04")  # the others are Escape and Ctrl-D
+_KEY_BYTES = 16
+"""Enough for the escape sequence of any key, so that one read takes all of it."""
+
+_RESERVED_LINES = 6
+"""Warnings leave so many lines of the screen to the summary, the keys and the table."""
+
 _SORT_KEYS = {"c": "cpu", "m": "memory", "n": "network", "a": "name"}
 
 _OPEN = "\x1b[?1049h\x1b[?25l"
@@ -90,14 +97,14 @@ def _missing(usage: Json) -> list[str]:
 
 
 def _follow(client: EngineClient, usage: Json, view: _View) -> None:
-    """Redraw until the user quits; what cannot be read for a while is shown as it was."""
+    """Redraw until the user quits; while the server does not respond, the last figures stay."""
     problem = ""
     read_s = time.monotonic()
     with _full_screen() as has_keys:
         while True:
             _draw(usage, view, problem, has_keys=has_keys)
             key = _next_key(read_s + _INTERVAL_S - time.monotonic(), has_keys=has_keys)
-            if key in {"q", "\x1b", "\x04"}:
+            if key in _QUIT_KEYS:
                 return
             if key:
                 view.press(key)
@@ -112,17 +119,18 @@ def _follow(client: EngineClient, usage: Json, view: _View) -> None:
 
 def _draw(usage: Json, view: _View, problem: str, *, has_keys: bool) -> None:
     width, height = size()
-    notes = [*([problem] if problem else []), *_missing(usage)][: max(0, height - 6)]
+    notes = [problem] if problem else []
+    notes += _missing(usage)
+    notes = notes[: max(0, height - _RESERVED_LINES)]
     rows = view.rows(usage)
     lines = [paint(_summary(usage, view)[:width], BOLD)]
     if has_keys:
         lines.append(paint(_KEYS[:width], DIM))
     lines += [paint(one_line(note)[:width], YELLOW) for note in notes]
     room = height - len(lines)
-    for number, (line, is_note) in enumerate(
-        output.screen(rows, output.columns_of(view.by, rows), view.sort, width, room)
-    ):
-        lines.append(paint(line, BOLD if number == 0 else DIM) if is_note or not number else line)
+    headings, *table = output.screen(rows, output.columns_of(view.by, rows), view.sort, width, room)
+    lines.append(paint(headings.text, BOLD))
+    lines += [paint(line.text, DIM) if line.is_note else line.text for line in table]
     text = "\n".join(f"{line}{_CLEAR_LINE}" for line in lines)
     sys.stdout.write(f"{_HOME}{text}{_CLEAR_BELOW}")
     sys.stdout.flush()
@@ -140,11 +148,10 @@ def _summary(usage: Json, view: _View) -> str:
         return (
             f"{clock}  {name}{counted(len(tasks), 'task')}  CPU {cpu * 100:.1f} %  memory {memory}"
         )
-    cpu, cores = (sum(node[key] for node in nodes) for key in ("CpuCores", "Cores"))
-    used, total = (
-        output.memory_text(sum(node[key] for node in nodes))
-        for key in ("MemoryBytes", "MemoryTotalBytes")
-    )
+    cpu = sum(node["CpuCores"] for node in nodes)
+    cores = sum(node["Cores"] for node in nodes)
+    used = output.memory_text(sum(node["MemoryBytes"] for node in nodes))
+    total = output.memory_text(sum(node["MemoryTotalBytes"] for node in nodes))
     return (
         f"{clock}  {counted(len(nodes), 'node')}, {counted(len(tasks), 'task')}  "
         f"CPU {cpu:.1f} of {cores} cores  memory {used} of {total}"
@@ -173,7 +180,10 @@ def _next_key(seconds: float, *, has_keys: bool) -> str:
 
     Arrows, which the mouse wheel sends too, arrive as several characters that begin with Escape.
     """
-    if not select.select([sys.stdin] if has_keys else [], [], [], max(0.0, seconds))[0]:
+    readable, _, _ = select.select([sys.stdin] if has_keys else [], [], [], max(0.0, seconds))
+    if not readable:
         return ""
-    pressed = os.read(sys.stdin.fileno(), 16).decode(errors="replace")
-    return pressed if pressed.startswith("\x1b") else pressed[:1] or "q"
+    pressed = os.read(sys.stdin.fileno(), _KEY_BYTES).decode(errors="replace")
+    if not pressed:  # the input has ended
+        return "q"
+    return pressed if pressed.startswith("\x1b") else pressed[0]

@@ -1,6 +1,7 @@
-"""Makes the rows of ``stack top`` from what the API reports, and lays them out; pure."""
+"""Makes the rows of ``stack top`` from what the API reports, and lays them out for a terminal."""
 
 from collections.abc import Iterable, Mapping, Sequence
+from typing import NamedTuple
 
 from stack.console.output.listings import natural_order
 from stack.console.output.rows import table_columns
@@ -34,6 +35,20 @@ _SORTED_COLUMNS = {"cpu": ("CPU",), "memory": ("Memory",), "network": ("Received
 _TEXT_COLUMNS = ("Name", "Node")
 _GAP = 2
 _LEAST_NAME = 12
+"""Names are not cut shorter than this; whole columns are dropped instead."""
+
+_LEAST_LINES = 2
+"""The headings and one more line are shown on any terminal."""
+
+_CPU_DECIMALS = 4
+"""Sums of cores are rounded, or JSON would show the errors of floating point numbers."""
+
+
+class ScreenLine(NamedTuple):
+    """A line of the live table; the one that `is_note` counts the rows that did not fit."""
+
+    text: str
+    is_note: bool = False
 
 
 def columns_of(by: str, rows: Sequence[Json]) -> Mapping[str, str]:
@@ -94,33 +109,40 @@ def rate_text(rate: float) -> str:
 
 def screen(
     rows: Sequence[Json], columns: Mapping[str, str], sort: str, width: int, height: int
-) -> list[tuple[str, bool]]:
+) -> list[ScreenLine]:
     """Lay rows out for a terminal: figures to the right, and nothing wider or longer than it.
 
-    Names give way first, then the last columns.
-
-    Returns:
-        The lines, the headings first, and whether each is one that counts rows left out.
+    The first line has the headings, with a star at those that the rows are sorted by.
     """
     shown = [with_texts(row) for row in rows]
     marked = _SORTED_COLUMNS.get(sort, ("Name",))
     headings = {key: f"{text}*" if key in marked else text for key, text in columns.items()}
     cells = [headings, *({key: one_line(str(row[key])) for key in columns} for row in shown)]
     widths = {key: max(text_width(line[key]) for line in cells) for key in columns}
+    widths = _narrowed(widths, width)
+    lines = [ScreenLine(_line(line, widths)) for line in cells]
+    room = max(height, _LEAST_LINES)
+    if len(lines) <= room:
+        return lines
+    fitting = lines[: room - 1]
+    return [*fitting, ScreenLine(f"and {len(lines) - len(fitting)} more", is_note=True)]
+
+
+def _narrowed(wanted: Mapping[str, int], width: int) -> dict[str, int]:
+    """Return the widths of the columns that fit: names are cut first, then the last columns go."""
+    widths = dict(wanted)
     while len(widths) > 1 and _total(widths) > width:
         if widths["Name"] > _LEAST_NAME:
-            widths["Name"] = max(_LEAST_NAME, widths["Name"] - _total(widths) + width)
+            excess = _total(widths) - width
+            widths["Name"] = max(_LEAST_NAME, widths["Name"] - excess)
         else:
-            del widths[next(reversed(widths))]
-    room = max(height, 2)
-    is_cut = len(cells) > room
-    lines = [
-        ((" " * _GAP).join(_cell(line[key], key, wide) for key, wide in widths.items()), False)
-        for line in (cells[: room - 1] if is_cut else cells)
-    ]
-    if is_cut:
-        lines.append((f"and {len(cells) - room + 1} more", True))
-    return [(line.rstrip(), is_note) for line, is_note in lines]
+            widths.popitem()
+    return widths
+
+
+def _line(cells: Mapping[str, str], widths: Mapping[str, int]) -> str:
+    padded = [_cell(cells[key], key, wide) for key, wide in widths.items()]
+    return (" " * _GAP).join(padded).rstrip()
 
 
 def _cell(text: str, key: str, wide: int) -> str:
@@ -148,7 +170,7 @@ def _groups(tasks: Iterable[Json], key: str) -> list[Json]:
             for member in _SUMS:
                 group[member] += task[member]
     for group in groups.values():
-        group["CpuCores"] = round(group["CpuCores"], 4)
+        group["CpuCores"] = round(group["CpuCores"], _CPU_DECIMALS)
     return list(groups.values())
 
 

@@ -2,6 +2,7 @@
 
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
+from http import HTTPStatus
 from urllib.parse import quote
 
 import click
@@ -23,10 +24,18 @@ from stack.features.backups.output import add_backups, backup_warnings, size_tex
 from stack.features.volumes.transfers import is_path, load, move, save
 
 _COLUMNS = table_columns("Name=VOLUME NAME", "Driver", "Node", "State", "Services")
-_OPTIONAL = (
-    *("Proof", "Driver", "Size", "Hold", "CreatedAt", "Labels", "Options"),
-    *("Content", "Directory"),
+_OPTIONAL_MEMBERS = (
+    "Proof",
+    "Driver",
+    "Size",
+    "Hold",
+    "CreatedAt",
+    "Labels",
+    "Options",
+    "Content",
+    "Directory",
 )
+"""A template of ``stack volume inspect`` may name these, although not every volume has them."""
 
 node_option = click.option("--node", default="", metavar="NODE", help="Only on this node.")
 
@@ -56,12 +65,13 @@ def ls(client: EngineClient, *, size: bool, node: str, listing: tables.Listing) 
     directory of the node that it has taken over.
     """
     answer = client.volumes(sizes=size)
-    found = [one for one in answer["Volumes"] if node in ("", one["Node"], one["NodeID"])]
+    found = [one for one in answer["Volumes"] if _is_on(one, node)]
     if listing.form in ("table", "markdown") and not listing.quiet:
-        paths = (one for one in answer.get("Paths", ()) if node in ("", one["Node"], one["NodeID"]))
+        paths = (one for one in answer.get("Paths", ()) if _is_on(one, node))
         found += ({**one, "Driver": "bind", "Use": "data"} for one in paths)
     columns = {**_COLUMNS, "Size": "SIZE"} if size else _COLUMNS
     rows = [{"ID": one["Name"], **_row(one)} for one in found]
+    # The following columns appear only if some volume has something to show in them.
     if any(row["Holds"] for row in rows):
         columns = {**columns, "Holds": "HOLDS"}
     if any("Proof" in one for one in found):
@@ -79,45 +89,51 @@ def ls(client: EngineClient, *, size: bool, node: str, listing: tables.Listing) 
         print_warnings(f"node {name} does not report volumes" for name in answer["Unreported"])
 
 
-def _row(one: Json) -> Json:
+def _is_on(listed: Json, node: str) -> bool:
+    """Whether a volume or path is on the node with this name or ID; "" stands for any node."""
+    return node in ("", listed["Node"], listed["NodeID"])
+
+
+def _row(listed: Json) -> Json:
     return {
-        "Name": one["Name"],
-        "Driver": one.get("Driver", ""),
-        "Node": one["Node"],
-        "State": _state(one),
-        "Services": ", ".join(one["Services"]),
-        "Size": size_text(one.get("Size")),
-        "Labels": tables.label_list(one.get("Labels")),
-        "Holds": _holds(one),
+        "Name": listed["Name"],
+        "Driver": listed.get("Driver", ""),
+        "Node": listed["Node"],
+        "State": _state(listed),
+        "Services": ", ".join(listed["Services"]),
+        "Size": size_text(listed.get("Size")),
+        "Labels": tables.label_list(listed.get("Labels")),
+        "Holds": _holds(listed),
     }
 
 
-def _holds(one: Json) -> str:
-    """Return what a volume stands for that no compose file names."""
-    labels = one.get("Labels", {})
-    if is_anonymous(one["Name"], labels):
+def _holds(listed: Json) -> str:
+    """Return the column HOLDS: the path or directory behind a volume with a generated name."""
+    labels = listed.get("Labels", {})
+    if is_anonymous(listed["Name"], labels):
         return f"{labels.get(TARGET_LABEL, '')} (anonymous)"
     words = [shown_path(labels[PATH_LABEL])] if PATH_LABEL in labels else []
-    if "Directory" in one:
-        words.append(f"in {one['Directory']}")
+    if "Directory" in listed:
+        words.append(f"in {listed['Directory']}")
     return " ".join(words)
 
 
-def _state(one: Json) -> str:
-    if one.get("IsMissing"):
+def _state(listed: Json) -> str:
+    """Return the column STATE: what a volume is used for, then anything unusual about it."""
+    if listed.get("IsMissing"):
         return "missing"
-    if one["Use"] == "data" and "NodeState" not in one:
+    if listed["Use"] == "data" and "NodeState" not in listed:
         return "begins empty"
-    words = {"data": "data", "copy": "old copy", "own": ""}[one["Use"]]
-    if one.get("IsHome"):
+    words = {"data": "data", "copy": "old copy", "own": ""}[listed["Use"]]
+    if listed.get("IsHome"):
         words = "data when scaled to 1"
-    elif one["Use"] == "data" and (one.get("IsIdle") or not one["Services"]):
+    elif listed["Use"] == "data" and (listed.get("IsIdle") or not listed["Services"]):
         words = "data, unused"
-    notes = [one.get("Aside", ""), one.get("Hold", "")]
-    if one.get("IsInDoubt"):
+    notes = [listed.get("Aside", ""), listed.get("Hold", "")]
+    if listed.get("IsInDoubt"):
         notes.append("in doubt")
-    if one.get("NodeState", "ready") != "ready":
-        notes.append(f"node is {one['NodeState']}")
+    if listed.get("NodeState", "ready") != "ready":
+        notes.append(f"node is {listed['NodeState']}")
     return ", ".join(filter(None, (words, *notes)))
 
 
@@ -128,7 +144,7 @@ def _state(one: Json) -> str:
 def inspect(client: EngineClient, names: tuple[str, ...], *, form: str) -> None:
     """Show volumes as JSON, one object for each node that has one, with their sizes."""
     found = [one for name in names for one in _find(client, name, sizes=True)]
-    tables.show_objects(found, form, may_lack=_OPTIONAL)
+    tables.show_objects(found, form, may_lack=_OPTIONAL_MEMBERS)
 
 
 @volume.command("rm")
@@ -181,7 +197,7 @@ def prune(client: EngineClient, *, everything: bool, yes: bool) -> None:
     for one, reason in unused_volumes(client.volumes()["Volumes"]):
         if everything or one["Use"] == "copy":
             by_reason[reason].append(one)
-    found = by_reason.pop("", [])
+    found = by_reason.pop("", [])  # those for which there is no reason to keep them
     print_warnings(f"{_listed(kept)} not removed: {why}" for why, kept in by_reason.items())
     if not found:
         say("nothing to remove")
@@ -212,23 +228,28 @@ def use(client: EngineClient, name: str, node: str, *, stack: str | None, yes: b
         return
     if stack is not None:
         raise UsageError(f"--stack is for paths, and {name} is a volume: leave it out")
-    there = [one for one in client.volumes()["Volumes"] if one["Name"] == name]
-    if not any(node in (one["Node"], one["NodeID"]) for one in there):
+    namesakes = [one for one in client.volumes()["Volumes"] if one["Name"] == name]
+    if not any(node in (one["Node"], one["NodeID"]) for one in namesakes):
         confirm(f"Begin with an empty volume {name} on {node}?", yes=yes)
     client.use_volume(name, node)
     say(name)
 
 
 def _find(client: EngineClient, name: str, *, node: str = "", sizes: bool = False) -> list[Json]:
-    kind, name = ("path", normal_path(name)) if is_path(name) else ("volume", name)
+    """Return the volumes or paths of this name, one for each node that has one."""
+    kind = "volume"
+    if is_path(name):
+        kind = "path"
+        name = normal_path(name)
     answer = client.volumes(name, sizes=sizes)
     found = [
         one
         for one in (*answer["Volumes"], *answer.get("Paths", ()))
-        if one["Name"] == name and node in ("", one["Node"], one["NodeID"])
+        if one["Name"] == name and _is_on(one, node)
     ]
     if not found:
-        raise NotFound(404, f"{kind} {name} not found{node and f' on {node}'}")
+        where = f" on {node}" if node else ""
+        raise NotFound(HTTPStatus.NOT_FOUND, f"{kind} {name} not found{where}")
     return found
 
 
@@ -247,7 +268,7 @@ def remove_volumes(
     client: EngineClient, found: Iterable[Listed], *, is_spare: bool = False
 ) -> None:
     """Remove as many as possible, and fail if some are left."""
-    left = []
+    errors = []
     for one in found:
         name = one["Name"]
         query = {"node": one["NodeID"], "spare": "1" if is_spare else None}
@@ -258,17 +279,17 @@ def remove_volumes(
             else:
                 client.request("DELETE", f"/stackyard/volumes/{quote(name, safe='')}", query)
         except StackError as error:
-            left.append(str(error))
+            errors.append(str(error))
         else:
             say(_removed(one))
-    if left:
-        raise StackError("; ".join(left))
+    if errors:
+        raise StackError("; ".join(errors))
 
 
-def _removed(one: Listed) -> str:
-    place = f"{one['Name']} on {one['Node']}"
-    if is_path(one["Name"]):
+def _removed(listed: Listed) -> str:
+    place = f"{listed['Name']} on {listed['Node']}"
+    if is_path(listed["Name"]):
         return f"{place}: forgotten; the files stay"
-    if "Directory" in one:
-        return f"{place}: removed; {one['Directory']} stays as it is"
+    if "Directory" in listed:
+        return f"{place}: removed; {listed['Directory']} stays as it is"
     return place
