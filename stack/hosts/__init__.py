@@ -1,1 +1,1 @@
-"""Works on hosts through ssh: adds them to a cluster, and takes them back."""
+"""Works on hosts over SSH: adds them to a cluster, upgrades them, and removes them again."""

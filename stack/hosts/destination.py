@@ -1,7 +1,7 @@
-"""Says how ssh reaches a host, and how a node remembers that."""
+"""Parses SSH destinations, and reads the one that a node has in its label."""
 
 import re
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Self
 
 from stack.engine.endpoint import Endpoint
 from stack.engine.payloads import Node
@@ -10,7 +10,9 @@ from stack.errors import UsageError
 SSH_LABEL: Final = "com.stackyard.ssh"
 """On a node: its destination, as ``stack node add`` was given it."""
 
-# ssh puts both names into commands of its configuration, so no shell may find anything in them.
+_MAX_PORT: Final = 65535
+
+# ssh puts user and host into commands of its configuration, so they may have no shell syntax.
 _PATTERN: Final = re.compile(
     r"(?:ssh://)?(?:(?P<user>\w[\w.@-]{0,99})@)?"
     r"(?:(?P<name>\w[\w.-]{0,252})|\[(?P<address>[0-9a-fA-F:.]{2,45})\])(?::(?P<port>\d{1,5}))?",
@@ -19,7 +21,7 @@ _PATTERN: Final = re.compile(
 
 
 class Destination(NamedTuple):
-    """What ssh connects to; its configuration decides what is empty."""
+    """What ssh connects to; without a user or port, its configuration decides."""
 
     host: str
     user: str = ""
@@ -33,7 +35,13 @@ class Destination(NamedTuple):
     def __str__(self) -> str:
         """As `parse_destination` reads it."""
         host = f"[{self.host}]" if ":" in self.host else self.host
-        return f"{self.user}{'@' * bool(self.user)}{host}{f':{self.port}' * bool(self.port)}"
+        user = f"{self.user}@" if self.user else ""
+        port = f":{self.port}" if self.port else ""
+        return f"{user}{host}{port}"
+
+    def is_same_host(self, other: Self) -> bool:
+        """Whether both lead to the same host and port, whichever users log in."""
+        return self.host == other.host and self.port == other.port
 
 
 THIS_HOST: Final = Destination("")
@@ -47,8 +55,9 @@ def parse_destination(text: str) -> Destination:
         UsageError: it is something else.
     """
     found = _PATTERN.fullmatch(text)
-    if not found or int(found["port"] or 0) > 0xFFFF:
-        shown = text.rpartition("@")[2] if ":" in text.rpartition("@")[0] else text  # no password
+    if not found or int(found["port"] or 0) > _MAX_PORT:
+        login, _, rest = text.rpartition("@")
+        shown = rest if ":" in login else text  # USER:PASSWORD must not be printed
         raise UsageError(
             f"invalid host {shown!r}: expected [USER@]HOST[:PORT], an IPv6 address in brackets"
         )

@@ -1,4 +1,4 @@
-"""Does the same on many hosts at once: a host that fails drops out, and the others go on."""
+"""Works on many hosts at once. A host that fails drops out, and the others continue."""
 
 import functools
 import tempfile
@@ -31,13 +31,14 @@ class Fleet:
         """Prepare to connect.
 
         Args:
-            report: shows a host's name and a line of its progress; neither is harmless yet.
-            password: returns that of sudo on the "managers" or on the "workers", "" if there is
+            report: shows a host's name and a line of its progress; it has to escape both.
+            password: returns sudo's password for the "managers" or the "workers", "" if there is
                 none. Called at most once for each, so that no worker needs to see the managers'.
             may_ask: whether ssh may ask on the terminal, as for a passphrase.
         """
         self.failures: dict[Host, StackError] = {}
-        self.managers: set[Destination | None] = set()  # never by what a host says of itself
+        # These get the managers' password, so a host's own claim to be one does not count.
+        self.managers: set[Destination | None] = set()
         self._report = report
         self._password_of = functools.cache(password)
         self._may_ask = may_ask
@@ -72,7 +73,8 @@ class Fleet:
         self.each(new[:1], log_in)  # alone, as a jump host may have questions
         self.each(new[1:], log_in)
         self.each(asking, lambda host: host.connect(may_ask=True), at_once=1)
-        locked = [host for host, needs in self.each(new, Host.needs_password).items() if needs]
+        needs_password = self.each(new, Host.needs_password)
+        locked = [host for host in needs_password if needs_password[host]]
         passwords = {
             host: self._password_of("managers" if host.destination in self.managers else "workers")
             for host in locked
@@ -85,16 +87,21 @@ class Fleet:
 
         The node that `client` talks to is reached in the same way, others as their label says.
         """
-        found = {node["ID"]: one for node in nodes if (one := remembered_destination(node))}
-        self.managers |= {remembered_destination(one) for one in nodes if one.get("ManagerStatus")}
+        found: dict[str, Destination] = {}
+        for node in nodes:
+            destination = remembered_destination(node)
+            if destination is not None:
+                found[node["ID"]] = destination
+            if node.get("ManagerStatus"):
+                self.managers.add(destination)
         client.is_pinned = True
         endpoint = client.endpoint
-        own = (client.info().get("Swarm") or {}).get("NodeID", "")
+        own_id = (client.info().get("Swarm") or {}).get("NodeID", "")
         if endpoint.scheme == "unix" and endpoint.address == STACKD_SOCKET:
-            found[own] = THIS_HOST
+            found[own_id] = THIS_HOST
         elif endpoint.scheme == "ssh" and not endpoint.path:
-            found[own] = Destination(endpoint.address, endpoint.user, endpoint.port)
-        self.managers.add(found.get(own))
+            found[own_id] = Destination(endpoint.address, endpoint.user, endpoint.port)
+        self.managers.add(found.get(own_id))
         return found
 
     def each(

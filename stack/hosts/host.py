@@ -1,8 +1,8 @@
-"""Runs scripts as root on one host, through one connection of the system's ssh.
+"""Runs scripts as root on one host, through a single connection of the system's ssh.
 
-Scripts, their values and sudo's password travel on standard input, so that no command line has
-them.  Whatever a host prints is bounded here, and made harmless by the code that shows it.
-`stack.hosts.fleet` works on many.
+Scripts, their values and sudo's password travel on standard input, so that they appear in no
+command line. This module limits the size of a host's output, but does not escape it: the code that
+shows it has to do that. `stack.hosts.fleet` works on many hosts at once.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ import subprocess
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import IO, Final
+from typing import IO, Final, NamedTuple
 
 from stack.engine.ssh import CONNECT_TIMEOUT_S
 from stack.errors import StackError
@@ -26,7 +26,7 @@ from stack.hosts.destination import THIS_HOST, Destination
 PASSWORD_VARIABLE: Final = "STACK_SUDO_PASSWORD"  # noqa: S105 - its name
 
 _MARK: Final = "=stackyard="
-"""Ends the password, which sudo may not have wanted, and what a login prints by itself."""
+"""Marks where our data begins: after a password that sudo has not read, or after a login banner."""
 
 _READER: Final = (
     f'while read -r l; do [ "$l" = {_MARK} ] && break; done; read -r l && echo {_MARK}; '
@@ -45,6 +45,28 @@ _MAX_OUTPUT_BYTES: Final = 4 << 20
 _MAX_REASON: Final = 400  # characters
 _SSH_FAILED: Final = 255
 _NOT_FOUND: Final = 127
+_CHUNK_BYTES: Final = 64 * 1024
+_PIPES: Final = 3  # standard input, output and error each need a thread
+
+_SETTINGS_TIMEOUT_S: Final = 60
+"""For ``ssh -G``, which connects to nothing, but may run commands of the user's configuration."""
+
+_COMMAND_TIMEOUT_S: Final = 120
+"""For the short commands that find out how to become root; sudo may ask a slow directory."""
+
+_SCRIPT_TIMEOUT_S: Final = 300
+"""The default for scripts; those that install or copy something pass a longer time."""
+
+_SUDO_PADDING: Final = " " * 8192
+"""Follows the password, because sudo-rs before 0.2.7 discards so much of its input."""
+
+
+class Finished(NamedTuple):
+    """The result of a command."""
+
+    code: int
+    output: str
+    errors: str
 
 
 class HostError(StackError):
@@ -91,29 +113,37 @@ class Host:
         self.close()
         log = self._directory / "log"  # apart from banners, which the host writes
         log.write_text("")
-        settings = self._call(["ssh", "-G", *self._target()], b"", None, 60)[1]
+        settings = self._call(["ssh", "-G", *self._target()], b"", None, _SETTINGS_TIMEOUT_S).output
         is_strict = "\nstricthostkeychecking true\n" in settings
         options = (
-            *("-M", "-S", f"{self._directory}/ssh", "-oControlPersist=no", "-E", str(log)),
-            *("-oLogLevel=DEBUG1", f"-oStrictHostKeyChecking={is_strict or 'accept-new'}"),
-            *(f"-oConnectTimeout={CONNECT_TIMEOUT_S}", f"-oBatchMode={not may_ask}"),
-            *("-oServerAliveInterval=5", "-oServerAliveCountMax=4"),
+            "-M",  # later commands share this connection, through the socket of -S
+            "-S",
+            f"{self._directory}/ssh",
+            "-oControlPersist=no",
+            "-E",
+            str(log),
+            "-oLogLevel=DEBUG1",
+            f"-oStrictHostKeyChecking={'True' if is_strict else 'accept-new'}",
+            f"-oConnectTimeout={CONNECT_TIMEOUT_S}",
+            f"-oBatchMode={not may_ask}",
+            "-oServerAliveInterval=5",
+            "-oServerAliveCountMax=4",
         )
         # It ends with its input, and so with this process.
         command = ["ssh", *_ALWAYS, *options, *self._target(), f"echo '{_MARK}'; exec cat"]
         self._connection = process = _start(command, errors=subprocess.STDOUT)
         assert process.stdout is not None
-        said = b""
-        while _MARK.encode() not in said and len(said) < _MAX_OUTPUT_BYTES:
-            if not (more := os.read(process.stdout.fileno(), 65536)):
+        printed = b""
+        while _MARK.encode() not in printed and len(printed) < _MAX_OUTPUT_BYTES:
+            if not (more := os.read(process.stdout.fileno(), _CHUNK_BYTES)):
                 break
-            said += more
+            printed += more
         logged = log.read_text(errors="replace")
         key = re.search(r"^debug1: Server host key: (.*)", logged, re.MULTILINE)
         if key and "\nWarning: Permanently added" in logged:
             self.say(f"new host key, kept from now on: {key[1]}")
-        if _MARK.encode() not in said:
-            raise _login_error(logged, said.decode(errors="replace"))
+        if _MARK.encode() not in printed:
+            raise _login_error(logged, printed.decode(errors="replace"))
 
     def needs_password(self) -> bool:
         """Find out how to become root; return whether `use_password` has to follow.
@@ -121,12 +151,15 @@ class Host:
         Raises:
             HostError: the user is not root, and there is no sudo.
         """
-        said = self._shell("""sh -c 'echo; echo $SSH_CONNECTION; id -u'""")[1].splitlines()
-        self.reached_at = "".join("".join(said[-2:-1]).split()[2:3])
-        if said[-1:] == ["0"]:
+        lines = self._shell("""sh -c 'echo; echo $SSH_CONNECTION; id -u'""").output.splitlines()
+        # A login script may print anything before these two lines, or keep them from being printed.
+        *_, connection, user_id = ["", "", *lines]
+        fields = connection.split()  # the client's address and port, then the server's
+        self.reached_at = fields[2] if len(fields) > 2 else ""
+        if user_id == "0":
             return False
         self._sudo = f"{_SUDO} -n"
-        code = self._shell(f"{self._sudo} true")[0]
+        code = self._shell(f"{self._sudo} true").code
         if code == _NOT_FOUND:
             raise HostError("the user is not root, and there is no sudo: log in as root")
         return code != 0
@@ -139,18 +172,22 @@ class Host:
         """
         self._sudo = f"{_SUDO} -S -p ''"
         self._password = password
-        code, _, said = self._shell(f"{self._sudo} true", f"{password}\n".encode())
-        if code and re.search(r"(Sorry|Authentication failed), try again", said):
+        code, _, errors = self._shell(f"{self._sudo} true", f"{password}\n".encode())
+        if code and re.search(r"(Sorry|Authentication failed), try again", errors):
             raise HostError(
                 "sudo: wrong password"
                 if password
                 else f"sudo needs a password: use a terminal, or set {PASSWORD_VARIABLE}"
             )
         if code:
-            raise HostError(f"sudo refuses: {_reason(said, code).rstrip('.')}: log in as root")
+            raise HostError(f"sudo refuses: {_reason(errors, code).rstrip('.')}: log in as root")
 
     def run(
-        self, script: str, *values: str, data: Path | None = None, timeout_s: float = 300
+        self,
+        script: str,
+        *values: str,
+        data: Path | None = None,
+        timeout_s: float = _SCRIPT_TIMEOUT_S,
     ) -> str:
         """Run a script of sh as root, and return its output. It ends at the first error.
 
@@ -164,14 +201,14 @@ class Host:
             HostError: it failed; the message has the end of its error output.
         """
         whole = f"{_PRELUDE}set -- {shlex.join(values)}\n{script}"
-        padding = " " * 8192 * self.has_password  # sudo-rs before 0.2.7 discards so much input
-        head = (
-            f"{self._password}\n{padding}\n{_MARK}\n{base64.b64encode(whole.encode()).decode()}\n"
-        )
+        encoded = base64.b64encode(whole.encode()).decode()
+        padding = _SUDO_PADDING if self.has_password else ""
+        # `_READER` skips its input up to the mark, runs the next line, and leaves it the rest.
+        head = f"{self._password}\n{padding}\n{_MARK}\n{encoded}\n"
         command = f"{self._sudo} sh -c '{_READER}'"
-        code, output, said = self._shell(command, head.encode(), data, timeout_s)
+        code, output, errors = self._shell(command, head.encode(), data, timeout_s)
         if code:
-            raise HostError(_reason(said, code))
+            raise HostError(_reason(errors, code))
         if f"{_MARK}\n" not in output:
             raise HostError("sudo or the login shell has not run the command: log in as root")
         return output.partition(f"{_MARK}\n")[2]
@@ -185,12 +222,22 @@ class Host:
                 pass
 
     def _target(self) -> list[str]:
-        host, user, port = self.destination
-        return [*(["-l", user] if user else []), *(["-p", str(port)] if port else []), "--", host]
+        """Return the arguments of ssh that name the user, port and host."""
+        arguments = []
+        if self.destination.user:
+            arguments += ["-l", self.destination.user]
+        if self.destination.port:
+            arguments += ["-p", str(self.destination.port)]
+        return [*arguments, "--", self.destination.host]
 
     def _shell(
-        self, command: str, head: bytes = b"", data: Path | None = None, timeout_s: float = 120
-    ) -> tuple[int, str, str]:
+        self,
+        command: str,
+        head: bytes = b"",
+        data: Path | None = None,
+        timeout_s: float = _COMMAND_TIMEOUT_S,
+    ) -> Finished:
+        """Run a command line on the host, as the user who has logged in."""
         if self.destination == THIS_HOST:
             return self._call(["sh", "-c", command], head, data, timeout_s)
         # Without the connection ssh would make another, by other rules for host keys.
@@ -198,17 +245,19 @@ class Host:
         done = self._call(
             ["ssh", *_ALWAYS, *shared, *self._target(), command], head, data, timeout_s
         )
-        if done[0] == _SSH_FAILED:
+        if done.code == _SSH_FAILED:
             raise HostError("the connection was lost")
         return done
 
     def _call(
         self, command: list[str], head: bytes, data: Path | None, timeout_s: float
-    ) -> tuple[int, str, str]:
+    ) -> Finished:
+        """Run a local program, whose input is `head` and then the content of the file `data`."""
         process = _start(command, errors=subprocess.PIPE)
-        with ThreadPoolExecutor(3) as threads:
+        with ThreadPoolExecutor(_PIPES) as threads:
             threads.submit(_feed, process.stdin, head, data)
-            output, said = (threads.submit(_read, one) for one in (process.stdout, process.stderr))
+            output = threads.submit(_read, process.stdout)
+            errors = threads.submit(_read, process.stderr)
             try:
                 process.wait(timeout_s)
             except BaseException as error:  # also Ctrl-C
@@ -218,7 +267,7 @@ class Host:
                 if isinstance(error, subprocess.TimeoutExpired):
                     raise HostError(f"a step has not ended after {timeout_s:.0f} s") from None
                 raise
-        return process.returncode, output.result(), said.result()
+        return Finished(process.returncode, output.result(), errors.result())
 
 
 def _start(command: list[str], *, errors: int) -> subprocess.Popen[bytes]:
@@ -246,23 +295,23 @@ def _read(pipe: IO[bytes] | None) -> str:
         return pipe.read(_MAX_OUTPUT_BYTES).decode(errors="replace")
 
 
-def _login_error(logged: str, said: str) -> HostError:
+def _login_error(logged: str, printed: str) -> HostError:
     """Explain a failure from ssh's log, and from what a jump host's ssh has printed."""
-    if "HOST IDENTIFICATION HAS CHANGED" in logged + said:
-        place = re.search(r"Offending \S+ key in (\S+)", logged + said)
+    if "HOST IDENTIFICATION HAS CHANGED" in logged + printed:
+        place = re.search(r"Offending \S+ key in (\S+)", logged + printed)
         return HostError(
             "the host key has changed: the connection may be intercepted. If the host was "
             f"reinstalled, remove its old key{f' at {place[1]}' if place else ''}"
         )
     lines = [line for line in logged.splitlines() if not line.startswith(("debug", "OpenSSH_"))]
     is_logged = lines and "UNKNOWN" not in lines[-1] and "\nAuthenticated to" not in logged
-    reason = _reason("\n".join(lines) if is_logged else said, _SSH_FAILED)
+    reason = _reason("\n".join(lines) if is_logged else printed, _SSH_FAILED)
     kind = LoginRefused if "Permission denied" in reason else HostError
     return kind(f"cannot log in: {reason.removeprefix('ssh: ')}")
 
 
-def _reason(said: str, code: int) -> str:
-    """The lines of error output that call themselves errors, else the last."""
-    lines = [line.strip() for line in said.splitlines() if line.strip()]
+def _reason(output: str, code: int) -> str:
+    """Return the lines of error output that begin with "error:" or "E:", else the last line."""
+    lines = [line.strip() for line in output.splitlines() if line.strip()]
     errors = [line.split(": ", 1)[1] for line in lines if re.match(r"(error|E): .", line)]
     return "; ".join(errors or lines[-1:])[:_MAX_REASON] or f"exit code {code}"

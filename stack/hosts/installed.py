@@ -17,6 +17,8 @@ _RECORD: Final = """
 sed -n 's/^ExecStart=//p' "$1"; cat /etc/stackyard/install.json
 """
 _UNIT: Final = "/etc/systemd/system/stackd.service"
+_INSTALL_TIMEOUT_S: Final = 600
+"""``stackd install`` waits for both services, which may have a large state to load."""
 
 # It goes on if the connection breaks, as it may have restarted only one of the services.
 _INSTALL: Final = """
@@ -57,7 +59,7 @@ class Installed(NamedTuple):
         Raises:
             HostError: the host does not suit that release, or it does not start.
         """
-        self.host.run(_INSTALL, directory, timeout_s=600)
+        self.host.run(_INSTALL, directory, timeout_s=_INSTALL_TIMEOUT_S)
 
     def ask_manager(self, unlock_key: str) -> None:
         """Read the cluster's state through this manager, which is unlocked if there is a key.

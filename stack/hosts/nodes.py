@@ -12,6 +12,12 @@ from stack.engine_api.wording import counted
 from stack.errors import OutOfSequence, StackError
 from stack.hosts.destination import Destination
 
+_CONFLICT_TIMEOUT_S: Final = 60
+"""How long an update is repeated while others keep changing the same object."""
+
+_SAFE_MANAGERS: Final = 3
+"""The fewest managers that keep a majority when one of them is lost."""
+
 
 def change_spec(
     client: EngineClient, node_id: str, labels: Mapping[str, str], **members: str
@@ -33,7 +39,9 @@ def change_pending_managers(client: EngineClient, change: Callable[[set[str]], s
 
     def update() -> None:
         cluster = client.cluster()
-        if (new := change(pending_managers(cluster))) != pending_managers(cluster):
+        old = pending_managers(cluster)
+        new = change(old)
+        if new != old:
             spec = _with_labels(cluster["Spec"], {PENDING_LABEL: " ".join(sorted(new))})
             client.update_cluster(cluster["Version"]["Index"], spec)
 
@@ -41,18 +49,21 @@ def change_pending_managers(client: EngineClient, change: Callable[[set[str]], s
 
 
 def _with_labels(spec: Json, changes: Mapping[str, str]) -> Json:
+    """Return a spec with changed labels; a change to "" removes the label."""
     labels = {**(spec.get("Labels") or {}), **changes}
     return {**spec, "Labels": {key: labels[key] for key in labels if changes.get(key) != ""}}
 
 
-def _retry_conflicts(update: Callable[[], None], what: str) -> None:
+def _retry_conflicts(update: Callable[[], None], subject: str) -> None:
     def is_done() -> bool:
         with contextlib.suppress(OutOfSequence):
             update()
             return True
         return False
 
-    Poller().wait_until(is_done, lambda: StackError(f"{what} keeps changing: try again"), 60)
+    Poller().wait_until(
+        is_done, lambda: StackError(f"{subject} keeps changing: try again"), _CONFLICT_TIMEOUT_S
+    )
 
 
 PENDING_LABEL: Final = "com.stackyard.pending-managers"
@@ -66,8 +77,10 @@ def choose_managers(
     if cluster is not None and count is None:
         return [one for one in named if host_names([one]) <= pending_managers(cluster)]
     if count is None:
-        count = 3 if len(named) >= 3 else 1
-    return named[: max(count, cluster is None)]
+        count = _SAFE_MANAGERS if len(named) >= _SAFE_MANAGERS else 1
+    if cluster is None:
+        count = max(count, 1)  # the first host founds the cluster
+    return named[:count]
 
 
 def host_names(destinations: Iterable[Destination]) -> set[str]:
@@ -89,12 +102,15 @@ def describe(cluster: Json, nodes: Sequence[Node]) -> str:
     """Say what a cluster consists of, and which failure it survives."""
     managers = [node["ManagerStatus"] for node in nodes if node.get("ManagerStatus")]
     reachable = sum(one.get("Reachability") == "reachable" for one in managers)
-    if (spare := reachable - len(managers) // 2 - 1) > 0:
+    majority = len(managers) // 2 + 1
+    spare = reachable - majority
+    if spare > 0:
         outlook = f"It survives the loss of any {counted(spare, 'host')}; volumes need backups."
     elif reachable < len(managers):
         outlook = "It does not survive the loss of another manager: see 'stack cluster doctor'."
     else:
-        remedy = "stack node promote NODE" if len(nodes) >= 3 else "stack node add --managers N"
+        has_enough_nodes = len(nodes) >= _SAFE_MANAGERS
+        remedy = "stack node promote NODE" if has_enough_nodes else "stack node add --managers N"
         outlook = (
             f"It does not survive the loss of a manager; that needs three managers: '{remedy}'."
         )

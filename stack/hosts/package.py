@@ -19,6 +19,17 @@ from stack.errors import UsageError
 from stack.hosts.host import Host, HostError
 from stack.version import package_version
 
+_COPY_TIMEOUT_S: Final = 3600
+"""Copying a package to several hosts at once takes long over a slow uplink."""
+
+_DIGEST_LENGTH: Final = 8
+"""So much of the digest in a directory's name tells builds of the same version apart."""
+
+_MAX_BUILD_ERROR: Final = 400
+"""So many characters from the end of a failed build's output are shown."""
+
+_METADATA: Final = ("release.json", "CONTENTS")
+
 _CLONE: Final = Path(__file__).resolve().parents[2]
 _BUILDER: Final = _CLONE / "scripts/package"
 _PLATFORM: Final = "uname -sm; getconf GNU_LIBC_VERSION 2>/dev/null || true"
@@ -54,7 +65,7 @@ class Package(NamedTuple):
     @property
     def directory(self) -> str:
         """Its place on a host; another build of the same version has another."""
-        return f"/opt/stackyard-{self.version}-{self.digest[:8]}"
+        return f"/opt/stackyard-{self.version}-{self.digest[:_DIGEST_LENGTH]}"
 
 
 class Packages:
@@ -66,7 +77,8 @@ class Packages:
         Raises:
             UsageError: there is none, one is invalid, or their versions differ.
         """
-        self._packages = [_read(path) for path in [*map(Path, files)] or _own()]
+        paths = [Path(file) for file in files] if files else _own()
+        self._packages = [_read(path) for path in paths]
         versions = sorted({package.version for package in self._packages})
         if len(versions) > 1:
             raise UsageError(f"--package: expected one version, not {' and '.join(versions)}")
@@ -88,15 +100,17 @@ class Packages:
         Raises:
             HostError: none does.
         """
+        # The host prints "Linux x86_64 glibc 2.36", without the last two words if it has no glibc.
         system, architecture, *library = [*host.run(_PLATFORM).split(), "", ""]
-        if system != "Linux" or (found := self._find_or_build(architecture, host)) is None:
+        found = self._find_or_build(architecture, host) if system == "Linux" else None
+        if found is None:
             raise HostError(
                 f"no package for {system} on {architecture}: pass one with --package"
                 f" stackyard-{self.version}-linux-ARCHITECTURE.tar.gz"
             )
         if library[0] != "glibc" or _numbers(library[1]) < _numbers(found.glibc):
-            has = " ".join(library).strip() or "no glibc"
-            raise HostError(f"the package needs glibc {found.glibc}, and the host has {has}")
+            present = " ".join(library).strip() or "no glibc"
+            raise HostError(f"the package needs glibc {found.glibc}, and the host has {present}")
         return found
 
     def bring(self, host: Host) -> str:
@@ -108,7 +122,9 @@ class Packages:
         package = self.fitting(host)
         if "whole" not in host.run(_IS_WHOLE, package.directory, package.digest):
             host.say(f"copying Stackyard {package.version}")
-            host.run(_UNPACK, package.directory, data=self._archive(package), timeout_s=3600)
+            host.run(
+                _UNPACK, package.directory, data=self._archive(package), timeout_s=_COPY_TIMEOUT_S
+            )
         return package.directory
 
     def _find_or_build(self, architecture: str, host: Host) -> Package | None:
@@ -121,7 +137,8 @@ class Packages:
             command = [sys.executable, str(_BUILDER), "--hosts", architecture, f"--output={output}"]
             done = subprocess.run(command, capture_output=True, text=True, check=False)
             if done.returncode:
-                raise HostError(f"cannot build it: {done.stderr[-400:].strip()}; or pass --package")
+                reason = done.stderr[-_MAX_BUILD_ERROR:].strip()
+                raise HostError(f"cannot build it: {reason}; or pass --package")
             self._packages += map(_read, output.glob("*.tar.gz"))
             return self._packages[-1]
 
@@ -137,6 +154,7 @@ class Packages:
 
 
 def _own() -> list[Path]:
+    """Return the package that this command runs from, or those that were built in its clone."""
     root = Path(sys.prefix).parent
     version = package_version()
     if (root / "release.json").exists():
@@ -155,22 +173,12 @@ def _format_of_clone() -> int:
 
 
 def _read(path: Path) -> Package:
-    names = ("release.json", "CONTENTS")
     try:
-        if path.is_dir():
-            files = {name: (path / name).read_bytes() for name in names}
-            size_bytes = sum(one.lstat().st_size for one in path.rglob("*"))
-        else:
-            files = {}
-            size_bytes = 0
-            with tarfile.open(path, "r|gz") as archive:
-                for member in archive:
-                    name = member.name.partition("/")[2]
-                    size_bytes = size_bytes + member.size
-                    if name in names and (file := archive.extractfile(member)):
-                        files[name] = file.read()
+        files, size_bytes = _read_directory(path) if path.is_dir() else _read_archive(path)
         release = json.loads(files["release.json"])
-        version, machine, glibc = (str(release[k]) for k in ("version", "architecture", "glibc"))
+        version = str(release["version"])
+        machine = str(release["architecture"])
+        glibc = str(release["glibc"])
         if not re.fullmatch(r"[\w.+]+", version):
             raise ValueError(version)
         stored_format = int(release.get("format", 1))
@@ -180,6 +188,26 @@ def _read(path: Path) -> Package:
     except (tarfile.TarError, EOFError, KeyError, TypeError, ValueError):
         raise UsageError(f"--package {path}: not a complete Stackyard package") from None
     return Package(path, version, machine, glibc, digest, size_bytes, stored_format)
+
+
+def _read_directory(path: Path) -> tuple[dict[str, bytes], int]:
+    """Return the metadata files of an unpacked package by name, and the size of all its files."""
+    files = {name: (path / name).read_bytes() for name in _METADATA}
+    return files, sum(entry.lstat().st_size for entry in path.rglob("*"))
+
+
+def _read_archive(path: Path) -> tuple[dict[str, bytes], int]:
+    """Return the metadata files of an archive by name, and the unpacked size of all its files."""
+    files = {}
+    size_bytes = 0
+    with tarfile.open(path, "r|gz") as archive:
+        for member in archive:
+            size_bytes += member.size
+            name = member.name.partition("/")[2]  # all members are in one directory
+            file = archive.extractfile(member) if name in _METADATA else None
+            if file is not None:
+                files[name] = file.read()
+    return files, size_bytes
 
 
 def _numbers(version: str) -> list[int]:

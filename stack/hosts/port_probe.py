@@ -1,10 +1,22 @@
-"""Runs on several hosts at once, and finds out which packets of the others arrive.
+"""Runs on several hosts at once, and finds out which packets from the others arrive.
 
-`stack.hosts.ports` sends this text to the hosts, so it imports only the standard library. Its
-argument is JSON: ``own`` address, ``is_node``, a ``word`` that marks the packets, ``ports`` to
-bind, ``targets`` to send to, ``senders`` to wait for, and ``seconds``. It prints the ports that are
-``busy``, the targets ``connected`` to, what it has ``heard``, and the sources of what was ``seen``
-on the link.
+`stack.hosts.ports` sends this file to the hosts, so it imports only the standard library. A port is
+written like "4789/udp", and an address with a port like "10.0.0.2 4789/udp".
+
+The argument is a JSON object with these members:
+
+- ``own``: this host's address; ``is_node``: whether it is a node already.
+- ``word``: a random text that marks the packets of this check.
+- ``ports``: the ports to listen on; ``senders``: the addresses to wait for.
+- ``targets``: the addresses with ports to send to; ``seconds``: the time limit.
+
+It prints a JSON object too:
+
+- ``busy``: the ports that another program uses.
+- ``connected``: the TCP targets that have accepted a connection.
+- ``heard``: the senders whose packets have arrived, each with the port.
+- ``seen``: for each sender with a UDP port, the source address that its packet had on the link,
+  before any firewall of this host. A different address means NAT.
 """
 
 import contextlib
@@ -16,12 +28,37 @@ import socket
 import struct
 import sys
 import time
-from typing import Any
+from typing import Any, NamedTuple
 
 _SO_ATTACH_FILTER = 26
 _ROUND_S = 0.2
 _LAST_ROUNDS = 3
-"""A host that was heard listens by then, but may have missed the packets so far."""
+"""Sending goes on after all has arrived here, as the others may have missed the first packets."""
+
+_BACKLOG = 1024
+"""All other hosts may connect at the same moment."""
+
+_PACKET_BYTES = 256
+"""More than any packet of this check has, including its headers."""
+
+_UDP_HEADER_BYTES = 8
+_BPF_LOAD_WORD = 0x20
+_BPF_JUMP_IF_EQUAL = 0x15
+_BPF_RETURN = 0x06
+
+
+class _IpVersion(NamedTuple):
+    """How the packets of a version of IP look on the link."""
+
+    ether_type: int
+    header_bytes: int
+    source: slice  # the place of the sender's address in the header
+
+
+_IP_VERSIONS = {
+    socket.AF_INET: _IpVersion(ether_type=0x0800, header_bytes=20, source=slice(12, 16)),
+    socket.AF_INET6: _IpVersion(ether_type=0x86DD, header_bytes=40, source=slice(8, 24)),
+}
 
 
 class Probe:
@@ -31,15 +68,16 @@ class Probe:
         """Listen on the ports that are free."""
         self._order = order
         self._family = socket.AF_INET6 if ":" in order["own"] else socket.AF_INET
-        self._readers: dict[socket.socket, str] = {}
-        self._calls: dict[socket.socket, str] = {}
+        self._ip = _IP_VERSIONS[self._family]
+        self._readers: dict[socket.socket, str] = {}  # each with its port, or "link"
+        self._calls: dict[socket.socket, str] = {}  # TCP connections under way, with their targets
         self._busy: list[str] = []
         self._connected: set[str] = set()
         self._heard: set[str] = set()
         self._seen: dict[str, str] = {}
         for port in order["ports"]:
             try:
-                self._readers[self._socket(port, int(port[:-4]))] = port
+                self._readers[self._socket(port, _number_of(port))] = port
             except OSError:
                 self._busy.append(port)
         self._readers[self._link()] = "link"
@@ -52,7 +90,8 @@ class Probe:
         rounds_left = _LAST_ROUNDS
         end = time.monotonic() + self._order["seconds"]
         while rounds_left and time.monotonic() < end:
-            rounds_left -= awaited <= self._heard and calls <= self._connected
+            if awaited <= self._heard and calls <= self._connected:
+                rounds_left -= 1
             for target in set(self._order["targets"]) - self._connected - {*self._calls.values()}:
                 with contextlib.suppress(OSError):
                     self._send(target)
@@ -72,16 +111,20 @@ class Probe:
                 raise
             made.bind(("", number))  # a router has the address, and forwards it
         if is_tcp and number:
-            made.listen(1024)
+            made.listen(_BACKLOG)
         return made
 
     def _link(self) -> socket.socket:
         """A socket for the packets with the word as they arrive, before any firewall."""
-        protocol, offset = (0x86DD, 48) if self._family == socket.AF_INET6 else (0x0800, 28)
-        link = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, socket.htons(protocol))
-        word = int.from_bytes(self._order["word"][:4].encode(), "big")
-        # classic BPF: load four bytes, compare them, take the packet or not
-        lines = ((0x20, 0, 0, offset), (0x15, 0, 1, word), (6, 0, 0, 256), (6, 0, 0, 0))
+        link = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, socket.htons(self._ip.ether_type))
+        word = int.from_bytes(self._order["word"][:4].encode(), "big")  # BPF compares four bytes
+        # Classic BPF. Each line has an operation, the lines to skip if true and if false, a value.
+        lines = (
+            (_BPF_LOAD_WORD, 0, 0, self._ip.header_bytes + _UDP_HEADER_BYTES),
+            (_BPF_JUMP_IF_EQUAL, 0, 1, word),
+            (_BPF_RETURN, 0, 0, _PACKET_BYTES),
+            (_BPF_RETURN, 0, 0, 0),  # drops the packet
+        )
         code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *one) for one in lines))
         program = struct.pack("HP", len(lines), ctypes.addressof(code))
         link.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, program)
@@ -90,7 +133,7 @@ class Probe:
     def _send(self, target: str) -> None:
         address, port = target.split()
         sender = self._socket(port)
-        to = (address, int(port[:-4]))
+        to = (address, _number_of(port))
         if "tcp" in port:
             sender.connect_ex(to)
             self._calls[sender] = target
@@ -116,13 +159,17 @@ class Probe:
             connection.close()
             self._heard.add(f"{source} {port}")
             return
-        data = reader.recv(256)
+        data = reader.recv(_PACKET_BYTES)
         text = data.partition(f"{self._order['word']} ".encode())[2].decode(errors="replace")
         if port == "link":
-            place = slice(8, 24) if self._family == socket.AF_INET6 else slice(12, 16)
-            self._seen[text] = socket.inet_ntop(self._family, data[place])
-        if port != "link" or self._order["is_node"]:  # a node itself drops unknown senders
+            self._seen[text] = socket.inet_ntop(self._family, data[self._ip.source])
+        # A node drops packets of hosts that have not joined yet, so there the link has to do.
+        if port != "link" or self._order["is_node"]:
             self._heard.add(text)
+
+
+def _number_of(port: str) -> int:
+    return int(port.partition("/")[0])
 
 
 if __name__ == "__main__":

@@ -1,4 +1,7 @@
-"""Tries the cluster's ports between hosts with `port_probe`, and says which are closed."""
+"""Tests the cluster's ports between hosts, and reports which of them are closed.
+
+`stack.hosts.port_probe` is the program that sends and listens on each host.
+"""
 
 from __future__ import annotations
 
@@ -21,6 +24,15 @@ VOLUMES: Final = "2378/tcp"
 """Tried only towards newcomers: a node may need it for a transfer just then."""
 
 _SECONDS: Final = 15
+"""How long a probe waits for packets; the others may start late, over a slow connection."""
+
+_DEFAULT_DATA_PORT: Final = 4789
+_WORD_BYTES: Final = 8
+_MAX_ADDRESS_LENGTH: Final = 45
+"""No IP address is longer; a host's answer is not trusted to be one."""
+
+_SHOWN_PORTS: Final = 4
+"""A message names so many closed ports, and counts the others."""
 
 
 @dataclass(eq=False)
@@ -46,13 +58,13 @@ class Ports(NamedTuple):
     def of(cls, cluster: Json) -> Ports:
         """Read them from the response of ``GET /swarm``."""
         labels = (cluster.get("Spec") or {}).get("Labels") or {}
-        plain = f"{int(cluster.get('DataPathPort') or 4789)}/udp"
+        plain = f"{int(cluster.get('DataPathPort') or _DEFAULT_DATA_PORT)}/udp"
         encrypted = f"{int(labels.get(ENCRYPTION_PORT_LABEL, DEFAULT_ENCRYPTION_PORT))}/udp"
         return cls(encrypted, plain) if is_encrypted(cluster) else cls(plain, encrypted)
 
 
 class Arrivals(NamedTuple):
-    """What the probe of one host has printed."""
+    """What the probe of one host has printed; `stack.hosts.port_probe` explains the members."""
 
     busy: set[str]
     connected: set[str]
@@ -67,12 +79,14 @@ class PortCheck:
         """Prepare it; `probe` has to run for all of `peers` that have a host, at the same time."""
         self._peers = peers
         self._ports = ports
-        self._word = secrets.token_hex(8)
+        self._word = secrets.token_hex(_WORD_BYTES)
 
     def probe(self, peer: Peer) -> Arrivals:
         """Send and listen on one host."""
         assert peer.host is not None
-        others = [p for p in self._peers if p is not peer and not (p.node_id and peer.node_id)]
+        others = [other for other in self._peers if other is not peer]
+        if peer.node_id:  # the ports between two nodes are not tested
+            others = [other for other in others if not other.node_id]
         order = {
             "own": peer.address,
             "is_node": bool(peer.node_id),
@@ -87,7 +101,10 @@ class PortCheck:
         try:
             found = json.loads(printed)
             arrivals = Arrivals(
-                {*found["busy"]}, {*found["connected"]}, {*found["heard"]}, {**found["seen"]}
+                busy=set(found["busy"]),
+                connected=set(found["connected"]),
+                heard=set(found["heard"]),
+                seen={**found["seen"]},
             )
         except (ValueError, TypeError, KeyError, RecursionError):
             raise HostError("the check of its ports gave no valid answer") from None
@@ -99,34 +116,62 @@ class PortCheck:
     def problems(
         self, peer: Peer, others: Sequence[Peer], arrivals: Mapping[Peer, Arrivals]
     ) -> tuple[str, str]:
-        """Return what keeps a peer from working with others, and what may later; "" for nothing."""
-        closed: dict[bool, list[str]] = {True: [], False: []}
+        """Return an error if a peer cannot work with the others now, and a warning about later.
+
+        Each is "" if there is none.
+        """
+        needed_now = []
+        needed_later = []
         for other in others:
             for source, to in ((peer, other), (other, peer)):
-                sources = arrivals[to].seen if to in arrivals else {}
-                seen = sources.get(f"{source.address} {self._ports.needed}", source.address)
-                if seen != source.address:
-                    return (
-                        f"{source.name} is behind NAT: {to.name} sees {source.address} as"
-                        f" {str(seen)[:45]}: name an address at which the others reach it, as"
-                        " HOST=ADDRESS"
-                    ), ""
+                on_link = arrivals[to].seen if to in arrivals else {}
+                if error := self._nat_error(source, to, on_link):
+                    return error, ""
                 for port in self._lost(source, to, arrivals):
-                    is_needed = port in (self._ports.needed, to.is_manager and to.control)
-                    by = " by its own firewall" * (f"{source.address} {port}" in sources)
-                    closed[is_needed].append(f"{port} from {source.address} to {to.address}{by}")
-        error, warning = (name_some(closed[is_needed], 4) for is_needed in (True, False))
+                    text = f"{port} from {source.address} to {to.address}"
+                    if f"{source.address} {port}" in on_link:
+                        text += " by its own firewall"
+                    is_control_port = to.is_manager and port == to.control
+                    if is_control_port or port == self._ports.needed:
+                        needed_now.append(text)
+                    else:
+                        needed_later.append(text)
+        error = warning = ""
+        if needed_now:
+            shown = name_some(needed_now, _SHOWN_PORTS)
+            error = f"closed: {shown}: check the provider's and the host's firewall"
+        if needed_later:
+            shown = name_some(needed_later, _SHOWN_PORTS)
+            warning = f"closed, and needed by later managers, networks or backups: {shown}"
+        return error, warning
+
+    def _nat_error(self, source: Peer, to: Peer, on_link: Mapping[str, str]) -> str:
+        """Return an error if a peer's packets have arrived with another address than its own."""
+        seen = on_link.get(f"{source.address} {self._ports.needed}", source.address)
+        if seen == source.address:
+            return ""
         return (
-            error and f"closed: {error}: check the provider's and the host's firewall",
-            warning and f"closed, and needed by later managers, networks or backups: {warning}",
+            f"{source.name} is behind NAT: {to.name} sees {source.address} as"
+            f" {str(seen)[:_MAX_ADDRESS_LENGTH]}: name an address at which the others reach it, as"
+            " HOST=ADDRESS"
         )
 
     def _tried(self, source: Peer, to: Peer) -> list[str]:
-        listens = [to.control] * to.is_manager if to.node_id else [to.control, VOLUMES]
-        return [*listens, *(self._ports if source.host and to.host else ())]
+        """Return the ports that are tested from one peer to another."""
+        ports = []
+        if not to.node_id:  # the probe of a newcomer listens on both
+            ports += [to.control, VOLUMES]
+        elif to.is_manager:
+            ports.append(to.control)
+        if source.host and to.host:  # UDP needs a probe at both ends
+            ports += self._ports
+        return ports
 
     def _lost(self, source: Peer, to: Peer, arrivals: Mapping[Peer, Arrivals]) -> Iterator[str]:
-        for port in self._tried(source, to) if source in arrivals else ():
+        """Yield the tested ports on which nothing has got through from one peer to another."""
+        if source not in arrivals:  # no probe has run there
+            return
+        for port in self._tried(source, to):
             if "tcp" in port:
                 if f"{to.address} {port}" not in arrivals[source].connected:
                     yield port

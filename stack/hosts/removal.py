@@ -1,9 +1,12 @@
-"""Takes hosts out of the cluster and undoes `stack.hosts.adding`: ``stack node uninstall``."""
+"""Takes hosts out of the cluster and undoes their setup, for ``stack node uninstall``.
+
+It is the reverse of `stack.hosts.adding`.
+"""
 
 import contextlib
 import re
 from collections.abc import Callable, Sequence
-from typing import Self
+from typing import Final, Self
 
 from stack.deploy.poller import Poller
 from stack.deploy.rebalancing import wait_until_empty
@@ -22,6 +25,9 @@ from stack.hosts.fleet import Fleet
 from stack.hosts.host import Host, HostError
 from stack.hosts.nodes import change_spec
 from stack.hosts.steps import apt_step, checked_address, membership, node_of, step
+
+_MAX_LEFTOVER_TEXT: Final = 400
+"""So many characters of a host's report about what it has kept are shown."""
 
 
 class Removal:
@@ -65,32 +71,13 @@ class Removal:
     def name_volumes(self) -> bool:
         """Show the volumes with data that the hosts have of the cluster; return whether any has."""
         listed = self._client.volumes() if self._client else {"Volumes": []}
-        needed: list[str] = []
+        needed: list[str] = []  # backups and paths whose data may exist on no other host
 
         def name(host: Host) -> list[str]:
             node_id = self._nodes[host]["ID"] if host in self._nodes else None
-            here = (one for one in listed["Volumes"] if one["NodeID"] == node_id)
-            used = {one["Name"]: one for one in here if one["Use"] != "own" or one["Services"]}
-            spare = _spare_backups(listed, node_id)
-            self._spare[host] = [*spare]
-            for one in filter(spare.get, spare):
-                host.say(f"uninstalling deletes its older backups of volume {one} ({spare[one]})")
-            for one in sorted({*step(host, "backups").split()} - {*self._spare[host]}):
-                needed.append(one)
-                host.say(f"its backup of volume {one} may be the last: see 'stack backup restore'")
-            for one in listed.get("Paths", ()):
-                if one["NodeID"] == node_id and one["Services"]:
-                    needed.append(one["Name"])
-                    host.say(
-                        f"path {one['Name']} has data of {', '.join(one['Services'])}, which is"
-                        " neither moved nor deleted: see 'stack volume use'"
-                    )
-            lines = re.findall(r"(?m)^(\w[\w.-]*) (\d{1,15}) (\d)$", step(host, "volumes"))
-            sizes = {one: int(kb) for one, kb, is_ours in lines if is_ours == "1" or one in used}
-            for one, kb in sizes.items():
-                services = ", ".join(used[one]["Services"]) if one in used else ""
-                host.say(f"volume {one} has {kb:,} kB{services and f' of {services}'}")
-            return [*sizes]
+            needed.extend(self._name_backups(host, listed, node_id))
+            needed.extend(_name_paths(host, listed, node_id))
+            return _name_volumes_with_data(host, listed, node_id)
 
         self._volumes = self._fleet.each(self.hosts, name)
         return any(self._volumes.values()) or bool(needed)
@@ -110,13 +97,15 @@ class Removal:
         """
         fleet = self._fleet
         client = self._client
-        if client and (leaving := fleet.working(self._nodes)):
+        leaving = fleet.working(self._nodes)
+        if client and leaving:
             others = [self._destinations.get(node["ID"]) for node in self._staying]
-            staying = fleet.connect(filter(None, others))  # it may have a question
+            staying = fleet.connect(filter(None, others))  # now, as a login may ask the user
             if self._successor:
                 on_other_manager(self._successor)
             if not self.ends_cluster:
                 self._drain(client, leaving, move if volumes == "move" else None)
+            # The manager that we talk to leaves last.
             leaving.sort(key=lambda host: self._nodes[host]["ID"] == self._own_id)
             left = fleet.each(leaving, lambda host: self._leave(client, host), at_once=1)
             if self.ends_cluster and len(left) == len(self._nodes):
@@ -125,24 +114,41 @@ class Removal:
             if addresses:
                 fleet.each(staying, lambda host: step(host, "close_firewall", *addresses))
 
-        def uninstall(host: Host) -> None:
-            if deleted := (self._volumes if volumes == "delete" else self._moved).get(host):
-                for directory in step(host, "remove_volumes", *deleted).splitlines():
-                    host.say(f"directory {directory} stays as it is")
-            backups = step(host, "backups").split() if volumes == "delete" else self._spare[host]
-            step(host, "remove_backups", *backups)
-            kept = apt_step(host, "uninstall", patience_s=self._timeout_s)
-            host.say(f"uninstalled{kept and f'; {kept[:400]}'}")
+        fleet.each(self.hosts, lambda host: self._uninstall(host, deletes_all=volumes == "delete"))
 
-        fleet.each(self.hosts, uninstall)
+    def _name_backups(self, host: Host, listed: Json, node_id: str | None) -> list[str]:
+        """Show what becomes of a host's backups; return the volumes whose last it may have."""
+        spare = _spare_backups(listed, node_id)
+        self._spare[host] = list(spare)
+        for volume, older in spare.items():
+            if older:
+                host.say(f"uninstalling deletes its older backups of volume {volume} ({older})")
+        needed = sorted(set(step(host, "backups").split()) - set(spare))
+        for volume in needed:
+            host.say(f"its backup of volume {volume} may be the last: see 'stack backup restore'")
+        return needed
+
+    def _uninstall(self, host: Host, *, deletes_all: bool) -> None:
+        """Remove Stackyard from a host, with all its data or only with what other nodes have."""
+        volumes = self._volumes.get(host) if deletes_all else self._moved.get(host)
+        if volumes:
+            for directory in step(host, "remove_volumes", *volumes).splitlines():
+                host.say(f"directory {directory} stays as it is")
+        backups = step(host, "backups").split() if deletes_all else self._spare[host]
+        step(host, "remove_backups", *backups)
+        kept = apt_step(host, "uninstall", patience_s=self._timeout_s)
+        host.say(f"uninstalled; {kept[:_MAX_LEFTOVER_TEXT]}" if kept else "uninstalled")
 
     def _destination(self, name: str, nodes: Sequence[Node]) -> Destination:
+        """Return how to reach what the user has named: a node, or else an SSH destination."""
         named = [node["ID"] for node in nodes if name in (node["ID"], node_name(node))]
         if "@" in name:  # whatever a node calls itself
             return parse_destination(name)
         if len(named) > 1:
             raise UsageError(f"several nodes are called {name}: use an ID: {', '.join(named)}")
-        return (self._destinations.get(named[0]) if named else None) or parse_destination(name)
+        if named and named[0] in self._destinations:
+            return self._destinations[named[0]]
+        return parse_destination(name)
 
     def _node(self, host: Host, nodes: Sequence[Node]) -> Node | None:
         """The host's node, also one that has left and is still listed."""
@@ -160,6 +166,7 @@ class Removal:
         return node_of(host, swarm, nodes)
 
     def _use_another_manager(self) -> None:
+        """Connect to a manager that stays, because the one that the client talks to is removed."""
         managers = [
             node
             for node in self._staying
@@ -184,6 +191,8 @@ class Removal:
         hosts: Sequence[Host],
         move: Callable[[EngineClient, str, str], None] | None,
     ) -> None:
+        """Empty the nodes one after another; with `move`, their volumes are moved away first."""
+
         def empty(host: Host) -> None:
             node = self._nodes[host]
             if move:
@@ -192,9 +201,8 @@ class Removal:
             change_spec(client, node["ID"], {}, Availability="drain")
             if node["Status"]["State"] == "ready":
                 wait_until_empty(client, [node], timeout_s=self._timeout_s, report=host.say)
-            for one, why_kept in unused_volumes(client.volumes()["Volumes"] if move else ()):
-                if (one["NodeID"], one["Use"], why_kept) == (node["ID"], "copy", ""):
-                    self._moved.setdefault(host, []).append(one["Name"])
+            if move:
+                self._moved[host] = _old_copies_on(client, node)
 
         for host in hosts:  # all first: nothing may move to a node that goes next
             if self._nodes[host]["Spec"].get("Availability") == "active":
@@ -223,7 +231,36 @@ class Removal:
             with contextlib.suppress(NotFound):
                 client.remove_node(node["ID"], force=True)
         host.say("left the cluster")
-        return address_of(node) and checked_address(address_of(node))
+        address = address_of(node)
+        return checked_address(address) if address else ""
+
+
+def _name_paths(host: Host, listed: Json, node_id: str | None) -> list[str]:
+    """Show and return the paths of bind mounts in which services have data on a node."""
+    paths = [one for one in listed.get("Paths", ()) if one["NodeID"] == node_id and one["Services"]]
+    for path in paths:
+        host.say(
+            f"path {path['Name']} has data of {', '.join(path['Services'])}, which is"
+            " neither moved nor deleted: see 'stack volume use'"
+        )
+    return [path["Name"] for path in paths]
+
+
+def _name_volumes_with_data(host: Host, listed: Json, node_id: str | None) -> list[str]:
+    """Show and return those of a host's volumes with data that belong to the cluster."""
+    services_of = {
+        volume["Name"]: volume["Services"]
+        for volume in listed["Volumes"]
+        if volume["NodeID"] == node_id and (volume["Use"] != "own" or volume["Services"])
+    }
+    # Each line has a volume's name, its size in kB, and 1 if it has the label of a stack.
+    lines = re.findall(r"(?m)^(\w[\w.-]*) (\d{1,15}) (\d)$", step(host, "volumes"))
+    sizes_kb = {name: int(kb) for name, kb, ours in lines if ours == "1" or name in services_of}
+    for name, kb in sizes_kb.items():
+        services = ", ".join(services_of.get(name, ()))
+        owners = f" of {services}" if services else ""
+        host.say(f"volume {name} has {kb:,} kB{owners}")
+    return list(sizes_kb)
 
 
 def _require_majority(staying: Sequence[Node]) -> None:
@@ -237,23 +274,41 @@ def _require_majority(staying: Sequence[Node]) -> None:
 
 
 def _spare_backups(listed: Json, node_id: str | None) -> dict[str, int]:
-    """Return the volumes whose backups on a node are of data that a ready node has whole.
+    """Return the volumes whose backups on a node may be deleted, as a ready node has their data.
 
-    Each comes with the number of its older backups there.
+    Each comes with the number of its older backups on that node.
     """
-    data = (one for one in listed["Volumes"] if one["Use"] == "data" and not one.get("IsInDoubt"))
-    well = {one["Name"] for one in data if one.get("NodeState") == "ready"}
+    intact = {
+        volume["Name"]
+        for volume in listed["Volumes"]
+        if volume["Use"] == "data"
+        and not volume.get("IsInDoubt")
+        and volume.get("NodeState") == "ready"
+    }
     spare = {}
-    for one in (one for one in listed.get("Copies", ()) if one["Name"] in well):
-        here = [kept for kept in (*one["Kept"], *one.get("Older", ())) if kept["NodeID"] == node_id]
+    for backups in listed.get("Copies", ()):
+        if backups["Name"] not in intact:
+            continue
+        on_all_nodes = (*backups["Kept"], *backups.get("Older", ()))
+        here = [backup for backup in on_all_nodes if backup["NodeID"] == node_id]
+        # A stale backup, or one from before the volume shrank, may have data that the volume lacks.
         may_be_last = any(
             not kept["IsRenewed"] or "before shrinking" in kept.get("KeptAs", ()) for kept in here
         )
         if here and not may_be_last:
-            spare[one["Name"]] = len(here) - 1
+            spare[backups["Name"]] = len(here) - 1
     return spare
 
 
 def _data_of(client: EngineClient, node: Node) -> list[str]:
     volumes = client.volumes()["Volumes"]
     return [one["Name"] for one in volumes if (one["NodeID"], one["Use"]) == (node["ID"], "data")]
+
+
+def _old_copies_on(client: EngineClient, node: Node) -> list[str]:
+    """Return the copies that moves have left on a node, unless there is a reason to keep them."""
+    return [
+        volume["Name"]
+        for volume, why_kept in unused_volumes(client.volumes()["Volumes"])
+        if volume["NodeID"] == node["ID"] and volume["Use"] == "copy" and not why_kept
+    ]

@@ -1,27 +1,26 @@
-"""Brings all nodes to the release of a package, while their containers keep running.
+"""Upgrades all nodes to the release of a package, while their containers keep running.
 
-`upgrade_order` decides who is next, and `installed` works on a host. Nothing is remembered between
-runs: a node is due if it has another release, or is not well.
+`stack.hosts.upgrade_order` decides which nodes are next, and `stack.hosts.installed` works on one
+host. Nothing is remembered between runs: a node is due if it has another release, or is unhealthy.
 """
 
 import contextlib
 import time
 from collections.abc import Callable, Collection, Iterator
-from dataclasses import dataclass, field
 from typing import Final
 
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Node
 from stack.errors import EngineError, EngineUnreachable, StackError
 from stack.hosts.destination import SSH_LABEL, Destination, address_of, parse_destination
-from stack.hosts.fleet import Fleet
+from stack.hosts.fleet import AT_ONCE, Fleet
 from stack.hosts.host import HostError
 from stack.hosts.installed import Installed, installed_on
 from stack.hosts.package import Packages
-from stack.hosts.upgrade_order import Member, member_of, obstacle, steps
+from stack.hosts.upgrade_order import Member, member_of, reason_to_wait, steps
 
 HEARTBEAT_LABEL: Final = "com.stackyard.upgrade.heartbeat"
-"""On the cluster while heartbeats are rarer: their usual period, for whichever run ends."""
+"""On the cluster while heartbeats are rarer: their usual period, which any later run restores."""
 
 _SECOND_NS: Final = 10**9
 _LONG_PERIOD_NS: Final = 10 * _SECOND_NS
@@ -29,26 +28,39 @@ _STEADY_S: Final = 3.0
 """A node must be well for so long, without a restart, before the next one's turn."""
 
 _GIVING_UP_S: Final = 15.0
+"""After a failure or Ctrl-C, restoring the period of heartbeats is tried only for so long."""
+
+_POLL_S: Final = 1.0
 
 _AGAIN: Final = "run the same command again to continue"
 
 
-@dataclass
 class Upgrade:
     """One run: `survey`, which changes nothing, then `bring` and `restart_all`."""
 
-    _client: EngineClient
-    _fleet: Fleet
-    _packages: Packages
-    batch: int  # workers that restart at a time
-    timeout_s: float  # for each step
-    _hosts: dict[str, Installed] = field(default_factory=dict)  # by node ID, like all that follows
-    _due: dict[str, Member] = field(default_factory=dict)
-    _managers: Collection[Member] = ()  # those whose hosts are asked
-    _broken: set[str] = field(default_factory=set)  # managers that did not answer at the start
-    _skipped: Collection[str] = ()
-    _directories: dict[str, str] = field(default_factory=dict)
-    _unlock_key: str = field(default="", repr=False)
+    def __init__(
+        self,
+        client: EngineClient,
+        fleet: Fleet,
+        packages: Packages,
+        *,
+        batch: int,
+        timeout_s: float,
+    ) -> None:
+        """Restart `batch` workers at a time, and wait at most `timeout_s` for each step."""
+        self._client = client
+        self._fleet = fleet
+        self._packages = packages
+        self._batch = batch
+        self._timeout_s = timeout_s
+        self._managers: Collection[Member] = ()  # those whose hosts are asked whether they answer
+        self._unlock_key = ""
+        # The keys and members of the following are IDs of nodes.
+        self._hosts: dict[str, Installed] = {}
+        self._due: dict[str, Member] = {}  # still to be restarted
+        self._broken: set[str] = set()  # managers that did not answer at the start
+        self._skipped: Collection[str] = ()
+        self._directories: dict[str, str] = {}  # where the new package was unpacked
 
     def survey(self, nodes: list[Node], skipped: Collection[str], user: str) -> list[list[Member]]:
         """Log in to the hosts, and return the steps as they would be now.
@@ -62,21 +74,13 @@ class Upgrade:
         members = [member_of(node) for node in nodes if node["ID"] not in skipped]
         version = self._packages.version
         self._due = {one.id: one for one in members if one.version != version or one.trouble}
+        # Before a manager restarts, all managers are asked on their hosts whether they answer.
         asks_managers = any(one.is_manager for one in self._due.values())
-        needed = [m for m in members if m.id in self._due or (asks_managers and m.is_manager)]
+        needed = [
+            one for one in members if one.id in self._due or (asks_managers and one.is_manager)
+        ]
         self._managers = [one for one in needed if one.is_manager]
-        known = self._fleet.locate(self._client, nodes)
-        addresses = {node["ID"]: address_of(node) for node in nodes}
-        for one in needed:
-            if one.id not in known:
-                if not (address := addresses[one.id]):
-                    raise StackError(f"node {one.name} has no address yet: --skip {one.name}")
-                known[one.id] = parse_destination(str(Destination(address, user)))
-        self._fleet.managers |= {known[one.id] for one in self._managers}
-        for one, reached in zip(
-            needed, self._fleet.connect(known[m.id] for m in needed), strict=True
-        ):
-            self._hosts[one.id] = Installed(reached, "", "")
+        self._connect(needed, nodes, user)
 
         def look_at(one: Member) -> None:
             host = self._hosts[one.id].host
@@ -91,7 +95,7 @@ class Upgrade:
                 f"nothing was changed, as {_names(failed)} cannot be upgraded: --skip leaves a node"
                 f" out; --user, or the node's label {SSH_LABEL}=USER@HOST, says how to log in"
             )
-        return steps(self._due.values(), self.batch, self._broken)
+        return steps(self._due.values(), self._batch, self._broken)
 
     def bring(self) -> None:
         """Unpack the package on all hosts that are due, beside what runs.
@@ -118,13 +122,14 @@ class Upgrade:
             for one in group:
                 self._hosts[one.id].host.say(f"restarting the {one.role} {one.name}")
             if failed := self._each(group, self._restart):
-                before = self._hosts[failed[0].id].programs
-                back = f". 'sudo {before}/stackd install' on {failed[0].name} restores its version"
-                is_same = before == f"{self._directories[failed[0].id]}/bin"
-                raise StackError(
-                    f"stopped at {_names(failed)}; once that is repaired, {_AGAIN}"
-                    + ("" if is_same else back)
-                )
+                message = f"stopped at {_names(failed)}; once that is repaired, {_AGAIN}"
+                first = failed[0]
+                before = self._hosts[first.id].programs
+                if before != f"{self._directories[first.id]}/bin":
+                    message += (
+                        f". 'sudo {before}/stackd install' on {first.name} restores its version"
+                    )
+                raise StackError(message)
             for one in group:
                 del self._due[one.id]
 
@@ -138,11 +143,12 @@ class Upgrade:
             StackError: it cannot be changed.
         """
         try:
-            if is_needed and (usual_ns := self._set_period(is_long=True)):
+            usual_ns = self._set_period(is_long=True) if is_needed else 0
+            if usual_ns:
                 time.sleep(2 * usual_ns / _SECOND_NS)  # nodes learn it with a heartbeat
             yield
         except BaseException as error:  # also Ctrl-C
-            self.timeout_s = min(self.timeout_s, _GIVING_UP_S)
+            self._timeout_s = min(self._timeout_s, _GIVING_UP_S)
             try:
                 self._set_period(is_long=False)
             except StackError:
@@ -154,26 +160,35 @@ class Upgrade:
             raise
         self._set_period(is_long=False)
 
+    def _connect(self, members: list[Member], nodes: list[Node], user: str) -> None:
+        """Log in to the hosts of `members`; `user` is for those that have no recorded login."""
+        destinations = self._fleet.locate(self._client, nodes)
+        addresses = {node["ID"]: address_of(node) for node in nodes}
+        for one in members:
+            if one.id not in destinations:
+                if not (address := addresses[one.id]):
+                    raise StackError(f"node {one.name} has no address yet: --skip {one.name}")
+                # Parsing checks the address, which the node has reported itself.
+                destinations[one.id] = parse_destination(str(Destination(address, user)))
+        self._fleet.managers |= {destinations[one.id] for one in self._managers}
+        hosts = self._fleet.connect(destinations[one.id] for one in members)
+        for one, host in zip(members, hosts, strict=True):
+            self._hosts[one.id] = Installed(host, programs="", socket="")  # `survey` reads these
+
     def _next_step(self) -> list[Member]:
         """Wait until the next nodes may restart; another manager may lead by then."""
         group: list[Member] = []
 
         def why_not() -> str:
-            # First, as it may take long, and the list of nodes must be fresh for the decision.
-            is_asked = any(one.is_manager for one in self._due.values())
-            silent = {
-                one.id: reason
-                for one in (self._managers if is_asked else ())
-                if (reason := self._silence_of(one, self._unlock_key))
-            }
+            nonlocal group
+            # Asking may take long, so it comes first: the decision needs a fresh list of nodes.
+            silent = self._silent_managers()
             members = [member_of(node) for node in self._client.nodes()]
             self._due = {one.id: one for one in members if one.id in self._due}  # some may be gone
             broken = self._broken.intersection(silent)
-            group[:] = next(iter(steps(self._due.values(), self.batch, broken)), [])
-            if not group or not group[0].is_manager or group[0].id in broken:
-                return ""
-            still = [silent[one.id] for one in members if one.is_manager and one.id in silent]
-            return still[0] if still else obstacle(members, group[0], self._skipped)
+            groups = steps(self._due.values(), self._batch, broken)
+            group = groups[0] if groups else []
+            return reason_to_wait(group, members, silent, broken, self._skipped)
 
         if reason := self._wait(why_not):
             raise StackError(f"stopped, as {reason}; once it is back, {_AGAIN}")
@@ -184,7 +199,7 @@ class Upgrade:
         installed = self._hosts[one.id]
         version = self._packages.version
         installed.replace_by(self._directories[one.id])
-        well_since: dict[str, float] = {}  # by what `processes` returns
+        well_since: dict[str, float] = {}  # by `processes`, so that a restart begins anew
 
         def why_not() -> str:
             processes = installed.processes()
@@ -202,13 +217,20 @@ class Upgrade:
         if reason:
             logged = installed.last_log_line()
             raise HostError(
-                f"not back after {self.timeout_s:g} s: {reason}"
+                f"not back after {self._timeout_s:g} s: {reason}"
                 + (f"; its last log line: {logged}" if logged else "")
             )
         installed.remove_older_packages(self._directories[one.id])
         installed.host.say(f"{one.name} runs {version}")
         if installed.programs.startswith("/usr/lib/stackyard/"):
             installed.host.say("the .deb stays as it is, and is no longer used")
+
+    def _silent_managers(self) -> dict[str, str]:
+        """Return why managers do not answer, by ID; none is asked if only workers are due."""
+        if not any(one.is_manager for one in self._due.values()):
+            return {}
+        reasons = {one.id: self._silence_of(one, self._unlock_key) for one in self._managers}
+        return {node_id: reason for node_id, reason in reasons.items() if reason}
 
     def _silence_of(self, manager: Member, unlock_key: str = "") -> str:
         """Return why a manager does not answer on its own host, "" if it does."""
@@ -229,7 +251,8 @@ class Upgrade:
             labels = spec["Labels"] = dict(spec.get("Labels") or {})
             period_ns = (spec.get("Dispatcher") or {}).get("HeartbeatPeriod", 0)
             if is_long and period_ns < _LONG_PERIOD_NS:
-                labels[HEARTBEAT_LABEL], new_ns = str(period_ns), _LONG_PERIOD_NS
+                labels[HEARTBEAT_LABEL] = str(period_ns)
+                new_ns = _LONG_PERIOD_NS
             elif not is_long and HEARTBEAT_LABEL in labels:
                 usual = labels.pop(HEARTBEAT_LABEL)
                 is_ours = period_ns == _LONG_PERIOD_NS and usual.isdecimal()
@@ -247,7 +270,7 @@ class Upgrade:
 
     def _wait(self, why_not: Callable[[], str]) -> str:
         """Poll until there is no reason to wait; return the last one when the time is over."""
-        deadline = time.monotonic() + self.timeout_s
+        deadline = time.monotonic() + self._timeout_s
         while True:
             try:
                 reason = why_not()
@@ -255,15 +278,16 @@ class Upgrade:
                 reason = str(error)
             if not reason or time.monotonic() > deadline:
                 return reason
-            time.sleep(1.0)
+            time.sleep(_POLL_S)
 
     def _each(self, members: list[Member], work: Callable[[Member], None]) -> list[Member]:
         """Work on the hosts of some nodes at once; return those for which that failed."""
         of_host = {self._hosts[one.id].host: one for one in members}
         done = self._fleet.each(
-            of_host, lambda host: work(of_host[host]), at_once=max(8, self.batch)
+            of_host, lambda host: work(of_host[host]), at_once=max(AT_ONCE, self._batch)
         )
-        succeeded = {of_host[host].id for host in done}  # of two nodes with one address, one is not
+        # If two nodes have the same host, only one of them is worked on, and the other has failed.
+        succeeded = {of_host[host].id for host in done}
         return [one for one in members if one.id not in succeeded]
 
 

@@ -1,10 +1,19 @@
 """Decides which nodes `stack.hosts.upgrade` restarts next, from the list of nodes."""
 
 import re
-from collections.abc import Collection, Iterable, Sequence
-from typing import NamedTuple
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import Final, NamedTuple
 
-from stack.engine.payloads import Node, node_name
+from stack.engine.payloads import Json, Node, node_name
+
+_STAGES: Final = {"dev": -4, "a": -3, "b": -2, "rc": -1}
+"""The ranks of versions before a release, which has the rank 0."""
+
+_RELEASE_COMMITS: Final = {"gf05db08": "0.2.0", "g1492e12": "0.3.0"}
+"""These releases called themselves ``0.1.1.devN+gCOMMIT``, where N counts the commits."""
+
+_COMMITS_IN_0_2: Final = 1146
+_COMMITS_IN_0_3: Final = 1685
 
 
 class Member(NamedTuple):
@@ -37,11 +46,11 @@ def member_of(node: Node) -> Member:
     elif {"Type": "Network", "Name": "stackyard"} not in plugins:
         trouble = "has no stack-netd that answers"
     return Member(
-        node["ID"],
-        node_name(node),
-        "leader" if manager.get("Leader") else "manager" if manager else "worker",
-        str(description.get("StackdVersion", "")),
-        trouble,
+        id=node["ID"],
+        name=node_name(node),
+        role=_role(manager),
+        version=str(description.get("StackdVersion", "")),
+        trouble=trouble,
     )
 
 
@@ -57,6 +66,26 @@ def steps(due: Iterable[Member], batch: int, broken: Collection[str] = ()) -> li
     return [[one] for one in nodes if one.is_manager] + batches
 
 
+def reason_to_wait(
+    group: Sequence[Member],
+    members: Sequence[Member],
+    silent: Mapping[str, str],
+    broken: Collection[str],
+    skipped: Collection[str],
+) -> str:
+    """Return why a group from `steps` must not restart yet, "" if it may.
+
+    `silent` has the managers that do not answer on their own hosts, by ID, each with the reason.
+    Workers may always restart, and so may a `broken` manager, as the majority does not count on it.
+    """
+    if not group or not group[0].is_manager or group[0].id in broken:
+        return ""
+    for member in members:
+        if member.is_manager and member.id in silent:
+            return silent[member.id]
+    return obstacle(members, group[0], skipped)
+
+
 def obstacle(members: Sequence[Member], manager: Member, skipped: Collection[str]) -> str:
     """Return why a manager must not restart now, "" if it may.
 
@@ -65,7 +94,8 @@ def obstacle(members: Sequence[Member], manager: Member, skipped: Collection[str
     """
     others = [one for one in members if one.is_manager and one.id != manager.id]
     unwell = [one for one in others if one.trouble]
-    has_majority = 2 * (len(others) - len(unwell)) > len(others) + 1
+    all_managers = len(others) + 1
+    has_majority = len(others) - len(unwell) > all_managers / 2
     for one in unwell:
         if one.id not in skipped or not has_majority:
             return f"manager {one.name} {one.trouble}"
@@ -77,11 +107,28 @@ def is_older(version: str, other: str) -> bool:
     return _rank(version) < _rank(other)
 
 
+def _role(manager_status: Json) -> str:
+    if not manager_status:
+        return "worker"
+    return "leader" if manager_status.get("Leader") else "manager"
+
+
 def _rank(version: str) -> list[int]:
+    """Return a key that sorts versions: 0.2.0.dev7 has [0, 2, 0, -4, 7, 0], 0.2.0 [0, 2, 0, 0]."""
     public, _, commit = version.partition("+")
-    public = {"gf05db08": "0.2.0", "g1492e12": "0.3.0"}.get(commit[:8], public)  # once 0.1.1.devN
-    stages = {"dev": -4, "a": -3, "b": -2, "rc": -1}
-    parts = [stages.get(one) or int(one) for one in re.findall(r"\d{1,12}|dev|a|b|rc", public)]
-    if parts[:4] == [0, 1, 1, stages["dev"]]:  # N counts commits: 1146 in 0.2.0, 1685 in 0.3.0
-        parts[1:3] = 2 + (parts[-1] > 1146) + (parts[-1] > 1685), 0
+    for release_commit, release in _RELEASE_COMMITS.items():
+        if commit.startswith(release_commit):
+            public = release
+    words = re.findall(r"\d{1,12}|dev|a|b|rc", public)
+    parts = [_STAGES[word] if word in _STAGES else int(word) for word in words]
+    if parts[:4] == [0, 1, 1, _STAGES["dev"]]:
+        parts[1] = _next_minor_release(commits=parts[-1])
+        parts[2] = 0
     return [*parts, 0]
+
+
+def _next_minor_release(commits: int) -> int:
+    """Return the minor release that a version ``0.1.1.devN`` with so many commits led up to."""
+    if commits <= _COMMITS_IN_0_2:
+        return 2
+    return 3 if commits <= _COMMITS_IN_0_3 else 4

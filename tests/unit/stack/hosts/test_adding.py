@@ -12,7 +12,7 @@ from stack.errors import StackError
 from stack.hosts import adding
 from stack.hosts.destination import SSH_LABEL, Destination
 from stack.hosts.fleet import Fleet
-from stack.hosts.host import Host
+from stack.hosts.host import Finished, Host
 
 
 def test_the_rule_for_sudo_is_named_and_can_be_declined_before_any_step(
@@ -23,7 +23,7 @@ def test_the_rule_for_sudo_is_named_and_can_be_declined_before_any_step(
 
     monkeypatch.setattr(Host, "connect", lambda _: None)
     monkeypatch.setattr(Host, "needs_password", lambda _: True)
-    monkeypatch.setattr(Host, "_shell", lambda *_: (0, "=stackyard=\n", ""))
+    monkeypatch.setattr(Host, "_shell", lambda *_: Finished(0, "=stackyard=\n", ""))
     monkeypatch.setattr(adding, "step", lambda *_: pytest.fail("a step has run"))
     request = adding.Request({Destination(one, "me"): "" for one in ("h1", "h2")}, 0, False, 0)
     packages: Any = None
