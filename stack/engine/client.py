@@ -1,8 +1,8 @@
-"""The client of the Engine API: one method per API call.
+"""The client of the Engine API, with one method per API call.
 
-`stack.errors` has the errors that every method may raise: EngineError for an error response,
-EngineUnreachable for none.  NotFound is also what other servers return for calls that only
-`stackd` has; OutOfSequence is for an update of another `version` than the present one.
+Every method may raise the errors of `stack.errors`: EngineError for an error response, and
+EngineUnreachable if there is no response. A Docker Engine answers the calls that only `stackd` has
+with NotFound. An update raises OutOfSequence if its `version` is not the current one.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from __future__ import annotations
 import base64
 import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 from urllib.parse import quote
 
@@ -181,7 +182,8 @@ class EngineClient(Connection):
     def create_network(self, request: Json) -> tuple[str, list[str]]:
         """Create a network; returns its ID and the server's warnings."""
         response = self.request("POST", "/networks/create", body=request)
-        return response["Id"], [response["Warning"]] if response.get("Warning") else []
+        warnings = [response["Warning"]] if response.get("Warning") else []
+        return response["Id"], warnings
 
     def remove_network(self, network_id: str) -> None:
         self.request("DELETE", f"/networks/{quote(network_id, safe='')}")
@@ -218,7 +220,7 @@ class EngineClient(Connection):
         return self._list(f"/stacks/{quote(stack, safe='')}/revisions")
 
     def stack_revision(self, stack: str, number: int, *, present: bool = False) -> Json:
-        """Return a revision with the specs of its services, with `present` beside those of now."""
+        """Return a revision with the specs of its services, and with `present` the current ones."""
         path = f"/stacks/{quote(stack, safe='')}/revisions/{number}"
         return self.request("GET", path, {"present": "true"} if present else None)
 
@@ -238,10 +240,9 @@ class EngineClient(Connection):
         """Return what `deploy_stack` would refuse and warn of; None if the server cannot tell."""
         path = f"/stacks/{quote(stack, safe='')}"
         try:
-            can_try = self.request("GET", path, {"try": "true"}).get("CanTry")
-            return (
-                self.request("POST", f"{path}/try", {"nodes": "true"}, request) if can_try else None
-            )
+            if not self.request("GET", path, {"try": "true"}).get("CanTry"):
+                return None
+            return self.request("POST", f"{path}/try", {"nodes": "true"}, request)
         except NotFound:  # also from an older leader behind this manager
             return None
 
@@ -387,7 +388,7 @@ class EngineClient(Connection):
             )
         except NotFound:
             text = f"{self.endpoint} has no reverse proxy: it is Docker, or stackd needs an upgrade"
-            raise NotFound(404, text) from None
+            raise NotFound(HTTPStatus.NOT_FOUND, text) from None
 
     def network_counters(self, network_id: str) -> Json:
         """Return the statistics of a network by node, and the nodes that did not respond."""
@@ -482,7 +483,7 @@ class EngineClient(Connection):
 
 
 def repeated_if_changed(update: Callable[P, T]) -> Callable[P, T]:
-    """Let a function that reads and updates an object run once more if that changed in between."""
+    """Make a function that reads and updates an object retry once if the object has changed."""
 
     def run(*arguments: P.args, **options: P.kwargs) -> T:
         try:

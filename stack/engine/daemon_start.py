@@ -17,6 +17,11 @@ _ENDING_S = 15.0
 _RESTART_S = 3.0
 """systemd starts the next process after one second."""
 _INTERVAL_S = 0.1
+_PROGRAM_WORDS = 3
+"""An interpreter and one option may precede the program's name in a command line."""
+
+_START_TIME_FIELD = 19
+"""The place of a process's start time in /proc/PID/stat, counted from the field after its name."""
 
 
 def wait_for_daemon(path: str, timeout_s: float = START_TIMEOUT_S) -> bool:
@@ -25,7 +30,8 @@ def wait_for_daemon(path: str, timeout_s: float = START_TIMEOUT_S) -> bool:
     A restart has three parts: the old process ends, there is none, and the new one starts.
     """
     pause_s = _RESTART_S if path == STACKD_SOCKET and is_stackd_installed() else 0.0
-    began = seen = time.monotonic()
+    began = time.monotonic()
+    seen = began  # when there last was a process that may still come to listen
     is_announced = False
     while not _is_listening(path):
         now = time.monotonic()
@@ -55,9 +61,11 @@ def _is_listening(path: str) -> bool:
 
 
 def _runs_daemon(process: Path, path: str) -> bool:
+    """Whether a directory in /proc belongs to a stackd for this socket, in our namespace."""
     try:
         words = (process / "cmdline").read_text(errors="replace").split("\0")
-        if not any(os.path.basename(word) == "stackd" for word in words[:3]):  # noqa: PTH119
+        programs = map(os.path.basename, words[:_PROGRAM_WORDS])
+        if "stackd" not in programs:
             return False
         if {"install", "uninstall"} & set(words):
             return False
@@ -84,5 +92,5 @@ def _is_young(process: Path) -> bool:
         fields = (process / "stat").read_text().rpartition(")")[2].split()
     except OSError:
         return False
-    started_s = int(fields[19]) / os.sysconf("SC_CLK_TCK")
+    started_s = int(fields[_START_TIME_FIELD]) / os.sysconf("SC_CLK_TCK")
     return time.clock_gettime(time.CLOCK_BOOTTIME) - started_s < _YOUNG_S

@@ -1,18 +1,19 @@
 """Serves the dashboard to a browser of this user, and relays its requests to the API.
 
-A browser reaches neither a unix socket nor a host behind SSH. So `DashboardRelay` listens on this
-machine's loopback address and sends each request on, with this user's rights. Other users of the
-machine, and other pages in the same browser, reach that address too. Therefore
+A browser can reach neither a unix socket nor a host behind SSH. `DashboardRelay` therefore listens
+on this machine's loopback address, and forwards each request with this user's rights. Other users
+of the machine, and other pages in the same browser, can reach that address too. These rules keep
+them out:
 
-- the address that is printed has a word that works once; the browser gets a cookie for it;
-- a connection must come from this user, whom the kernel names: a browser also shows its cookies to
-  other ports of this machine;
-- the ``Host`` of a request must be this machine, against names that are made to lead here;
-- a request must come from the dashboard itself, as browsers report (``Sec-Fetch-Site``,
-  ``Origin``);
-- a change must carry a token that only the dashboard can read.
+- The printed URL contains a one-time token, which the browser exchanges for a cookie.
+- A connection must belong to this user, according to the kernel. The cookie alone is not enough,
+  because a browser also sends it to other ports of this machine.
+- The ``Host`` header must name this machine, which prevents DNS rebinding.
+- A request must come from the dashboard's own page, as the browser reports in ``Sec-Fetch-Site``
+  and ``Origin``.
+- A request that changes something must carry a CSRF token, which only the dashboard can read.
 
-Responses pass as they arrive, so events and logs can be followed.
+Responses are forwarded as they arrive, so that events and logs can be followed.
 """
 
 import hmac
@@ -39,12 +40,20 @@ from stack.engine_api.cookies import cookie_value
 from stack.engine_api.well_known import CSRF_HEADER, PAGE_HEADER
 from stack.errors import StackError, reason_of
 
-_HERE: Final = ("127.0.0.1", "localhost", "::1")
+_LOCAL_NAMES: Final = ("127.0.0.1", "localhost", "::1")
 _TIMEOUT_S: Final = 60.0
 _SESSION: Final = "/ui/session"
 _MAX_BODY_BYTES: Final = 16 * 1024 * 1024
-_SENT_ON: Final = ("Accept", "Accept-Encoding", "Content-Type", "If-None-Match")
-_KEPT_BACK: Final = (
+_MAX_REQUEST_LINE_BYTES: Final = 65536  # as in `http.server`
+_SECRET_BYTES: Final = 32
+_ONE_TIME_TOKEN_BYTES: Final = 24
+"""Shorter than the other secrets, because people may have to copy the URL."""
+
+_COOKIE_SUFFIX_BYTES: Final = 4
+"""Each relay's cookie has its own name, as browsers share cookies between the ports of a host."""
+
+_FORWARDED_HEADERS: Final = ("Accept", "Accept-Encoding", "Content-Type", "If-None-Match")
+_DROPPED_HEADERS: Final = (
     "connection",
     "content-length",
     "keep-alive",
@@ -70,25 +79,26 @@ class DashboardRelay(ThreadingHTTPServer):
             OSError: the port is taken.
         """
         self.upstream = _Upstream(client)
-        self.cookie_name = f"stackyard-{secrets.token_hex(4)}"
-        self.cookie = secrets.token_urlsafe(32)
-        self.csrf_token = secrets.token_urlsafe(32)
+        self.cookie_name = f"stackyard-{secrets.token_hex(_COOKIE_SUFFIX_BYTES)}"
+        self.cookie = secrets.token_urlsafe(_SECRET_BYTES)
+        self.csrf_token = secrets.token_urlsafe(_SECRET_BYTES)
         self.users = _own_users()
-        self._word = secrets.token_urlsafe(24)
+        self._one_time_token = secrets.token_urlsafe(_ONE_TIME_TOKEN_BYTES)
         self._lock = threading.Lock()
         super().__init__(("127.0.0.1", port), _Handler)
 
     @property
     def url(self) -> str:
-        """The address to open, with the word that works once."""
-        return f"http://127.0.0.1:{self.server_port}/ui/?key={self._word}"
+        """The address to open, with the one-time token."""
+        return f"http://127.0.0.1:{self.server_port}/ui/?key={self._one_time_token}"
 
-    def admits(self, word: str) -> bool:
-        """Whether this is the word of `url`, which is used up by that."""
+    def admits(self, token: str) -> bool:
+        """Whether this is the one-time token of `url`; if so, it is no longer valid afterwards."""
         with self._lock:
-            if not self._word or not hmac.compare_digest(word.encode(), self._word.encode()):
+            expected = self._one_time_token
+            if not expected or not hmac.compare_digest(token.encode(), expected.encode()):
                 return False
-            self._word = ""
+            self._one_time_token = ""
             return True
 
     def server_bind(self) -> None:
@@ -117,12 +127,13 @@ def _own_users() -> frozenset[int]:
 
 def _user_behind(port: int, own_port: int) -> int | None:
     """Return the user whose socket at `port` is connected to ours, None if Linux does not say."""
-    ends = (f":{port:04X}", f":{own_port:04X}")
+    local_end = f":{port:04X}"
+    remote_end = f":{own_port:04X}"
     with suppress(OSError), Path("/proc/net/tcp").open() as table:
         for line in table:
-            fields = line.split()
-            if fields[1].endswith(ends[0]) and fields[2].endswith(ends[1]):
-                return int(fields[7])
+            _, local, remote, _state, _queues, _timer, _retransmits, uid, *_ = line.split()
+            if local.endswith(local_end) and remote.endswith(remote_end):
+                return int(uid)
     return None
 
 
@@ -167,7 +178,8 @@ class _Upstream:
     def _take(self) -> socket.socket:
         with self._taking:
             while self._idle:
-                if not _has_ended(opened := self._idle.pop()):
+                opened = self._idle.pop()
+                if not _has_ended(opened):
                     return opened
                 opened.close()
             if self.client.endpoint.scheme == "ssh":  # log in once, at a manager that is there
@@ -212,8 +224,8 @@ class _Handler(BaseHTTPRequestHandler):
 
     def handle_one_request(self) -> None:
         """Read a request and answer it, whatever its method is."""
-        self.raw_requestline = self.rfile.readline(65537)
-        if not self.raw_requestline or len(self.raw_requestline) > 65536:
+        self.raw_requestline = self.rfile.readline(_MAX_REQUEST_LINE_BYTES + 1)
+        if not self.raw_requestline or len(self.raw_requestline) > _MAX_REQUEST_LINE_BYTES:
             self.close_connection = True
             return
         if not self.parse_request():
@@ -238,13 +250,13 @@ class _Handler(BaseHTTPRequestHandler):
         address = urlsplit(self.path)
         if not self.path.startswith("/") or address.netloc:
             return self._refuse(HTTPStatus.BAD_REQUEST, "invalid path")
-        if urlsplit(f"//{self.headers.get('Host', '')}").hostname not in _HERE:
+        if urlsplit(f"//{self.headers.get('Host', '')}").hostname not in _LOCAL_NAMES:
             return self._refuse(
                 HTTPStatus.FORBIDDEN,
                 "open the dashboard at 127.0.0.1 or localhost, not by another name",
             )
-        word = parse_qs(address.query).get("key", [""])[0] if address.path == "/ui/" else ""
-        if word and self.command == "GET" and self.server.admits(word):
+        token = parse_qs(address.query).get("key", [""])[0] if address.path == "/ui/" else ""
+        if token and self.command == "GET" and self.server.admits(token):
             return self._let_in()
         if (problem := self._problem()) is not None:
             return self._refuse(*problem)
@@ -259,7 +271,7 @@ class _Handler(BaseHTTPRequestHandler):
 
     @cached_property
     def _is_of_another_user(self) -> bool:
-        """Whether the other end of this connection is; looked up once, as it is a long list."""
+        """Whether another user has opened this connection; cached, as the kernel's list is long."""
         uid = _user_behind(self.client_address[1], self.server.server_port)
         return uid is not None and uid not in self.server.users
 
@@ -311,7 +323,7 @@ class _Handler(BaseHTTPRequestHandler):
     def _relay(self, body: bytes) -> None:
         """Send the request to the API, and its response to the browser."""
         upstream = self.server.upstream
-        headers = {name: self.headers[name] for name in _SENT_ON if name in self.headers}
+        headers = {name: self.headers[name] for name in _FORWARDED_HEADERS if name in self.headers}
         try:
             response, opened = upstream.request(self.command, self.path, headers, body)
         except (HttpError, OSError, StackError) as error:
@@ -336,10 +348,10 @@ class _Handler(BaseHTTPRequestHandler):
         """Send a response as it arrives."""
         self.send_response_only(response.status)
         for name, value in response.headers.items():
-            if name not in _KEPT_BACK:
+            if name not in _DROPPED_HEADERS:
                 self.send_header(name, value)
         length = response.headers.get("content-length")
-        if response.status in (204, 304):
+        if response.status in (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED):
             self.end_headers()
         elif length is not None:
             self.send_header("Content-Length", length)

@@ -7,6 +7,7 @@ import os.path
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
+from typing import Final
 from urllib.parse import urlsplit
 
 from stack.engine import dial
@@ -14,6 +15,14 @@ from stack.engine.docker_contexts import DEFAULT, config_directory, current_cont
 from stack.engine.own_cluster import own_cluster
 from stack.engine_api.well_known import TOKEN_PORT
 from stack.errors import UsageError
+
+_HOST_PORT: Final = 2375
+_HOST_TLS_PORT: Final = 2376
+"""The default ports of -H and DOCKER_HOST."""
+
+_CONTEXT_PORT: Final = 80
+_CONTEXT_TLS_PORT: Final = 443
+"""The default ports of a context, for which Docker's client uses those of the web."""
 
 STACKD_SOCKET = dial.STACKD_SOCKET
 DOCKER_SOCKET = "/var/run/docker.sock"
@@ -112,19 +121,23 @@ def find_endpoint(host: str | None, environment: Mapping[str, str], context: str
 
 def _parse_token(text: str) -> tuple[str, str, tuple[str, ...]]:
     """Return the token in a text, if any, and the fingerprint and the hosts of a remote one."""
-    found = re.fullmatch(r"(stk_[0-9a-z]+_[0-9a-z]+|$)(?:\.([0-9a-f]{64})@([\w.:+-]+))?", text)
-    hosts = tuple(found[3].split("+")) if found and found[3] else ()
+    found = re.fullmatch(
+        r"(?P<token>stk_[0-9a-z]+_[0-9a-z]+|$)"  # an empty text is valid, and has no token
+        r"(?:\.(?P<fingerprint>[0-9a-f]{64})@(?P<hosts>[\w.:+-]+))?",
+        text,
+    )
+    hosts = tuple(found["hosts"].split("+")) if found and found["hosts"] else ()
     if not found or not all(map(_is_host, hosts)):
         raise UsageError(
             "invalid deploy token: use it as 'stack token create' printed it, from stk_ to its end"
         )
-    return found[1], found[2] or "", hosts
+    return found["token"], found["fingerprint"] or "", hosts
 
 
 def remembered_host(host: str | None, environment: Mapping[str, str], context: str = "") -> str:
     """Return the cluster that ``stack node add`` has made, if nothing else is chosen; else "".
 
-    A machine with a stackd of its own stays with that.
+    A machine that has its own stackd connects to that instead.
     """
     is_chosen = environment.get("DOCKER_HOST") or environment.get("DOCKER_CONTEXT")
     if host is not None or context or is_chosen or _has_stackd():
@@ -146,7 +159,7 @@ def find_address(host: str | None, environment: Mapping[str, str], context: str 
     tls = verify or bool(environment.get("DOCKER_TLS")) or endpoint.tls
     return replace(
         endpoint,
-        port=endpoint.port or (2376 if tls else 2375),
+        port=endpoint.port or (_HOST_TLS_PORT if tls else _HOST_PORT),
         tls=tls,
         verify=verify,
         certificates=environment.get("DOCKER_CERT_PATH") or _certificates(environment),
@@ -204,7 +217,7 @@ def _context_endpoint(followed: FollowedContext, environment: Mapping[str, str])
     tls = endpoint.tls or stored.skips_verification or bool(stored.certificates)
     return replace(
         endpoint,
-        port=endpoint.port or (443 if tls else 80),  # other than for -H, as in Docker's client
+        port=endpoint.port or (_CONTEXT_TLS_PORT if tls else _CONTEXT_PORT),
         tls=tls,
         verify=not stored.skips_verification,
         certificates=stored.certificates,

@@ -14,6 +14,8 @@ from stack.engine_api.volume_archive import END_OF_TAR, ArchiveWriter
 from stack.errors import NotFound, StackError
 
 _DIRECTORY = "/volume"
+_NAME_BYTES = 6
+"""The random part of the temporary image's name, so that commands can run side by side."""
 
 
 def engine_archives(engine: Connection, names: Sequence[str], *, is_live: bool) -> Iterator[bytes]:
@@ -30,25 +32,32 @@ def engine_archives(engine: Connection, names: Sequence[str], *, is_live: bool) 
                 f"volume {name} not found on the Docker Engine at {engine.endpoint.url}: run the "
                 "command on the host that has it, where 'docker volume ls' lists it"
             ) from None
-    quiet = () if is_live else names
-    _check_unwritten(engine, quiet)
+    without_writers = () if is_live else names
+    _check_unwritten(engine, without_writers)
     with _reader(engine, names) as container:
         for number in range(len(names)):
             written = ArchiveWriter()
             for chunk in Containers(engine).archive(container, f"{_DIRECTORY}{number}/."):
                 written.add(chunk)
                 yield chunk
-            _check_unwritten(engine, quiet)
+            _check_unwritten(engine, without_writers)
             yield written.trailer()
 
 
 def _check_unwritten(engine: Connection, names: Sequence[str]) -> None:
     """Refuse writers rather than pause them: nothing would end the pause if this process died."""
-    for one in engine.request("GET", "/containers/json") if names else ():
-        for mount in one.get("Mounts") or ():
-            if mount.get("Name") in names and mount.get("RW") and one.get("State") != "paused":
-                name = min(one.get("Names") or [one["Id"]], key=len).removeprefix("/")
-                service = (one.get("Labels") or {}).get("com.docker.swarm.service.name")
+    if not names:
+        return
+    for container in engine.request("GET", "/containers/json"):
+        for mount in container.get("Mounts") or ():
+            if (
+                mount.get("Name") in names
+                and mount.get("RW")
+                and container.get("State") != "paused"
+            ):
+                # Its other names are those of links, which are longer.
+                name = min(container.get("Names") or [container["Id"]], key=len).removeprefix("/")
+                service = (container.get("Labels") or {}).get("com.docker.swarm.service.name")
                 stop = f"docker service scale {service}=0" if service else f"docker stop {name}"
                 raise StackError(
                     f"container {name} can write to volume {mount['Name']}: stop it first with "
@@ -59,7 +68,7 @@ def _check_unwritten(engine: Connection, names: Sequence[str]) -> None:
 @contextlib.contextmanager
 def _reader(engine: Connection, names: Sequence[str]) -> Iterator[str]:
     """Create a container of an empty image that has the volumes; remove both in the end."""
-    image = f"stack-volume-save-{os.urandom(6).hex()}"
+    image = f"stack-volume-save-{os.urandom(_NAME_BYTES).hex()}"
     mounts = [
         {
             "Type": "volume",

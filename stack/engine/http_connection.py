@@ -7,6 +7,7 @@ command's time.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from http import HTTPStatus
 from socket import socket
 from typing import TYPE_CHECKING
 
@@ -18,6 +19,9 @@ if TYPE_CHECKING:
 _CHUNK_BYTES = 64 * 1024
 _MAX_LINE_BYTES = 64 * 1024
 _MAX_HEADERS = 200
+_SHOWN_LENGTH = 40
+"""An error message quotes so much of an invalid response, which is enough to recognize it."""
+
 _UNTIL_CLOSED = float("inf")
 
 
@@ -72,9 +76,9 @@ class Response:
         self._socket = opened
         self._received = bytearray()
         version = self._read_head()
-        while 100 <= self.status < 200 and self.status != 101:  # the final response follows
+        while _is_interim(self.status):
             version = self._read_head()
-        has_body = self.status not in (204, 304)
+        has_body = self.status not in (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED)
         encoding = self.headers.get("transfer-encoding", "").lower()
         self._is_chunked = has_body and "chunked" in encoding
         self._length = self._content_length() if has_body and not self._is_chunked else 0
@@ -129,14 +133,16 @@ class Response:
         try:
             return int(text, 16)
         except ValueError:
-            raise HttpError(f"invalid chunk size in the response: {text[:40]!r}") from None
+            raise HttpError(
+                f"invalid chunk size in the response: {text[:_SHOWN_LENGTH]!r}"
+            ) from None
 
     def _content_length(self) -> float:
         text = self.headers.get("content-length", "")
         if not text:
             return _UNTIL_CLOSED
         if not (text.isascii() and text.isdigit()):
-            raise HttpError(f"invalid Content-Length in the response: {text[:40]!r}")
+            raise HttpError(f"invalid Content-Length in the response: {text[:_SHOWN_LENGTH]!r}")
         return int(text)
 
     def _read_head(self) -> str:
@@ -145,7 +151,7 @@ class Response:
         version, _, rest = line.partition(" ")
         code = rest[:3]
         if not (version.startswith("HTTP/1.") and code.isascii() and code.isdigit()):
-            raise HttpError(f"the response is not HTTP: {line[:40]!r}")
+            raise HttpError(f"the response is not HTTP: {line[:_SHOWN_LENGTH]!r}")
         self.status = int(code)
         self.headers = self._read_headers()
         return version.removeprefix("HTTP/")
@@ -170,3 +176,9 @@ class Response:
         line = bytes(self._received[:end])
         del self._received[: end + 1]
         return line.removesuffix(b"\r")
+
+
+def _is_interim(status: int) -> bool:
+    """Whether the final response is still to come; none follows a change of the protocol."""
+    is_informational = HTTPStatus.CONTINUE <= status < HTTPStatus.OK
+    return is_informational and status != HTTPStatus.SWITCHING_PROTOCOLS

@@ -1,6 +1,6 @@
 """Finds the Docker Engine on this machine, and has it tag and push images.
 
-Other commands connect to a cluster that may be elsewhere; images are built here.
+Images are built on this engine, even if the command connects to a cluster on other hosts.
 """
 
 import json

@@ -1,7 +1,7 @@
-"""Parses a log stream of the API into lines, with the task that printed each, and sorts them.
+"""Parses a log stream of the API into lines, each with the task that printed it, and sorts them.
 
-Servers send the lines of different tasks as they arrive, so a replaced task's may come last.
-Many lines are sorted in temporary files.
+Servers send the lines of different tasks as they arrive, so the older lines of a replaced task may
+come last. A log that does not fit into memory is sorted in temporary files.
 """
 
 import contextlib
@@ -19,8 +19,14 @@ import msgspec
 from stack.engine_api.log_frames import STDERR, STDOUT, split_frames
 from stack.engine_api.well_known import NODE_ID_LABEL, SERVICE_ID_LABEL, TASK_ID_LABEL
 
-_RUN_BYTES = 32 << 20  # kept in memory
-_LINE_BYTES = 300  # that a line takes beside its text
+_RUN_BYTES = 32 * 1024 * 1024
+"""So much of a log is sorted in memory at a time, and then written to a file as a sorted run."""
+
+_LINE_BYTES = 300
+"""About the memory that a line takes in addition to its text."""
+
+_CACHED_TASKS = 256
+"""All lines of a task have the same details, which are parsed once for so many tasks."""
 _BATCH_LINES = 100
 
 _TIME_AND_TASK = itemgetter(0, 1)
@@ -60,7 +66,7 @@ def log_lines(
             yield lines
 
 
-@lru_cache(maxsize=256)  # the lines of a task share them
+@lru_cache(maxsize=_CACHED_TASKS)
 def _ids(details: bytes) -> tuple[str, str, str]:
     """Return the IDs of the node, the service and the task."""
     found = dict(parse_qsl(details.decode(errors="replace"), separator=","))
@@ -86,6 +92,7 @@ def _plain(chunks: Iterable[bytes]) -> Iterator[list[tuple[int, bytes]]]:
 
 
 _Timed = tuple[str, str, LogLine]
+"""The time to sort by, the task's ID, and the line; a plain tuple, as there may be millions."""
 
 
 def in_order_of_time(batches: Iterable[list[LogLine]]) -> Iterator[list[LogLine]]:
@@ -97,7 +104,8 @@ def in_order_of_time(batches: Iterable[list[LogLine]]) -> Iterator[list[LogLine]
     with contextlib.ExitStack() as files:
         for lines in batches:
             for line in lines:
-                time = newest[line.task_id] = max(line.timestamp, newest.get(line.task_id, ""))
+                time = max(line.timestamp, newest.get(line.task_id, ""))
+                newest[line.task_id] = time
                 run.append((time, line.task_id, line))
                 size += _LINE_BYTES + len(line.text)
             if size > _RUN_BYTES:

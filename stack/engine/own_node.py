@@ -1,6 +1,7 @@
-"""Finds out whether this client runs on a node of the cluster, and sees that node's own files.
+"""Finds out whether this client runs on a node of the cluster, and sees the same files as it.
 
-That is not so in a container that was given the socket, or behind a forwarded socket.
+The host name alone does not prove that: the client may run in a container that was given the
+socket, or behind a forwarded socket. So both sides compare the identities of the paths.
 """
 
 import socket
@@ -14,10 +15,11 @@ from stack.errors import NotFound
 
 
 class OwnNode(NamedTuple):
-    """The node with this machine's host name, and the paths that mean the same there as here.
+    """The node with this machine's host name, and the paths that are the `same` there as here.
 
-    Of the `unknown` paths it did not say: it is down, older, or forbids host-binds, the path is on
-    a mount that does not respond, or the deploy token may not use bind mounts on it.
+    It has not answered for the `unknown` paths. The node may be down, run an older release or
+    forbid host-binds, the path may be on a mount that does not respond, or the deploy token may not
+    use bind mounts on it.
     """
 
     id: str
@@ -36,8 +38,8 @@ def own_node(client: EngineClient, paths: Iterable[str]) -> OwnNode | None:
         namespace = Path("/proc/self/ns/net").stat().st_ino
     except OSError:  # nodes run Linux
         return None
-    nearest = {}
-    identities = {}
+    nearest = {}  # for each path, itself or the nearest directory above it that exists
+    identities = {}  # of these places
     for path in paths:
         for place in (Path(path), *Path(path).parents):
             try:
@@ -54,6 +56,7 @@ def own_node(client: EngineClient, paths: Iterable[str]) -> OwnNode | None:
         return None
     if not nodes:
         return None
+    # Several nodes may have this host name: take the one that agrees on the most paths.
     node = max(nodes, key=lambda one: (len(one["Same"]), -one["States"].count("unknown")))
     states = dict(zip(identities, node["States"], strict=True))
     same = frozenset(path for path, place in nearest.items() if place in node["Same"])

@@ -1,7 +1,7 @@
-"""A connection that carries raw bytes after an upgrade, as for commands in containers.
+"""Carries raw bytes after an HTTP upgrade, as for commands in containers.
 
-Each direction ends by itself, also over TLS: there the end of the input is a closing alert, after
-which output still comes. `ssl.SSLSocket` cannot do that, so TLS runs on buffers in memory.
+Each direction can end on its own, also over TLS. There the end of the input is a closing alert,
+after which output still arrives. `ssl.SSLSocket` cannot do that, so TLS runs on buffers in memory.
 """
 
 import socket

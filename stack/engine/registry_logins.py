@@ -163,7 +163,8 @@ class RegistryLogins:
             raise StackError(f"{program} get: exit code {done.returncode}")
         try:
             output = json.loads(done.stdout)
-            user, secret = str(output["Username"]), str(output["Secret"])
+            user = str(output["Username"])
+            secret = str(output["Secret"])
         except (ValueError, KeyError, TypeError):
             raise StackError(f"{program} get: invalid output") from None
         if user == _TOKEN_USER:
@@ -174,10 +175,10 @@ class RegistryLogins:
 def registry_of(image: str) -> str:
     """The registry of an image, as host and port: the key of its login."""
     first, slash, _ = image.partition("/")
-    is_host = bool(slash) and (
-        "." in first or ":" in first or first == "localhost" or first != first.lower()
-    )
-    if not is_host or first in ("docker.io", "index.docker.io"):
+    has_domain_or_port = "." in first or ":" in first
+    has_capitals = first != first.lower()  # which the name of a repository cannot have
+    is_host = has_domain_or_port or has_capitals or first == "localhost"
+    if not slash or not is_host or first in ("docker.io", "index.docker.io"):
         return DOCKER_HUB
     return first
 

@@ -1,8 +1,8 @@
 """Connects to the API on another host through SSH, like Docker's client.
 
-Runs the ``ssh`` program, which knows the user's keys, agents, jump hosts and known hosts.  On the
-other host it starts ``stack system dial-stdio`` (`stack.engine.dial`), which connects to the API.
-Connections share one login, which ssh keeps open for the commands that follow at once.
+It runs the ``ssh`` program, which knows the user's keys, agents, jump hosts and known hosts. On the
+other host, ssh starts ``stack system dial-stdio`` (`stack.engine.dial`), which connects to the API.
+Connections share one login, which ssh keeps open for a while for the commands that follow.
 """
 
 import errno
@@ -26,6 +26,7 @@ _MAX_MESSAGE: Final = 2000  # characters
 _NOT_FOUND: Final = 127  # exit code of shells
 _SSH_FAILED: Final = 255
 _SESSIONS_PER_LOGIN: Final = 10  # sshd's default for MaxSessions
+_SOCKET_NAME_LENGTH: Final = 32  # a whole digest would make the path too long for some systems
 _DEFAULTS: Final = {
     "controlmaster false": "-oControlMaster=auto",
     "controlpersist no": "-oControlPersist=30",  # `ufw limit` counts the logins of 30 seconds
@@ -52,7 +53,9 @@ def ssh_command(endpoint: Endpoint, *options: str) -> list[str]:
         command += ["-l", endpoint.user]
     if endpoint.port:
         command += ["-p", str(endpoint.port)]
-    remote = ["stack", *(["-H", f"unix://{endpoint.path}"] if endpoint.path else [])]
+    remote = ["stack"]
+    if endpoint.path:
+        remote += ["-H", f"unix://{endpoint.path}"]
     return [*command, "--", endpoint.address, shlex.join([*remote, "system", "dial-stdio"])]
 
 
@@ -131,18 +134,23 @@ class SshSocket(socket.socket):
 
 
 def _start_session(endpoint: Endpoint, peer: int, errors: IO[bytes]) -> subprocess.Popen[bytes]:
+    """Start ssh with the socket `peer` as its input and output.
+
+    sshd limits the sessions of a login. So each session takes the lowest number that no running one
+    has, and every `_SESSIONS_PER_LOGIN` numbers share a login.
+    """
     with _starting:
         number = next(n for n in count() if n not in _sessions or _sessions[n].poll() is not None)
         login, session = divmod(number, _SESSIONS_PER_LOGIN)
         command = ssh_command(endpoint, *_sharing(endpoint, login))
-        if login and not session:  # log in before other threads follow
+        if login > 0 and session == 0:  # complete a further login before other threads use it
             _output(command)
         _sessions[number] = subprocess.Popen(command, stdin=peer, stdout=peer, stderr=errors)
         return _sessions[number]
 
 
 def _sharing(endpoint: Endpoint, login: int) -> list[str]:
-    """Return options that share a login among all who have the same settings and agent."""
+    """Return the options that let connections with the same settings and agent share a login."""
     settings = _output(ssh_command(endpoint, "-G", "-oConnectTimeout=1"))  # the first value counts
     options = [_DEFAULTS[line] for line in settings.splitlines() if line in _DEFAULTS]
     key = ascii([settings, login, os.environ.get("SSH_AUTH_SOCK"), os.environ.get("HOME")])
@@ -152,7 +160,8 @@ def _sharing(endpoint: Endpoint, login: int) -> list[str]:
         found = directory.lstat()
         is_private = found.st_uid == os.geteuid() and not found.st_mode & 0o77
         if is_private and "\ncontrolpath " not in settings:
-            options.append(f"-S{directory}/{hashlib.sha256(key.encode()).hexdigest()[:32]}")
+            name = hashlib.sha256(key.encode()).hexdigest()[:_SOCKET_NAME_LENGTH]
+            options.append(f"-S{directory}/{name}")
     return options
 
 
