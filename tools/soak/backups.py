@@ -60,7 +60,8 @@ class BackupSoak:
         options = ("--stable", "0", "--resolve-image", "never")
         self.cluster.stack("deploy", "-c", file, *options, "kept")
         [task] = self.cluster.wait_running("kept_app", 1)
-        self.source, [self.target] = task.host, set(WORKERS) - {task.host}
+        self.source = task.host
+        [self.target] = set(WORKERS) - {task.host}
 
     def listed(self) -> dict[str, Any]:
         """What the API says of the backups, by volume."""

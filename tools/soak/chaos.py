@@ -96,7 +96,9 @@ class Schedule:
             count = rng.choice([1, 1, 1, 2, 3])
             how = rng.choice(["kill", "freeze", "cut"])
             victims = rng.sample(MANAGERS, count)
-            if rng.random() < 0.5 and (leader := group.find_leader(MANAGERS)):
+            hits_leader = rng.random() < 0.5
+            leader = group.find_leader(MANAGERS) if hits_leader else None
+            if leader:
                 victims = [leader, *(v for v in victims if v != leader)][:count]
             self.faults.append(f"{self._now():.2f} {how} {victims}")
             for victim in victims:

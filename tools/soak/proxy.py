@@ -122,13 +122,15 @@ def run_soak(
         edition = 1
         change(edition)
         while counts()["answered"] < requests / 2:
-            change(edition := edition + 1)
+            edition += 1
+            change(edition)
         assert not counts()["closed sockets"], counts()
         assert counts()["connections"] <= opened, f"kept connections were closed: {counts()}"
         orders = authority.counts()["orders"]
         drain(proxy_host(cluster))
         while counts()["answered"] < requests:
-            change(edition := edition + 1)
+            edition += 1
+            change(edition)
             step("began a restart of the proxy", "restart", SERVICE)
             drain(proxy_host(cluster))
         assert authority.counts()["orders"] == orders, "a certificate was asked for again"

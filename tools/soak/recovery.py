@@ -37,9 +37,12 @@ SLACK_S = 10.0
 
 def workloads(files: int, large_bytes: int) -> list[Workload]:
     """The database, and the others unless their size is 0."""
-    small = Workload("files", 7004, ("files",), ("files", "/files", str(files)))
-    large = Workload("large", 7005, ("large",), ("blocks", "/large", str(large_bytes)))
-    return [DB, *[small] * bool(files), *[large] * bool(large_bytes)]
+    chosen = [DB]
+    if files:
+        chosen.append(Workload("files", 7004, ("files",), ("files", "/files", str(files))))
+    if large_bytes:
+        chosen.append(Workload("large", 7005, ("large",), ("blocks", "/large", str(large_bytes))))
+    return chosen
 
 
 class RecoverySoak:
@@ -80,7 +83,8 @@ class RecoverySoak:
             for number in range(1, rounds + 1):
                 since = _now_s()
                 wait_for("backups", partial(self._has_backups, since), limit_s=LIMIT_S, pause_s=0.5)
-                moment = time.monotonic() + (wait_s := self._rng.uniform(0, 2 * every_s))
+                wait_s = self._rng.uniform(0, 2 * every_s)
+                moment = time.monotonic() + wait_s
                 self._say(f"round {number}: h{host} is destroyed in {wait_s:.1f} s")
                 while time.monotonic() < moment:
                     self._has_backups(since)

@@ -162,7 +162,8 @@ class FaultSoak:
 
     def _play(self, name: str, cause: Callable[[], None]) -> bool:
         """Play a round; false if the cluster is beyond another one."""
-        self._round, self._reasons = name or self._round, Reasons()
+        self._round = name or self._round
+        self._reasons = Reasons()
         self._say(f"-- {self._round}")
         began = time.monotonic()
         try:
@@ -242,8 +243,10 @@ class FaultSoak:
         self._say(f"{volume} is on h{source}")
         words = ("volume", "move", f"{STACK}_{volume}", f"h{target}")
         is_moved = self._carry_out(words, (source, target) if is_broken else ())
-        if is_moved and (place := self._places()[volume]) != target:
-            self._violate(f"{volume} is on h{place} after its move to h{target}")
+        if is_moved:
+            place = self._places()[volume]
+            if place != target:
+                self._violate(f"{volume} is on h{place} after its move to h{target}")
         self._reunite()
 
     def _drain(self, *, is_broken: bool) -> None:
@@ -256,7 +259,8 @@ class FaultSoak:
         try:
             is_drained = self._carry_out(words, (host, *HOSTS) if is_broken else ())
             after = self._places()
-            if is_drained and (left := [volume for volume in there if after[volume] == host]):
+            left = [volume for volume in there if after[volume] == host] if is_drained else []
+            if left:
                 self._violate(f"{', '.join(left)} stayed on the drained h{host}")
         finally:
             activate = ("node", "update", "--availability", "active", f"h{host}")

@@ -36,7 +36,8 @@ RECORD_BYTES = 16
 BALLAST_FILE_BYTES = 4 << 20
 BLOCK_BYTES = 4096
 SCRIBBLE_EVERY = 10
-_HERE, _EXCHANGE = -100, 2  # AT_FDCWD, RENAME_EXCHANGE
+_HERE = -100  # AT_FDCWD
+_EXCHANGE = 2  # RENAME_EXCHANGE
 
 
 class Damaged(Exception):
@@ -252,7 +253,9 @@ def grow(root: Path, size_bytes: int) -> None:
 
 def scribble(root: Path, rng: random.Random) -> None:
     """Change one block of the files of `grow`."""
-    if (root / "ballast").exists() and (files := list((root / "ballast").iterdir())):
+    ballast = root / "ballast"
+    files = list(ballast.iterdir()) if ballast.exists() else []
+    if files:
         with rng.choice(files).open("r+b") as file:
             file.seek(rng.randrange(0, BALLAST_FILE_BYTES, BLOCK_BYTES))
             file.write(rng.randbytes(BLOCK_BYTES))
