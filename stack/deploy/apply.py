@@ -59,9 +59,11 @@ def apply(
             case "create", "network":
                 warnings += client.create_network(step.request)[1]
             case "create", "service":
-                service_id, said = client.create_service(with_file_ids(step.request, ids), login)
+                service_id, service_warnings = client.create_service(
+                    with_file_ids(step.request, ids), login
+                )
                 services.append(service_id)
-                warnings += said
+                warnings += service_warnings
             case "create", "secret" | "config" as kind:
                 ids[kind][step.name] = client.create_file(kind, step.request)
             case "update", "service":
@@ -76,20 +78,24 @@ def apply(
 
 
 def _followers(steps: Sequence[Step]) -> dict[str, tuple[str, ...]]:
-    """Return the unchanged services that may restart with dependencies, as ``links`` ask to.
+    """Return each unchanged service that may restart, with the dependencies that cause that.
 
-    Steps are in the order of the dependencies.
+    A dependency with `restart`, as ``links`` make one, passes its restart on to the service.
+    `steps` have the dependencies first, so one pass finds whole chains.
     """
-    moving: set[str] = set()
+    restarting: set[str] = set()
     found = {}
-    for step in (one for one in steps if one.kind == "service"):
+    for step in steps:
+        if step.kind != "service":
+            continue
         if step.action == "update":
-            moving.add(step.name)
+            restarting.add(step.name)
         elif step.action == "keep":
             needed = dependencies_of(step.current["Spec"].get("Labels") or {})
-            if names := [name for name, how in needed.items() if how.restart and name in moving]:
-                found[step.name] = tuple(names)
-                moving.add(step.name)
+            causes = [name for name in needed if needed[name].restart and name in restarting]
+            if causes:
+                found[step.name] = tuple(causes)
+                restarting.add(step.name)
     return found
 
 
@@ -229,5 +235,6 @@ def _update(
         if exact:
             raise
         current = client.service(step.object_id)
-        version, spec = current["Version"]["Index"], updated_spec(current, spec)
+        version = current["Version"]["Index"]
+        spec = updated_spec(current, spec)
         return client.update_service(step.object_id, version, with_file_ids(spec, ids), login)

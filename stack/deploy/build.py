@@ -11,6 +11,7 @@ import sys
 import tempfile
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from pathlib import Path
+from typing import Final
 
 import msgspec
 
@@ -26,8 +27,11 @@ from stack.translate.stack_spec import StackSpec
 
 _NO_DOCKER = "cannot build: the command 'docker' is not installed here (Debian: docker-cli)"
 _NO_BUILDX = "secrets, ssh and additional_contexts need Docker's plugin buildx: install it"
-_OF_CLUSTER = {"DOCKER_CONTEXT", "DOCKER_TLS", "DOCKER_TLS_VERIFY", "DOCKER_CERT_PATH"}
+_CONNECTION_VARIABLES = {"DOCKER_CONTEXT", "DOCKER_TLS", "DOCKER_TLS_VERIFY", "DOCKER_CERT_PATH"}
 """Variables that say how to reach the cluster; buildx would use TLS on the engine's socket too."""
+
+_UNKNOWN_DIGEST: Final = "sha256:" + "0" * 64
+"""No blob has this digest, so asking for it only shows whether the server would take a push."""
 
 
 def build_images(
@@ -54,13 +58,13 @@ def build_images(
 
 def why_not_built(client: EngineClient, image: str) -> str:
     """Return why a deployment cannot build and push an image, with a way out; "" if it can."""
-    elsewhere = "push it to a registry that `image:` names"
+    way_out = "push it to a registry that `image:` names"
     try:
-        client.pushed_blob(f"sha256:{'0' * 64}", image)
+        client.pushed_blob(_UNKNOWN_DIGEST, image)
     except NotFound:
-        return f"and this server takes no images, unlike stackd: {elsewhere}"
+        return f"and this server takes no images, unlike stackd: {way_out}"
     except EngineError as error:
-        return f"and it cannot be pushed ({error}): {elsewhere}"
+        return f"and it cannot be pushed ({error}): {way_out}"
     try:
         with LocalEngine(find_local_engine(os.environ)) as engine:
             engine.has(image)
@@ -93,11 +97,11 @@ def pin_images(wanted: StackSpec, pushed: Mapping[str, Distribution]) -> StackSp
         found = known.get(full_image(image_of(spec)))
         if found is not None:
             spec = with_digest(spec, found)  # noqa: PLW2901 - the same service
-        steps = [
-            with_digest(step, Distribution(found.digest))
-            for step in step_specs(spec)
-            if (found := known.get(full_image(image_of(step)))) is not None
-        ]
+        steps = []
+        for step in step_specs(spec):
+            step_image = known.get(full_image(image_of(step)))
+            if step_image is not None:
+                steps.append(with_digest(step, Distribution(step_image.digest)))
         services.append(with_step_images(spec, steps))
     return msgspec.structs.replace(wanted, services=tuple(services))
 
@@ -187,7 +191,7 @@ def _fields(*parts: str) -> str:
 def _docker(arguments: list[str], build: Build, engine: Endpoint, output: int) -> int:
     """Run Docker's client with the project's variables; returns its exit code."""
     variables = {**os.environ, **build.environment}
-    environment = {k: v for k, v in variables.items() if k not in _OF_CLUSTER}
+    environment = {k: v for k, v in variables.items() if k not in _CONNECTION_VARIABLES}
     environment["DOCKER_HOST"] = engine.url
     # such attestations have a timestamp, so that an unchanged image would get another digest
     environment.setdefault("BUILDX_NO_DEFAULT_ATTESTATIONS", "1")

@@ -5,6 +5,7 @@
 
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable
+from typing import Final
 
 from stack.deploy.events import ServiceEvent, WarningEvent
 from stack.deploy.options import WaitOptions
@@ -19,6 +20,9 @@ from stack.translate.object_names import stack_label
 
 Notify = Callable[[ServiceEvent | WarningEvent], None]
 Notified = dict[str, ServiceEvent | WarningEvent]
+
+_CLOCK_RESOLUTION_S: Final = 1
+"""Times are compared in whole seconds, so an age may be too high by this much."""
 
 
 def list_ended(
@@ -168,7 +172,8 @@ class _Watch:
         lines = [_stopped_line(service) or service.line for service in left]
         failure = rollout_rules.time_out([service.facts for service in left], timeout_s, lines)
         kind = Unschedulable if left and failure.kind == "unschedulable" else TimedOut
-        return kind(failure.reason, tuple(one for each in left for one in each.culprits[-1:]))
+        newest_culprits = tuple(task for service in left for task in service.culprits[-1:])
+        return kind(failure.reason, newest_culprits)
 
     def _timed(self, service: rollout_rules.ServiceFacts, now: float) -> rollout_rules.ServiceFacts:
         """Add for how long a service has found no node."""
@@ -181,6 +186,7 @@ class _Watch:
     def _is_steady(
         self, services: list[Progress], now: float, server_time_s: Callable[[], float]
     ) -> bool:
+        """Whether the services have run long enough without a new failure of a task."""
         facts = [service.facts for service in services]
         failed = [task.id for service in facts for task in service.failed]
         if self._steady_since is None or failed != self._failed:
@@ -197,7 +203,9 @@ class _Watch:
 
 def _age_s(timestamp: str, server_time_s: float) -> float:
     """Return how long ago a time of the API was, at least; 0 if it is unknown."""
-    return server_time_s - 1 - unix_time(timestamp) if timestamp else 0
+    if not timestamp:
+        return 0
+    return server_time_s - _CLOCK_RESOLUTION_S - unix_time(timestamp)
 
 
 def _stopped_line(service: Progress) -> str:

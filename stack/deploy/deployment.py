@@ -23,7 +23,6 @@ does one whose storage another one takes over; without `prune` the server refuse
 
 import contextlib
 from collections.abc import Callable, Collection, Iterable, Sequence
-from dataclasses import dataclass
 from typing import Protocol
 
 import msgspec
@@ -73,8 +72,12 @@ from stack.translate.object_names import stack_label
 from stack.translate.stack_spec import StackSpec
 
 _PRUNE_TIMEOUT_S = 60.0
+"""How long a detached deployment waits for the tasks of pruned services to end."""
+
 _FORBIDDEN = 403
 _REFUSED = (400, _FORBIDDEN, 404, 409, 501)
+"""The HTTP statuses with which a server refuses what was sent, as opposed to failing itself."""
+
 _PRUNED_AT_ONCE = ("service", "network")
 """Kinds that are pruned at once; secrets and configs stay while a kept revision needs them."""
 
@@ -98,9 +101,10 @@ class Images(Protocol):
 class DeployOptions(msgspec.Struct, frozen=True, kw_only=True):
     """The options of a deployment; `plan` limits it to the changes of a saved plan.
 
-    `judge` raises an error for what the files must not say. It is called before any change.
-    `foresee` gets the steps next, and may warn of them or refuse them. `store` gets them last, even
-    if nothing changes. `renew` discards the data of anonymous volumes, under the lease.
+    The last four members are hooks, in the order of their calls. `judge` checks the files, and
+    raises an error for mistakes in them. `foresee` gets the steps, and may warn of them or refuse
+    them. Both are skipped if nothing changes. `store` gets the steps in any case, and gives the
+    managers the images. `renew` discards the data of anonymous volumes, under the lease.
     """
 
     images: Images
@@ -121,19 +125,23 @@ class Comparison(msgspec.Struct, frozen=True):
     removals: Sequence[Step]
 
 
-@dataclass(eq=False, repr=False)
 class Deployment:
     """One run of ``stack deploy``."""
 
-    client: EngineClient
-    described: StackSpec
-    notify: Callable[[AnyEvent], None]
-    options: DeployOptions
-    poller: Poller
-
-    def __post_init__(self) -> None:
-        options = self.options
-        self._wanted = self.described  # with pinned images
+    def __init__(
+        self,
+        client: EngineClient,
+        described: StackSpec,
+        notify: Callable[[AnyEvent], None],
+        options: DeployOptions,
+        poller: Poller,
+    ) -> None:
+        self._client = client
+        self._described = described  # as the files have it
+        self._notify = notify
+        self._options = options
+        self._poller = poller  # replaced by one that renews the lease, once that is held
+        self._wanted = described  # with pinned images, once it has been compared
         self._waiting = None if options.waiting.is_detached else options.waiting
         self._prunes = options.plan.prune if options.plan is not None else options.stack.prune
         self._managers_prune = options.stack.atomic and self._prunes  # once the rest has succeeded
@@ -148,42 +156,47 @@ class Deployment:
         found = self._compare_and_judge()
         self._store(found)
         for message in found.observed.unchangeable:
-            self.notify(WarningEvent(message=message))
-        if self._is_unchanged(found) and not self._logins() and self.options.renew is None:
-            self._wait_for_unchanged(found, "")
+            self._notify(WarningEvent(message=message))
+        if self._is_unchanged(found) and not self._logins() and self._options.renew is None:
+            self._wait_for_unchanged(found, lease_token="")
             if found.removals or self._superseded(found.observed):
                 with self._lock() as lease:
                     self._remove_surplus(lease, found)
             return
         if self._waiting is not None:
-            pull_new_images(self.client, found.steps, self._logins(), self._waiting.timeout_s)
+            pull_new_images(self._client, found.steps, self._logins(), self._waiting.timeout_s)
         with self._lock() as lease:
-            if lease.was_waited_for:
-                self.options.images.refresh()  # the other client may have pushed newer images
-            if self.options.renew is not None:
-                self._check_accepted(found)  # no data goes for a deployment that is refused
-                self.options.renew(self.poller)
-            if lease.is_kept:
-                found = self._compare()  # another client may have deployed before it was granted
-            if lease.was_waited_for:
-                self._store(found)
-            if self._is_unchanged(found):
-                self._wait_for_unchanged(found, lease.token)
-            else:
-                found = self._deploy(lease, found)
-            if self._waiting is not None or not self._managers_prune:
-                self._remove_surplus(lease, found)
+            self._run_under_lease(lease, found)
         if self._logins():
-            pull_job_images(self.client, self._wanted.name, self.options.waiting, self.notify)
+            pull_job_images(self._client, self._wanted.name, self._options.waiting, self._notify)
+
+    def _run_under_lease(self, lease: StackLease, found: Comparison) -> None:
+        """Compare again, send what differs, wait for it, and prune."""
+        if lease.was_waited_for:
+            self._options.images.refresh()  # the other client may have pushed newer images
+        if self._options.renew is not None:
+            self._check_accepted(found)  # no data goes for a deployment that is refused
+            self._options.renew(self._poller)
+        if lease.is_kept:
+            found = self._compare()  # another client may have deployed before it was granted
+        if lease.was_waited_for:
+            self._store(found)
+        if self._is_unchanged(found):
+            self._wait_for_unchanged(found, lease.token)
+        else:
+            found = self._deploy(lease, found)
+        if self._waiting is not None or not self._managers_prune:
+            self._remove_surplus(lease, found)
 
     def _store(self, found: Comparison) -> None:
         """Give the managers the images and the large paths that the services need."""
-        self.options.store(found.steps)
-        if self.described.send_packs is not None:
-            self.described.send_packs()
+        self._options.store(found.steps)
+        if self._described.send_packs is not None:
+            self._described.send_packs()
 
     def _compare_and_judge(self) -> Comparison:
-        judge = self.options.judge or (lambda: None)
+        """Compare the files with the cluster, and call the hooks that may refuse a change."""
+        judge = self._options.judge or (lambda: None)
         try:
             found = self._compare()
         except StackError:
@@ -191,14 +204,14 @@ class Deployment:
             raise
         if not self._is_unchanged(found):
             judge()
-            self.options.foresee([*found.steps, *found.removals])
+            self._options.foresee([*found.steps, *found.removals])
         return found
 
     def _compare(self) -> Comparison:
-        observed = read_stack(self.client, self.described)
-        self._wanted = self.options.images.pinned(self.described, observed)
-        if self.options.plan is not None:
-            check_plan(self.options.plan, self._wanted, observed)
+        observed = read_stack(self._client, self._described)
+        self._wanted = self._options.images.pinned(self._described, observed)
+        if self._options.plan is not None:
+            check_plan(self._options.plan, self._wanted, observed)
         return self._compare_with(observed)
 
     def _compare_with(self, observed: ObservedStack) -> Comparison:
@@ -211,19 +224,20 @@ class Deployment:
 
     def _is_unchanged(self, found: Comparison) -> bool:
         """Whether nothing has to be sent; managers that prune need the list of surplus objects."""
-        is_surplus = any(one.kind in _PRUNED_AT_ONCE for one in found.removals)
+        has_surplus = any(step.kind in _PRUNED_AT_ONCE for step in found.removals)
+        needs_pruning = has_surplus and self._managers_prune
+        needs_volumes = bool(found.observed.unfilled or self._described.take_overs)
         is_same = all(step.action == "keep" for step in found.steps)
-        needs_volumes = bool(found.observed.unfilled or self.described.take_overs)
-        return is_same and not (is_surplus and self._managers_prune) and not needs_volumes
+        return is_same and not needs_pruning and not needs_volumes
 
     def _lock(self) -> StackLease:
-        options = self.options.stack
+        options = self._options.stack
         lease = StackLease.acquire(
-            self.client, self._wanted.name, author(), wait_s=options.wait_s, poller=self.poller
+            self._client, self._wanted.name, author(), wait_s=options.wait_s, poller=self._poller
         )
         if options.atomic and not lease.is_kept:
             raise UsageError("--atomic: the server keeps no revisions of stacks; stackd does")
-        self.poller = lease.poller
+        self._poller = lease.poller
         return lease
 
     def _wait_for_unchanged(self, found: Comparison, lease_token: str) -> None:
@@ -232,34 +246,34 @@ class Deployment:
         Notifies of each service, and sends logins, which may be newer than the ones in use.
         """
         applied = self._apply_each(found, exact=False)
-        record_paths(self.client, self.described)
+        record_paths(self._client, self._described)
         for warning in found.observed.other_volumes:
-            self.notify(WarningEvent(message=warning))
+            self._notify(WarningEvent(message=warning))
         if "rollback_completed" in map(update_state, found.observed.services.values()):
             self._accept_rollback(lease_token)  # the files ask for what it has left
         if self._waiting is None:
             return
-        revision = pending_rollout(self.client, self._wanted.name)
-        self._wait(applied, self._ended(), revision=revision, is_new=False)
+        revision = pending_rollout(self._client, self._wanted.name)
+        self._wait(applied, self._list_ended(), revision=revision, is_new=False)
 
     def _accept_rollback(self, lease_token: str) -> None:
         """Record what a rollback has left, so that `stack wait` does not report it again."""
         name = self._wanted.name
         with contextlib.suppress(StackError):  # no revisions, or another deployment
-            if self.client.stack(name).get("HasDrifted"):
+            if self._client.stack(name).get("HasDrifted"):
                 about = {"Author": author(), "Message": AS_ROLLED_BACK}
-                self.client.deploy_stack(name, {"Lease": lease_token, **about})
+                self._client.deploy_stack(name, {"Lease": lease_token, **about})
 
     def _deploy(self, lease: StackLease, found: Comparison) -> Comparison:
         """Send the changes and wait for them; return the comparison that they were made from."""
-        found = self._compare_with(adopt(self.client, self._wanted, found.observed))
-        record_former_paths(self.client, self.described)
-        if found.observed.unfilled or self.described.take_overs:
+        found = self._compare_with(adopt(self._client, self._wanted, found.observed))
+        record_former_paths(self._client, self._described)
+        if found.observed.unfilled or self._described.take_overs:
             self._make_volumes(lease, found)
-        seen = self._ended() if self._waiting is not None else frozenset()
+        seen = self._list_ended() if self._waiting is not None else frozenset()
         try:
             applied, found = self._apply(lease, found)
-            record_paths(self.client, self.described)
+            record_paths(self._client, self._described)
             is_new = any(
                 step.action == "create" or (step.action == "update" and step.kind == "service")
                 for step in found.steps
@@ -267,10 +281,10 @@ class Deployment:
             revision = applied.revision if applied.is_watched else 0
             self._wait(applied, seen, revision=revision, is_new=is_new)
         except StackError as error:
-            self._place(found, error)
-            self._explain(found.observed, error)
+            self._list_all_refusals(found, error)
+            self._add_removal_advice(found.observed, error)
             knows_message = lease.can_hand_over  # earlier leaders would roll back to the failure
-            if isinstance(error, RolledBack) and knows_message and not self.options.stack.atomic:
+            if isinstance(error, RolledBack) and knows_message and not self._options.stack.atomic:
                 self._accept_rollback(lease.token)
             raise
         return found
@@ -279,30 +293,29 @@ class Deployment:
         """Take directories over and copy large paths, once nothing refuses the deployment."""
         from stack.deploy.first_fills import check_fills, send_fill  # few deployments need it
 
-        client = self.client
-        wanted = self.described
-        prune = self._prunes
+        client = self._client
+        wanted = self._described
         steps = [*found.steps, *found.removals]
         self._check_accepted(found)
         check_take_overs(client, wanted)
-        fills = check_fills(client, wanted, found.observed.unfilled, steps, prune=prune)
+        fills = check_fills(client, wanted, found.observed.unfilled, steps, prune=self._prunes)
         for text in take_over(client, wanted, lease.token):
-            self.notify(WarningEvent(message=text))
-        for one in fills:
-            send_fill(client, one, lease.token, self.notify, self.poller)
+            self._notify(WarningEvent(message=text))
+        for fill in fills:
+            send_fill(client, fill, lease.token, self._notify, self._poller)
 
     def _check_accepted(self, found: Comparison) -> None:
         """Raise what the managers would refuse of the steps."""
         steps = [*found.steps, *found.removals]
-        if refusals := try_steps(self.client, self.described, steps, prune=self._prunes).refusals:
+        if refusals := try_steps(self._client, self._described, steps, prune=self._prunes).refusals:
             raise StackError("\n".join(refusals))
 
     def _apply(self, lease: StackLease, found: Comparison) -> tuple[Applied, Comparison]:
         """Send the changes, in one step if the server can."""
-        is_exact = self.options.plan is not None
+        is_exact = self._options.plan is not None
         if not lease.is_kept:
             writers = self._replaced_writers(lease, found)
-            self._removal(self.options.waiting.timeout_s).stop_services(writers)
+            self._removal(self._options.waiting.timeout_s).stop_services(writers)
             applied = self._apply_each(found, exact=is_exact)
         else:
             try:
@@ -313,54 +326,67 @@ class Deployment:
                 found = self._compare()  # the files override the change of another client
                 applied = self._apply_at_once(lease, found)
         for warning in (*found.observed.other_volumes, *applied.warnings):
-            self.notify(WarningEvent(message=warning))
+            self._notify(WarningEvent(message=warning))
         return applied, found
 
     def _apply_each(self, found: Comparison, *, exact: bool) -> Applied:
         steps = found.steps
         logins = self._logins()
-        return apply(self.client, steps, found.observed, self.notify, logins=logins, exact=exact)
+        return apply(self._client, steps, found.observed, self._notify, logins=logins, exact=exact)
 
     def _apply_at_once(self, lease: StackLease, found: Comparison) -> Applied:
-        ends_lease = self._waiting is None and (not found.removals or self._managers_prune)
+        """Send all changes in one request, with the services that must make way for them.
+
+        An outgoing service keeps its published port until its successor runs. Any other service
+        whose port or storage is needed is removed in the same step.
+        """
+        has_more_to_do = self._waiting is not None or (found.removals and not self._managers_prune)
+        ends_lease = not has_more_to_do
+        is_pruned_after_success = self._waiting is not None or self._managers_prune
         outgoing: frozenset[str] = frozenset()
-        if lease.can_hand_over and (self._waiting is not None or self._managers_prune):
+        if lease.can_hand_over and is_pruned_after_success:
             outgoing = outgoing_services(found.steps, found.removals)
-        first = services_to_remove_first(found.steps, found.removals) - outgoing
-        first |= {one.object_id for one in self._replaced_writers(lease, found)}
-        later = [one for one in found.removals if one.object_id not in first]
+        removed_now = services_to_remove_first(found.steps, found.removals) - outgoing
+        removed_now |= {step.object_id for step in self._replaced_writers(lease, found)}
+        removed_later = [step for step in found.removals if step.object_id not in removed_now]
         about = {
             "Lease": lease.token,
             "Author": author(),
             "EndLease": ends_lease,
-            "Atomic": self._watch_request(later),
-            "Remove": sorted(first),
+            "Atomic": self._watch_request(removed_later),
+            "Remove": sorted(removed_now),
             **named_services(self._wanted, prune=self._prunes),
-            **({"Outgoing": sorted(outgoing)} if outgoing else {}),
         }
+        if outgoing:
+            about["Outgoing"] = sorted(outgoing)
         name = self._wanted.name
         logins = self._logins()
-        applied = apply_at_once(self.client, name, found.steps, self.notify, logins, about)
+        applied = apply_at_once(self._client, name, found.steps, self._notify, logins, about)
         if ends_lease:
             lease.is_held = False  # the server has released it with the deployment
         return applied
 
     def _replaced_writers(self, lease: StackLease, found: Comparison) -> list[Step]:
-        """Return the writers to remove first where the server does not know them; warn of them."""
+        """Warn of services that are no longer in the files and write where another one will.
+
+        Returns their removals if the deployment prunes. A server that finds such services by
+        itself needs neither.
+        """
         if lease.can_keep_writers_apart:
             return []
         writers = list(replaced_writers(found.steps, found.observed))
         for step, text in writers:
-            then = f"so {step.name} is removed first"
-            if not self._prunes:
-                then = f"which can destroy a database: --prune removes {step.name}"
-            self.notify(WarningEvent(message=f"{text}, {then}"))
-        return [step for step, _ in writers if self._prunes]
+            if self._prunes:
+                consequence = f"so {step.name} is removed first"
+            else:
+                consequence = f"which can destroy a database: --prune removes {step.name}"
+            self._notify(WarningEvent(message=f"{text}, {consequence}"))
+        return [step for step, _ in writers] if self._prunes else []
 
     def _watch_request(self, removals: Sequence[Step]) -> Json | None:
         """Return what the managers need to watch the deployment, None if they do not."""
-        waiting = self.options.waiting
-        if not self.options.stack.atomic:
+        waiting = self._options.waiting
+        if not self._options.stack.atomic:
             return None
         watch: Json = {
             "Timeout": int(waiting.timeout_s * 1e9),
@@ -372,33 +398,37 @@ class Deployment:
                 watch[f"Prune{kind.capitalize()}s"] = ids
         return watch
 
-    def _ended(self) -> frozenset[str]:
-        return list_ended(self.client, self._wanted.name)
+    def _list_ended(self) -> frozenset[str]:
+        return list_ended(self._client, self._wanted.name)
 
     def _logins(self) -> dict[str, str]:
-        return self.options.images.logins(self.described.services)
+        return self._options.images.logins(self._described.services)
 
     def _wait(
         self, applied: Applied, seen: Collection[str], *, revision: int, is_new: bool
     ) -> None:
-        """Wait for services, or for the revision that the managers watch, if there is one."""
+        """Wait for services, or for the revision that the managers watch, if there is one.
+
+        `seen` is what had ended before the deployment. Only services that are new or updated
+        (`is_new`) must stay running for a while.
+        """
         waiting = self._waiting
         name = self._wanted.name
         if waiting is None:
             return
         if revision:
-            follow_rollout(self.client, name, revision, seen, self.notify, self.poller)
+            follow_rollout(self._client, name, revision, seen, self._notify, self._poller)
             return
         if not is_new:
             waiting = msgspec.structs.replace(waiting, stable_s=0.0)
         try:
             converge(
-                self.client, name, applied.service_ids, seen, waiting, self.notify, self.poller
+                self._client, name, applied.service_ids, seen, waiting, self._notify, self._poller
             )
         except NotConverged as error:
-            for event in failure_events(self.client, error.failed):
-                self.notify(event)
-            add_way_back(error, self.client, name, applied.changed_ids)
+            for event in failure_events(self._client, error.failed):
+                self._notify(event)
+            add_way_back(error, self._client, name, applied.changed_ids)
             raise
 
     def _remove_surplus(self, lease: StackLease, found: Comparison) -> None:
@@ -413,30 +443,31 @@ class Deployment:
         self._removal(timeout_s).remove(removals, at_once=lease.can_remove)
         if lease.is_kept:
             request = {"Lease": lease.token, "Author": author(), "Message": PRUNED}
-            self.client.deploy_stack(self._wanted.name, request)
+            self._client.deploy_stack(self._wanted.name, request)
 
     def _removal(self, timeout_s: float) -> Removal:
-        return Removal(self.client, self._wanted.name, timeout_s, self.notify, self.poller)
+        return Removal(self._client, self._wanted.name, timeout_s, self._notify, self._poller)
 
     def _superseded(self, observed: ObservedStack) -> list[Step]:
+        """Return the removals of versions of secrets and configs that no service uses any more."""
         if self._waiting is None:  # services may still use the former versions
             return []
-        return superseded_files(self.client, self._wanted, observed)
+        return superseded_files(self._client, self._wanted, observed)
 
-    def _place(self, found: Comparison, error: StackError) -> None:
-        """Replace the first refusal of the managers by all of them, at their lines."""
+    def _list_all_refusals(self, found: Comparison, error: StackError) -> None:
+        """Rewrite an error with the managers' first refusal to name all, each with its line."""
         if not isinstance(error, EngineError) or error.status not in _REFUSED:
             return
         with contextlib.suppress(StackError):
             steps = [*found.steps, *found.removals]
-            verdict = try_steps(self.client, self.described, steps, prune=self._prunes)
+            verdict = try_steps(self._client, self._described, steps, prune=self._prunes)
             if refusals := verdict.refusals:
                 text = "\n".join(refusals)
                 if error.status == _FORBIDDEN and str(error) not in text:
                     text += f"\n{error}"  # a trial tells a token less, as it is not audited
                 error.args = (text,)
 
-    def _explain(self, observed: ObservedStack, error: StackError) -> None:
+    def _add_removal_advice(self, observed: ObservedStack, error: StackError) -> None:
         """Add to the error of a first deployment how to remove what it has created."""
         name = self._wanted.name
         has_advice = bool(getattr(error, "__notes__", ()))
@@ -444,5 +475,5 @@ class Deployment:
             return
         label = {"label": stack_label(name)}
         with contextlib.suppress(StackError):
-            if self.client.services(label) or self.client.networks(label):
+            if self._client.services(label) or self._client.networks(label):
                 error.add_note(f"left as deployed; `stack rm {name}` removes it")

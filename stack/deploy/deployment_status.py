@@ -117,10 +117,10 @@ def describe_rollout(state: Json) -> str:
     """Describe a watched deployment that has not succeeded; "" if it has."""
     rollout = state.get("Rollout") or {}
     revision = rollout.get("Revision", 0)
-    state = rollout.get("State", "held")
+    rollout_state = rollout.get("State", "held")
     failed = f"revision {revision} failed ({rollout.get('Reason', '')})"
     former = rollout.get("Former", 0)
-    match state:
+    match rollout_state:
         case "held":
             return ""
         case "under way":

@@ -6,7 +6,7 @@ commands and labels are redacted where `redaction` recognizes them.
 
 import json
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 import msgspec
 
@@ -19,10 +19,14 @@ from stack.engine_api.well_known import EXTENSION_LABEL
 from stack.translate.json_members import member_at
 
 _ENV = "TaskTemplate.ContainerSpec.Env"
-_FILES = {f"TaskTemplate.ContainerSpec.{kind}s": f"{kind}Name" for kind in ("Secret", "Config")}
+_NAME_MEMBERS = {
+    f"TaskTemplate.ContainerSpec.{kind}s": f"{kind}Name" for kind in ("Secret", "Config")
+}
+"""For the lists of secrets and of configs in a spec, the member that names an item's object."""
+
 _PLACEMENT = "TaskTemplate.Placement"
 _EXTENSIONS = f"Labels.{EXTENSION_LABEL}"
-_OF_THE_TASK = (
+_RESTARTING_PREFIXES = (
     ".",  # a path of the project
     "TaskTemplate",
     "EndpointSpec",
@@ -33,6 +37,7 @@ _OF_THE_TASK = (
     f"{_EXTENSIONS}.pre_stop",
     f"{_EXTENSIONS}.pull_policy",
 )
+"""A changed field replaces tasks if its path begins like this, unless it is of the placement."""
 
 
 class FieldChange(msgspec.Struct, frozen=True):
@@ -57,6 +62,13 @@ class ObjectChange(msgspec.Struct, frozen=True, kw_only=True):
     restarts: tuple[str, ...] = ()
     because: tuple[str, ...] = ()
     is_carried_out: bool = True
+
+
+class _MountedPath(NamedTuple):
+    """How a service mounts a path of the project, and the secret that holds its files."""
+
+    description: str | None = None  # None if the service does not mount it
+    archive: str = ""
 
 
 def changes_of(
@@ -91,8 +103,7 @@ def changes_of(
             after = _readable(step.request, names)
             paths = tuple(_path_changes(before, after, versions))
             fields = (*paths, *_fields(before, after))
-            changed = (field.path for field in fields if field.path.startswith(_OF_THE_TASK))
-            because = tuple(dict.fromkeys(one for one in changed if not one.startswith(_PLACEMENT)))
+            because = tuple(dict.fromkeys(one.path for one in fields if _restarts_tasks(one)))
         elif step.action == "update":
             labels = step.current["Spec"].get("Labels") or {}
             fields = tuple(_fields({"Labels": labels}, {"Labels": step.request["Labels"]}))
@@ -107,14 +118,19 @@ def changes_of(
         )
 
 
+def _restarts_tasks(field: FieldChange) -> bool:
+    return field.path.startswith(_RESTARTING_PREFIXES) and not field.path.startswith(_PLACEMENT)
+
+
 def text_lines(change: ObjectChange) -> Iterator[str]:
     """Yield a change as lines of text."""
     sign = {"create": "+", "update": "~", "remove": "-", "keep": " "}[change.action]
     note = "" if change.is_carried_out else " (only with --prune)"
     yield f"{sign} {change.kind} {change.name}: {change.action}{note}"
     for field in change.fields:
-        if field.path in _FILES and (lines := list(_file_lines(field))):
-            yield from lines
+        file_lines = list(_file_lines(field)) if field.path in _NAME_MEMBERS else []
+        if file_lines:
+            yield from file_lines
         elif field.path.startswith(".") and field.before == field.after:
             yield f"    ~ {field.path}: its content has changed"
         elif field.before is None:
@@ -133,22 +149,32 @@ def text_lines(change: ObjectChange) -> Iterator[str]:
 
 def _file_lines(field: FieldChange) -> Iterator[str]:
     """Yield a line for each file of a task whose secret or config changes, not the whole list."""
-    before, after = (
-        {(one.get("File") or {}).get("Name", ""): one for one in files or ()}
-        for files in (field.before, field.after)
-    )
+    name_member = _NAME_MEMBERS[field.path]
+    before = _by_target(field.before)
+    after = _by_target(field.after)
     for target in sorted({*before, *after}):
-        old = before.get(target)
-        new = after.get(target)
-        if old is None or new is None:
-            sign = "+" if old is None else "-"
-            yield f"    {sign} {field.path}[{target}]: {(old or new or {}).get(_FILES[field.path])}"
-            continue
-        for one in _fields(old, new):
-            member = "" if one.path == _FILES[field.path] else f".{one.path}"
-            if not one.path.endswith("ID") or one.path.startswith("File."):
-                shown = f"{_shown(one.before)} -> {_shown(one.after)}"
-                yield f"    ~ {field.path}[{target}]{member}: {shown}"
+        place = f"{field.path}[{target}]"
+        if target not in before:
+            yield f"    + {place}: {after[target].get(name_member)}"
+        elif target not in after:
+            yield f"    - {place}: {before[target].get(name_member)}"
+        else:
+            for change in _fields(before[target], after[target]):
+                is_object_id = change.path.endswith("ID") and not change.path.startswith("File.")
+                if not is_object_id:
+                    member = "" if change.path == name_member else f".{change.path}"
+                    shown = f"{_shown(change.before)} -> {_shown(change.after)}"
+                    yield f"    ~ {place}{member}: {shown}"
+
+
+def _by_target(references: Iterable[Json] | None) -> dict[str, Json]:
+    return {_target_of(reference): reference for reference in references or ()}
+
+
+def _target_of(reference: Json) -> str:
+    """Return where a container gets a secret or config."""
+    target: str = (reference.get("File") or {}).get("Name", "")
+    return target
 
 
 def _path_changes(
@@ -156,46 +182,62 @@ def _path_changes(
 ) -> Iterator[FieldChange]:
     """Yield the changes of the project's paths in two readable specs, and take these out of them.
 
-    `versions` are the `path_versions` by the name of the archive.
+    `versions` identify the content of each path, by the name of its archive. A change from `HIDDEN`
+    to `HIDDEN` stands for changed content.
     """
     old = _take_paths(before)
     new = _take_paths(after)
     found = []
     for path in sorted({*old, *new}):
-        (was, former), (now, archive) = (one.get(path, (None, "")) for one in (old, new))
-        if was != now:
-            found.append(FieldChange(shown_path(path), was, now))
-        contents = {versions.get(name, {}).get(path, name) for name in (former, archive)}
-        if was and now and len(contents) > 1:
+        former = old.get(path, _MountedPath())
+        wanted = new.get(path, _MountedPath())
+        if former.description != wanted.description:
+            found.append(FieldChange(shown_path(path), former.description, wanted.description))
+        former_content = versions.get(former.archive, {}).get(path, former.archive)
+        wanted_content = versions.get(wanted.archive, {}).get(path, wanted.archive)
+        if former.description and wanted.description and former_content != wanted_content:
             found.append(FieldChange(shown_path(path), HIDDEN, HIDDEN))
     if not found and old != new:  # the same files in another archive
-        found = [FieldChange(shown_path(p), HIDDEN, HIDDEN) for p in new if old[p] != new[p]]
+        moved = [path for path in new if old[path] != new[path]]
+        found = [FieldChange(shown_path(path), HIDDEN, HIDDEN) for path in moved]
     yield from found
 
 
-def _take_paths(spec: Json) -> dict[str, tuple[str, str]]:
+def _take_paths(spec: Json) -> dict[str, _MountedPath]:
     """Remove the project's paths from a spec; return how each is mounted, and its archive."""
-    container = member_at(spec, "TaskTemplate.ContainerSpec") or {}
-    secrets = container.pop("Secrets", ())
-    targets = [(one.get("File") or {}).get("Name", "") for one in secrets]
-    archives = {target: one["SecretName"] for target, one in zip(targets, secrets, strict=True)}
-    if rest := [s for s, at in zip(secrets, targets, strict=True) if not at.startswith(TARGETS)]:
-        container["Secrets"] = rest
+    archives = _take_archives(spec)
     document = (spec.get("Labels") or {}).get(EXTENSION_LABEL, {})
-    found: dict[str, tuple[str, str]] = {}
-    steps = (one.get("container", {}) for one in document.get("pre_start", ()))
+    found: dict[str, _MountedPath] = {}
+    steps = (step.get("container", {}) for step in document.get("pre_start", ()))
     for settings in (document.get("container", {}), *steps):
-        for one in (*settings.pop("project_files", ()), *settings.pop("volume_fills", ())):
-            part = f"{one['subpath']} " if one.get("subpath") else ""
-            how = f"in volume {one['volume']}" if "volume" in one else ""
-            how = how or f"{part}read-only at {one['target']}"
-            known, archive = found.get(one["path"], ("", ""))
-            archive = archives.get(one.get("archive", ""), archive)
-            found[one["path"]] = f"{known}, {how}".removeprefix(", "), archive
+        for mount in (*settings.pop("project_files", ()), *settings.pop("volume_fills", ())):
+            known = found.get(mount["path"], _MountedPath())
+            description = _describe_mount(mount)
+            if known.description:
+                description = f"{known.description}, {description}"
+            archive = archives.get(mount.get("archive", ""), known.archive)
+            found[mount["path"]] = _MountedPath(description, archive)
     return found
 
 
+def _take_archives(spec: Json) -> dict[str, str]:
+    """Remove the secrets with archives from a spec; return the names of all secrets by target."""
+    container = member_at(spec, "TaskTemplate.ContainerSpec") or {}
+    secrets = container.pop("Secrets", ())
+    if others := [secret for secret in secrets if not _target_of(secret).startswith(TARGETS)]:
+        container["Secrets"] = others
+    return {_target_of(secret): secret["SecretName"] for secret in secrets}
+
+
+def _describe_mount(mount: Json) -> str:
+    if "volume" in mount:
+        return f"in volume {mount['volume']}"
+    part = f"{mount['subpath']} " if mount.get("subpath") else ""
+    return f"{part}read-only at {mount['target']}"
+
+
 def _running(service: Step, tasks: Iterable[Task], node_names: Mapping[str, str]) -> Iterator[str]:
+    """Iterate over the running tasks of a service as ``name.slot@node``, in the order of slots."""
     found = []
     for task in tasks:
         is_wanted = task.get("DesiredState") == "running"
@@ -218,6 +260,7 @@ def _readable(spec: Json, names: Mapping[str, str]) -> Json:
 
 
 def _fields(before: Any, after: Any, path: str = "") -> Iterator[FieldChange]:
+    """Yield the members below `path` that differ, without values that may be secret."""
     if before == after:
         return
     if path == _ENV:
@@ -236,7 +279,8 @@ def _fields(before: Any, after: Any, path: str = "") -> Iterator[FieldChange]:
 
 
 def _variables(before: Iterable[str], after: Iterable[str]) -> Iterator[FieldChange]:
-    old, new = (dict(one.partition("=")[::2] for one in each) for each in (before, after))
+    old = _variable_values(before)
+    new = _variable_values(after)
     for name in sorted({*old, *new}):
         if old.get(name) != new.get(name):
             yield FieldChange(
@@ -244,6 +288,11 @@ def _variables(before: Iterable[str], after: Iterable[str]) -> Iterator[FieldCha
                 HIDDEN if name in old else None,
                 HIDDEN if name in new else None,
             )
+
+
+def _variable_values(assignments: Iterable[str]) -> dict[str, str]:
+    parts = (assignment.partition("=") for assignment in assignments)
+    return {name: value for name, _, value in parts}
 
 
 def _shown(value: Any) -> str:

@@ -1,10 +1,10 @@
-"""The events of a deployment, as data and as lines of text.
+"""Defines the events of a deployment, and renders them as lines of text.
 
 docs/deploy.md describes the events as ``stack deploy --output json`` prints them.
 """
 
 import re
-from typing import Literal
+from typing import Final, Literal
 
 import msgspec
 
@@ -20,6 +20,12 @@ Wait = Literal["", "old task", "next try"]
 Result = Literal[
     "accepted", "converged", "failed", "wrong", "rolled back", "unschedulable", "timed out"
 ]
+
+_MILESTONE_PERCENT: Final = 25
+"""A log shows the progress of a copy in steps of this size, as it cannot redraw a line."""
+
+_MOST_NAMED_PATHS: Final = 3
+"""How many paths of an archive are named, so that its event fits on a line."""
 
 
 class Event(msgspec.Struct, frozen=True, kw_only=True, tag_field="event"):
@@ -49,8 +55,8 @@ class FillEvent(Event, frozen=True, kw_only=True, tag="fill"):
 
     @property
     def is_milestone(self) -> bool:
-        """Whether it is one of the few that a log gets."""
-        return self.percent % 25 == 0
+        """Whether the event is shown also where the output is no terminal."""
+        return self.percent % _MILESTONE_PERCENT == 0
 
 
 class ScaleEvent(Event, frozen=True, kw_only=True, tag="scale"):
@@ -133,10 +139,10 @@ def line_of(event: ObjectEvent | FillEvent | ScaleEvent | ServiceEvent) -> str:
     """Return an event as one line of text."""
     match event:
         case FillEvent():
-            what = f"{shown_path(event.path)} ({format_size(event.size_bytes)})"
-            return f"Copying {what} into volume {event.volume} on {event.node}: {event.percent}%"
+            source = f"{shown_path(event.path)} ({format_size(event.size_bytes)})"
+            return f"Copying {source} into volume {event.volume} on {event.node}: {event.percent}%"
         case ObjectEvent(paths=tuple(paths)):
-            shown = name_some(map(shown_path, paths), 3)
+            shown = name_some(map(shown_path, paths), _MOST_NAMED_PATHS)
             removal = f"Removing the cluster's copy of {shown} ({event.name})"  # one version
             return removal if event.action == "remove" else f"Sending {shown}"
         case ObjectEvent(restarts_with=tuple(names)):

@@ -28,8 +28,11 @@ def failure_events(client: EngineClient, failed: Iterable[FailedTask]) -> Iterat
 
 
 def _node_name(client: EngineClient, node_id: str) -> str:
+    """Return the name of a node, or its ID if the server cannot say."""
+    if not node_id:
+        return ""
     with suppress(EngineError, EngineUnreachable):
-        return node_id and node_name(client.node(node_id))
+        return node_name(client.node(node_id))
     return node_id
 
 

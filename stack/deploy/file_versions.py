@@ -9,6 +9,7 @@ import base64
 import functools
 import hashlib
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from typing import Final
 
 import msgspec
 
@@ -21,6 +22,9 @@ from stack.translate.stack_spec import StackSpec
 
 Files = Mapping[str, Named]
 """Secrets or configs of a cluster by name."""
+
+_PATH_DIGEST_LENGTH: Final = 8
+"""Enough characters to tell two versions of a path apart, and few enough for a label."""
 
 
 def digest_of(request: Json) -> str:
@@ -88,14 +92,23 @@ def has_known_content(item: Named) -> bool:
 
 def _known_digest(request: Json, files: Files) -> str:
     """Return the digest of an unchanged archive, which its checksum finds much faster; else ""."""
-    for item in files.values() if "Data" in request else ():
-        checksum = is_version_of(item, request["Name"]) and item.get("Checksum")
+    if "Data" not in request:
+        return ""
+    for item in files.values():
+        if not is_version_of(item, request["Name"]):
+            continue
+        checksum = item.get("Checksum")
         if checksum and checksum == hashlib.sha256(base64.b64decode(request["Data"])).hexdigest():
             return str(item["Spec"]["Labels"].get(CONTENT_LABEL, ""))
     return ""
 
 
 def _version(request: Json, files: Files) -> Json:
+    """Return a request with the name and labels of the version that has its content.
+
+    That is an existing version if `files` has one. Otherwise it is a new one, whose name gets a
+    suffix if the plain name is taken.
+    """
     digest = _known_digest(request, files) or digest_of(request)
     if not digest:
         return request
@@ -114,7 +127,8 @@ def _version(request: Json, files: Files) -> Json:
         labels[VERSION_LABEL] = base
     if same:
         known = files[name]["Spec"].get("Labels") or {}
-        labels |= {key: known[key] for key in (PATH_DIGESTS_LABEL,) if key in known}
+        if PATH_DIGESTS_LABEL in known:
+            labels[PATH_DIGESTS_LABEL] = known[PATH_DIGESTS_LABEL]
     elif paths := archived_paths(labels):
         labels[PATH_DIGESTS_LABEL] = _path_digests(request["Data"], labels[NAMESPACE_LABEL], paths)
     return {**request, "Name": name, "Labels": labels}
@@ -124,11 +138,11 @@ def _version(request: Json, files: Files) -> Json:
 def _path_digests(data: str, stack: str, paths: tuple[str, ...]) -> str:
     """Return the start of a digest for each path of a new archive, by which `diff` names a file."""
     archive = unpack_archive(base64.b64decode(data))
-    parts = (
-        (path, archive.packs or pack(one for one in archive.entries if one.top == path))
-        for path in paths
-    )
-    return " ".join(content_digest(part, f"{stack} {path}", "")[:8] for path, part in parts)
+    digests = []
+    for path in paths:
+        content = archive.packs or pack(entry for entry in archive.entries if entry.top == path)
+        digests.append(content_digest(content, f"{stack} {path}", "")[:_PATH_DIGEST_LENGTH])
+    return " ".join(digests)
 
 
 def _has_content(item: Named, request: Json, digest: str) -> bool:

@@ -1,7 +1,7 @@
 """Sends databases and very large paths into their new volumes, before the services are created.
 
-The leader chooses the node, and has the last word on whether a volume exists. `volume_upload` reads
-the files. A volume has all of them or none, so a deployment that ended early is simply run again.
+The leader chooses the node and decides whether a volume exists already. `volume_upload` reads the
+files. A volume gets all of them or none, so a deployment that ended early is simply run again.
 """
 
 import contextlib
@@ -31,7 +31,16 @@ from stack.translate.stack_spec import FirstFill, StackSpec
 
 MOST_BYTES: Final = 20 * 10**9
 MOST_FILES: Final = 500_000
+"""The most that a deployment sends into one volume. The user loads more than that by hand."""
+
+_OVERHEAD_PER_FILE_BYTES: Final = 768
+"""What tar adds to a file on average: a header of 512 bytes, and half a block of padding."""
+
+_MOST_PERCENT_UNCONFIRMED: Final = 99
+"""The progress stays below 100 until the node has confirmed that the volume is complete."""
+
 _FORBIDDEN: Final = 403
+_SERVER_ERROR: Final = 500
 
 
 class ReadyFill(NamedTuple):
@@ -97,22 +106,28 @@ def send_fill(
         about = {"volume": fill.volume, "path": fill.path, "node": job["Node"], "size_bytes": size}
 
         def chunks() -> Iterator[bytes]:
-            sent = 0
-            shown = 0
+            sent_bytes = 0
+            next_percent = 0
             for data in archive_chunks(ready.files, _files_of(fill)):
-                while shown <= min(99, 100 * sent // (size + 768 * len(ready.files))):
-                    notify(FillEvent(**about, percent=shown))
-                    shown += 1
+                while next_percent <= _percent_sent(sent_bytes, size, len(ready.files)):
+                    notify(FillEvent(**about, percent=next_percent))
+                    next_percent += 1
                 yield data
-                sent += len(data)
-                poller.sleep(0)
+                sent_bytes += len(data)
+                poller.sleep(0)  # renews the lease when that is due
 
         send_archive(client, job["ID"], chunks())
         while not (state := client.volume_job(job["ID"]))["IsDone"]:
             poller.sleep(INTERVAL_S)
         if state["Error"]:
-            raise EngineError(500, state["Error"])
+            raise EngineError(_SERVER_ERROR, state["Error"])
     notify(FillEvent(**about, percent=100))
+
+
+def _percent_sent(sent_bytes: int, content_bytes: int, file_count: int) -> int:
+    """Estimate how much of an archive has been sent, as its exact size is not known."""
+    archive_bytes = content_bytes + _OVERHEAD_PER_FILE_BYTES * file_count
+    return min(_MOST_PERCENT_UNCONFIRMED, 100 * sent_bytes // archive_bytes)
 
 
 def _files_of(fill: FirstFill) -> Iterator[LocalFile]:
@@ -144,6 +159,7 @@ def _explained(fill: FirstFill) -> Iterator[None]:
 
 
 def _by_hand(fill: FirstFill, sudo: str = "") -> str:
+    """Return the advice on how to load a path into its volume without a deployment."""
     source = Path(fill.source)
     directory, name = (source, ".") if source.is_dir() else (source.parent, f"./{source.name}")
     return (

@@ -44,27 +44,41 @@ def _has_encryption_option(network: Json) -> bool:
     return _ENCRYPTION_OPTION in (network.get("Options") or {})
 
 
-def _network_differences(has: Json, asks: Json) -> Iterator[str]:
+def _network_differences(current: Json, wanted: Json) -> Iterator[str]:
+    """Yield what an existing network keeps although the file asks for something else."""
     for member, word in _FLAGS.items():
-        if bool(has.get(member)) != bool(asks.get(member)):
-            yield f"stays {'' if has.get(member) else 'not '}{word}"
-    is_alone = asks.get("EnableIPv4") is False
-    if has.get("EnableIPv6") and asks.get("EnableIPv6") and has.get("EnableIPv4") is is_alone:
-        yield f"stays {'' if is_alone else 'not '}for IPv4"
-    for word, settings in (("option", _options), ("label", _labels)):
-        if text := changed_values(settings(has), settings(asks)):
-            yield f"keeps {word} {text}"
-    if asks["Driver"] not in {"overlay", has.get("Driver")}:  # a cluster's bridge is an overlay
-        yield f"keeps driver {has.get('Driver')!r} instead of {asks['Driver']!r}"
-    present = (has.get("IPAM") or {}).get("Config") or [{}]
-    for config in (asks.get("IPAM") or {}).get("Config") or ():
-        same = next((one for one in present if _is_same_subnet(one, config)), None)
-        ranges = _ranges(config)  # the server chooses what the file leaves out
-        there = {key: one for key, one in _ranges(same or present[0]).items() if key in ranges}
-        if same is not None and "subnet" in ranges:
-            there["subnet"] = ranges["subnet"]
-        if text := changed_values(there, ranges):
+        if bool(current.get(member)) != bool(wanted.get(member)):
+            yield f"stays {word}" if current.get(member) else f"stays not {word}"
+    if current.get("EnableIPv6") and wanted.get("EnableIPv6"):
+        wants_ipv4 = wanted.get("EnableIPv4") is not False
+        has_ipv4 = current.get("EnableIPv4")  # None if the server does not say
+        if has_ipv4 is not None and has_ipv4 != wants_ipv4:
+            yield "stays for IPv4" if has_ipv4 else "stays not for IPv4"
+    if text := changed_values(_options(current), _options(wanted)):
+        yield f"keeps option {text}"
+    if text := changed_values(_labels(current), _labels(wanted)):
+        yield f"keeps label {text}"
+    if wanted["Driver"] not in {
+        "overlay",
+        current.get("Driver"),
+    }:  # a cluster's bridge is an overlay
+        yield f"keeps driver {current.get('Driver')!r} instead of {wanted['Driver']!r}"
+    current_pools = (current.get("IPAM") or {}).get("Config") or [{}]
+    for wanted_pool in (wanted.get("IPAM") or {}).get("Config") or ():
+        if text := _pool_difference(current_pools, wanted_pool):
             yield f"keeps {text}"
+
+
+def _pool_difference(current_pools: list[Json], wanted_pool: Json) -> str:
+    """Compare an address pool of the file with the one of the same subnet, or else the first."""
+    same_pool = next((pool for pool in current_pools if _is_same_subnet(pool, wanted_pool)), None)
+    wanted = _ranges(wanted_pool)
+    all_current = _ranges(same_pool or current_pools[0])
+    # The server chooses what the file leaves out, so that is no difference.
+    current = {key: value for key, value in all_current.items() if key in wanted}
+    if same_pool is not None and "subnet" in wanted:
+        current["subnet"] = wanted["subnet"]  # it may be spelled differently
+    return changed_values(current, wanted)
 
 
 def _options(network: Json) -> Mapping[str, str]:
@@ -86,7 +100,8 @@ def _ranges(config: Json) -> dict[str, str]:
 def _is_same_subnet(one: Json, other: Json) -> bool:
     """Whether two ranges are the same network, however they are written."""
     try:
-        first, second = (ip_network(it.get("Subnet", ""), strict=False) for it in (one, other))
+        first = ip_network(one.get("Subnet", ""), strict=False)
+        second = ip_network(other.get("Subnet", ""), strict=False)
     except ValueError:
         return False
     return first == second
@@ -137,18 +152,22 @@ def other_volumes(services: Iterable[Json], volumes: Iterable[Json]) -> Iterator
 
 
 def _volume_differences(volume: Json, mounts: list[VolumeSettings]) -> Iterator[str]:
+    """Yield how a volume on one node differs from what the services that mount it ask for."""
     labels = {key: text for key, text in _labels(volume).items() if key != FIRST_FILL_LABEL}
-    has = VolumeSettings(volume["Driver"], _options(volume), without_policy(labels)).redacted()
+    current = VolumeSettings(volume["Driver"], _options(volume), without_policy(labels)).redacted()
     if "{{" in repr(mounts):  # each node fills templates in
         return
-    if text := difference(has, mounts[0]):
+    if text := difference(current, mounts[0]):
         yield f"has {text}: {way_out(volume['Name'])}"
-    is_own = has.labels.get(NAMESPACE_LABEL) == mounts[0].labels[NAMESPACE_LABEL]
-    texts = [changed_values(_with_scratch(has.labels, one.labels), one.labels) for one in mounts]
-    if is_own and all(texts):  # it has those of the mount that came first
+    is_own = current.labels.get(NAMESPACE_LABEL) == mounts[0].labels[NAMESPACE_LABEL]
+    texts = [
+        changed_values(_with_volume_label(current.labels, mount.labels), mount.labels)
+        for mount in mounts
+    ]
+    if is_own and all(texts):  # it has the labels of whichever mount created it
         yield f"keeps label {texts[0]}: a volume keeps the labels that it was made with"
 
 
-def _with_scratch(has: Mapping[str, str], asks: Mapping[str, str]) -> Mapping[str, str]:
-    """Return a volume's labels with the one that counts on a mount as well."""
-    return {**has, VOLUME_LABEL: asks[VOLUME_LABEL]} if VOLUME_LABEL in asks else has
+def _with_volume_label(current: Mapping[str, str], wanted: Mapping[str, str]) -> Mapping[str, str]:
+    """Return a volume's labels with the mount's `VOLUME_LABEL`, which takes effect there too."""
+    return {**current, VOLUME_LABEL: wanted[VOLUME_LABEL]} if VOLUME_LABEL in wanted else current

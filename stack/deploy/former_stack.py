@@ -51,14 +51,17 @@ def refuse_other_storage(wanted: StackSpec, services: Iterable[Service]) -> None
     Raises:
         StackError: a service has a volume or path that `wanted` knows nothing of.
     """
-    if wanted.seen_storage is not None:
-        known = wanted.seen_storage.union(*(_sources(one).values() for one in wanted.services))
-        if new := {one for each in services for one in _sources(each["Spec"]).values()} - known:
-            text = f"another deployment has mounted {max(new)} meanwhile, and nothing was changed"
-            raise StackError(f"{text}: deploy again to use its data")
+    if wanted.seen_storage is None:
+        return
+    known = wanted.seen_storage.union(*(_sources(spec).values() for spec in wanted.services))
+    mounted = {source for service in services for source in _sources(service["Spec"]).values()}
+    if new := mounted - known:
+        text = f"another deployment has mounted {max(new)} meanwhile, and nothing was changed"
+        raise StackError(f"{text}: deploy again to use its data")
 
 
 def _renamed(names: Iterable[str], wanted: StackSpec, former: FormerReading) -> set[str]:
+    """Return the names that the stack's objects would have had under its former name."""
     prefix = scoped(wanted.name, "")
     return {scoped(former.name, one[len(prefix) :]) for one in names if one.startswith(prefix)}
 

@@ -6,6 +6,8 @@ manager's engine has it from no registry: images that users load on the nodes on
 
 An image comes from the user who pushed it to the cluster, or else from its registry; `new_origins`
 says where that has changed.
+
+This module matches text of registries and the Docker Engine.
 """
 
 import functools
@@ -111,12 +113,7 @@ def resolve_images(
         results = dict(zip(distinct, pool.map(lambda one: lookup(*one), distinct), strict=True))
     warnings: list[str] = []
     refused: list[str] = []
-    unbuilt = {
-        image: Unbuilt("always", f"{one.place}: image {image} has pull_policy: build")
-        for image, one in built.items()
-        if one.policy == "build" and resolve != "never"
-        if any(full_image(image_of(spec)) == image for spec in services)  # else it is pinned
-    }
+    unbuilt = _always_built(services, built) if resolve != "never" else {}
     pinned = []
     for spec in services:
         query = queries.get(spec["Name"])
@@ -131,26 +128,15 @@ def resolve_images(
             known = _known(spec, observed, local)
             image = image_of(spec)
             has_login = spec["Name"] in logins
-            found = warnings if known.is_enough else refused
-            may_push = build is not None and _may_push(image, build, result)
-            text = f"image {image}: its registry gave no digest ({result})"
-            if build is not None and may_push and not known.is_enough:
-                why = f", and its registry gave no digest ({result})" if "/" in image else ""
-                text = f"{build.place}: image {image} is not in the cluster{why}"
-                found = []
-                unbuilt[full_image(image)] = Unbuilt("missing", text)
-            elif not known.is_enough:
-                advice = login_advice(str(result), is_sent=has_login)
-                text += f": {advice}" if advice else known.text
-                text += "; --build builds it, to be used in place of the registry's" * bool(build)
-            elif known.text:
-                text += known.text
-            else:
-                text = _tag_warning(image, result)
-                if build is not None and may_push and not _is_run(image, observed):
-                    local_only = f"{build.place}: image {image} is on the manager only"
-                    unbuilt.setdefault(full_image(image), Unbuilt("local", local_only))
-            found.append(text)
+            outcome = _without_digest(image, result, known, build, observed, has_login=has_login)
+            if outcome.warning:
+                warnings.append(outcome.warning)
+            if outcome.refusal:
+                refused.append(outcome.refusal)
+            if outcome.unbuilt is not None and outcome.unbuilt.kind == "missing":
+                unbuilt[full_image(image)] = outcome.unbuilt  # this overrides any other reason
+            elif outcome.unbuilt is not None:
+                unbuilt.setdefault(full_image(image), outcome.unbuilt)
             if known.pin is not None:
                 spec = with_digest(spec, known.pin)  # noqa: PLW2901 - the same service
         pinned.append(spec)
@@ -243,11 +229,14 @@ def new_origins(
         former = image_of(current["Spec"]).partition("@")[2] if current else ""
         if "@" in image or digest in {"", former}:
             continue
-        now = who(digest)
-        before = who(former) if former else ""
-        if now == before:
+        pusher = who(digest)
+        former_pusher = who(former) if former else ""
+        if pusher == former_pusher:
             continue
-        origin = f"pushed by {now}" if now else f"from its registry, no longer pushed by {before}"
+        if pusher:
+            origin = f"pushed by {pusher}"
+        else:
+            origin = f"from its registry, no longer pushed by {former_pusher}"
         yield f"{spec['Name'].removeprefix(f'{stack}_')}: image {image}, {origin}"
 
 
@@ -262,6 +251,15 @@ def pusher_lookup(client: EngineClient) -> Pusher:
             return ""
 
     return who
+
+
+def _always_built(services: Iterable[Json], built: Mapping[str, Buildable]) -> dict[str, Unbuilt]:
+    """Return the images with ``pull_policy: build``, except those that are pinned already."""
+    return {
+        image: Unbuilt("always", f"{build.place}: image {image} has pull_policy: build")
+        for image, build in built.items()
+        if build.policy == "build" and any(full_image(image_of(spec)) == image for spec in services)
+    }
 
 
 def _needs_lookup(spec: Json, observed: ObservedStack, resolve: ResolveImage) -> bool:
@@ -294,13 +292,52 @@ class _Known(msgspec.Struct, frozen=True):
     is_enough: bool = True  # whether it can be deployed
 
 
+class _Outcome(msgspec.Struct, frozen=True, kw_only=True):
+    """What follows for an image for which the registry returned no digest."""
+
+    warning: str = ""
+    refusal: str = ""
+    unbuilt: Unbuilt | None = None
+
+
+def _without_digest(
+    image: str,
+    reason: StackError,
+    known: _Known,
+    build: Buildable | None,
+    observed: ObservedStack,
+    *,
+    has_login: bool,
+) -> _Outcome:
+    """Decide whether an image without a digest is built, refused, or deployed with a warning."""
+    may_push = build is not None and _may_push(image, build, reason)
+    text = f"image {image}: its registry gave no digest ({reason})"
+    if build is not None and may_push and not known.is_enough:
+        why = f", and its registry gave no digest ({reason})" if "/" in image else ""
+        missing = f"{build.place}: image {image} is not in the cluster{why}"
+        return _Outcome(unbuilt=Unbuilt("missing", missing))
+    if not known.is_enough:
+        advice = login_advice(str(reason), is_sent=has_login)
+        text += f": {advice}" if advice else known.text
+        if build is not None:
+            text += "; --build builds it, to be used in place of the registry's"
+        return _Outcome(refusal=text)
+    if known.text:
+        return _Outcome(warning=text + known.text)
+    warning = _tag_warning(image, reason)
+    if build is not None and may_push and not _is_run(image, observed):
+        local_only = f"{build.place}: image {image} is on the manager only"
+        return _Outcome(warning=warning, unbuilt=Unbuilt("local", local_only))
+    return _Outcome(warning=warning)
+
+
 def _known(spec: Json, observed: ObservedStack, local: Local) -> _Known:
+    """Look for a digest in the service itself, the stack's other services, and the manager."""
     image = image_of(spec)
-    running = {
-        name: found
-        for name, service in observed.services.items()
-        if (found := _digest_of(service["Spec"], image))
-    }
+    running: dict[str, str] = {}  # digests by service
+    for name, service in observed.services.items():
+        if running_digest := _digest_of(service["Spec"], image):
+            running[name] = running_digest
     if digest := running.get(spec["Name"]):
         return _Known(f": kept as it is, {digest}")  # the comparison with what is there does that
     current = observed.services.get(spec["Name"])
@@ -311,14 +348,14 @@ def _known(spec: Json, observed: ObservedStack, local: Local) -> _Known:
         placement = observed.services[name]["Spec"]["TaskTemplate"].get("Placement") or {}
         pin = Distribution(digest, tuple(placement.get("Platforms") or ()))
         return _Known(f": using {digest}, with which {name} runs", pin)
-    there = local(image)
-    if there is None:
+    local_digests = local(image)
+    if local_digests is None:
         return _Known(
             ", and neither the stack nor the manager's engine has one: with --resolve-image never "
             "each node uses its local image of that name or pulls it",
             is_enough=False,
         )
-    own = [one.partition("@")[2] for one in there if short_name(one) == short_name(image)]
+    own = [one.partition("@")[2] for one in local_digests if short_name(one) == short_name(image)]
     if own:
         text = f": using {own[0]}, which the manager's engine has"
         return _Known(text, Distribution(own[0]))
@@ -367,4 +404,5 @@ def image_of(spec: Json) -> str:
 def has_registry(image: str) -> bool:
     """Whether an image's name begins with the address of a registry."""
     host, slash, _ = image.partition("/")
-    return bool(slash) and ("." in host or ":" in host or host == "localhost")
+    is_address = "." in host or ":" in host or host == "localhost"
+    return bool(slash) and is_address

@@ -1,4 +1,4 @@
-"""Has the nodes pull images before their tasks need them, for `deployment`."""
+"""Asks the nodes to pull images before their tasks need them. `deployment` calls it."""
 
 import time
 from collections.abc import Iterable, Mapping
@@ -18,6 +18,7 @@ from stack.errors import StackError
 from stack.translate.object_names import stack_label
 
 _LONGEST_WAIT_S = 60.0  # a node that is slower must not hold up the others; its pull goes on
+_PARALLEL_REQUESTS = 8  # each takes a connection of its own
 
 
 def pull_new_images(
@@ -26,6 +27,7 @@ def pull_new_images(
     """Have all nodes pull at once, and not each in its turn of an update; tasks report errors."""
 
     def is_pending(step: Step) -> bool:
+        """Start or poll the pull of a service's new image; return whether to wait for it."""
         path = f"/stackyard/services/{step.object_id}/pull"
         image = image_of(step.request)
         if "@" not in image or image == image_of(step.current["Spec"]):
@@ -33,16 +35,17 @@ def pull_new_images(
         headers = {REGISTRY_AUTH_HEADER: logins.get(step.name, "")}
         try:
             with client.another() as own:
-                said = own.request("POST", path, {"image": image}, headers=headers)
+                answer = own.request("POST", path, {"image": image}, headers=headers)
         except StackError:
             return False
-        return bool(said["Pending"]) and not said["Errors"]
+        return bool(answer["Pending"]) and not answer["Errors"]
 
     left = [step for step in steps if (step.kind, step.action) == ("service", "update")]
     until_s = time.monotonic() + min(timeout_s, _LONGEST_WAIT_S)
-    with ThreadPoolExecutor(8) as pool:
+    with ThreadPoolExecutor(_PARALLEL_REQUESTS) as pool:
         while left and time.monotonic() < until_s:
-            if left := list(compress(left, pool.map(is_pending, left))):
+            left = list(compress(left, pool.map(is_pending, left)))
+            if left:
                 time.sleep(INTERVAL_S)
 
 
@@ -50,13 +53,20 @@ def pull_job_images(client: EngineClient, stack: str, waiting: WaitOptions, noti
     """Have the images of cron jobs pulled now: their login may expire before the first run."""
     until_s = time.monotonic() + (0 if waiting.is_detached else waiting.timeout_s)
     for job in filter(is_scheduled, client.services({"label": stack_label(stack)})):
-        path = f"/stackyard/services/{job['ID']}/pull"
         name = job["Spec"]["Name"]
-        try:
-            while (said := client.request("POST", path))["Pending"] and time.monotonic() < until_s:
-                time.sleep(INTERVAL_S)
-            problems = dict.fromkeys(said["Pending"], "the pull has not ended") | said["Errors"]
-        except StackError as error:
-            problems = {"the nodes": str(error)}
-        for node, why in problems.items():
+        for node, why in _pull_and_wait(client, job["ID"], until_s).items():
             notify(WarningEvent(message=f"{name}: its image may be missing on {node}: {why}"))
+
+
+def _pull_and_wait(client: EngineClient, service_id: str, until_s: float) -> dict[str, str]:
+    """Have a service's image pulled; return, by node, why it may still be missing."""
+    path = f"/stackyard/services/{service_id}/pull"
+    try:
+        answer = client.request("POST", path)
+        while answer["Pending"] and time.monotonic() < until_s:
+            time.sleep(INTERVAL_S)
+            answer = client.request("POST", path)
+    except StackError as error:
+        return {"the nodes": str(error)}
+    errors: dict[str, str] = answer["Errors"]
+    return dict.fromkeys(answer["Pending"], "the pull has not ended") | errors

@@ -65,7 +65,8 @@ class StackLease:
                 lease.was_waited_for = True
                 poller.sleep(_POLL_S)
             else:
-                lease.token, lease.can_remove = granted["Token"], granted.get("CanRemove", False)
+                lease.token = granted["Token"]
+                lease.can_remove = granted.get("CanRemove", False)
                 lease.can_hand_over = granted.get("CanHandOver", False)
                 lease.can_keep_writers_apart = granted.get("CanKeepWritersApart", False)
                 lease.is_held = True

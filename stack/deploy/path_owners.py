@@ -1,4 +1,7 @@
-"""Tells who owns each mounted path of a stack now, by the table and the nodes' reports."""
+"""Reports whether each mounted path of a stack belongs to the project, the cluster or a host.
+
+The answer comes from the stack's table of paths and from the volumes that the nodes report.
+"""
 
 from collections.abc import Iterable
 from contextlib import suppress
@@ -45,7 +48,10 @@ def owned_paths(client: EngineClient, stack: str) -> list[OwnedPath]:
 
 
 def _owned(stack: str, record: PathRecord, facts: Facts) -> OwnedPath | None:
-    """Describe a path as the services have it, which after a rollback is not as it was deployed."""
+    """Describe a path by how the services mount it now; None if it is unused and has no data.
+
+    The record alone does not tell, as a rollback may have changed the mounts since.
+    """
     path = shown_path(record.path)
     services = _names(stack, (one.partition(":")[0] for one in record.mounts))
     volume = facts.volumes.get(record.volume)
@@ -69,6 +75,7 @@ def _owned(stack: str, record: PathRecord, facts: Facts) -> OwnedPath | None:
 
 
 def _on(facts: Facts, name: str) -> str:
+    """Return " on NODE" for a volume or directory whose node is known, and "" otherwise."""
     home = facts.homes.get(name)
     return f" on {home.name}" if home else ""
 

@@ -1,6 +1,7 @@
-"""Writes a stack's table of paths, and has nodes take directories over as volumes.
+"""Stores a stack's table of paths, and asks nodes to turn bind-mounted directories into volumes.
 
-`stack.project_files` has decided on both, and `deployment` calls this around its changes.
+`stack.project_files` decides what the table holds and which directories are taken over.
+`deployment` calls this module before and after it changes the services.
 """
 
 import contextlib
@@ -27,7 +28,7 @@ def record_former_paths(client: EngineClient, wanted: StackSpec) -> None:
 
 
 def record_paths(client: EngineClient, wanted: StackSpec) -> None:
-    """Store what the paths are, once the services have them so."""
+    """Store the table of paths if it has changed; the services must be updated by then."""
     table = wanted.path_table
     if table is not None and table.after != table.stored:
         _store(client, wanted.name, table.after)
@@ -37,25 +38,26 @@ def check_take_overs(client: EngineClient, wanted: StackSpec) -> None:
     """Ask the leader whether the directories can be taken over; nothing changes.
 
     Raises:
-        StackError: one cannot; the message has its place.
+        StackError: a directory cannot; the message has its place.
     """
-    for one in wanted.take_overs:
-        with _explained(one):
-            client.request("POST", _route(one), {"try": 1}, _request(wanted, one))
+    for takeover in wanted.take_overs:
+        with _explained(takeover):
+            client.request("POST", _route(takeover), {"try": 1}, _request(wanted, takeover))
 
 
 def take_over(client: EngineClient, wanted: StackSpec, lease_token: str) -> Iterator[str]:
     """Make volumes of the directories, and yield a sentence for each volume that is set aside.
 
     Raises:
-        StackError: one was not taken over, and has its files as before.
+        StackError: a directory was not taken over, and has its files as before.
     """
-    for one in wanted.take_overs:
-        with _explained(one):
-            body = _request(wanted, one) | {"Lease": lease_token}
-            answer = client.request("POST", _route(one), body=body)
+    for takeover in wanted.take_overs:
+        with _explained(takeover):
+            body = _request(wanted, takeover) | {"Lease": lease_token}
+            answer = client.request("POST", _route(takeover), body=body)
         for aside in answer.get("SetAside") or ():
-            yield f"the former data of {one.volume} is kept as {aside['Name']} on {aside['Node']}"
+            kept_as = f"{aside['Name']} on {aside['Node']}"
+            yield f"the former data of {takeover.volume} is kept as {kept_as}"
 
 
 def _store(client: EngineClient, stack: str, records: Sequence[PathRecord]) -> None:
@@ -63,33 +65,34 @@ def _store(client: EngineClient, stack: str, records: Sequence[PathRecord]) -> N
     client.request("PUT", route, body={"Paths": msgspec.to_builtins(records)})
 
 
-def _route(one: TakeOver) -> str:
-    return f"/stackyard/volumes/{one.volume}/take-over"
+def _route(takeover: TakeOver) -> str:
+    return f"/stackyard/volumes/{takeover.volume}/take-over"
 
 
-def _request(wanted: StackSpec, one: TakeOver) -> Json:
+def _request(wanted: StackSpec, takeover: TakeOver) -> Json:
     containers = (spec["TaskTemplate"]["ContainerSpec"] for spec in wanted.services)
     mounts = (mount for container in containers for mount in container.get("Mounts") or ())
-    own = (mount for mount in mounts if mount.get("Source") == one.volume)
+    own = (mount for mount in mounts if mount.get("Source") == takeover.volume)
     labels = next((mount["VolumeOptions"].get("Labels") for mount in own), None)
     return {
         "Stack": wanted.name,
-        "Path": one.path,
-        "NodeID": one.node_id,
-        "Directory": one.directory,
-        "IsFile": one.is_file,
+        "Path": takeover.path,
+        "NodeID": takeover.node_id,
+        "Directory": takeover.directory,
+        "IsFile": takeover.is_file,
         "Labels": labels or {},
-        "Replace": one.replaces,
+        "Replace": takeover.replaces,
     }
 
 
 @contextlib.contextmanager
-def _explained(one: TakeOver) -> Iterator[None]:
+def _explained(takeover: TakeOver) -> Iterator[None]:
     """Give an error the place of the mount."""
     try:
         yield
     except EngineError as error:
-        text = f"{one.place}: {shown_path(one.path)} cannot take over {one.directory}: {error}"
+        path = shown_path(takeover.path)
+        text = f"{takeover.place}: {path} cannot take over {takeover.directory}: {error}"
         if error.status == _FORBIDDEN:
             text += "; an administrator can make this one deployment"
         raise StackError(text) from None

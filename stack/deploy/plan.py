@@ -102,29 +102,41 @@ def _removals(wanted: StackSpec, observed: ObservedStack) -> Iterator[Step]:
     for name, service in sorted(observed.services.items()):
         if name not in kept:
             yield Step("remove", "service", name, current=service)
-    own: tuple[tuple[FileKind, Mapping[str, Named], tuple[Json, ...], tuple[str, ...]], ...] = (
-        ("secret", observed.secrets, wanted.secrets, wanted.external_secrets),
-        ("config", observed.configs, wanted.configs, wanted.external_configs),
+    yield from _surplus_files(
+        "secret", observed.secrets, wanted.secrets, wanted.external_secrets, wanted.name
     )
-    for kind, files, requests, external in own:
-        bases = {*map(base_of, requests), *external}
-        for name, item in sorted(files.items()):
-            is_own = (item["Spec"].get("Labels") or {}).get(NAMESPACE_LABEL) == wanted.name
-            is_own &= not archived_paths(item["Spec"].get("Labels"))  # the cluster removes those
-            if is_own and not any(is_version_of(item, base) for base in bases):
-                yield Step("remove", kind, name, current=item)
+    yield from _surplus_files(
+        "config", observed.configs, wanted.configs, wanted.external_configs, wanted.name
+    )
     networks = {request["Name"] for request in wanted.networks}
     for name in sorted(observed.own_networks - networks - {*wanted.external_networks}):
         yield Step("remove", "network", name, current={"ID": observed.network_ids[name]})
 
 
+def _surplus_files(
+    kind: FileKind,
+    files: Mapping[str, Named],
+    requests: Iterable[Json],
+    external: Iterable[str],
+    stack: str,
+) -> Iterator[Step]:
+    """Yield the removals of the stack's secrets or configs that are no version of a named one."""
+    named = {*map(base_of, requests), *external}
+    for name, item in sorted(files.items()):
+        labels = item["Spec"].get("Labels") or {}
+        is_own = labels.get(NAMESPACE_LABEL) == stack
+        is_archive = bool(archived_paths(labels))  # the cluster removes those
+        if is_own and not is_archive and not any(is_version_of(item, base) for base in named):
+            yield Step("remove", kind, name, current=item)
+
+
 def services_to_remove_first(steps: Iterable[Step], removals: Iterable[Step]) -> frozenset[str]:
     """Return IDs of removed services whose published ports new or updated ones need."""
-    wanted = {port for step in steps for port in _published(step.request)}
+    wanted = {port for step in steps for port in _published_addresses(step.request)}
     return frozenset(
         one.object_id
         for one in removals
-        if one.kind == "service" and wanted & _published(one.current["Spec"])
+        if one.kind == "service" and wanted & _published_addresses(one.current["Spec"])
     )
 
 
@@ -135,22 +147,27 @@ def outgoing_services(steps: Iterable[Step], removals: Iterable[Step]) -> frozen
     """
     specs = [step.request for step in steps if step.kind == "service"]
     found = set()
-    for one in (one for one in removals if one.kind == "service"):
-        old = one.current["Spec"]
-        successors = [new for new in specs if _published(new) & _published(old)]
+    for removal in removals:
+        if removal.kind != "service":
+            continue
+        old = removal.current["Spec"]
+        successors = [new for new in specs if _published_addresses(new) & _published_addresses(old)]
         if successors and not any(_exclude_each_other(old, new) for new in successors):
-            found.add(one.object_id)
+            found.add(removal.object_id)
     return frozenset(found)
 
 
 def replaced_writers(steps: Iterable[Step], observed: ObservedStack) -> Iterator[tuple[Step, str]]:
-    """Yield removals of unnamed services where a named one begins to write, each with a sentence.
+    """Yield a removal and a sentence for each service whose storage another one takes over.
 
+    Such a service is no longer in the file, and one that is begins to write where it writes.
     This is for servers that do not find them, as `cluster.commands.second_writers` does.
     """
     named = {step.name: step for step in steps if step.kind == "service"}
     for name, old in observed.services.items():
-        for new in named.values() if name not in named else ():
+        if name in named:
+            continue
+        for new in named.values():
             gained = _written(new.request) - _written(new.current.get("Spec", {}))
             if both := gained & _written(old["Spec"]):
                 text = f"services {name} and {new.name} both write to {min(both)}"
@@ -159,8 +176,8 @@ def replaced_writers(steps: Iterable[Step], observed: ObservedStack) -> Iterator
 
 
 def _exclude_each_other(old: Json, new: Json) -> bool:
-    shared = _published(old) & _published(new)
-    on_nodes = _published(old, "host") | _published(new, "host")
+    shared = _published_addresses(old) & _published_addresses(new)
+    on_nodes = _published_addresses(old, "host") | _published_addresses(new, "host")
     return bool(shared & on_nodes or _exclusive(old) & _exclusive(new))
 
 
@@ -171,20 +188,24 @@ def _exclusive(spec: Json) -> set[str]:
 
 
 def _written(spec: Json) -> set[str]:
+    """Return the volumes that a service writes to, and those host paths that may hold data."""
     mounts = ((spec.get("TaskTemplate") or {}).get("ContainerSpec") or {}).get("Mounts") or ()
     sources = (one["Source"] for one in mounts if one.get("Source") and not one.get("ReadOnly"))
     return {one for one in sources if not one.startswith("/") or may_hold_data(normal_path(one))}
 
 
-def _published(spec: Json, mode: str = "") -> set[tuple[int, str]]:
-    """Return a service's published ports, and its domains as the addresses of port 0."""
+def _published_addresses(spec: Json, mode: str = "") -> set[tuple[int, str]]:
+    """Return a service's published ports with their protocols, and its domains as port 0.
+
+    With `mode`, only the ports with that publish mode are returned.
+    """
     routes = () if mode else routes_of(spec.get("Labels") or {})
-    ports = (spec.get("EndpointSpec") or {}).get("Ports") or ()
-    return {
-        (port["PublishedPort"], port.get("Protocol", "tcp"))
-        for port in ports
-        if port.get("PublishedPort") and mode in {"", port.get("PublishMode")}
-    } | {(0, route.address) for route in routes}
+    found = {(0, route.address) for route in routes}
+    for port in (spec.get("EndpointSpec") or {}).get("Ports") or ():
+        has_mode = not mode or port.get("PublishMode") == mode
+        if port.get("PublishedPort") and has_mode:
+            found.add((port["PublishedPort"], port.get("Protocol", "tcp")))
+    return found
 
 
 def _file_steps(
@@ -280,10 +301,11 @@ def _keep_restarts(wanted: Json, running: Json) -> None:
     A service whose file says nothing of restarts gets the label. One that an earlier release or
     Docker's client has created from such a file is restarted after every exit, and may rely on it.
     """
-    had_policy, has_policy = (
-        bool(spec.get("TaskTemplate", {}).get("RestartPolicy")) for spec in (running, wanted)
-    )
-    if MAY_COMPLETE_LABEL not in (running.get("Labels") or {}) and (has_policy or not had_policy):
+    had_policy = bool(running.get("TaskTemplate", {}).get("RestartPolicy"))
+    has_policy = bool(wanted.get("TaskTemplate", {}).get("RestartPolicy"))
+    had_label = MAY_COMPLETE_LABEL in (running.get("Labels") or {})
+    gives_up_policy = had_policy and not has_policy
+    if not had_label and not gives_up_policy:
         wanted.get("Labels", {}).pop(MAY_COMPLETE_LABEL, None)
 
 
@@ -307,6 +329,14 @@ def comparable(spec: Json, names: Mapping[str, str]) -> object:
     restored by a rollback may have their former names; `names` has the present ones by ID.
     """
     spec = plain(spec)
+    _normalize_task_template(spec, names)
+    _fill_in_defaults(spec)
+    mode_names = tuple(spec.get("Mode") or {})  # a global mode is empty, and would be dropped
+    return (_without_empty(spec), mode_names)
+
+
+def _normalize_task_template(spec: Json, names: Mapping[str, str]) -> None:
+    """Drop what servers add, replace IDs by names, and sort lists whose order means nothing."""
     template = spec.get("TaskTemplate") or {}
     container = template.get("ContainerSpec") or {}
     if container.get("Isolation") == "default":
@@ -326,6 +356,10 @@ def comparable(spec: Json, names: Mapping[str, str]) -> object:
         attachment["Target"] = names.get(attachment["Target"], attachment["Target"])
         attachment["Aliases"] = sorted(attachment.get("Aliases") or [])
     template["Networks"] = sorted(attachments, key=lambda attachment: str(attachment["Target"]))
+
+
+def _fill_in_defaults(spec: Json) -> None:
+    """Write out the values that a server assumes where a spec has none."""
     mode = spec.get("Mode") or {}
     if mode.get("Replicated") is not None:
         mode["Replicated"].setdefault("Replicas", 1)
@@ -338,7 +372,7 @@ def comparable(spec: Json, names: Mapping[str, str]) -> object:
             spec[name]["FailureAction"] = spec[name].get("FailureAction") or "pause"
             spec[name]["Order"] = spec[name].get("Order") or "stop-first"
             spec[name]["Delay"] = spec[name].get("Delay") or 0
-    if policy := template.get("RestartPolicy"):
+    if policy := (spec.get("TaskTemplate") or {}).get("RestartPolicy"):
         policy["Condition"] = policy.get("Condition") or "any"
     endpoint = spec.get("EndpointSpec") or {}
     endpoint["Mode"] = endpoint.get("Mode") or "vip"
@@ -346,7 +380,6 @@ def comparable(spec: Json, names: Mapping[str, str]) -> object:
         port["Protocol"] = port.get("Protocol") or "tcp"
         port["PublishMode"] = port.get("PublishMode") or "ingress"
     spec["EndpointSpec"] = endpoint
-    return (_without_empty(spec), tuple(mode))
 
 
 def _without_empty(value: object) -> object:

@@ -21,6 +21,13 @@ _DESCRIBING: Final = (
     *("name", "services", "disabled", "notes", "networks", "secrets", "configs"),
     *("external_networks", "external_secrets", "external_configs"),
 )
+"""The members of a `StackSpec` that a plan's digest covers."""
+
+_SCRYPT_COST: Final = 16384
+_SCRYPT_BLOCK_SIZE: Final = 8
+"""These take 16 MiB for each guess at a secret that went into the digest."""
+
+_DIGEST_BYTES: Final = 16
 
 
 class Base(msgspec.Struct, frozen=True):
@@ -118,8 +125,13 @@ def _differences(before: Base, after: Base) -> Iterator[str]:
         for name in sorted({*old, *new}):
             if old.get(name) == new.get(name):
                 continue
-            what = "is new" if name not in old else "is gone" if name not in new else "was changed"
-            yield f"{kind[:-1]} {name} {what}"
+            if name not in old:
+                change = "is new"
+            elif name not in new:
+                change = "is gone"
+            else:
+                change = "was changed"
+            yield f"{kind.removesuffix('s')} {name} {change}"
 
 
 def _digest(wanted: StackSpec, salt: str) -> str:
@@ -129,4 +141,7 @@ def _digest(wanted: StackSpec, salt: str) -> str:
     # machine, and plans travel; the data of a first fill is no part of a plan.
     described = {name: msgspec.to_builtins(getattr(wanted, name)) for name in _DESCRIBING}
     text = json.dumps(described, sort_keys=True).encode()
-    return hashlib.scrypt(text, salt=salt.encode(), n=16384, r=8, p=1, dklen=16).hex()
+    digest = hashlib.scrypt(
+        text, salt=salt.encode(), n=_SCRYPT_COST, r=_SCRYPT_BLOCK_SIZE, p=1, dklen=_DIGEST_BYTES
+    )
+    return digest.hex()

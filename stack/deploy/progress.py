@@ -32,7 +32,9 @@ _LONGEST_PAUSE_S = 60.0
 _SOON_S = 30.0
 """A task that fails so soon after that pause has failed at its start."""
 
-_STOP_GRACE_S, _RESTART_DELAY_S = 10.0, 5.0  # where the spec has none
+_STOP_GRACE_S = 10.0
+_RESTART_DELAY_S = 5.0
+"""The cluster's defaults, which apply where a spec has none."""
 
 _UNSERVED = "nothing serves its published ports, as its restart policy starts no other task"
 
@@ -61,16 +63,24 @@ class FailedTask(NamedTuple):
     may_have_logs: bool
 
 
+class StartWait(NamedTuple):
+    """What a task waits for that is ready but must not start yet, and how long at most."""
+
+    cause: Wait = ""
+    longest_s: float = 0
+
+
 class Progress(NamedTuple):
     """The progress of one service at one moment."""
 
     facts: ServiceFacts  # what the rules judge
     waiting: tuple[str, ...] = ()  # why tasks do not run yet
-    waits_for: tuple[Wait, float] = ("", 0)  # what a ready task waits for, and the most seconds
+    waits_for: StartWait = StartWait()
     culprits: tuple[FailedTask, ...] = ()  # the tasks to blame, the newest last
     running_since: str = ""  # when the last of its present tasks began to run; "" if none runs
     remark: str = ""  # what is worth knowing although it is done
     warnings: tuple[str, ...] = ()  # of the nodes about its newest tasks
+    has_next_run: bool = False  # it is a cron job whose schedule is not paused
 
     @property
     def name(self) -> str:
@@ -104,21 +114,28 @@ class Progress(NamedTuple):
     def event(self) -> ServiceEvent:
         """The progress as an event, with a reason while the service is not done."""
         facts = self.facts
-        culprits = facts.recoverable or facts.hopeless or _recent_failures(facts)
-        errors = [task.error for task in culprits if task.error]
-        ends = (f"{RESTART_LOOP}: {RESTART_LOOP_REMEDY}",) if facts.loops else ()
-        reasons = (*ends, self.remark) if facts.is_done else errors or self.waiting or ends
         return ServiceEvent(
             name=self.name,
             phase=self.phase,
             running=facts.filled,
             wanted=facts.wanted,
             is_job=facts.is_job,
-            reason=reasons[0] if reasons else "",
+            reason=self._reason(),
             former=facts.former,
-            waits_for=self.waits_for[0],
-            wait_s=self.waits_for[1],
+            waits_for=self.waits_for.cause,
+            wait_s=self.waits_for.longest_s,
         )
+
+    def _reason(self) -> str:
+        """Return the most important thing to say about the service; "" if there is none."""
+        facts = self.facts
+        restart_loop = f"{RESTART_LOOP}: {RESTART_LOOP_REMEDY}" if facts.loops else ""
+        if facts.is_done:
+            return restart_loop or self.remark
+        culprits = facts.recoverable or facts.hopeless or _recent_failures(facts)
+        if errors := [task.error for task in culprits if task.error]:
+            return errors[0]
+        return self.waiting[0] if self.waiting else restart_loop
 
     @property
     def line(self) -> str:
@@ -145,7 +162,12 @@ def progress_of(
     if is_scheduled(service):  # its runs are no part of a deployment
         idle = ServiceFacts(name=service["Spec"]["Name"], tasks=(), wanted=0)
         warnings = task_warnings(_by_age(current)[-1:])
-        return Progress(facts=idle, remark=schedule_line(service), warnings=warnings)
+        return Progress(
+            facts=idle,
+            remark=schedule_line(service),
+            warnings=warnings,
+            has_next_run=bool(service["Schedule"].get("NextAt")),
+        )
     if job_mode(service):
         iteration = _iteration(service.get("JobStatus") or {})
         current = [task for task in current if _iteration(task) == iteration]
@@ -172,9 +194,12 @@ def progress_of(
 
 def task_warnings(tasks: Iterable[Task]) -> tuple[str, ...]:
     """Return what the nodes warn of for the newest task of each slot, each text once."""
-    newest = {(t.get("ServiceID"), t.get("Slot") or t.get("NodeID")): t for t in _by_age(tasks)}
-    said = (task.get("Status", {}).get("Warnings", ()) for task in newest.values())
-    return tuple(dict.fromkeys(one for warnings in said for one in warnings))
+    newest = {}
+    for task in _by_age(tasks):
+        place = task.get("Slot") or task.get("NodeID")
+        newest[task.get("ServiceID"), place] = task
+    reported = (task.get("Status", {}).get("Warnings", ()) for task in newest.values())
+    return tuple(dict.fromkeys(one for warnings in reported for one in warnings))
 
 
 def _facts(
@@ -214,10 +239,14 @@ def _facts(
         waits=waits,
         is_judged_by_cluster=_is_judged_by_cluster(service),
     )
-    is_global = "Global" in (service["Spec"].get("Mode") or {})
-    if is_global and (ended := ended_places(facts.tasks, facts.restart)):
-        return facts._replace(wanted=len(ended | {t.place for t in facts.tasks if t.is_wanted}))
-    return facts
+    if "Global" not in (service["Spec"].get("Mode") or {}):
+        return facts
+    ended = ended_places(facts.tasks, facts.restart)
+    if not ended:
+        return facts
+    # The server does not count the nodes on which a global service has ended for good.
+    active = {task.place for task in facts.tasks if task.is_wanted}
+    return facts._replace(wanted=len(ended | active))
 
 
 def is_given_up(service: Service, current: Collection[Task]) -> bool:
@@ -278,7 +307,8 @@ def _about_ports(service: Service, facts: ServiceFacts) -> str:
         return ""
     given = {port.get("PublishedPort") for port in service["Endpoint"].get("Ports") or ()}
     for port in named:
-        if (number := port.get("PublishedPort")) and number not in given:
+        number = port.get("PublishedPort")
+        if number and number not in given:
             return f"gets port {number} when --prune has removed the service that has it"
     return ""
 
@@ -350,6 +380,7 @@ def _iteration(owner: Task | JobStatus) -> int:
 
 
 def _wanted(service: Service, everything: Collection[Task]) -> int | None:
+    """Return how many tasks a service should have; None while that is not known."""
     mode = service["Spec"].get("Mode") or {}
     status = service.get("ServiceStatus")
     placement = (service["Spec"].get("TaskTemplate") or {}).get("Placement") or {}
@@ -358,7 +389,7 @@ def _wanted(service: Service, everything: Collection[Task]) -> int | None:
     if "GlobalJob" in mode:
         if status is None:
             return None
-        return status["DesiredTasks"] + status.get("CompletedTasks", 0) or None
+        return (status["DesiredTasks"] + status.get("CompletedTasks", 0)) or None
     if "ReplicatedJob" in mode:
         total = (mode["ReplicatedJob"] or {}).get("TotalCompletions")
         return 1 if total is None else total
@@ -392,11 +423,11 @@ def _waits_for(service: Service, phases: Mapping[str, str]) -> tuple[str, ...]:
 
 def _waits_to_start(
     service: Service, current: Collection[Task], everything: Collection[Task]
-) -> tuple[Wait, float]:
+) -> StartWait:
     """What a task waits for that is prepared but must not start yet, and for how many seconds."""
     held = {_place(service, task) for task in current if task.get("DesiredState") == "ready"}
     if not held:
-        return "", 0
+        return StartWait()
     template = service["Spec"].get("TaskTemplate") or {}
     stopping = any(
         _place(service, task) in held and not _is_wanted(task) and not has_ended(task)
@@ -404,11 +435,11 @@ def _waits_to_start(
     )
     if stopping:
         grace_ns = (template.get("ContainerSpec") or {}).get("StopGracePeriod")
-        return "old task", _STOP_GRACE_S if grace_ns is None else grace_ns / 1e9
+        return StartWait("old task", _STOP_GRACE_S if grace_ns is None else grace_ns / 1e9)
     if any(_place(service, task) in held and _state(task) == "failed" for task in current):
         delay_ns = (template.get("RestartPolicy") or {}).get("Delay")
-        return "next try", _RESTART_DELAY_S if delay_ns is None else delay_ns / 1e9
-    return "", 0
+        return StartWait("next try", _RESTART_DELAY_S if delay_ns is None else delay_ns / 1e9)
+    return StartWait()
 
 
 def _is_judged_by_cluster(service: Service) -> bool:

@@ -7,7 +7,6 @@ the tasks have left them.  It stops the services of one request in the reverse o
 
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
-from typing import NamedTuple
 
 from stack.deploy.events import ObjectEvent, line_of
 from stack.deploy.plan import Step
@@ -21,6 +20,7 @@ from stack.translate.object_names import stack_label
 
 _ORDER = ("service", "secret", "config", "network")
 _IDS_A_REQUEST = 100  # keeps the request line short enough for every server
+_NO_SUCH_ROUTE = (404, 501)  # the HTTP statuses of a server that has no secrets or configs
 
 
 def remove_stack(
@@ -46,7 +46,7 @@ def remove_stack(
     return bool(steps)
 
 
-class Removal(NamedTuple):
+class Removal:
     """Removes objects of a stack.
 
     A secret or config that is used outside of the stack stays, unless the stack `is_whole`: then
@@ -58,12 +58,22 @@ class Removal(NamedTuple):
         EngineError: the API refused a removal.
     """
 
-    client: EngineClient
-    stack: str
-    timeout_s: float
-    notify: Callable[[ObjectEvent], None]
-    poller: Poller
-    is_whole: bool = False
+    def __init__(
+        self,
+        client: EngineClient,
+        stack: str,
+        timeout_s: float,
+        notify: Callable[[ObjectEvent], None],
+        poller: Poller,
+        *,
+        is_whole: bool = False,
+    ) -> None:
+        self._client = client
+        self._stack = stack
+        self._timeout_s = timeout_s
+        self._notify = notify
+        self._poller = poller
+        self._is_whole = is_whole
 
     def remove(self, removals: Iterable[Step], *, at_once: bool) -> None:
         """Remove services, secrets, configs, and networks once the services' tasks have ended.
@@ -76,27 +86,34 @@ class Removal(NamedTuple):
         labels = (step.current["Spec"].get("Labels") for step in removals if step.kind == "service")
         needed = {name for one in labels for name in dependencies_of(one or {})}
         tasks: list[str] = []
-        if self.is_whole or (services and networks):
-            known = self.client.tasks({"label": stack_label(self.stack)})
-            tasks = [task["ID"] for task in known if self.is_whole or task["ServiceID"] in services]
+        if self._is_whole or (services and networks):
+            known = self._client.tasks({"label": stack_label(self._stack)})
+            tasks = [
+                task["ID"] for task in known if self._is_whole or task["ServiceID"] in services
+            ]
         remove = self._remove_together if at_once else self._remove_each
         remove([step for step in removals if step.kind != "network"])
-        self._wait_for_tasks(tasks, self.timeout_s * (1 + len(needed)))
+        self._wait_for_tasks(tasks, self._timeout_s * (1 + len(needed)))
         remove(networks)
 
     def stop_services(self, removals: Iterable[Step]) -> None:
         """Remove services one by one, without an event, and wait until their tasks have ended."""
         for step in removals:
-            tasks = [task["ID"] for task in self.client.tasks({"service": step.object_id})]
+            tasks = [task["ID"] for task in self._client.tasks({"service": step.object_id})]
             self._try_to_remove(step)
-            self._wait_for_tasks(tasks, self.timeout_s)
+            self._wait_for_tasks(tasks, self._timeout_s)
 
     def _remove_together(self, steps: Sequence[Step]) -> None:
-        """Halve what is refused: it is too large, or has an object that needs its own request."""
+        """Remove objects with one request, or in two parts if the server refuses that.
+
+        A request may be too large, or have an object that needs a request of its own.
+        """
         if not steps:
             return
         try:
-            self.client.remove_from_stack(self.stack, _ids_by_kind(steps), prune=not self.is_whole)
+            self._client.remove_from_stack(
+                self._stack, _ids_by_kind(steps), prune=not self._is_whole
+            )
         except (EngineUnreachable, Unavailable, NotFound):
             # Some may be gone, which only these requests accept; or the manager that is asked is
             # older than its leader.
@@ -105,21 +122,22 @@ class Removal(NamedTuple):
             if len(steps) == 1:
                 self._remove_each(steps)
             else:
-                first = sum(step.kind == "service" for step in steps)  # these stay together
-                half = first if 0 < first < len(steps) else len(steps) // 2
+                half = _split_point(steps)
                 self._remove_together(steps[:half])
                 self._remove_together(steps[half:])
         else:
             for step in steps:
-                self.notify(step.event)
+                self._notify(step.event)
 
     def _remove_each(self, steps: Sequence[Step]) -> None:
         for step in steps:
-            self.notify(step.event)
+            self._notify(step.event)
             if step.kind == "network":
                 self._remove_when_free(step)
-            elif (in_use := self._try_to_remove(step)) and self.is_whole:
-                raise in_use
+            else:
+                in_use = self._try_to_remove(step)
+                if in_use and self._is_whole:
+                    raise in_use
 
     def _remove_when_free(self, step: Step) -> None:
         refusals: list[EngineError] = []
@@ -129,18 +147,18 @@ class Removal(NamedTuple):
                 refusals.append(in_use)
             return not in_use
 
-        self.poller.wait_until(look, lambda: refusals[-1], self.timeout_s)
+        self._poller.wait_until(look, lambda: refusals[-1], self._timeout_s)
 
     def _try_to_remove(self, step: Step) -> EngineError | None:
         """Remove an object if it still exists; return the refusal if it is in use."""
         try:
             with suppress(NotFound):
                 if step.kind == "service":
-                    self.client.remove_service(step.object_id)
+                    self._client.remove_service(step.object_id)
                 elif step.kind == "network":
-                    self.client.remove_network(step.object_id)
+                    self._client.remove_network(step.object_id)
                 else:
-                    self.client.remove_file(step.kind, step.object_id)
+                    self._client.remove_file(step.kind, step.object_id)
         except EngineError as error:
             if step.kind == "service" or IN_USE not in str(error):
                 raise
@@ -152,15 +170,21 @@ class Removal(NamedTuple):
 
         def look() -> bool:
             """Ask only until one task is found."""
-            while parts and not self.client.tasks({"id": parts[-1]}):
+            while parts and not self._client.tasks({"id": parts[-1]}):
                 parts.pop()
             return not parts
 
         def late() -> TimedOut:
-            left = sum(len(self.client.tasks({"id": part})) for part in parts)
+            left = sum(len(self._client.tasks({"id": part})) for part in parts)
             return TimedOut(f"{left} tasks are still there after {timeout_s:g} s")
 
-        self.poller.wait_until(look, late, timeout_s)
+        self._poller.wait_until(look, late, timeout_s)
+
+
+def _split_point(steps: Sequence[Step]) -> int:
+    """Return where to split steps: after the services, which stay together, or else in half."""
+    service_count = sum(step.kind == "service" for step in steps)
+    return service_count if 0 < service_count < len(steps) else len(steps) // 2
 
 
 def _ids_by_kind(steps: Iterable[Step]) -> Json:
@@ -171,11 +195,11 @@ def _ids_by_kind(steps: Iterable[Step]) -> Json:
 
 
 def _files(client: EngineClient, kind: FileKind, filters: dict[str, str]) -> list[Step]:
-    """Return nothing where the server has no such objects yet (404, 501)."""
+    """Return the removals of secrets or configs; none where the server has no such objects."""
     try:
         found = client.files(kind, filters)
     except EngineError as error:
-        if error.status in (404, 501):
+        if error.status in _NO_SUCH_ROUTE:
             return []
         raise
     return [Step("remove", kind, item["Spec"]["Name"], {}, item) for item in found]

@@ -31,5 +31,8 @@ def outcome(run: Json) -> str:
 
 
 def moment(timestamp: str) -> str:
-    """Return a time of the API in whole seconds."""
-    return timestamp and f"{timestamp[:19].replace('T', ' ')} UTC"
+    """Return a time of the API in whole seconds; "" stays as it is."""
+    if not timestamp:
+        return timestamp
+    whole_seconds = timestamp[: len("YYYY-MM-DDThh:mm:ss")]
+    return f"{whole_seconds.replace('T', ' ')} UTC"

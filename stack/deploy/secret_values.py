@@ -21,6 +21,11 @@ from stack.translate.stack_spec import StackSpec
 
 TIMEOUT_S: Final = 60
 _LIMIT_BYTES: Final = 512_000
+"""How long a command may run and how much it may print; no secret can be larger."""
+
+_POLL_S: Final = 0.05
+"""How often to check whether a command has ended, as a child of it may keep the pipe open."""
+
 _SOPS: Final = "ENC[AES256_GCM,data:"
 
 
@@ -56,17 +61,29 @@ def _output(command: Sequence[str], loaded: Loaded) -> bytes:
     deadline_s = time.monotonic() + TIMEOUT_S
     stdin = None if os.isatty(0) else DEVNULL
     env = loaded.environment
-    with Popen(command, 0, stdin=stdin, stdout=PIPE, cwd=loaded.directory, env=env) as process:
+    with Popen(
+        command, bufsize=0, stdin=stdin, stdout=PIPE, cwd=loaded.directory, env=env
+    ) as process:
         assert process.stdout is not None
         try:
             while time.monotonic() < deadline_s and len(output) <= _LIMIT_BYTES:
-                code, ready = process.poll(), select.select([process.stdout], [], [], 0.05)[0]
-                if ready and (chunk := process.stdout.read(_LIMIT_BYTES)):
+                exit_code = process.poll()  # before reading, so that no output is missed
+                readable, _, _ = select.select([process.stdout], [], [], _POLL_S)
+                chunk = process.stdout.read(_LIMIT_BYTES) if readable else b""
+                if chunk:
                     output += chunk
-                elif code == 0 and (output := output.removesuffix(b"\n")):
-                    return output
-                elif code is not None:
-                    raise ValueError(f"failed with exit code {code}" if code else "printed nothing")
+                elif exit_code is not None:
+                    return _secret_value(output, exit_code)
         finally:
             process.kill()
     raise ValueError(f"must end within {TIMEOUT_S} s and print less than {_LIMIT_BYTES} bytes")
+
+
+def _secret_value(output: bytes, exit_code: int) -> bytes:
+    """Return the value that a command has printed; raise `ValueError` if it has none."""
+    if exit_code != 0:
+        raise ValueError(f"failed with exit code {exit_code}")
+    value = output.removesuffix(b"\n")
+    if not value:
+        raise ValueError("printed nothing")
+    return value

@@ -1,4 +1,7 @@
-"""Stops services, dependents first, and changes the spec of one; `stopping` has the changes."""
+"""Stops services in the reverse order of their dependencies, and sends changes of a service's spec.
+
+`stopping` makes the changes to a spec that stop, start or restart a service.
+"""
 
 from collections.abc import Callable, Iterable
 from copy import deepcopy
@@ -33,8 +36,7 @@ def stop_services(
         for name in [one for one in stopping if not _has_tasks(client, one)]:
             left.remove(stopping.pop(name))
             report(name)
-        needed = {name for one in left for name in dependencies_of(one.get("Labels") or {})}
-        for spec in [one for one in left if one["Name"] not in needed] or left:  # or a cycle
+        for spec in _next_to_stop(left):
             if spec["Name"] not in stopping:
                 warn(change_service(client, spec["Name"], stop_spec))
                 stopping[spec["Name"]] = spec
@@ -52,6 +54,12 @@ def change_service(client: EngineClient, name: str, change: Callable[[Json], Non
     if spec == found["Spec"]:
         return []
     return list(client.update_service(found["ID"], found["Version"]["Index"], spec))
+
+
+def _next_to_stop(specs: list[Json]) -> list[Json]:
+    """Return the services on which none of the others depends, or all if they form a cycle."""
+    needed = {name for spec in specs for name in dependencies_of(spec.get("Labels") or {})}
+    return [spec for spec in specs if spec["Name"] not in needed] or specs
 
 
 def _has_tasks(client: EngineClient, name: str) -> bool:

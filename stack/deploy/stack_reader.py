@@ -2,6 +2,7 @@
 
 import contextlib
 from collections.abc import Collection, Iterable, Iterator
+from typing import NamedTuple
 
 import msgspec
 
@@ -23,13 +24,44 @@ from stack.translate.object_names import is_predefined, stack_label
 from stack.translate.stack_spec import StackSpec
 
 _FORBIDDEN = 403
-_BACKUP_KEYS = (
-    (BACKUPS_LABEL, "Copies", "asks for backups, which this cluster does not make"),
-    (KEEP_LABEL, "KeepDays", "has keep_days, which this cluster does not know"),
-)
-"""Labels of mounts, the member of the list of volumes of a leader that knows each, and the lack."""
 
-_Unusable = tuple[str, str, StackError]  # the kind and name of an object, and why
+
+class _BackupFeature(NamedTuple):
+    """A feature of backups that older leaders lack."""
+
+    label: str  # of a mount that asks for it
+    member: str  # of the list of volumes, if the leader has the feature
+    complaint: str  # follows the name of the volume in the error
+
+
+_BACKUP_FEATURES = (
+    _BackupFeature(
+        label=BACKUPS_LABEL,
+        member="Copies",
+        complaint="asks for backups, which this cluster does not make",
+    ),
+    _BackupFeature(
+        label=KEEP_LABEL,
+        member="KeepDays",
+        complaint="has keep_days, which this cluster does not know",
+    ),
+)
+
+
+class _Unusable(NamedTuple):
+    """An object that the stack needs and cannot use."""
+
+    kind: str
+    name: str
+    error: StackError
+
+
+class _TakenName(NamedTuple):
+    """The name of a new network that another network has already."""
+
+    name: str
+    message: str
+    is_local: bool  # the other network exists on one node only
 
 
 class MissingObject(StackError):
@@ -71,17 +103,15 @@ def read_stack(
         with _noting(unusable, "network", name):
             ids[name] = _external_network(client, name)
     local: list[str] = []  # as of the compose project that still runs: a preview only warns
-    for name, text, is_local in _foreign(own - set(ids), client):
-        if is_local and is_preview:
-            local.append(text)
+    for taken in _taken_names(own - set(ids), client):
+        if taken.is_local and is_preview:
+            local.append(taken.message)
         else:
-            unusable.append(("network", name, NotConverged(text)))
+            unusable.append(_Unusable("network", taken.name, NotConverged(taken.message)))
     secrets = _files("secret", client, wanted, unusable)
     configs = _files("config", client, wanted, unusable)
     if unusable:
-        first = unusable[0][2]
-        first.args = ("\n".join(refusal_of(wanted, *one[:2], "", str(one[2])) for one in unusable),)
-        raise first
+        raise _combined_error(wanted, unusable)
     for name in _predefined(wanted):
         known = client.network(name, scope="swarm")  # the cluster's own "host" has another ID
         if known is not None:
@@ -107,6 +137,14 @@ def read_stack(
     )
 
 
+def _combined_error(wanted: StackSpec, unusable: list[_Unusable]) -> StackError:
+    """Return the first error, with a message that names every object at its line in the files."""
+    lines = [refusal_of(wanted, item.kind, item.name, "", str(item.error)) for item in unusable]
+    first = unusable[0].error
+    first.args = ("\n".join(lines),)
+    return first
+
+
 def _has_data(volume: Json) -> bool:
     """Whether a listed volume is more than an old copy, a chosen node, or an unfinished fill."""
     if volume.get("Hold") == BEING_FILLED or volume["Use"] == "copy":
@@ -125,7 +163,7 @@ def _noting(unusable: list[_Unusable], kind: str, name: str) -> Iterator[None]:
     except (MissingObject, EngineError) as error:
         if isinstance(error, EngineError) and error.status != _FORBIDDEN:
             raise
-        unusable.append((kind, name, error))
+        unusable.append(_Unusable(kind, name, error))
 
 
 def _volumes(client: EngineClient, wanted: StackSpec) -> list[Json]:
@@ -142,19 +180,28 @@ def _check_backups(client: EngineClient, wanted: StackSpec) -> None:
     """Refuse to deploy where the keys for backups would be stored, but no backup made."""
     containers = (spec["TaskTemplate"]["ContainerSpec"] for spec in wanted.services)
     mounts = [one for container in containers for one in container.get("Mounts") or ()]
-    for label, member, lack in _BACKUP_KEYS:
-        having = (m for m in mounts if label in (m.get("VolumeOptions") or {}).get("Labels", ()))
-        if (mount := next(having, None)) is None:
+    for feature in _BACKUP_FEATURES:
+        asking = [mount for mount in mounts if _has_label(mount, feature.label)]
+        if not asking:
             continue
         with contextlib.suppress(NotFound):
-            if member in client.volumes():
+            if feature.member in client.volumes():
                 continue
-        old = (n for n in client.nodes() if (n.get("ManagerStatus") or {}).get("Leader"))
-        leader = next((n["Description"]["Hostname"] for n in old), "the managers")
         raise StackError(
-            f"volume {mount['Source']} {lack}: install this release of stackd on {leader}, or "
-            "leave the key out"
+            f"volume {asking[0]['Source']} {feature.complaint}: install this release of stackd on "
+            f"{_leader_name(client)}, or leave the key out"
         )
+
+
+def _has_label(mount: Json, label: str) -> bool:
+    return label in (mount.get("VolumeOptions") or {}).get("Labels", ())
+
+
+def _leader_name(client: EngineClient) -> str:
+    for node in client.nodes():
+        if (node.get("ManagerStatus") or {}).get("Leader"):
+            return str(node["Description"]["Hostname"])
+    return "the managers"
 
 
 def _given_up(client: EngineClient, label: str, services: Iterable[Service]) -> frozenset[str]:
@@ -254,9 +301,11 @@ def _external_network(client: EngineClient, name: str) -> str:
     return found["Id"]
 
 
-def _foreign(missing: Collection[str], client: EngineClient) -> Iterator[tuple[str, str, bool]]:
-    """Yield the names of new networks that another one has, the error, and if that one is local."""
-    for found in client.networks() if missing else ():
+def _taken_names(missing: Collection[str], client: EngineClient) -> Iterator[_TakenName]:
+    """Yield those names of the stack's `missing` networks that other networks have."""
+    if not missing:
+        return
+    for found in client.networks():
         name = found["Name"]
         if name not in missing or is_predefined(name):
             continue
@@ -264,12 +313,14 @@ def _foreign(missing: Collection[str], client: EngineClient) -> Iterator[tuple[s
             f"network {name} exists and belongs to no stack or another one: "
             "declare it external or give this one another name"
         )
-        if found.get("Scope") != "swarm":
+        is_local = found.get("Scope") != "swarm"
+        if is_local:
             text = taken_by_local_network(name, "the node that was asked")
-        yield name, text, found.get("Scope") != "swarm"
+        yield _TakenName(name, text, is_local)
 
 
 def _predefined(wanted: StackSpec) -> set[str]:
+    """Return the networks that services join and the file does not declare, such as ``host``."""
     targets = {
         attachment["Target"]
         for service in wanted.services

@@ -1,4 +1,4 @@
-"""Has the images of ``pre_start`` steps pinned to digests, like those of services.
+"""Pins the images of ``pre_start`` steps to digests, like those of services.
 
 `image_digests` pins the image of a service's spec.  So each step that names an image gets such a
 spec, and the digest goes back into the label that describes the step.
@@ -53,6 +53,7 @@ def with_running_images(spec: Json, running: Json) -> Json:
 
 
 def _changed(spec: Json, images: Mapping[int, str]) -> Json:
+    """Return a spec whose steps have these images, by step number; "" leaves a step as it is."""
     if not any(images.values()):
         return spec
     spec = plain(spec)

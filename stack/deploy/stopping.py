@@ -1,7 +1,7 @@
 """Changes the spec of a service, in place, so that it stops, starts or restarts.
 
-A stopped service has no replicas, and their former number in a label. A global one has a constraint
-that no node meets. A deployment replaces both with what the file says.
+A stopped service has no replicas, and a label keeps their former number. A stopped global service
+has a constraint that no node meets. A deployment replaces both with what the file says.
 """
 
 from stack.engine.payloads import Json
@@ -19,9 +19,11 @@ def stop_spec(spec: Json) -> None:
         labels[_CRONJOB] = "stopped"
     if mode not in _COUNTS:
         constraints = spec["TaskTemplate"].setdefault("Placement", {}).setdefault("Constraints", [])
-        constraints += {STOPPED_CONSTRAINT} - set(constraints)
+        if STOPPED_CONSTRAINT not in constraints:
+            constraints.append(STOPPED_CONSTRAINT)
     elif number := counts.get(_COUNTS[mode], 1):
-        labels[STOPPED_LABEL], counts[_COUNTS[mode]] = str(number), 0
+        labels[STOPPED_LABEL] = str(number)
+        counts[_COUNTS[mode]] = 0
 
 
 def start_spec(spec: Json) -> None:

@@ -1,9 +1,10 @@
-"""Asks the managers what they would refuse of a deployment, and tells it at the files' lines.
+"""Asks the managers for a dry run of a deployment, and reports refusals at the lines of the files.
 
-Only they know the other stacks, and what a deploy token may do. Nothing is changed.
+Only the managers know the other stacks and the limits of a deploy token. Nothing is changed.
 """
 
 from collections.abc import Sequence
+from typing import NamedTuple
 
 import msgspec
 
@@ -23,15 +24,22 @@ _NOT_ASKED = (
 )
 
 
+class Lack(NamedTuple):
+    """A host path or device that nodes lack."""
+
+    message: str
+    failure: RolloutFailure  # how the deployment will fail; "" if that is not certain
+
+
 class Verdict(msgspec.Struct, frozen=True):
     """What the managers would refuse, each with its place, and what they would warn of.
 
-    `lacks` has the paths and devices that nodes lack, each with its failure if that is certain.
+    `lacks` has the paths and devices that nodes lack.
     """
 
     refusals: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
-    lacks: tuple[tuple[str, RolloutFailure], ...] = ()
+    lacks: tuple[Lack, ...] = ()
     is_tried: bool = False
 
 
@@ -64,7 +72,10 @@ def foreseen(
     except EngineError:  # a comparison needs fewer rights than a deployment
         return []
     refusals = (f"{text} (stack deploy fails)" for text in verdict.refusals)
-    lacks = (f"{text} (stack deploy fails)" if why else text for text, why in verdict.lacks)
+    lacks = (
+        f"{lack.message} (stack deploy fails)" if lack.failure else lack.message
+        for lack in verdict.lacks
+    )
     return [*refusals, *verdict.warnings, *lacks] if verdict.is_tried else []
 
 
@@ -80,20 +91,16 @@ def try_steps(
     answer = client.try_stack(wanted.name, request | named_services(wanted, prune=prune))
     if answer is None:
         return Verdict(warnings=(_NOT_ASKED,))
-    names = {(step.kind, step.name): base_of(step.request) for step in changes}
-    refusals = (
-        refusal_of(
-            wanted,
-            one["Kind"],
-            names.get((one["Kind"], one["Name"]), one["Name"]),
-            one["Member"],
-            one["Message"],
-        )
-        for one in answer["Refusals"]
-    )
-    lacks = (
-        (refusal_of(wanted, "service", one["Name"], one["Member"], one["Message"]), one["Failure"])
-        for one in answer.get("Lacks", ())
-        if one["Path"] not in wanted.created_paths
-    )
+    # The managers name the version of a secret or config, and the files know its plain name.
+    names_in_files = {(step.kind, step.name): base_of(step.request) for step in changes}
+    refusals = []
+    for refusal in answer["Refusals"]:
+        kind = refusal["Kind"]
+        name = names_in_files.get((kind, refusal["Name"]), refusal["Name"])
+        refusals.append(refusal_of(wanted, kind, name, refusal["Member"], refusal["Message"]))
+    lacks = []
+    for lack in answer.get("Lacks", ()):
+        if lack["Path"] not in wanted.created_paths:
+            message = refusal_of(wanted, "service", lack["Name"], lack["Member"], lack["Message"])
+            lacks.append(Lack(message, lack["Failure"]))
     return Verdict(tuple(refusals), tuple(answer["Warnings"]), tuple(lacks), is_tried=True)

@@ -1,6 +1,6 @@
-"""Makes a volume's archive of a local file or directory, and sends archives to a job that loads.
+"""Packs a local file or directory as the archive of a volume, and uploads archives to the cluster.
 
-`first_fills` does both, and ``stack volume load`` sends.
+`first_fills` packs and uploads. ``stack volume load`` uploads an archive that the user has made.
 """
 
 import contextlib
@@ -70,8 +70,17 @@ def local_files(
             os.close(os.open(path, os.O_RDONLY | os.O_NONBLOCK))
         if stat.S_IFMT(found.st_mode) in _KINDS:
             inode = (found.st_dev, found.st_ino) if is_file and found.st_nlink > 1 else None
-            status = found.st_mode, found.st_uid, found.st_gid, found.st_size if is_file else 0
-            file = LocalFile(name, path, *status, found.st_mtime_ns, found.st_ctime_ns, inode)
+            file = LocalFile(
+                name=name,
+                path=path,
+                mode=found.st_mode,
+                uid=found.st_uid,
+                gid=found.st_gid,
+                size_bytes=found.st_size if is_file else 0,
+                modified_ns=found.st_mtime_ns,
+                changed_ns=found.st_ctime_ns,
+                inode=inode,
+            )
             yield _as_roots(file, group) if file.uid == user else file
 
 
@@ -106,34 +115,49 @@ def archive_chunks(files: list[LocalFile], again: Iterator[LocalFile]) -> Iterat
 
 
 def _tar(files: list[LocalFile]) -> Iterator[bytes]:
+    """Yield the pieces of a tar archive; a single file is put into a directory of its own."""
     if files[0].name != ".":
         yield _header(files[0]._replace(name=".", mode=stat.S_IFDIR | 0o755, size_bytes=0)).tobuf()
-    first_names: dict[tuple[int, int], str] = {}
-    for one in files:
-        header = _header(one)
+    first_names: dict[tuple[int, int], str] = {}  # by inode; further names become hard links
+    for file in files:
+        header = _header(file)
         if header.issym():
-            header.linkname = os.readlink(one.path)  # noqa: PTH115 (which would normalize it)
-        elif one.inode and first_names.setdefault(one.inode, one.name) != one.name:
-            header.type, header.linkname, header.size = tarfile.LNKTYPE, first_names[one.inode], 0
+            header.linkname = os.readlink(file.path)  # noqa: PTH115 (which would normalize it)
+        elif file.inode:
+            first_name = first_names.setdefault(file.inode, file.name)
+            if first_name != file.name:
+                header.type = tarfile.LNKTYPE
+                header.linkname = first_name
+                header.size = 0
         yield header.tobuf()
-        if left := header.size:
-            with Path(one.path).open("rb") as file:
-                while left and (data := file.read(min(left, CHUNK_BYTES))):
-                    left -= len(data)
-                    yield data
-                if left or os.fstat(file.fileno()).st_ctime_ns != one.changed_ns:
-                    raise FileChanged(one.path)
-            yield bytes(-header.size % tarfile.BLOCKSIZE)
+        if header.size:
+            yield from _content(file)
+            yield bytes(-header.size % tarfile.BLOCKSIZE)  # pads the last block
     yield END_OF_TAR
 
 
-def _header(one: LocalFile) -> tarfile.TarInfo:
-    header = tarfile.TarInfo(one.name)
-    header.type, header.mode = _KINDS[stat.S_IFMT(one.mode)], stat.S_IMODE(one.mode)
-    header.size = one.size_bytes
-    header.mtime = one.modified_ns // 10**9
-    header.uid = one.uid
-    header.gid = one.gid
+def _content(file: LocalFile) -> Iterator[bytes]:
+    """Yield the content of a file; raise `FileChanged` if it is no longer as it was listed."""
+    left_bytes = file.size_bytes
+    with Path(file.path).open("rb") as opened:
+        while left_bytes:
+            data = opened.read(min(left_bytes, CHUNK_BYTES))
+            if not data:
+                raise FileChanged(file.path)
+            left_bytes -= len(data)
+            yield data
+        if os.fstat(opened.fileno()).st_ctime_ns != file.changed_ns:
+            raise FileChanged(file.path)
+
+
+def _header(file: LocalFile) -> tarfile.TarInfo:
+    header = tarfile.TarInfo(file.name)
+    header.type = _KINDS[stat.S_IFMT(file.mode)]
+    header.mode = stat.S_IMODE(file.mode)
+    header.size = file.size_bytes
+    header.mtime = file.modified_ns // 10**9
+    header.uid = file.uid
+    header.gid = file.gid
     return header
 
 
