@@ -1,1 +1,1 @@
-"""Compose files to a typed, checked, complete model."""
+"""Loads compose files into a typed model that is checked and has all defaults filled in."""

@@ -91,11 +91,14 @@ def _read(root: Mapping, name: str, environment: AbstractMapping[str, str], warn
     service = services.below(name)
     build = service.below("build")
     platform = service.text_at("platform")
-    bases = {
-        key: services.below(place.removeprefix(_SERVICE)).text_at("image")
-        for key, entry in build.entries_at("additional_contexts").items()
-        if (place := entry.value.text).startswith(_SERVICE)
-    }
+    bases = {}
+    for key, entry in build.entries_at("additional_contexts").items():
+        place = entry.value.text
+        if place.startswith(_SERVICE):
+            bases[key] = services.below(place.removeprefix(_SERVICE)).text_at("image")
+    platforms = build.texts_at("platforms")
+    if platform and not platforms:
+        platforms = (platform,)
     contexts = _values(build, "additional_contexts")
     return Reader(build, f"services.{name}.build", _BUILD).read(
         Build,
@@ -114,7 +117,7 @@ def _read(root: Mapping, name: str, environment: AbstractMapping[str, str], warn
             key: one.value.text or f"{one.value.text_at('soft')}:{one.value.text_at('hard')}"
             for key, one in build.entries_at("ulimits").items()
         },
-        platforms=build.texts_at("platforms") or ((platform,) if platform else ()),
+        platforms=platforms,
         extra_hosts=tuple(text.replace("=", ":", 1) for text in build.texts_at("extra_hosts")),
     )
 

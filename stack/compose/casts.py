@@ -13,6 +13,7 @@ TRUE = ("true", "yes", "y", "on")
 FALSE = ("false", "no", "n", "off")
 _INTEGER = re.compile(r"[-+]?[0-9]{1,19}")
 _FLOAT = re.compile(r"[-+]?(?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:[eE][-+]?[0-9]+)?")
+_SHOWN_CHARACTERS = 60  # of an invalid value, which may be of any length
 
 
 def cast(node: Node, key: Key, path: str = "") -> Node:
@@ -50,7 +51,7 @@ def _may_be_text(key: Key) -> bool:
 
 def _integer(text: str) -> ScalarValue:
     if not _INTEGER.fullmatch(text):
-        raise ValueError(f"must be an integer, not {text[:60]!r}")
+        raise ValueError(f"must be an integer, not {text[:_SHOWN_CHARACTERS]!r}")
     return int(text)
 
 

@@ -1,11 +1,12 @@
 """Checks a merged project for contradictions and undefined references.
 
-`stack.compose.structure` has checked the files one by one before.
+`stack.compose.structure` has already checked each file by itself.
 """
 
 import posixpath
 from collections.abc import Callable, Collection, Iterator
 from graphlib import CycleError, TopologicalSorter
+from typing import NamedTuple
 
 from stack.compose.normalise import NAMESPACES
 from stack.compose.quantities import nano_cpus, size_bytes
@@ -65,7 +66,11 @@ def check_services(root: Mapping, known: Collection[str]) -> None:
         _check_dependencies(services, known, service, path)
         _check_mounts(service, path)
         _check_ports(service, path)
-        _check_values(service, path)
+        _check_health_test(service, path)
+        _check_older_keys(service, path)
+        _check_container_name(service, path)
+        _check_device_requests(service, path)
+        _check_watch_rules(service, path)
         for index, step in enumerate(service.items_at("pre_start")):
             if isinstance(step, Mapping):
                 _check_references(root, step, f"{path}.pre_start[{index}]")
@@ -156,8 +161,9 @@ def _check_dependencies(
             raise fail(entry.key_mark, f"{path}.depends_on.{name}", problem)
     for key in NAMESPACES:
         value = service.text_at(key)
-        if value.startswith("service:") and value.removeprefix("service:") not in services:
-            raise _error(service, path, key, f"undefined service '{value[8:]}'")
+        other = value.removeprefix("service:")
+        if value.startswith("service:") and other not in services:
+            raise _error(service, path, key, f"undefined service '{other}'")
 
 
 def _check_mounts(service: Mapping, path: str) -> None:
@@ -181,35 +187,61 @@ def _check_ports(service: Mapping, path: str) -> None:
             raise fail(port.mark, f"{path}.ports[{index}].host_ip", problem)
 
 
-def _check_values(service: Mapping, path: str) -> None:
+def _check_health_test(service: Mapping, path: str) -> None:
     health = service.below("healthcheck")
     test = health.items_at("test")
     if test and test[0].text not in ("NONE", "CMD", "CMD-SHELL"):
         problem = f"must begin with CMD, CMD-SHELL or NONE, not {test[0].text!r}"
         raise _error(health, f"{path}.healthcheck", "test", problem)
-    deploy = service.below("deploy")
-    resources = deploy.below("resources")
-    limits = resources.below("limits")
-    reserved = resources.below("reservations")
-    replicas = deploy.text_at("replicas")
-    scale = service.text_at("scale")
-    for key, other, below, parse in (
-        ("scale", "deploy.replicas", deploy, int),
-        ("mem_limit", "deploy.resources.limits.memory", limits, size_bytes),
-        ("mem_reservation", "deploy.resources.reservations.memory", reserved, size_bytes),
-        ("cpus", "deploy.resources.limits.cpus", limits, nano_cpus),
-        ("pids_limit", "deploy.resources.limits.pids", limits, int),
-    ):
-        one = service.text_at(key)
-        two = below.text_at(other.rpartition(".")[2])
-        if one and two and _parsed(parse, one) != _parsed(parse, two):
-            raise _error(service, path, key, f"{one} conflicts with {other}: {two}")
-        if one and not two and below is not EMPTY and key != "scale":
-            raise _error(service, path, key, f"must be set in deploy as well: {other}: {one}")
-    copies = replicas or scale or "1"
-    if service.text_at("container_name") and copies.isdecimal() and int(copies) > 1:
-        problem = f"{copies} containers cannot have the same name: remove it"
+
+
+class _OlderKey(NamedTuple):
+    """A key of a service that means the same as one in its ``deploy`` section."""
+
+    name: str
+    in_deploy: str  # the path of the other key
+    parse: Callable[[str], int]
+
+
+_OLDER_KEYS = (
+    _OlderKey(name="scale", in_deploy="deploy.replicas", parse=int),
+    _OlderKey(name="mem_limit", in_deploy="deploy.resources.limits.memory", parse=size_bytes),
+    _OlderKey(
+        name="mem_reservation", in_deploy="deploy.resources.reservations.memory", parse=size_bytes
+    ),
+    _OlderKey(name="cpus", in_deploy="deploy.resources.limits.cpus", parse=nano_cpus),
+    _OlderKey(name="pids_limit", in_deploy="deploy.resources.limits.pids", parse=int),
+)
+
+
+def _check_older_keys(service: Mapping, path: str) -> None:
+    """Check that a limit or the number of replicas is the same inside and outside of ``deploy``."""
+    for key in _OLDER_KEYS:
+        value = service.text_at(key.name)
+        if not value:
+            continue
+        *section_names, last_name = key.in_deploy.split(".")
+        section = service
+        for name in section_names:
+            section = section.below(name)
+        deploy_value = section.text_at(last_name)
+        if deploy_value and _parsed(key.parse, value) != _parsed(key.parse, deploy_value):
+            problem = f"{value} conflicts with {key.in_deploy}: {deploy_value}"
+            raise _error(service, path, key.name, problem)
+        if not deploy_value and section is not EMPTY and key.name != "scale":
+            problem = f"must be set in deploy as well: {key.in_deploy}: {value}"
+            raise _error(service, path, key.name, problem)
+
+
+def _check_container_name(service: Mapping, path: str) -> None:
+    count = service.below("deploy").text_at("replicas") or service.text_at("scale") or "1"
+    if service.text_at("container_name") and count.isdecimal() and int(count) > 1:
+        problem = f"{count} containers cannot have the same name: remove it"
         raise _error(service, path, "container_name", problem)
+
+
+def _check_device_requests(service: Mapping, path: str) -> None:
+    reserved = service.below("deploy").below("resources").below("reservations")
     for where, requests in (
         (f"{path}.gpus", service.items_at("gpus")),
         (f"{path}.deploy.resources.reservations.devices", reserved.items_at("devices")),
@@ -218,6 +250,9 @@ def _check_values(service: Mapping, path: str) -> None:
             if request.text_at("count") and request.items_at("device_ids"):
                 problem = "'count' and 'device_ids' are mutually exclusive"
                 raise fail(request.mark, f"{where}[{index}]", problem)
+
+
+def _check_watch_rules(service: Mapping, path: str) -> None:
     for index, rule in enumerate(service.below("develop").items_at("watch")):
         action = rule.text_at("action")
         if action not in {"rebuild", "restart"} and not rule.text_at("target"):
@@ -242,5 +277,6 @@ def _check_order(services: dict[str, Mapping]) -> None:
         graph.prepare()
     except CycleError as error:
         cycle = error.args[1]
-        last, problem = cycle[-2], f"dependency cycle: {' -> '.join(cycle)}"
+        last = cycle[-2]  # the list ends with its first service again
+        problem = f"dependency cycle: {' -> '.join(cycle)}"
         raise _error(services[last], f"services.{last}", "depends_on", problem) from None

@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Callable
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -28,10 +29,17 @@ def read_deploy(service: Reader, notice: _Notify) -> Deploy:
     """
     deploy = service.below("deploy")
     mode = deploy.choice("mode", _MODES) or "replicated"
-    where, key = (deploy, "replicas") if deploy.has("replicas") else (service, "scale")
-    replicas = where.integer(key)
+    if deploy.has("replicas"):
+        count_reader = deploy
+        count_key = "replicas"
+    else:
+        count_reader = service
+        count_key = "scale"
+    replicas = count_reader.integer(count_key)
     if mode.startswith("global") and replicas is not None:
-        raise where.fail(key, f"a {mode} service runs one task on every node: remove it")
+        raise count_reader.fail(
+            count_key, f"a {mode} service runs one task on every node: remove it"
+        )
     if mode.endswith("-job"):
         for key in ("update_config", "rollback_config"):
             if deploy.has(key):
@@ -43,9 +51,11 @@ def read_deploy(service: Reader, notice: _Notify) -> Deploy:
         rollback_config = replace(rollback_config, failure_action="pause")
         problem = "'rollback' is treated as 'pause', as a rollback is not rolled back: write pause"
         notice(back.notice("failure_action", problem))
+    may_be_job = not any(map(service.has, _SERVER_KEYS))
+    job_members = {"labels": {MAY_COMPLETE_LABEL: "true"}} if may_be_job else {}
     return deploy.read(
         Deploy,
-        **({} if any(map(service.has, _OF_SERVERS)) else {"labels": {MAY_COMPLETE_LABEL: "true"}}),
+        **job_members,
         mode=mode,
         replicas=replicas,
         endpoint_mode=deploy.string("endpoint_mode").lower(),
@@ -58,33 +68,45 @@ def read_deploy(service: Reader, notice: _Notify) -> Deploy:
     )
 
 
-_OF_SERVERS = ("restart", "deploy", "ports", "x-stack")
+_SERVER_KEYS = ("restart", "deploy", "ports", "x-stack")
 """Without any of these keys a service may be a job, which Compose runs once."""
 
 _MODES = ("replicated", "global", "replicated-job", "global-job")
-_LIMITS = ("cpus", "mem_limit", "pids_limit")
-_RESERVATIONS = ("", "mem_reservation", "")  # there are no older keys for the others
 
 
-def _resources(reader: Reader, service: Reader, older: tuple[str, str, str]) -> Resources | None:
-    cpus, memory, pids = older
+class _OlderKeys(NamedTuple):
+    """The keys of a service that set resources outside of ``deploy``; "" where there is none."""
+
+    cpus: str
+    memory: str
+    pids: str
+
+
+_LIMITS = _OlderKeys(cpus="cpus", memory="mem_limit", pids="pids_limit")
+_RESERVATIONS = _OlderKeys(cpus="", memory="mem_reservation", pids="")
+_NO_LIMIT = -1
+
+
+def _resources(reader: Reader, service: Reader, older: _OlderKeys) -> Resources | None:
+    """Read limits or reservations, falling back to the service's older keys."""
     if not reader.is_given and not any(map(service.has, older)):
         return None
     return Resources(
-        nano_cpus=reader.parsed("cpus", nano_cpus, 0) or service.parsed(cpus, nano_cpus, 0),
-        memory_bytes=reader.size("memory") or service.size(memory),
-        pids=reader.integer("pids", -1) or service.integer(pids, -1) or 0,
-        generic_resources=tuple(
-            {
-                "DiscreteResourceSpec": {
-                    "Kind": one.string("kind"),
-                    "Value": one.integer("value") or 0,
-                }
-            }
-            for _, item in reader.maps("generic_resources")
-            if (one := item.below("discrete_resource_spec")).is_given
-        ),
+        nano_cpus=reader.parsed("cpus", nano_cpus, 0) or service.parsed(older.cpus, nano_cpus, 0),
+        memory_bytes=reader.size("memory") or service.size(older.memory),
+        pids=reader.integer("pids", _NO_LIMIT) or service.integer(older.pids, _NO_LIMIT) or 0,
+        generic_resources=_generic_resources(reader),
     )
+
+
+def _generic_resources(reader: Reader) -> tuple[dict[str, object], ...]:
+    found: list[dict[str, object]] = []
+    for _, item in reader.maps("generic_resources"):
+        discrete = item.below("discrete_resource_spec")
+        if discrete.is_given:
+            spec = {"Kind": discrete.string("kind"), "Value": discrete.integer("value") or 0}
+            found.append({"DiscreteResourceSpec": spec})
+    return tuple(found)
 
 
 _CONDITIONS = {

@@ -183,12 +183,13 @@ def _value(
 
 
 def _unescape(raw: str) -> str:
-    return re.sub(
-        r"\\(0[0-7]{1,3}|.)",
-        lambda found: chr(int(found[1], 8)) if found[1][1:] else _ESCAPES.get(found[1], found[0]),
-        raw,
-        flags=re.DOTALL,
-    )
+    return re.sub(r"\\(0[0-7]{1,3}|.)", _escaped_character, raw, flags=re.DOTALL)
+
+
+def _escaped_character(escape: re.Match[str]) -> str:
+    """Return what a backslash escape stands for; an unknown one stays as it is."""
+    is_octal = len(escape[1]) > 1
+    return chr(int(escape[1], 8)) if is_octal else _ESCAPES.get(escape[1], escape[0])
 
 
 def _line_end(text: str, position: int) -> int:

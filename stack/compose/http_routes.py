@@ -2,13 +2,24 @@
 
 import re
 from collections.abc import Callable, Iterator
-from typing import Final
+from typing import Final, NamedTuple
 
 from stack.compose.reader import Reader
 from stack.compose.tree import Mapping, Node, Notice, Sequence, fail
 from stack.engine_api.extensions import HttpRoute
 
 _SCHEME: Final = "(?i:https?://)?"
+_ADDRESS: Final = rf"{_SCHEME}(?P<name>[^:/]+)(?::(?P<port>[0-9]{{1,5}}))?(?P<path>/.*)?"
+_HTTP_PORT: Final = 80
+_HTTPS_PORT: Final = 443
+_SHOWN_CHARACTERS: Final = 80  # of an invalid address, which may be of any length
+
+
+class _Ports(NamedTuple):
+    """The TCP ports of a service, as the file writes them."""
+
+    of_container: set[str]  # exposed, or the target of a published port
+    targets: dict[str, str]  # by published port
 
 
 def read_http(service: Reader, notice: Callable[[Notice], None]) -> tuple[HttpRoute, ...]:
@@ -27,7 +38,8 @@ def read_http(service: Reader, notice: Callable[[Notice], None]) -> tuple[HttpRo
         for route, doubt in _routes(item, place, service):
             routes.append(route)
             if doubt:
-                notice(Notice(item.mark, f"{place}: {doubt}", harmless=route.port == 443))
+                is_harmless = route.port == _HTTPS_PORT
+                notice(Notice(item.mark, f"{place}: {doubt}", harmless=is_harmless))
     return tuple(routes)
 
 
@@ -45,37 +57,61 @@ def _routes(node: Node, path: str, service: Reader) -> Iterator[tuple[HttpRoute,
     if reader.has("redirect") and not redirect:
         raise reader.fail("redirect", "needs one domain, such as example.com")
     protocol = reader.string("protocol")
-    password = reader.string("password")
-    if reader.has("password") and not password:
-        raise reader.fail("password", "needs the name of a secret")
-    files = {one.string("source"): one.string("target") for _, one in service.maps("secrets")}
-    password = (files.get(password) or password).removeprefix("/run/secrets/")
-    more = {"redirect": redirect, "protocol": re.sub("^http$", "", protocol), "password": password}
-    published = [one for _, one in service.maps("ports") if one.string("protocol") in {"", "tcp"}]
-    exposed = (one.removesuffix("/tcp") for one in service.strings("expose"))
-    inner = {*(one for one in exposed if "/" not in one), *(p.string("target") for p in published)}
-    targets = {one.string("published"): one.string("target") for one in published}
+    password = _password_file(reader, service)
+    ports = _tcp_ports(service)
     for text in addresses_in(node):
-        parts = re.fullmatch(rf"{_SCHEME}([^:/]+)(?::([0-9]{{1,5}}))?(/.*)?", text)
-        if parts is None:
-            problem = f"{text[:80]!r} is not NAME[:PORT][/PATH], such as app.example.com:8080/api"
+        address = re.fullmatch(_ADDRESS, text)
+        if address is None:
+            shown = text[:_SHOWN_CHARACTERS]
+            problem = f"{shown!r} is not NAME[:PORT][/PATH], such as app.example.com:8080/api"
             raise fail(node.mark, path, problem)
-        port = int(parts[2]) if parts[2] else reader.integer("port")
+        port_key = reader.integer("port")
+        port = int(address["port"]) if address["port"] else port_key
         if port is None and not redirect:
-            ports = sorted(inner) or ["443" if protocol == "https" else "80"]
-            if len(ports) > 1 or not ports[0].isdecimal():
-                problem = f"the service has the ports {', '.join(ports)}: write {parts[1]}:PORT"
+            default = _HTTPS_PORT if protocol == "https" else _HTTP_PORT
+            candidates = sorted(ports.of_container) or [str(default)]
+            if len(candidates) > 1 or not candidates[0].isdecimal():
+                listed = ", ".join(candidates)
+                problem = f"the service has the ports {listed}: write {address['name']}:PORT"
                 raise fail(node.mark, path, problem)
-            port = int(ports[0])
-        doubt = ""
-        if reader.integer("port") not in (None, port):
-            doubt = f"port is not applied, as the name has the port {port}: keep only one of them"
-        elif str(port) in targets.keys() - inner:
-            doubt = f"{port} is the published port: write the container's, {targets[str(port)]}"
-        elif port == 443 and not protocol:
-            doubt = (
-                "the proxy sends plain HTTP to port 443: add protocol: https, or use another port"
-            )
-        name = parts[1].lower().removesuffix(".")
-        below = (parts[3] or "").rstrip("/")
-        yield HttpRoute(name=name, path=below, port=port or 0, **more), doubt
+            port = int(candidates[0])
+        route = HttpRoute(
+            name=address["name"].lower().removesuffix("."),
+            path=(address["path"] or "").rstrip("/"),
+            port=port or 0,
+            redirect=redirect,
+            protocol=re.sub("^http$", "", protocol),  # the default is left out
+            password=password,
+        )
+        yield route, _port_doubt(port, port_key, protocol, ports)
+
+
+def _password_file(reader: Reader, service: Reader) -> str:
+    """Return the file below ``/run/secrets`` that has a route's password; "" if it has none."""
+    secret = reader.string("password")
+    if reader.has("password") and not secret:
+        raise reader.fail("password", "needs the name of a secret")
+    targets = {item.string("source"): item.string("target") for _, item in service.maps("secrets")}
+    return (targets.get(secret) or secret).removeprefix("/run/secrets/")
+
+
+def _tcp_ports(service: Reader) -> _Ports:
+    published = [
+        port for _, port in service.maps("ports") if port.string("protocol") in {"", "tcp"}
+    ]
+    exposed = (port.removesuffix("/tcp") for port in service.strings("expose"))
+    of_container = {port for port in exposed if "/" not in port}
+    of_container |= {port.string("target") for port in published}
+    targets = {port.string("published"): port.string("target") for port in published}
+    return _Ports(of_container, targets)
+
+
+def _port_doubt(port: int | None, port_key: int | None, protocol: str, ports: _Ports) -> str:
+    """Return a warning if a route's port is probably not the one that was meant, else ""."""
+    if port_key not in (None, port):
+        return f"port is not applied, as the name has the port {port}: keep only one of them"
+    if str(port) in ports.targets and str(port) not in ports.of_container:
+        return f"{port} is the published port: write the container's, {ports.targets[str(port)]}"
+    if port == _HTTPS_PORT and not protocol:
+        return "the proxy sends plain HTTP to port 443: add protocol: https, or use another port"
+    return ""

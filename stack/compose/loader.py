@@ -126,7 +126,10 @@ def load(
     files = [file.name for file in source.files]
 
     def position(notice: Notice) -> tuple[int, int]:
-        return [*files, notice.mark.file].index(notice.mark.file), notice.mark.line
+        """Sort by file and line; included and extended files come after the given ones."""
+        is_given = notice.mark.file in files
+        file_number = files.index(notice.mark.file) if is_given else len(files)
+        return file_number, notice.mark.line
 
     in_order = sorted(dict.fromkeys(notices), key=position)
     return Loaded(compose, tuple(in_order), root, found, source.directory, environment)
@@ -192,10 +195,11 @@ def _network(key: str, reader: Reader, project: str, context: LoadContext) -> Ne
 
 def _volume(key: str, reader: Reader, project: str, context: LoadContext) -> Volume:
     name = _own_name(key, reader, project)
-    (role, policy) = volume_keys(reader)
+    role, policy = volume_keys(reader)
     for notice in volume_notices(reader):
         context.notice(notice)
-    path = None if name or reader.boolean("external") else device_path(reader, context.directory)
+    belongs_to_stack = not name and not reader.boolean("external")
+    path = device_path(reader, context.directory) if belongs_to_stack else None
     return reader.read(Volume, key=key, name=name, role=role, policy=policy, project=path)
 
 
@@ -208,7 +212,8 @@ def _content(reader: Reader, context: LoadContext) -> bytes | None:
     if reader.boolean("external"):
         return None  # an earlier file may have named a source
     if reader.path.startswith("secrets") and reader.has("x-command"):
-        if not (words := reader.words("x-command")) or has_operators(words):
+        words = reader.words("x-command")
+        if not words or has_operators(words):
             raise reader.fail("x-command", "needs a command, and has no shell: use [sh, -c, '…']")
         return b"unknown"  # until `stack.deploy.secret_values` runs it
     if reader.has("file"):

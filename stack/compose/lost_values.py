@@ -1,7 +1,7 @@
 """Warns of values that are lost by the way they are written, such as ``PW: !Secret1``.
 
-Compose reads them the same, without a word.  `stack.compose.resolve` passes each document before
-variables are interpolated.  No warning has a value, as it may be secret.
+Docker Compose loses them too, but without a warning. `stack.compose.resolve` passes each document
+before variables are interpolated. No warning shows a value, as it may be secret.
 """
 
 import re
@@ -49,7 +49,7 @@ def _without_values(
     """Find names that have their value in them, as the sign is wrong, or whose value is gone."""
     is_list = isinstance(node, Sequence)
     if isinstance(node, Sequence):
-        written = [(one.text, one.mark) for one in node.items if isinstance(one, Scalar)]
+        written = [(item.text, item.mark) for item in node.items if isinstance(item, Scalar)]
     else:
         written = []
         for name, entry in node.entries.items():
@@ -58,15 +58,23 @@ def _without_values(
                 if entry.value.is_cut and name not in variables:
                     yield Notice(entry.key_mark, f"{path}.{name}: {_CUT}")
     for text, mark in written:
-        name, sign, _ = text.partition("=") if is_list else (text, "", "")
-        parts = _NAME_AND_REST.fullmatch(name)
-        if parts is None or name in variables:
-            continue
-        first, between, rest = parts.groups()
-        # Names of .NET's settings have colons, and those of labels may have anything.
-        is_plain = between == "=" or (between == ":" and rest.startswith((" ", "\t")))
-        is_unset = not sign and bool(rest.strip()) and path.endswith((".environment", ".args"))
-        if is_plain or is_unset or "://" in rest:
-            shown = first if between in ":=" else "NAME"  # or it may be a word of a secret
-            remedy = f"{shown}=VALUE" if is_list else f"'{shown}: VALUE'"
+        if remedy := _remedy(text, path, variables, is_list=is_list):
             yield Notice(mark, f"{path}: the value is read as part of the name: write {remedy}")
+
+
+def _remedy(text: str, path: str, variables: Container[str], *, is_list: bool) -> str:
+    """Return how to write an item or key whose name seems to include its value; else ""."""
+    name = text.partition("=")[0] if is_list else text
+    has_value = name != text
+    parts = _NAME_AND_REST.fullmatch(name)
+    if parts is None or name in variables:
+        return ""
+    first, separator, rest = parts.groups()
+    # Names of .NET's settings have colons, and those of labels may have anything.
+    is_assignment = separator == "=" or (separator == ":" and rest.startswith((" ", "\t")))
+    is_variable = path.endswith((".environment", ".args"))
+    stays_unset = is_variable and not has_value and bool(rest.strip())
+    if not (is_assignment or stays_unset or "://" in rest):
+        return ""
+    shown = first if separator in ":=" else "NAME"  # or it may be a word of a secret
+    return f"{shown}=VALUE" if is_list else f"'{shown}: VALUE'"

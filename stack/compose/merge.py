@@ -87,17 +87,25 @@ def _merge_items(base: Sequence, override: Sequence, key: Key, path: str) -> tup
 
 
 def _merge_subnets(base: Sequence, override: Sequence, key: Key, path: str) -> tuple[Node, ...]:
+    """Merge address ranges: the later file's replace the earlier ones of their IP versions.
+
+    A range with the same subnet as an earlier one inherits its other keys.
+    """
     assert key.items is not None
     earlier = {item.text_at("subnet"): item for item in base.items}
-    has_ipv6 = {":" in item.text_at("subnet") for item in override.items}
-    kept = (item for item in base.items if (":" in item.text_at("subnet")) not in has_ipv6)
-    later = (
-        merge_values(earlier[subnet], item, key.items, f"{path}[{index}]")
-        if (subnet := item.text_at("subnet")) in earlier
-        else item
-        for index, item in enumerate(override.items)
-    )
+    replaced_versions = set(map(_ip_version, override.items))
+    kept = [item for item in base.items if _ip_version(item) not in replaced_versions]
+    later = []
+    for index, item in enumerate(override.items):
+        same = earlier.get(item.text_at("subnet"))
+        later.append(
+            item if same is None else merge_values(same, item, key.items, f"{path}[{index}]")
+        )
     return (*kept, *later)
+
+
+def _ip_version(address_range: Node) -> str:
+    return "IPv6" if ":" in address_range.text_at("subnet") else "IPv4"
 
 
 def content_of(node: Node) -> object:
@@ -170,7 +178,9 @@ def _as_closed(item: Node, replaced: Node | None) -> Node:
 def _check_tags(steps: Iterable[Node]) -> None:
     """Refuse tags that would have to change what a `pre_start` step inherits."""
     for step in steps:
-        for name, entry in step.entries.items() if isinstance(step, Mapping) else ():
+        if not isinstance(step, Mapping):
+            continue
+        for name, entry in step.entries.items():
             if entry.value.tag in (RESET, OVERRIDE):
                 problem = f"{entry.value.tag} is not supported in a step: name the value instead"
                 raise fail(entry.key_mark, f"pre_start.{name}", problem)

@@ -139,7 +139,8 @@ def _implied(service: Mapping) -> Iterator[tuple[str, bool]]:
     """Services that this one depends on implicitly, and whether it restarts with them."""
     for text in service.texts_at("links"):
         name, colon, alias = text.partition(":")
-        yield name if colon and ":" not in alias else text, True
+        has_alias = bool(colon) and ":" not in alias
+        yield (name if has_alias else text), True
     for key in NAMESPACES:
         value = service.text_at(key)
         if value.startswith("service:"):

@@ -1,6 +1,6 @@
-"""Knows where our own keys (``x-stack`` and others) belong, and recognizes their misspellings.
+"""Checks that our own keys (``x-stack`` and others) are in the right place and spelled correctly.
 
-Compose ignores every ``x-`` key, so a slip in one would leave a port open or a volume without
+Compose ignores every ``x-`` key, so a mistake in one would leave a port open or a volume without
 backups. `stack.compose.structure` asks here about each such key at any level; the column `own` of
 the key table says which are valid there. All other extension keys are the user's.
 """
@@ -46,7 +46,7 @@ def extension_problem(name: str, value: Node, row: Key) -> str:
 
 def meant_key(name: str, value: Node, row: Key) -> str:
     """Return the own key, or the key in ``x-stack``, that an ``x-`` key stands for; else ""."""
-    letters = _letters(name)[1:]
+    letters = _letters(name).removeprefix("x")
     if joined := re.fullmatch("stack(?:yard)?(.{4,})", letters):  # x-stack.backups, x-stack-allow
         inner = near_key(joined[1])
         if inner and inner != "x-stack":
@@ -54,12 +54,16 @@ def meant_key(name: str, value: Node, row: Key) -> str:
     meant = "" if letters in _OTHER_WORDS else near_key(name, OWN_KEYS)
     if meant == "x-stack":
         names = value.entries if isinstance(value, Mapping) else ()
-        found = (key for key in map(near_key, names) if key not in ("", meant))
-        return next(found, "" if row is ROOT else meant)  # at the top it may describe the stack
+        for inner in map(near_key, names):
+            if inner and inner != "x-stack":
+                return inner
+        return "" if row is ROOT else meant  # at the top it may describe the stack
+    if meant:
+        return meant
     if "x-allow" in row.own and re.match("al+ow", letters):  # x-allow-from, x-allowlist
         names_hosts = re.search(r"[a-z]\.[a-z]|localhost|\*", str(to_plain(value)))
-        return meant or ("" if names_hosts else "x-allow")
-    return meant
+        return "" if names_hosts else "x-allow"  # ours takes networks, so hosts are another tool's
+    return ""
 
 
 def near_key(name: str, keys: Iterable[str] = (*OWN_KEYS, *_INSIDE)) -> str:
@@ -79,17 +83,26 @@ def _letters(name: str) -> str:
 
 def _is_near(one: str, other: str) -> bool:
     """Whether at most one letter is missing, added, changed, or swapped with the next."""
-    while one and one[:1] == other[:1]:
+    while one and one[:1] == other[:1]:  # skip to the first difference
         one = one[1:]
         other = other[1:]
-    is_swapped = one[:2] == other[1::-1] and one[2:] == other[2:]
-    return is_swapped or one[1:] in (other, other[1:]) or one == other[1:]
+    is_swapped = one[:2] == other[:2][::-1] and one[2:] == other[2:]
+    is_added = one[1:] == other
+    is_changed = one[1:] == other[1:]
+    is_missing = one == other[1:]
+    return is_swapped or is_added or is_changed or is_missing
 
 
 def _holds_anchors(node: Node) -> bool:
-    """Whether a value is there for its anchors: none of our keys in it is without one."""
-    if node.mark.has_anchor or not isinstance(node, Mapping):
-        items = node.items if isinstance(node, Sequence) else ()
-        return node.mark.has_anchor or any(map(_holds_anchors, items))
+    """Whether a value only exists to define anchors.
+
+    That is so if it has an anchor somewhere, and all keys in it that look like ours have one.
+    """
+    if node.mark.has_anchor:
+        return True
+    if isinstance(node, Sequence):
+        return any(map(_holds_anchors, node.items))
+    if not isinstance(node, Mapping):
+        return False
     holding = {name for name, entry in node.entries.items() if _holds_anchors(entry.value)}
     return bool(holding) and not any(map(near_key, node.entries.keys() - holding))

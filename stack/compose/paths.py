@@ -45,7 +45,11 @@ class BaseDirectory(msgspec.Struct, frozen=True):
             return path
         if isinstance(path, Unfilled):  # only what stands before the first variable is known
             start, dollar, rest = path.partition("$")
-            return Unfilled(self.local(f"{start}_")[:-1] + dollar + rest) if start else path
+            if not start:
+                return path
+            # The placeholder keeps a final slash or dot from being normalized away.
+            absolute_start = self.local(f"{start}_").removesuffix("_")
+            return Unfilled(absolute_start + dollar + rest)
         return self.absolute(path)
 
 
@@ -73,7 +77,8 @@ def with_current_directory(root: Mapping, written: Mapping) -> Mapping:
 
     def find(node: Node) -> Node:
         source = node.get("source") if isinstance(node, Mapping) else node
-        marks.update([source.mark] if source and _IN_CURRENT.match(source.text) else ())
+        if source is not None and _IN_CURRENT.match(source.text):
+            marks.add(source.mark)
         return node
 
     def mark(node: Node) -> Node:
@@ -81,8 +86,9 @@ def with_current_directory(root: Mapping, written: Mapping) -> Mapping:
         return replace(node, is_relative=True) if is_found else node
 
     for path in _MOUNTED:
-        written.change_at(path.removesuffix(".source"), find)
-        root = root.change_at(path, mark) if marks else root
+        written.change_at(path.removesuffix(".source"), find)  # only collects marks
+        if marks:
+            root = root.change_at(path, mark)
     return root
 
 
@@ -105,7 +111,7 @@ def _volume(volume: Mapping, base: BaseDirectory) -> Mapping:
 
 
 def _resolver(base: BaseDirectory, empty: str) -> Callable[[Node], Node]:
-    """Return a function that makes a path absolute, and of an empty one what `empty` says."""
+    """Return a function that makes a path absolute, and replaces an empty one by `empty`."""
 
     def resolve(node: Node) -> Node:
         if not isinstance(node, Scalar) or not isinstance(node.value, str):

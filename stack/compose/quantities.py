@@ -33,7 +33,8 @@ def duration_ns(text: str) -> int:
     Raises:
         ValueError: invalid duration.
     """
-    sign, rest = (-1, text[1:]) if text.startswith("-") else (1, text.removeprefix("+"))
+    sign = -1 if text.startswith("-") else 1
+    rest = text[1:] if text.startswith(("-", "+")) else text
     if rest == "0":
         return 0
     if not 0 < len(rest) <= _MAX_LENGTH or _DURATION_PART.sub("", rest):
@@ -79,7 +80,8 @@ def nano_cpus(text: str) -> int:
 
 def duration_text(nanoseconds: int) -> str:
     """Format a duration like Go: "1m30s", "1.5s", "250ms", "0s"."""
-    sign, rest = ("-", -nanoseconds) if nanoseconds < 0 else ("", nanoseconds)
+    sign = "-" if nanoseconds < 0 else ""
+    rest = abs(nanoseconds)
     if rest == 0:
         return "0s"
     for unit, size in (("ns", 1), ("µs", 10**3), ("ms", 10**6)):

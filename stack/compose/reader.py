@@ -1,10 +1,10 @@
 """Reads typed values from a mapping of a compose file; errors name their file, line and path.
 
-`stack.compose.structure` has checked the files.  Here are only the checks that ``stack config``
-leaves out, as it prints projects too that cannot be deployed.
+`stack.compose.structure` has checked the files. This module adds the checks that ``stack config``
+leaves out, because that command also prints projects that cannot be deployed.
 
-`Reader.read` makes whole structures of the model, each member by the row of its key in the key
-table (`stack.compose.keys`), so that a new key needs no line here.
+`Reader.read` builds whole structs of the model. It reads each member as the row of its key in the
+key table (`stack.compose.keys`) says, so a new key needs no code here.
 """
 
 from __future__ import annotations

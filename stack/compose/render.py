@@ -65,7 +65,8 @@ def _written(node: Node, key: Key, path: str) -> Plain:
         row = key.items or ANY
         items = node.items
         if key.unique == "path":  # the later one has won, and would lose within one file
-            items = tuple({one.text_at("path"): one for one in items[::-1]}.values())[::-1]
+            last_by_path = {item.text_at("path"): item for item in reversed(items)}
+            items = tuple(reversed(last_by_path.values()))
         return [_written(item, row, f"{path}[{index}]") for index, item in enumerate(items)]
     shown = {
         name: _written(entry.value, key.child(name), f"{path}.{name}" if path else name)
@@ -247,7 +248,9 @@ class _Printer(NamedTuple):
             return value
         if isinstance(node, Scalar) and node.value is not None:
             return node.value  # a false, 0 or "" under a free key
-        return "" if row.value == "text" else None if is_null(node) else {}
+        if row.value == "text":
+            return ""
+        return None if is_null(node) else {}
 
 
 def _scalar(node: Scalar, key: Key) -> Plain:

@@ -123,13 +123,11 @@ def project_name(source: Source) -> str:
 def _only_enabled(root: Mapping, profiles: Iterable[str]) -> Mapping:
     """Remove services that have profiles, none of which is enabled; ``*`` enables all."""
     enabled = set(profiles)
-    disabled = [
-        name
-        for name, entry in root.entries_at("services").items()
-        if (own := entry.value.texts_at("profiles"))
-        and "*" not in enabled
-        and enabled.isdisjoint(own)
-    ]
+    disabled = []
+    for name, entry in root.entries_at("services").items():
+        own_profiles = entry.value.texts_at("profiles")
+        if own_profiles and "*" not in enabled and enabled.isdisjoint(own_profiles):
+            disabled.append(name)
     return root.change_maps("services", lambda services: services.without(*disabled))
 
 
@@ -260,8 +258,11 @@ class _ProjectLoader:
         assert isinstance(tree, Mapping)
         check_structure(tree)
         # These only hold anchors. `stack config` prints none, so its output would be refused.
-        extensions = (item for item in tree.entries.items() if item[0].startswith("x-"))
-        holders = [name for name, entry in extensions if meant_key(name, entry.value, ROOT)]
+        holders = [
+            name
+            for name, entry in tree.entries.items()
+            if name.startswith("x-") and meant_key(name, entry.value, ROOT)
+        ]
         return with_current_directory(expand(tree.without(*holders)), document)
 
     def _documents(self, file: str) -> list[Node] | None:

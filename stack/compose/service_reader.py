@@ -73,7 +73,8 @@ def read_service(name: str, reader: Reader, context: LoadContext) -> Service:
     logging = reader.below("logging")
     # Our own part of a service; Docker's clients know nothing of it.
     own = reader.below("x-stack").only(*SERVICE_KEYS)
-    if doubt := schedule_doubt(schedule := own.schedule("schedule").strip()):
+    schedule = own.schedule("schedule").strip()
+    if doubt := schedule_doubt(schedule):
         context.notice(own.notice("schedule", doubt, harmless=True))
     return reader.read(
         Service,
@@ -133,7 +134,8 @@ def _healthcheck(reader: Reader, context: LoadContext) -> Healthcheck | None:
     if reader.strings("test")[:1] not in ((), ("NONE",)):
         test = reader.mark("test")
         disable = reader.mark("disable")
-        if test.file == reader.node.mark.file != disable.file:  # the test is of a later file
+        service_file = reader.node.mark.file
+        if test.file == service_file and disable.file != service_file:  # the test came later
             problem = f"not applied, as {disable} disables the check: add disable: false"
             context.notice(Notice(test, f"{reader.path}.test: {problem}"))
     return Healthcheck(test=("NONE",))
@@ -172,12 +174,15 @@ def _allowed(port: Reader) -> tuple[str, ...]:
 
 
 def _published(mark: Mark, item: Reader, text: str) -> tuple[int, int]:
-    match = re.fullmatch(r"([0-9]{0,9})(?:-([0-9]{1,9}))?", text)
-    first, last = (int(match[1] or 0), int(match[2] or 0)) if match else (-1, -1)
-    if not 0 <= first <= _HIGHEST_PORT or not (last == 0 or first <= last <= _HIGHEST_PORT):
-        problem = f"{text!r} is not a port: write a number from 0 (any) to {_HIGHEST_PORT}"
-        raise fail(mark, f"{item.path}.published", problem)
-    return first, last
+    """Return the first and the last port of ``published``; the last is 0 unless it is a range."""
+    if match := re.fullmatch(r"([0-9]{0,9})(?:-([0-9]{1,9}))?", text):
+        first = int(match[1] or 0)
+        last = int(match[2] or 0)
+        is_end_valid = last == 0 or first <= last <= _HIGHEST_PORT
+        if first <= _HIGHEST_PORT and is_end_valid:
+            return first, last
+    problem = f"{text!r} is not a port: write a number from 0 (any) to {_HIGHEST_PORT}"
+    raise fail(mark, f"{item.path}.published", problem)
 
 
 def read_mounts(name: str, reader: Reader, context: LoadContext) -> Service:
@@ -189,9 +194,10 @@ def read_mounts(name: str, reader: Reader, context: LoadContext) -> Service:
     mounts = []
     with contextlib.suppress(ComposeError):
         containers = (reader, *(step for _, step in reader.maps("pre_start")))
-        for mark, item in (one for each in containers for one in each.maps("volumes")):
-            with contextlib.suppress(ComposeError):
-                mounts.append(_mount(mark, item, silent))
+        for container in containers:
+            for mark, item in container.maps("volumes"):
+                with contextlib.suppress(ComposeError):
+                    mounts.append(_mount(mark, item, silent))
     return Service(name=name, image="", mounts=tuple(mounts))
 
 

@@ -79,7 +79,8 @@ def _key_values(node: Node, path: str) -> Node:
             raise fail(item.mark, path, "must be a list of KEY=VALUE")
         name, sign, value = item.text.partition("=")
         if isinstance(item.value, Unfilled) and "$" in name:
-            name, sign = item.value, ""  # where the name ends is not known
+            name = item.value  # where the name ends is not known
+            sign = ""
         elif isinstance(item.value, Unfilled):
             value = Unfilled(value)
         elif name != name.rstrip() and path.endswith(_VARIABLES):
@@ -208,11 +209,9 @@ def port_entries(text: str) -> Iterator[Fields]:
     protocol = protocol.lower() or "tcp"
     if protocol not in _PROTOCOLS:
         raise ValueError(f"invalid port {text!r}: protocol must be tcp, udp or sctp")
-    if (
-        not _RANGE.fullmatch(target)
-        or (published and not _RANGE.fullmatch(published))
-        or (address and not _ADDRESS.fullmatch(address))
-    ):
+    is_published_valid = not published or _RANGE.fullmatch(published)
+    is_address_valid = not address or _ADDRESS.fullmatch(address)
+    if not (_RANGE.fullmatch(target) and is_published_valid and is_address_valid):
         raise ValueError(f"invalid port {text!r}: expected [[ip:]published:]target[/protocol]")
     if address and not is_address(address.strip("[]")):
         raise ValueError(f"invalid port {text!r}: invalid IP address {address!r}")
@@ -250,6 +249,7 @@ def _port_range(text: str, whole: str) -> range:
 
 
 _PROPAGATION = ("rprivate", "private", "rshared", "shared", "rslave", "slave")
+_MOST_VOLUME_PARTS = 3  # source, target and options
 
 
 def volume_entries(text: str) -> Iterator[Fields]:
@@ -262,11 +262,11 @@ def volume_entries(text: str) -> Iterator[Fields]:
     Raises:
         ValueError: invalid syntax.
     """
-    if 0 < len(text) <= 2:
+    if 0 < len(text) <= len("C:"):  # too short to have a source
         yield {"type": "volume", "target": _clean(text)}
         return
     parts = re.findall(r":((?:[^\W\d_]:)?[^:]*)", f":{text}")  # a drive keeps its colon
-    if not all(parts) or len(parts) > 3:
+    if not all(parts) or len(parts) > _MOST_VOLUME_PARTS:
         raise ValueError(f"invalid volume {text!r}: expected [source:]target[:options]")
     if len(parts) == 1:
         yield {"type": "volume", "target": _clean(parts[0]), "volume": {}}

@@ -152,19 +152,20 @@ def read_source(
     start = os.path.abspath(directory) if directory else here
     notices: list[Notice] = []
     first_files = env_files or (() if names else _default_env_file(start, shell))
-    environment = first = _environment(first_files, shell, notices.append)
+    first = _environment(first_files, shell, notices.append)
+    environment = first
     names = names or _named_files(first) or _default_names(start, notices.append)
     files = tuple(_read(name) for name in names)
     directories = (os.path.dirname(os.path.abspath(name)) for name in names if name != STDIN)
     project = start if directory else next(directories, start)
-    is_elsewhere = project != start and not os.path.samefile(project, start)
-    if not env_files and (is_elsewhere or not first_files):
+    is_other_directory = project != start and not os.path.samefile(project, start)
+    if not env_files and (is_other_directory or not first_files):
         environment = _environment(_default_env_file(project, shell), first, notices.append)
     former = None
-    if is_elsewhere and names[0] == STDIN:
+    if is_other_directory and names[0] == STDIN:
         cause = "took the current directory as the project's when the first file was standard input"
         former = _former(start, first, () if env_files else _default_env_file(start, shell), cause)
-    elif is_elsewhere and not env_files and first != shell:
+    elif is_other_directory and not env_files and first != shell:
         cause = f"did not use the variables of {os.path.join(start, '.env')}"
         former = _former(project, shell, _default_env_file(project, shell), cause)
     home = shell.get("HOME", "")
@@ -218,26 +219,29 @@ def _first_file(directory: str, names: tuple[str, ...], warn: Callable[[Notice],
 
 
 _SIMILAR_SHOWN = 5
+_SIMILARITY = 0.8  # of difflib: a typo or two in a default name
 
 
 def _remedy(directory: str) -> str:
     """Name the files that may be meant, such as DOCKER-COMPOSE.YML or compose.yaml.txt."""
-    from difflib import get_close_matches  # only for errors
-
     try:
         names = sorted(entry.name for entry in os.scandir(directory) if not entry.is_dir())
     except OSError:
         names = []
-    similar = [
-        name
-        for name in names
-        if ("compose" in name.lower() and (".yml" in name.lower() or ".yaml" in name.lower()))
-        or get_close_matches(name.lower(), DEFAULT_NAMES, cutoff=0.8)
-    ]
+    similar = [name for name in names if _resembles_default_name(name.lower())]
     if not similar:
         return "use -c FILE"
     shown = ", ".join(map(repr, similar[:_SIMILAR_SHOWN]))
     return f"only {shown}; rename the file to {DEFAULT_NAMES[0]}, or use -c FILE"
+
+
+def _resembles_default_name(name: str) -> bool:
+    from difflib import get_close_matches  # only for errors
+
+    has_suffix = ".yml" in name or ".yaml" in name
+    if "compose" in name and has_suffix:
+        return True
+    return bool(get_close_matches(name, DEFAULT_NAMES, cutoff=_SIMILARITY))
 
 
 def _read(name: str) -> SourceFile:

@@ -1,8 +1,8 @@
 """Checks the structure of a compose file: unknown keys, types of values, missing keys.
 
-The rules are those of the key table (`stack.compose.keys`).  Tests hold them to the schema of the
-Compose Specification, which `stack.check.specification` reads: a schema library takes longer than
-all the rest of loading, and does not know lines.
+The rules are those of the key table (`stack.compose.keys`). Tests compare them with the schema of
+the Compose Specification, which `stack.check.specification` reads. The schema is not used here, as
+a schema library takes longer than all the rest of loading, and does not know line numbers.
 """
 
 import re
@@ -54,6 +54,7 @@ _TYPE_NAMES = {
     "null": "null",
 }
 _USUAL_CUTOFF = 0.6  # that of difflib
+_TYPO_CUTOFF = 0.85  # so similar that no other guess is worth trying
 _COLLECTION = r"(?:-|[A-Za-z_][\w.-]*(?P<sign>[:=]))(?P<next>[^ ])"
 """The beginning of a string that was meant as a list or a mapping."""
 _PAIR = Key(value="text")  # NAME=VALUE
@@ -113,18 +114,23 @@ def unknown_key(name: str, known: Iterable[str], row: Key | None = None) -> str:
         return odd_blank(f"{UNKNOWN_KEY} {name!r}: it ends with", name[-1])
     if row is ROOT and " " in name:
         return "not a key, perhaps a title or a prompt: remove the line, or add #"
-    near = _near_name(name, known, 0.85) or _place_below(name, row)
-    if not near and (own := near_key(name)):
-        return f"{UNKNOWN_KEY} '{name}' (did you mean {usage(own)}?)"
-    near = near or _near_name(name, known) or _place_below(name, row, _USUAL_CUTOFF)
+    near = _near_name(name, known, _TYPO_CUTOFF) or _place_below(name, row)
+    if not near:
+        if own := near_key(name):
+            return f"{UNKNOWN_KEY} '{name}' (did you mean {usage(own)}?)"
+        near = _near_name(name, known) or _place_below(name, row, _USUAL_CUTOFF)
     hint = f" (did you mean '{near}'?)" if near else ""
     return f"{UNKNOWN_KEY} '{name}'{hint}"
 
 
 def _place_below(name: str, row: Key | None, cutoff: float = 1.0) -> str:
-    """Return the one place further down for a key of about that name, "" if there is none."""
-    rows: list[tuple[Key, tuple[str, ...]]]
-    rows = [(key, (first,)) for first, key in ((row and row.children) or {}).items()]
+    """Return the one place further down for a key of about that name, "" if there is none.
+
+    The search goes down level by level, and gives up if a level has it in several sections.
+    """
+    children = row.children if row is not None else None
+    rows: list[tuple[Key, tuple[str, ...]]]  # each with its path from `row`
+    rows = [(key, (first,)) for first, key in (children or {}).items()]
     while rows:
         below = [
             (key, (*path, last))
@@ -270,7 +276,8 @@ def _check_entries(node: Mapping, key: Key, path: str) -> None:
         elif row is not None:
             if not name and (key.value == "text_map" or key.form == "hosts"):
                 raise fail(entry.key_mark, path, "empty name")
-            if key.each is not None and key.names and (not name or name.strip(key.names)):
+            restricts_names = key.each is not None and bool(key.names)
+            if restricts_names and (not name or name.strip(key.names)):
                 if key.extensible and name.startswith("x-"):
                     continue
                 problem = f"invalid name {name!r}: use letters, digits, '.', '_' and '-'"

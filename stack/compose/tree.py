@@ -1,4 +1,4 @@
-"""The tree of a YAML document, in which every node knows its file and line.
+"""Defines the tree of a YAML document, in which every node knows its file and line.
 
 Nodes are immutable and may be shared: an alias is the same node as its anchor.  Each step of the
 loader takes a tree and returns a new one, so that even the last step can name the line of an error.
@@ -43,7 +43,7 @@ class Notice(msgspec.Struct, frozen=True):
 
 
 class _Value(msgspec.Struct, frozen=True, eq=False):
-    """What can be asked of every node; one of another type than expected counts as empty."""
+    """The accessors that all nodes have; a node of an unexpected type counts as empty."""
 
     @property
     def text(self) -> str:
@@ -98,7 +98,7 @@ class _Value(msgspec.Struct, frozen=True, eq=False):
         return cast("Self", self.map_list(changed)) if isinstance(self, Sequence) else self
 
     def change_maps(self, path: str, change: Callable[[Mapping], Node]) -> Self:
-        """The same for values that are mappings; others are left alone."""
+        """Like `change_at`, but only for values that are mappings; others are left alone."""
         return self.change_at(path, lambda one: change(one) if isinstance(one, Mapping) else one)
 
 

@@ -1,7 +1,8 @@
-"""Brings durations and schedules of our own keys from the forms that people type to the usual one.
+"""Normalizes the durations and schedules that people write for our own keys, such as "1 hour".
 
-Managers of every release get the form that they know. A text that they take stays as it is, so that
-no service changes, and so does one that is not understood: the error then shows what was written.
+The result is a form that managers of every release accept. A text that they accept already is not
+changed, so that no service is updated. Neither is a text that is not understood, so that the error
+shows what the user wrote.
 """
 
 import re
@@ -13,20 +14,21 @@ _PART: Final = (
 )
 _PERIODS: Final = {"hourly": "1h", "daily": "1d", "weekly": "1w"}
 _WORDS: Final = (*_PERIODS, "midnight", "monthly", "yearly", "annually")
-_LONGEST: Final = 256  # characters
+_UNITS: Final = ("minute", "hour", "day", "week")
+_LONGEST_CHARACTERS: Final = 256  # no duration is longer, and matching such a text would be slow
+_DAYS_A_WEEK: Final = 7
 
 
 def usual_duration(text: str) -> str:
     """Return "1h30m" for "1 hour 30 min" or "1H30M". "1M" stays, as it may be a month."""
     words = " ".join(text.lower().split())
-    words = _PERIODS.get(
-        words, f"1{words}" if words in ("minute", "hour", "day", "week") else words
-    )
-    if (
-        len(text) > _LONGEST
-        or re.fullmatch("[0-9 ]+M", text)
-        or not re.fullmatch(f"(?:{_PART}){{1,5}}", words)
-    ):
+    if words in _PERIODS:
+        words = _PERIODS[words]
+    elif words in _UNITS:
+        words = f"1{words}"
+    if len(text) > _LONGEST_CHARACTERS or re.fullmatch("[0-9 ]+M", text):
+        return text
+    if not re.fullmatch(f"(?:{_PART}){{1,5}}", words):
         return text
     return "".join(number + unit[0] for number, unit in re.findall(_PART, words))
 
@@ -35,13 +37,16 @@ def usual_schedule(text: str) -> str:
     """Return "CRON_TZ=UTC @daily" for "cron_tz=UTC Daily", and "@every 5m" for "every 5 min"."""
     fields = text.split()
     zone = []
-    if fields and (named := re.fullmatch("(cron_tz=|tz=)(.*)", fields[0], re.IGNORECASE)):
+    named = re.fullmatch("(cron_tz=|tz=)(.*)", fields[0], re.IGNORECASE) if fields else None
+    if named:
         zone = [named[1].upper() + named[2]]
         fields = fields[1:]
-    word = "".join(fields[:1]).lower().removeprefix("@")
+    word = fields[0].lower().removeprefix("@") if fields else ""
     if word == "every":
         interval = usual_duration(" ".join(fields[1:]))
-        fields = ["@every", re.sub("^([0-9]{1,2})w$", lambda n: f"{int(n[1]) * 7}d", interval)]
+        if weeks := re.fullmatch("([0-9]{1,2})w", interval):  # managers know no weeks here
+            interval = f"{int(weeks[1]) * _DAYS_A_WEEK}d"
+        fields = ["@every", interval]
     elif word in _WORDS:
         fields[0] = f"@{word}"
     return text if [*zone, *fields] == text.split() else " ".join((*zone, *fields))

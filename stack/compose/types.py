@@ -1,8 +1,8 @@
 """The types of a loaded compose project, with every short form, variable and default resolved.
 
-Members are named like the keys that they are read from; see `Reader.read`.  Durations are
-nanoseconds, sizes bytes, processors billionths.  None means "not said": the cluster's own default
-holds.
+Members are named like the keys that they are read from; see `Reader.read`. Durations are in
+nanoseconds, sizes in bytes, and CPUs in billionths. None means that the file does not set a value,
+so the cluster's default applies.
 """
 
 from __future__ import annotations
@@ -348,6 +348,7 @@ class Compose(_Part, frozen=True, kw_only=True):
     @property
     def mounts_own_paths(self) -> bool:
         """Whether a mount or a volume has a path of the project."""
-        steps = (step.container for one in self.services for step in one.pre_start)
-        mounts = (mount for one in (*self.services, *steps) for mount in one.mounts)
-        return any(one.project for one in mounts) or any(v.project for v in self.volumes.values())
+        steps = (step.container for service in self.services for step in service.pre_start)
+        mounts = (mount for container in (*self.services, *steps) for mount in container.mounts)
+        volumes = self.volumes.values()
+        return any(mount.project for mount in mounts) or any(volume.project for volume in volumes)

@@ -1,11 +1,11 @@
 """Warns about compose keys that a stack ignores, and rejects those it cannot ignore.
 
-Also warns about names with blanks around them, as in ``labels: ["traefik.enable = true"]``, and
-about networks that are meant to have no IPv4, and replaces network drivers that only work on one
-host.
+It also warns about names with blanks around them, as in ``labels: ["traefik.enable = true"]``, and
+about networks that are meant to have no IPv4. It replaces or rejects network drivers that only work
+on one host.
 
-The key table (`stack.compose.keys`) says which these are; unknown keys are found earlier, by
-`stack.compose.structure`.
+The key table (`stack.compose.keys`) says which keys are ignored or rejected. Unknown keys are found
+earlier, by `stack.compose.structure`.
 """
 
 from collections.abc import Callable, Iterator

@@ -1,4 +1,7 @@
-"""Reads ``x-stack`` of volumes and mounts, and the paths that `stack.project_files` decides on."""
+"""Reads the ``x-stack`` keys of volumes and mounts, and finds mounted paths of the project.
+
+`stack.project_files` decides later how each such path reaches the nodes.
+"""
 
 import contextlib
 import posixpath
@@ -23,10 +26,15 @@ from stack.engine_api.well_known import SCRATCH, SHARED, VOLUME_LABEL
 SAFE_RESTORE: Final = "use the recipe for PostgreSQL in docs/databases.md"
 
 _ROLES: Final = (SCRATCH, SHARED)
-_DURATIONS: Final = "_s"
-_KEYS: Final = POLICY_KEYS | {former: POLICY_KEYS[key] for key, former in FORMER_KEYS.items()}
-VOLUME_KEYS: Final = (*_ROLES, *_KEYS)
+_DURATION_SUFFIX: Final = "_s"
+_POLICY_MEMBERS: Final = POLICY_KEYS | {
+    former: POLICY_KEYS[key] for key, former in FORMER_KEYS.items()
+}
+"""The member of `BackupPolicy` for each key, under its present and its former name."""
+
+VOLUME_KEYS: Final = (*_ROLES, *_POLICY_MEMBERS)
 _NEVER: Final = ("never", "none", *FALSE)
+_SECOND_NS: Final = 10**9
 
 
 def volume_keys(volume: Reader, *others: str) -> tuple[str, BackupPolicy]:
@@ -35,20 +43,12 @@ def volume_keys(volume: Reader, *others: str) -> tuple[str, BackupPolicy]:
     `others` are further keys of this ``x-stack``, which the caller reads.
     """
     reader = volume.below("x-stack").only(*others, *VOLUME_KEYS)
-    given: dict[str, str] = {}  # the key of each member, as the user has spelled it
-    for key in reader.node.entries:
-        if key in _KEYS and (first := given.setdefault(_KEYS[key], key)) != key:
-            raise reader.fail(key, f"means the same as {first}: keep only one of them")
-    policy = BackupPolicy(**{member: _value(reader, key) for member, key in given.items()})
-    is_off = "backups" in given or ("offsite" in given and policy == BackupPolicy())
-    if given and not policy.is_wanted and not is_off:
-        first = next(key for member, key in given.items() if member != "offsite")
-        raise reader.fail(first, "has no effect without backups: add backups: 1, or offsite: true")
+    policy = _backup_policy(reader)
     roles = [role for role in _ROLES if reader.boolean(role)]
     if len(roles) > 1:
         problem = "keeps the data on one node, but scratch discards it: keep only one of them"
         raise reader.fail(SHARED, problem)
-    return "".join(roles), policy
+    return (roles[0] if roles else ""), policy
 
 
 def volume_notices(volume: Reader) -> Iterator[Notice]:
@@ -77,22 +77,47 @@ def keys_of_labels(labels: Mapping[str, str]) -> dict[str, Any]:
     """Return the keys that give a mount these labels: the reverse of `volume_keys`."""
     keys: dict[str, Any] = {role: True for role in _ROLES if labels.get(VOLUME_LABEL) == role}
     with contextlib.suppress(msgspec.DecodeError):  # no backups are made of such a volume
-        policy, usual = policy_in(labels), BackupPolicy()
+        policy = policy_in(labels)
+        usual = BackupPolicy()
         for key, member in POLICY_KEYS.items():
             if (value := getattr(policy, member)) != getattr(usual, member):
-                keys[key] = f"{value}s" if member.endswith(_DURATIONS) else value
+                keys[key] = f"{value}s" if member.endswith(_DURATION_SUFFIX) else value
     return {key: list(one) if isinstance(one, tuple) else one for key, one in keys.items()}
 
 
+def _backup_policy(reader: Reader) -> BackupPolicy:
+    """Read the keys for backups, and refuse those that would have no effect."""
+    given: dict[str, str] = {}  # the key of each member, as the user has spelled it
+    for key in reader.node.entries:
+        if key not in _POLICY_MEMBERS:
+            continue
+        first = given.setdefault(_POLICY_MEMBERS[key], key)
+        if first != key:
+            raise reader.fail(key, f"means the same as {first}: keep only one of them")
+    policy = BackupPolicy(**{member: _value(reader, key) for member, key in given.items()})
+    only_turns_offsite_off = "offsite" in given and policy == BackupPolicy()
+    is_off_on_purpose = "backups" in given or only_turns_offsite_off
+    if given and not policy.is_wanted and not is_off_on_purpose:
+        first = next(key for member, key in given.items() if member != "offsite")
+        raise reader.fail(first, "has no effect without backups: add backups: 1, or offsite: true")
+    return policy
+
+
 def _value(reader: Reader, key: str) -> Any:
-    if _KEYS[key].endswith(_DURATIONS):
-        if _KEYS[key] == "failover_after_s" and reader.string(key).lower() in _NEVER:
+    """Read a key for backups as the type that its member of `BackupPolicy` has."""
+    member = _POLICY_MEMBERS[key]
+    if member.endswith(_DURATION_SUFFIX):
+        if member == "failover_after_s" and reader.string(key).lower() in _NEVER:
             return 0
         time_ns = reader.parsed(key, lambda text: duration_ns(usual_duration(text)), 0)
-        return time_ns // 1_000_000_000 or min(time_ns, 1)  # 0 would turn failover off
-    if key == "keep_days" and re.fullmatch("[0-9]+d", days := usual_duration(reader.string(key))):
-        return int(days[:-1])
-    match getattr(BackupPolicy(), _KEYS[key]):
+        if 0 < time_ns < _SECOND_NS:
+            return 1  # rounding down to 0 would turn failover off
+        return time_ns // _SECOND_NS
+    if key == "keep_days":
+        days = usual_duration(reader.string(key))
+        if re.fullmatch("[0-9]+d", days):
+            return int(days.removesuffix("d"))
+    match getattr(BackupPolicy(), member):
         case bool():
             return reader.boolean(key)
         case str():
@@ -113,26 +138,12 @@ def mounted_path(mark: Mark, mount: Reader, directory: str) -> ProjectPath | Non
     Raises:
         ComposeError: a key of ``x-stack`` means nothing at this mount.
     """
-    keys = mount.below("x-stack")
-    kind = mount.string("type")
     source = mount.get("source")
     is_relative = isinstance(source, Scalar) and source.is_relative
     path = normal_path(mount.string("source"))
-    is_own = kind == "bind" and (is_relative or (directory != "/" and is_within(path, directory)))
-    given = [key for key in keys.node.entries if key in VOLUME_KEYS]
-    if given and kind == "volume":
-        raise keys.fail(given[0], "has no effect at a mount: write it at the top-level volume")
-    keys.only(SAME, _HOST_PATH, *(VOLUME_KEYS if is_own or given else ()))
-    for key in (SAME, _HOST_PATH):
-        if keys.has(key) and kind != "bind":
-            raise keys.fail(key, "is only for a bind mount: remove it")
-    is_on_hosts = keys.boolean(_HOST_PATH)
-    given += [_HOST_PATH] * (is_on_hosts is False)
-    if given and not is_own:
-        raise keys.fail(given[0], "is only for a relative path, such as ./data: remove it")
-    if given and (is_on_hosts or keys.boolean(SAME)):
-        other = _HOST_PATH if is_on_hosts else SAME
-        raise keys.fail(given[0], f"is not for a path on the hosts: remove it, or {other}")
+    is_in_project = directory != "/" and is_within(path, directory)
+    is_own = mount.string("type") == "bind" and (is_relative or is_in_project)
+    _check_mount_keys(mount, is_own=is_own)
     if not is_own:
         return None
     role, policy = volume_keys(mount, SAME, _HOST_PATH)
@@ -142,7 +153,7 @@ def mounted_path(mark: Mark, mount: Reader, directory: str) -> ProjectPath | Non
         key=mount.path,
         is_relative=is_relative,
         home=source.home if isinstance(source, Scalar) else "",
-        is_on_hosts=is_on_hosts,
+        is_on_hosts=mount.below("x-stack").boolean(_HOST_PATH),
         must_exist=mount.below("bind").boolean("create_host_path") is False,
         role=role,
         policy=policy,
@@ -154,11 +165,8 @@ def device_path(volume: Reader, directory: str) -> ProjectPath | None:
     options = volume.below("driver_opts")
     device = options.get("device")
     is_bind = options.string("o").replace(" ", "") in {"bind", "rbind", "bind,rw", "rw,bind"}
-    if (
-        not is_bind
-        or volume.string("driver") not in {"", "local"}
-        or not isinstance(device, Scalar)
-    ):
+    is_local = volume.string("driver") in {"", "local"}
+    if not (is_bind and is_local and isinstance(device, Scalar)):
         return None
     if not device.is_relative and not device.text.startswith("."):
         return None
@@ -168,3 +176,28 @@ def device_path(volume: Reader, directory: str) -> ProjectPath | None:
     return ProjectPath(
         source=source, mark=device.mark, key=key, home=device.home, role=role, policy=policy
     )
+
+
+def _check_mount_keys(mount: Reader, *, is_own: bool) -> None:
+    """Refuse keys of ``x-stack`` that mean nothing at a mount; `is_own` if it is of the project."""
+    keys = mount.below("x-stack")
+    kind = mount.string("type")
+    project_keys = [key for key in keys.node.entries if key in VOLUME_KEYS]
+    if project_keys and kind == "volume":
+        problem = "has no effect at a mount: write it at the top-level volume"
+        raise keys.fail(project_keys[0], problem)
+    allowed_volume_keys = VOLUME_KEYS if is_own or project_keys else ()
+    keys.only(SAME, _HOST_PATH, *allowed_volume_keys)
+    for key in (SAME, _HOST_PATH):
+        if keys.has(key) and kind != "bind":
+            raise keys.fail(key, "is only for a bind mount: remove it")
+    is_on_hosts = keys.boolean(_HOST_PATH)
+    if is_on_hosts is False:  # that, too, can only be said of a path of the project
+        project_keys.append(_HOST_PATH)
+    if not project_keys:
+        return
+    if not is_own:
+        raise keys.fail(project_keys[0], "is only for a relative path, such as ./data: remove it")
+    if is_on_hosts or keys.boolean(SAME):
+        other = _HOST_PATH if is_on_hosts else SAME
+        raise keys.fail(project_keys[0], f"is not for a path on the hosts: remove it, or {other}")

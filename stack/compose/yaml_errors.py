@@ -1,7 +1,8 @@
 """Finds the cause of an error of the YAML parser, for `stack.compose.yaml_reader`.
 
-The parser says where it gave up, often a line after the mistake, and in words of its grammar.  No
-message has text of the file, which may be secret.
+The parser reports where it gave up, which is often a line after the mistake, and uses the terms of
+its grammar. This module matches text of the YAML library. None of its own messages quotes the file,
+which may be secret.
 """
 
 import re
@@ -30,7 +31,7 @@ _REMEDIES = {
     "escape": "write \\\\ for a backslash, or use single quotes",
     "quoted scalar": "close the quote",
 }
-"""By words of the parser's message."""
+"""The advice for each phrase that a message of the parser may contain."""
 
 
 def syntax_error(error: YAMLError, file: str, text: str) -> ComposeError:
@@ -60,12 +61,14 @@ def syntax_error(error: YAMLError, file: str, text: str) -> ComposeError:
     after = lines[mark.line][mark.column :]
     found = _foreign_line(read, lines) or _wrong_line(read, problem, before)
     if found:
-        return fail(Mark(file, found[0]), "", found[1])
+        number, cause = found
+        return fail(Mark(file, number), "", cause)
     if context and context not in problem and "any token" not in problem:
         problem = f"{problem} ({context})"
-    remedy = _remedy(problem, before, after)
+    if remedy := _remedy(problem, before, after):
+        problem = f"{problem}: {remedy}"
     place = f"{file}:{mark.line + 1}:{mark.column + 1}"
-    return ComposeError(f"{place}: invalid YAML: {problem}{remedy and ': '}{remedy}")
+    return ComposeError(f"{place}: invalid YAML: {problem}")
 
 
 def _foreign_line(read: list[tuple[int, str]], lines: list[str]) -> tuple[int, str] | None:

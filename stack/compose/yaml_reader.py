@@ -3,6 +3,8 @@
 PyYAML resolves scalars by YAML 1.1, unlike Docker's tools: ``yes`` would become a boolean,
 ``22:22`` a base-60 number, ``1e3`` a string.  So only its (C) parser is used, and plain scalars are
 resolved here by the rules of go-yaml.
+
+This module matches text of the YAML library.
 """
 
 from __future__ import annotations
@@ -137,8 +139,9 @@ class _TreeBuilder:
             self._size += 1
             return self._scalar(source)
         if known := self._built.get(id(source)):
-            self._size += known[1]
-            return known[0]
+            node, size = known
+            self._size += size
+            return node
         mark = self._mark(source)
         if id(source) in self._open:
             raise fail(mark, "", "recursive anchor")
