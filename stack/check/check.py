@@ -1,6 +1,6 @@
 """Checks a project for problems on several nodes: ``stack check``.
 
-Combines the rules of `stack.check.rules`, which look at the merged tree, with the errors and
+It combines the rules of `stack.check.rules`, which look at the merged tree, with the errors and
 warnings of the loader and with violations of the Compose Specification's schema.
 """
 
@@ -32,7 +32,7 @@ from stack.project_files.layout import Note
 from stack.translate.stack_spec import stack_spec
 
 _OF_PATHS = ("bind-absolute", "volume-device")
-"""Rules that do not know which further spellings stand for a path of the project."""
+"""Rules whose findings are dropped for a mount that turns out to be a path of the project."""
 
 
 def check(
@@ -70,9 +70,7 @@ def check(
         loaded, notes = decide_paths(loaded)
         decided = {note.key for note in notes}
         findings = [one for one in findings if one.rule not in _OF_PATHS or one.path not in decided]
-        for note in notes:
-            finding = BIND_RELATIVE.finding(Place(note.key, note.mark), note.text, note.instead)
-            findings.append(replace(finding, severity=Severity(note.level)))
+        findings += map(_of_note, notes)
         findings += _of_translation(loaded, project, tuple(findings))
     findings += _of_specification(source, refusal)
     if tree is not None:
@@ -99,6 +97,12 @@ def merged_tree(source: Source, stack: str) -> Mapping | None:
             merged = finish(merge_values(merged, expand(tree), ROOT, ""), ROOT)
     assert merged is None or isinstance(merged, Mapping)
     return merged
+
+
+def _of_note(note: Note) -> Finding:
+    """Make a finding of what was decided about a mounted path of the project."""
+    finding = BIND_RELATIVE.finding(Place(note.key, note.mark), note.text, note.instead)
+    return replace(finding, severity=Severity(note.level))
 
 
 def _of_specification(source: Source, refusal: Finding | None) -> Iterator[Finding]:
@@ -132,9 +136,10 @@ def _of_translation(
         rules.of_loader(rules.NOT_APPLIED, note, ())
         for note in (*wanted.notes, *unfollowed_schedules(wanted))
     )
-    yield from kept_storage(project, wanted) if project is not None else ()
-    said = {(one.rule, one.path) for one in known}
+    if project is not None:
+        yield from kept_storage(project, wanted)
+    reported = {(one.rule, one.path) for one in known}
     for refusal in refusals(wanted):
         path = refusal.place.path.removesuffix(".published")
-        if not said & {("port-taken", path), ("network-driver", path)}:
+        if not reported & {("port-taken", path), ("network-driver", path)}:
             yield rules.REFUSED.finding(refusal.place, refusal.text)

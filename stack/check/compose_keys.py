@@ -2,7 +2,7 @@
 
 Rules and managers name members, such as ``TaskTemplate.ContainerSpec.Env[3]``. Most keys are the
 member's name in snake case; the tables here have the others. Items of lists that `stack.translate`
-sorts are found by their values. Where the files have no such key, the nearest one above it counts.
+sorts are found by their values. If the files have no such key, the nearest one above it is used.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ _KEYS: Final = {
     f"{_LABEL}.shared_volumes": "volumes",
     f"{_LABEL}.hooks": "pre_start post_start pre_stop",
 }
-"""The beginnings of members, and the keys that they may come from."""
+"""The beginnings of members, each with the keys that it may come from, separated by spaces."""
 
 _KEYS_OF_OTHERS: Final = {
     "Data": "file content environment",
@@ -79,6 +79,16 @@ _KEYS_OF_OTHERS: Final = {
     "Options": "driver_opts",
     "Templating": "template_driver",
 }
+"""The same for networks, secrets and configs."""
+
+_VOLUME_KEYS: Final = {
+    ".Source": "name",
+    f".VolumeOptions.Labels.{BACKUPS_LABEL}": "x-stack",
+    f".VolumeOptions.Labels.{VOLUME_LABEL}": "x-stack",
+    ".VolumeOptions.Labels": "labels",
+    ".VolumeOptions.DriverConfig.Options": "driver_opts",
+}
+"""Members of a mount that come from a key of its top-level volume; the first match counts."""
 
 _WORDS: Final = {
     "AuxiliaryAddresses": "aux_addresses",
@@ -167,11 +177,7 @@ def place_of(root: Mapping, kind: str, request: Json, member: str, skipped: int 
     """
     top = _At(root, Place("", root.mark))
     if kind != "service":
-        keys = list(_keys_named(root, f"{kind}s", request["Name"]))[skipped:]
-        owner = top.below(f"{kind}s", *keys[:1]) or top
-        if member == "Name" and request["Name"] == f"{root.text_at('name')}_{keys and keys[0]}":
-            return owner.place  # the name is made of the key
-        return _key_of(owner, member, {"Name": "name", **_KEYS_OF_OTHERS}).place
+        return _of_declared(top, kind, request["Name"], member, skipped).place
     key = request["Name"].removeprefix(f"{root.text_at('name')}_")
     service = top.below("services", key) or top
     by_hand = member.startswith(_LABEL) and service.below("deploy", "labels", EXTENSION_LABEL)
@@ -179,10 +185,7 @@ def place_of(root: Mapping, kind: str, request: Json, member: str, skipped: int 
         return by_hand.place
     if step := _STEP.match(member):  # its lists are merged with those of the service
         owner = service.below("pre_start", int(step[1])) or service
-        member = member[step.end() :]
-        if not member.startswith((_LABEL, "TaskTemplate")):
-            member = f"{'TaskTemplate' if member[:1].isupper() else _LABEL}.{member}"
-        return _key_of(owner, _INDEX.split(member)[0], _KEYS).place
+        return _of_step(owner, member[step.end() :]).place
     if member == "Name":
         return service.place
     return (_of_item(top, service, request, member) or _key_of(service, member, _KEYS)).place
@@ -193,12 +196,31 @@ def place_of_key(root: Mapping, path: str) -> Place:
     return _At(root, Place("", root.mark)).nearest(f".{path}").place
 
 
+def _of_declared(top: _At, kind: str, name: str, member: str, skipped: int) -> _At:
+    """Find a member of a network, secret or config, which has the full `name`."""
+    keys = list(_keys_named(top.node, f"{kind}s", name))[skipped:]
+    owner = top.below(f"{kind}s", *keys[:1]) or top
+    is_named_after_key = bool(keys) and name == f"{top.node.text_at('name')}_{keys[0]}"
+    if member == "Name" and is_named_after_key:
+        return owner
+    return _key_of(owner, member, {"Name": "name", **_KEYS_OF_OTHERS})
+
+
+def _of_step(step: _At, member: str) -> _At:
+    """Find a member of a ``pre_start`` step; an item of a list is placed at the list."""
+    if not member.startswith((_LABEL, "TaskTemplate")):
+        is_of_api = member[:1].isupper()  # the members of our label are in lower case
+        member = f"TaskTemplate.{member}" if is_of_api else f"{_LABEL}.{member}"
+    return _key_of(step, _INDEX.split(member)[0], _KEYS)
+
+
 def _keys_named(root: Node, section: str, name: str) -> Iterator[str]:
     entries = root.entries_at(section).items()
     return (key for key, entry in entries if entry.value.text_at("name") == name)
 
 
 def _key_of(owner: _At, member: str, table: dict[str, str]) -> _At:
+    """Find a member by the longest beginning that a table has for it, or else by its own name."""
     starts = (one for one in table if f"{member}.".startswith((f"{one}.", f"{one}[")))
     start = max(starts, key=len, default=None)
     if start is None:
@@ -214,9 +236,10 @@ def _of_item(top: _At, service: _At, request: Json, member: str) -> _At | None:
     if member.startswith((f"{_LABEL}.networks.", f"{_LABEL}.networks[")):
         for key in service.node.entries_at("networks"):
             name = top.node.below("networks").below(key).text_at("name")
-            rest = member.removeprefix(f"{_LABEL}.networks.{name}.")
-            if rest != member and (joined := service.below("networks", key)):
-                return joined.nearest(f".{rest}")
+            prefix = f"{_LABEL}.networks.{name}."
+            joined = service.below("networks", key)
+            if member.startswith(prefix) and joined is not None:
+                return joined.nearest(f".{member.removeprefix(prefix)}")
     if (index := _INDEX.search(member)) is None:
         return None
     start = member[: index.start()]
@@ -235,14 +258,17 @@ def _of_item(top: _At, service: _At, request: Json, member: str) -> _At | None:
     found = _item(top, service, name, items[: number + 1])
     if found is None and name in _SORTED:
         return _key_of(service, member[: index.start()], _KEYS)
-    return found and found.nearest(rest)
+    return found.nearest(rest) if found is not None else None
 
 
 _SORTED: Final = ("CapabilityAdd", "CapabilityDrop", "Configs", "Networks", "Ports", "Secrets")
 
 
 def _item(top: _At, service: _At, name: str, items: list[Any]) -> _At | None:
-    """Find the last of the first `items` of the list `name`."""
+    """Find an item of the request's list `name` in the files.
+
+    `items` is that list up to the wanted item, as earlier ones that look alike must be skipped.
+    """
     item = items[-1]
 
     def find(key: str, fits: Callable[[Node], bool], skipped: int = 0) -> _At | None:
@@ -256,19 +282,23 @@ def _item(top: _At, service: _At, name: str, items: list[Any]) -> _At | None:
             return service.below("ulimits", item["Name"])
         case "CapabilityAdd" | "CapabilityDrop":
             key = f"cap_{name.removeprefix('Capability').lower()}"
-            return find(key, lambda one: one.text.strip().upper() in {item, item[4:]})
+            spellings = {item, item[len("CAP_") :]}
+            return find(key, lambda one: one.text.strip().upper() in spellings)
         case "security_opt":
             return find(name, lambda one: one.text == item)
         case "Ports":
             numbers = item["TargetPort"], item.get("PublishedPort", 0), item["Protocol"]
             mode = item["PublishMode"]
-            return find("ports", lambda one: _has(one, *numbers) and one.text_at("mode") == mode)
+            return find(
+                "ports", lambda one: _is_port(one, *numbers) and one.text_at("mode") == mode
+            )
         case "ports":
             numbers = item["target"], item["published"], item.get("protocol", "tcp")
-            return find("ports", lambda one: _has(one, *numbers))
+            return find("ports", lambda one: _is_port(one, *numbers))
         case "Networks":
             keys = _keys_named(top.node, "networks", item["Target"])
-            joined = [at for key in keys if (at := service.below("networks", key))]
+            attachments = (service.below("networks", key) for key in keys)
+            joined = [attachment for attachment in attachments if attachment is not None]
             return joined[-1] if joined else None
         case "Secrets" | "Configs":
             called = f"{name[:-1]}Name"
@@ -288,7 +318,8 @@ def _item(top: _At, service: _At, name: str, items: list[Any]) -> _At | None:
             return None
 
 
-def _has(port: Node, target: int, published: int, protocol: str) -> bool:
+def _is_port(port: Node, target: int, published: int, protocol: str) -> bool:
+    """Whether an item of ``ports`` has these numbers; its published port may be a range."""
     first, _, last = (port.text_at("published") or "0").partition("-")
     is_published = int(first or 0) <= published <= int(last or first or 0)
     is_same = (port.text_at("target"), port.text_at("protocol")) == (str(target), protocol)
@@ -298,27 +329,25 @@ def _has(port: Node, target: int, published: int, protocol: str) -> bool:
 def _of_mount(top: _At, service: _At, items: list[Any], rest: str) -> _At | None:
     """Find a member of the last of some mounts; name, labels and options are at the volume."""
     unmatched = dict(enumerate(service.node.items_at("volumes")))  # not all become mounts
-    further = -1
+    tmpfs_index = -1  # mounts that are not in `volumes` come from `tmpfs`, in order
     mount = None
     for item in items:
         fitting = (n for n, one in unmatched.items() if one.text_at("target") == item.get("Target"))
         if (number := next(fitting, None)) is None:
-            further = further + 1
+            tmpfs_index += 1
             mount = None
         else:
             mount = service.below("volumes", number)
             del unmatched[number]
     if mount is None:
-        return service.below("tmpfs", further) or service.below("shm_size")
-    volume = top.below("volumes", mount.node.text_at("source"))
-    for start, key in (
-        (".Source", "name"),
-        (f".VolumeOptions.Labels.{BACKUPS_LABEL}", "x-stack"),
-        (f".VolumeOptions.Labels.{VOLUME_LABEL}", "x-stack"),
-        (".VolumeOptions.Labels", "labels"),
-        (".VolumeOptions.DriverConfig.Options", "driver_opts"),
-    ):
-        if volume and rest.startswith(start) and (found := volume.below(key)):
-            is_of_key = found.node.text.endswith(f"_{mount.node.text_at('source')}")
-            return volume if is_of_key else found.nearest(rest.removeprefix(start))
+        return service.below("tmpfs", tmpfs_index) or service.below("shm_size")
+    source = mount.node.text_at("source")
+    volume = top.below("volumes", source)
+    if volume is None:
+        return mount.nearest(rest)
+    for start, key in _VOLUME_KEYS.items():
+        found = volume.below(key)
+        if rest.startswith(start) and found is not None:
+            is_default_name = found.node.text.endswith(f"_{source}")  # which no line has
+            return volume if is_default_name else found.nearest(rest.removeprefix(start))
     return mount.nearest(rest)

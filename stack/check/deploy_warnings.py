@@ -1,4 +1,4 @@
-"""Applies the rules of ``stack check`` that are `Rule.in_deploy`, for ``stack deploy``."""
+"""Applies those rules of ``stack check`` that ``stack deploy`` also warns about."""
 
 from collections.abc import Callable, Collection, Iterator
 
@@ -23,9 +23,15 @@ def deploy_warnings(
         from stack.check.kept_storage import kept_storage  # which takes time to load
 
         findings += kept_storage(project, wanted)
-    places = tuple(f"services.{name.removeprefix(f'{wanted.name}_')}." for name in changed)
-    for rule in rules:
-        found = [one for one in findings if one.rule == rule and f"{one.path}.".startswith(places)]
-        for one in found[:1]:
-            more = f", and {len(found) - 1} more that `stack check` lists" * (len(found) > 1)
-            yield f"{one.mark}: {one.path}: {one.message}. Instead: {one.instead} ({rule}{more})"
+    keys = (name.removeprefix(f"{wanted.name}_") for name in changed)
+    places = tuple(f"services.{key}." for key in keys)
+    for rule_id in rules:
+        found = [
+            one for one in findings if one.rule == rule_id and f"{one.path}.".startswith(places)
+        ]
+        if not found:
+            continue
+        first, *others = found
+        more = f", and {len(others)} more that `stack check` lists" if others else ""
+        problem = f"{first.mark}: {first.path}: {first.message}"
+        yield f"{problem}. Instead: {first.instead} ({rule_id}{more})"

@@ -1,7 +1,7 @@
-"""The rules of ``stack check`` about health checks.
+"""Defines the rules of ``stack check`` about health checks.
 
-Docker Compose leaves an unhealthy container running, and a cluster replaces it.  So a check that
-fails unnoticed on one machine ends every task.
+Docker Compose leaves an unhealthy container running, but a cluster replaces it. So a check that
+fails unnoticed on one machine stops every task in a cluster.
 """
 
 import posixpath
@@ -18,7 +18,8 @@ from stack.engine_api.rollout_rules import FIRST_START_S
 from stack.errors import ComposeError
 
 _SHORT_START_S: Final = 60  # what a database may need to create or recover its files
-_INTERVAL_S, _RETRIES = 30, 3  # the engine's defaults
+_DEFAULT_INTERVAL_S: Final = 30  # these two are the engine's
+_DEFAULT_RETRIES: Final = 3
 _DATABASES: Final = frozenset((
     "cassandra", "clickhouse-server", "elasticsearch", "mariadb", "mongo", "mysql", "mysql-server",
     "neo4j", "opensearch", "percona", "pgvector", "postgis", "postgres", "postgresql",
@@ -63,7 +64,9 @@ def _replaces(project: Project) -> Found:
     if found:  # one note says it for all
         names = ", ".join(service.name for service in found)
         text = f"a container of {names} is stopped and replaced when it is unhealthy"
-        yield found[0].at(next(filter(found[0].has, ("healthcheck", "build")), "image")), text
+        first = found[0]
+        key = next(filter(first.has, ("healthcheck", "build")), "image")
+        yield first.at(key), text
 
 
 def _lacks_start_period(project: Project, service: ServicePart) -> bool:
@@ -109,8 +112,9 @@ def _short_start(service: ServicePart) -> FoundInService:
     has_volume = any(mount.text("type") == "volume" for mount in service.items("volumes"))
     if has_volume and not _seconds(check, "start_period"):
         return  # it has `FIRST_START_S`
-    failing_s = (check.number("retries") or _RETRIES) * (_seconds(check, "interval") or _INTERVAL_S)
-    limit_s = _seconds(check, "start_period") + failing_s
+    retries = check.number("retries") or _DEFAULT_RETRIES
+    interval_s = _seconds(check, "interval") or _DEFAULT_INTERVAL_S
+    limit_s = _seconds(check, "start_period") + retries * interval_s
     if limit_s < _SHORT_START_S and is_database(service):
         text = f"{service.name} is replaced if it is not healthy after about {limit_s:g} s"
         if not _seconds(check, "start_period"):
@@ -174,13 +178,19 @@ def _workers_of_servers(project: Project) -> Iterator[tuple[ServicePart, Service
     """Yield each worker that may inherit a health check, with the server of its image."""
     by_image: dict[tuple[str, ...], list[ServicePart]] = defaultdict(list)
     for service in project.services:
-        build = [service.below("build").text(key) for key in ("context", "dockerfile", "target")]
-        by_image[(service.text("image"),) if service.has("image") else tuple(build)].append(service)
+        by_image[_image_identity(service)].append(service)
     for services in by_image.values():
         server = next(filter(_is_server, services), None)
         workers = list(filter(_is_worker, services))
         if server is not None and workers and _may_have_check(project, server):
             yield from ((worker, server) for worker in workers)
+
+
+def _image_identity(service: ServicePart) -> tuple[str, ...]:
+    """Return what is equal for services with the same image: its name, or how it is built."""
+    if service.has("image"):
+        return (service.text("image"),)
+    return tuple(service.below("build").text(key) for key in ("context", "dockerfile", "target"))
 
 
 def _is_doomed(project: Project, worker: ServicePart) -> bool:

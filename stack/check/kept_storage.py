@@ -1,7 +1,7 @@
-"""Finds what ``stack check`` says of the storage that keeps services on a node, or fails to.
+"""Finds, for ``stack check``, storage that pins services to a node or that tasks do not share.
 
-The answer is the managers' own, `cluster.locality.storage`, applied to the requests that
-`stack.translate` makes. `storage_rules` describes the rules.
+It applies the managers' own rules, `cluster.locality.storage`, to the requests that
+`stack.translate` makes. `storage_rules` describes the rules for users.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -28,7 +28,7 @@ from stack.engine_api.backup_policy import BACKUPS_LABEL
 from stack.engine_api.host_paths import is_within
 from stack.translate.stack_spec import StackSpec
 
-_MOST_NAMED = 5
+_MOST_NAMED = 5  # services of a group, so that its finding fits on a line
 _DATA_DIRECTORIES = (
     *("/var/lib", "/data", "/bitnami"),
     *("/usr/share/elasticsearch/data", "/usr/share/opensearch/data"),
@@ -41,32 +41,7 @@ def kept_storage(project: Project, wanted: StackSpec) -> Iterator[Finding]:
     by_name = {f"{wanted.name}_{part.name}": part for part in project.services}
     services = [one for one in _services(wanted) if one.id in by_name]
     storages = StorageMap(services)
-    uses = [(by_name[service.id], use) for service in services for use in uses_of(service)]
-    bound = {use.storage for _, use in uses if use.is_binding}
-    delivered = _delivered_volumes(services)
-    waited_for: set[Storage] = set()
-    for part, use in uses:
-        if use.is_of_step or (mount := _mount_of(part, use)) is None:
-            continue
-        options = use.mount.volume_options
-        has_backups = options is not None and BACKUPS_LABEL in (options.labels or {})
-        is_only_copy = use.storage.kind == "volume" and not use.is_of_slot and not has_backups
-        is_of_project = mount.text("type") == "bind" and use.storage.kind != "path"
-        is_data = not is_of_project or _is_data(use, has_files=use.storage.name in delivered)
-        if use.is_binding and is_only_copy and use.is_written and is_data and is_database(part):
-            text = f"the database {part.name} has no backup, and is lost with its node"
-            yield VOLUME_MOVES.finding(mount.place, text)
-        elif is_of_project:
-            continue  # the decision about the project's paths has said it
-        elif not use.is_binding:
-            is_temporary = use.storage.kind == "temporary" and use.storage in bound
-            is_expected = is_temporary or bool(storages.group_of(use.storage).services)
-            if use.storage.kind == "volume" or (is_expected and not part.is_global):
-                yield _not_shared(part, mount, use)
-        elif is_only_copy and not part.is_pinned and use.storage not in waited_for:
-            waited_for.add(use.storage)
-            text = f"{part.name} waits while the node with the data in {mount.text('source')}"
-            yield VOLUME_MOVES.finding(mount.place, f"{text} is away")
+    yield from _of_mounts(services, by_name, storages)
     for group in storages.groups:
         if len(group.services) > 1:
             yield _of_group(group, by_name)
@@ -84,6 +59,51 @@ def suits(constraints: Iterable[str], node: Mapping[str, Any]) -> bool:
         status=NodeStatus(addr=node["Status"].get("Addr", "")),
     )
     return node_fits(constraints, described)
+
+
+def _of_mounts(
+    services: list[Service], parts: Mapping[str, ServicePart], storages: StorageMap
+) -> Iterator[Finding]:
+    """Yield at most one finding for each mount: no backup, not shared, or waiting for a node.
+
+    A use `is_binding` if the task must run on the one node that has the storage.
+    """
+    uses = [(parts[service.id], use) for service in services for use in uses_of(service)]
+    bound = {use.storage for _, use in uses if use.is_binding}
+    delivered = _delivered_volumes(services)
+    waited_for: set[Storage] = set()
+    for part, use in uses:
+        mount = _mount_of(part, use)
+        if use.is_of_step or mount is None:
+            continue
+        is_only_copy = _is_only_copy(use)
+        # The file has a bind mount where the request has a volume.
+        is_of_project = mount.text("type") == "bind" and use.storage.kind != "path"
+        is_data = not is_of_project or _is_data(use, has_files=use.storage.name in delivered)
+        can_lose_data = use.is_binding and is_only_copy and use.is_written and is_data
+        if can_lose_data and is_database(part):
+            text = f"the database {part.name} has no backup, and is lost with its node"
+            yield VOLUME_MOVES.finding(mount.place, text)
+        elif is_of_project:
+            continue  # `project_paths` has a note about it
+        elif not use.is_binding:
+            is_bound_temporary = use.storage.kind == "temporary" and use.storage in bound
+            is_meant_to_be_shared = is_bound_temporary or bool(
+                storages.group_of(use.storage).services
+            )
+            if use.storage.kind == "volume" or (is_meant_to_be_shared and not part.is_global):
+                yield _not_shared(part, mount, use)
+        elif is_only_copy and not part.is_pinned and use.storage not in waited_for:
+            waited_for.add(use.storage)
+            text = f"{part.name} waits while the node with the data in {mount.text('source')}"
+            yield VOLUME_MOVES.finding(mount.place, f"{text} is away")
+
+
+def _is_only_copy(use: Use) -> bool:
+    """Whether a mount has a volume without backups, and not one of those that each slot has."""
+    options = use.mount.volume_options
+    has_backups = options is not None and BACKUPS_LABEL in (options.labels or {})
+    return use.storage.kind == "volume" and not use.is_of_slot and not has_backups
 
 
 def _services(wanted: StackSpec) -> Iterator[Service]:
@@ -130,10 +150,12 @@ def _not_shared(service: ServicePart, mount: Part, use: Use) -> Finding:
 
 def _of_group(group: StorageGroup, parts: Mapping[str, ServicePart]) -> Finding:
     names = [parts[one.id].name for one in group.services]
-    named = ", ".join(names[:_MOST_NAMED]) + " and others" * (len(names) > _MOST_NAMED)
+    named = ", ".join(names[:_MOST_NAMED])
+    if len(names) > _MOST_NAMED:
+        named += " and others"
     for one, other in combinations(group.services, 2):
         for own, others in product(_constraints(one), _constraints(other)):
-            if _exclude(own, others):
+            if _exclude_each_other(own, others):
                 first = parts[one.id]
                 second = parts[other.id]
                 text = f"{named} share storage, but no node suits both {own} of {first.name}"
@@ -149,10 +171,11 @@ def _constraints(service: Service) -> tuple[str, ...]:
     return placement.constraints if placement is not None else ()
 
 
-def _exclude(first: str, second: str) -> bool:
+def _exclude_each_other(first: str, second: str) -> bool:
     """Whether no node can satisfy two constraints."""
     try:
-        one, other = parse(first), parse(second)
+        one = parse(first)
+        other = parse(second)
     except InvalidArgument:  # `refusals` reports it
         return False
     if one.key != other.key or one.key == "node.ip":  # networks may overlap

@@ -1,4 +1,4 @@
-"""The rules of ``stack check`` about ports, names and networks."""
+"""Defines the rules of ``stack check`` about ports, names and networks."""
 
 from collections import defaultdict
 

@@ -1,6 +1,7 @@
-"""Tells without a cluster what the mounted paths of a project become in its first deployment.
+"""Predicts, without a cluster, what a project's mounted paths become in its first deployment.
 
-That is one from a machine that is no node. `stack.project_files.decision` has the rules.
+It assumes that the deployment is made from a machine that is not a node.
+`stack.project_files.decision` has the rules.
 """
 
 from msgspec.structs import replace
@@ -15,7 +16,7 @@ from stack.project_files.mounting import mounted
 
 
 def first_deployed(loaded: Loaded) -> tuple[Loaded, list[Note]]:
-    """Return the project with what its paths become, and all that is to be said of them."""
+    """Return the project with what its paths become, and the notes on those paths."""
     disk = ProjectDisk(loaded.directory, loaded.root.mark.file)
     layout = Layout(loaded.compose, loaded.directory, disk, NoCluster(), Facts(), loaded.choices)
     decide(layout)

@@ -1,4 +1,4 @@
-"""The rules of ``stack check`` about proxies that find services by labels: Traefik and Caddy."""
+"""Defines the rules of ``stack check`` about Traefik and Caddy, which find services by labels."""
 
 import re
 from collections.abc import Iterator
@@ -13,35 +13,39 @@ _FIRST_WORD = re.compile(r"([a-z]+)(?:_\d+)?(?:\.|$)")  # of labels such as cadd
 
 
 class Proxy(NamedTuple):
-    """A proxy: the name of its image, its labels' first word, what reads them, how that asks."""
+    """A reverse proxy that is configured by labels."""
 
-    image: str
-    label: str
-    reader: str
-    setting: str
+    image: str  # the last part of its image's name
+    label: str  # the first word of its labels
+    reader: str  # the part of it that reads the labels, for messages
+    setting: str  # how to make it ask stackd, for messages
 
 
 _TRAEFIK = Proxy(
-    "traefik",
-    "traefik",
-    "Traefik's swarm provider",
-    f"replace --providers.docker by --providers.swarm.endpoint={_SOCKET} (Traefik 3). Move the "
-    "traefik labels of all services to deploy.labels, each with its port: "
-    "traefik.http.services.NAME.loadbalancer.server.port",
+    image="traefik",
+    label="traefik",
+    reader="Traefik's swarm provider",
+    setting=(
+        f"replace --providers.docker by --providers.swarm.endpoint={_SOCKET} (Traefik 3). Move the "
+        "traefik labels of all services to deploy.labels, each with its port: "
+        "traefik.http.services.NAME.loadbalancer.server.port"
+    ),
 )
 _CADDY = Proxy(
-    "caddy-docker-proxy",
-    "caddy",
-    "caddy-docker-proxy",
-    f"set DOCKER_HOST={_SOCKET} and CADDY_INGRESS_NETWORKS=NETWORK. Move the caddy labels of all "
-    "services to deploy.labels",
+    image="caddy-docker-proxy",
+    label="caddy",
+    reader="caddy-docker-proxy",
+    setting=(
+        f"set DOCKER_HOST={_SOCKET} and CADDY_INGRESS_NETWORKS=NETWORK. Move the caddy labels of "
+        "all services to deploy.labels"
+    ),
 )
 
 RULES = RuleTable()
 
 
 def proxy_of(service: ServicePart) -> Proxy | None:
-    """Return which proxy a service runs, going by its image."""
+    """Return the proxy that a service is, going by its image; None if it is none."""
     image = service.text("image").partition("@")[0].rpartition("/")[2].partition(":")[0]
     return next((one for one in (_TRAEFIK, _CADDY) if one.image == image), None)
 
@@ -114,16 +118,18 @@ def _proxy_network(project: Project) -> Found:
     for service, proxy in _served(project):
         own = _networks(service)
         labels = service.deploy.below("labels")
-        runs = [one for one in project.services if proxy_of(one) is proxy]
-        reached = {network for one in runs for network in _networks(one)}
+        proxies = [one for one in project.services if proxy_of(one) is proxy]
+        reached = {network for one in proxies for network in _networks(one)}
         is_named = labels.has("traefik.swarm.network") or labels.has("traefik.docker.network")
-        is_named |= any(re.search(r"providers\.\w+\.network", _settings(one)) for one in runs)
-        if not runs or any(one.has("network_mode") for one in (service, *runs)):
+        is_named |= any(re.search(r"providers\.\w+\.network", _settings(one)) for one in proxies)
+        if not proxies or any(one.has("network_mode") for one in (service, *proxies)):
             continue  # that of another stack has settings that are not known here
+        proxy_name = proxies[0].name
+        unreached = sorted(own - reached)
         if own.isdisjoint(reached):
-            yield service.at("networks"), f"{service.name} shares no network with {runs[0].name}"
-        elif proxy is _TRAEFIK and not is_named and (others := sorted(own - reached)):
-            text = f"Traefik may take the address in {others[0]}, which {runs[0].name} is not in"
+            yield service.at("networks"), f"{service.name} shares no network with {proxy_name}"
+        elif proxy is _TRAEFIK and not is_named and unreached:
+            text = f"Traefik may take the address in {unreached[0]}, which {proxy_name} is not in"
             yield service.at("networks"), text
 
 

@@ -1,4 +1,4 @@
-"""Tells at file, line and key what the managers would refuse of a project.
+"""Reports what the managers would refuse in a project, with the file, line and key.
 
 The rules are the managers' own, `cluster.rules`, applied to the requests that `stack.translate`
 makes. `stack.check.compose_keys` finds the places.
@@ -72,20 +72,23 @@ def refusals(wanted: StackSpec, present: Iterable[Json] = ()) -> list[Refusal]:
 
     requests = _requests(wanted)
     found: dict[tuple[str, int, str], Refusal] = {}
-    said: set[tuple[str, int, str]] = set()
+    seen: set[tuple[str, int, str]] = set()
     for kind, number, problem in stack_problems(requests, present):
-        is_inherited = ".pre_start[" in problem.place and (kind, number, problem.text) in said
-        said.add((kind, number, problem.text))
-        if not is_inherited:
-            request = requests[kind][number]
-            before = requests[kind][:number] if kind != "service" else ()
-            same = sum(one["Name"] == request["Name"] for one in before)
-            place, text = _placed(wanted, kind, request, problem.place, problem.text, same)
-            is_of_stackd = problem.kind in {"limit", "unsupported", "fails"}
-            key = place.path if place.path.count(".") > 1 else f"{place.path} {text}"
-            found.setdefault(
-                (place.mark.file, place.mark.line, key), Refusal(place, text, is_of_stackd)
-            )
+        # A step inherits the settings of its service, and with them their problems.
+        is_inherited = ".pre_start[" in problem.place and (kind, number, problem.text) in seen
+        seen.add((kind, number, problem.text))
+        if is_inherited:
+            continue
+        request = requests[kind][number]
+        earlier = requests[kind][:number] if kind != "service" else ()
+        namesakes = sum(other["Name"] == request["Name"] for other in earlier)
+        place, text = _placed(wanted, kind, request, problem.place, problem.text, namesakes)
+        is_of_stackd = problem.kind in {"limit", "unsupported", "fails"}
+        # A key is reported once, but a whole object may have several problems.
+        is_key = place.path.count(".") > 1
+        subject = place.path if is_key else f"{place.path} {text}"
+        refusal = Refusal(place, text, is_of_stackd)
+        found.setdefault((place.mark.file, place.mark.line, subject), refusal)
     return [found[key] for key in sorted(found)]
 
 
@@ -103,8 +106,10 @@ def unfollowed_schedules(wanted: StackSpec) -> Iterator[str]:
 def misnamed_images(root: Tree) -> Iterator[str]:
     """Yield an error for each image whose name must not be passed to an engine or a registry."""
     for name, entry in root.entries_at("services").items():
-        steps = enumerate(entry.value.items_at("pre_start"))
-        for path, node in (("", entry.value), *((f".pre_start[{n}]", one) for n, one in steps)):
+        containers = {"": entry.value}
+        for index, step in enumerate(entry.value.items_at("pre_start")):
+            containers[f".pre_start[{index}]"] = step
+        for path, node in containers.items():
             image = node.text_at("image")
             if image and not re.fullmatch(PLAIN_IMAGE, image):
                 from cluster.rules.images import image_problems  # an unchanged stack needs no rules
@@ -114,7 +119,7 @@ def misnamed_images(root: Tree) -> Iterator[str]:
 
 
 def refusal_of(wanted: StackSpec, kind: str, name: str, member: str, text: str) -> str:
-    """Return what the managers have said of an object, or of the stack, with its place."""
+    """Return the managers' message about an object or the stack, with its place in the files."""
     if wanted.tree is None or kind not in _requests(wanted):
         return text
     if member.endswith(".shared_volumes"):  # only a release without the member refuses it

@@ -63,11 +63,12 @@ _PATH = re.compile(r"(?:([\w.\[\]-]+): )?(.*)", re.DOTALL)
 def check_ignored(ignored: Iterable[str], command: str) -> None:
     """Raise a `UsageError` if a value of a command's --ignore is not the ID of a rule."""
     known = {rule.id for rule in RULES}
-    for rule_id in (one for one in ignored if one not in known):
-        raise UsageError(
-            f"Invalid value for --ignore: unknown rule {rule_id!r}: expected one of"
-            f" {', '.join(sorted(known))} (see 'stack {command} --help')"
-        )
+    for rule_id in ignored:
+        if rule_id not in known:
+            raise UsageError(
+                f"Invalid value for --ignore: unknown rule {rule_id!r}: expected one of"
+                f" {', '.join(sorted(known))} (see 'stack {command} --help')"
+            )
 
 
 def of_loader(rule: Rule, text: str, files: Iterable[str]) -> Finding:
@@ -76,10 +77,12 @@ def of_loader(rule: Rule, text: str, files: Iterable[str]) -> Finding:
     for file in files:
         if text.startswith(f"{file}:"):
             rest = text.removeprefix(file)
-            place = _MARK.match(rest)
-            line, column = (int(part or 0) for part in (place.groups() if place else (0, 0)))
-            mark = Mark(file, line, column)
-            text = rest[place.end() :] if place else rest.removeprefix(":").lstrip()
+            if place := _MARK.match(rest):
+                mark = Mark(file, line=int(place[1]), column=int(place[2] or 0))
+                text = rest[place.end() :]
+            else:
+                mark = Mark(file)
+                text = rest.removeprefix(":").lstrip()
             break
     path, problem = _PATH.fullmatch(text).groups()  # type: ignore[union-attr]  # matches all
     return rule.finding(Place(path or "", mark), problem)
@@ -119,10 +122,9 @@ def in_order(findings: Iterable[Finding], files: Iterable[str]) -> list[Finding]
     order = {name: number for number, name in enumerate(files)}
     unique = list(dict.fromkeys(findings))
     paths = {finding.path for finding in unique if finding.rule != NOT_APPLIED.id}
-    said = paths | {path[:end] for path in paths for end, sign in enumerate(path) if sign in ".["}
-    kept = [
-        finding for finding in unique if finding.rule != NOT_APPLIED.id or finding.path not in said
-    ]
+    parents = {path[:end] for path in paths for end, sign in enumerate(path) if sign in ".["}
+    covered = paths | parents
+    kept = [one for one in unique if one.rule != NOT_APPLIED.id or one.path not in covered]
     return sorted(
         kept,
         key=lambda finding: (

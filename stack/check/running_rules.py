@@ -1,4 +1,4 @@
-"""The rules of ``stack check`` about images, placement and start order."""
+"""Defines the rules of ``stack check`` about images, placement and start order."""
 
 from collections.abc import Iterator
 
@@ -217,11 +217,12 @@ def _replicas(project: Project) -> Found:
     "remove it, or restrict the service to some nodes with constraints",
 )
 def _node_access(service: ServicePart) -> FoundInService:
-    for key, what in _reaches(service):
-        yield key, f"{what}; nodes can forbid it (stackd --forbid)"
+    for key, access in _node_accesses(service):
+        yield key, f"{access}; nodes can forbid it (stackd --forbid)"
 
 
-def _reaches(service: ServicePart) -> Iterator[tuple[str, str]]:
+def _node_accesses(service: ServicePart) -> Iterator[tuple[str, str]]:
+    """Yield each key that gives a container access to its node, with a sentence about it."""
     if service.is_true("privileged"):
         yield "privileged", "the container has root access to its node"
     for key in ("devices", "device_cgroup_rules"):

@@ -1,8 +1,8 @@
 """Validates compose files against the JSON Schema of the Compose Specification.
 
-The loader (`stack.compose.loader`) stops at its first error; this finds all violations at once.  It
-is also a second opinion: a file that the loader accepts but the schema does not may fail elsewhere.
-Missing keys are left to the loader, as another file may add them.
+The loader (`stack.compose.loader`) stops at its first error; this finds all violations at once. It
+is also a second opinion: other tools may refuse a file that the loader accepts and the schema does
+not. Missing keys are left to the loader, as another file may add them.
 """
 
 import json
@@ -83,14 +83,7 @@ class _Specification:
             place, node = _located(root, error.absolute_path)
             if tree.is_null(node):  # merging may remove it, or !reset has left it
                 continue
-            if types or error.validator == "type":
-                yield place, structure.wrong_type(node, types or _types(error))
-            elif error.validator == "enum":
-                yield place, f"invalid value: expected {structure.one_of(error.validator_value)}"
-            elif error.validator == "pattern" and (words := _row(error.absolute_path).note):
-                yield place, f"invalid value: expected {words}"
-            else:  # the library's own message has the value, which may be secret
-                yield place, f"invalid value: {error.validator} is {error.validator_value}"
+            yield place, _problem(error, node, types)
 
     def _unknown_keys(
         self, validator: Any, allowed: Any, instance: Any, schema: Mapping[str, Any]
@@ -123,10 +116,25 @@ class _Specification:
         names = set(schema.get("properties", ()))
         patterns = set(schema.get("patternProperties", ()))
         for part in schema.get("allOf", ()):
-            more = self._keys(self._schema["$defs"][part["$ref"].removeprefix("#/$defs/")])
-            names = names | more[0]
-            patterns = patterns | more[1]
+            referred = self._schema["$defs"][part["$ref"].removeprefix("#/$defs/")]
+            more_names, more_patterns = self._keys(referred)
+            names |= more_names
+            patterns |= more_patterns
         return names, patterns
+
+
+def _problem(error: ValidationError, node: tree.Node, types: Mapping[str, None]) -> str:
+    """Describe an invalid value; `types` are those of all alternatives, if it fits none."""
+    if types or error.validator == "type":
+        return structure.wrong_type(node, types or _types(error))
+    if error.validator == "enum":
+        choices: Any = error.validator_value
+        return f"invalid value: expected {structure.one_of(choices)}"
+    expected = _row(error.absolute_path).note if error.validator == "pattern" else ""
+    if expected:
+        return f"invalid value: expected {expected}"
+    # The library's own message has the value, which may be secret.
+    return f"invalid value: {error.validator} is {error.validator_value}"
 
 
 def _types(error: ValidationError) -> list[str]:

@@ -1,4 +1,4 @@
-"""The rules of ``stack check`` about bind mounts and volumes, which exist on one node only."""
+"""Defines the rules of ``stack check`` about bind mounts and volumes, which are on one node."""
 
 import posixpath
 import re

@@ -1,1 +1,1 @@
-"""Compose model to Docker Engine API objects, pure."""
+"""Translates between the compose model and the objects of the Docker Engine API, without I/O."""

@@ -134,7 +134,13 @@ def _addresses(named: list[str]) -> tuple[str, ...]:
     """Return the addresses without those that ``0.0.0.0`` or ``::`` includes; () for all."""
     if "" in named:
         return ()
-    return tuple(a for a in named if a in EVERY_ADDRESS or EVERY_ADDRESS[":" in a] not in named)
+    ipv4_wildcard, ipv6_wildcard = EVERY_ADDRESS
+    kept = []
+    for address in named:
+        wildcard = ipv6_wildcard if ":" in address else ipv4_wildcard
+        if address == wildcard or wildcard not in named:
+            kept.append(address)
+    return tuple(kept)
 
 
 def _single_ports(service: Service) -> Iterator[Port]:

@@ -19,6 +19,7 @@ Reader = Callable[[str], Any]
 _SPREAD = "spread="
 _PORT_FIELDS = ("target", "published", "protocol", "mode")
 _MODE = 0o444
+_MOST_OOM_SCORE = 1000  # the kernel's limit, in both directions
 
 
 def whole(text: str) -> int:
@@ -31,7 +32,7 @@ def whole(text: str) -> int:
 def oom_score(text: str) -> int:
     """A whole number from -1000 to 1000."""
     number = whole(text.removeprefix("-"))
-    if number > 1000:
+    if number > _MOST_OOM_SCORE:
         raise ValueError(f"{text!r} is not from -1000 to 1000")
     return -number if text.startswith("-") else number
 

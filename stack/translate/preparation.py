@@ -1,6 +1,7 @@
-"""Rejects what no cluster can do, before a project is translated, and makes its pre-deploy jobs.
+"""Prepares a project for translation: makes its pre-deploy jobs, and rejects what cannot be sent.
 
-These errors are about what no request can say; `stack.check.refusals` judges the requests.
+The errors here concern settings that no request can express. `stack.check.refusals` checks the
+requests themselves.
 """
 
 from collections.abc import Iterator
@@ -133,9 +134,11 @@ def _not_applied(service: Service, *, is_built: bool) -> Iterator[tuple[str, str
         if server and not is_address(server):
             problem = "Docker Engine 28 starts no task with it: write one address without a port"
             yield f"dns[{index}]", f"{server} is not an IP address, and {problem}"
+    why = _why_no_address(service)
     for network in service.networks:
         for key in ("ipv4_address", "ipv6_address"):
-            if (address := getattr(network.settings, key)) and (why := _why_no_address(service)):
+            address = getattr(network.settings, key)
+            if address and why:
                 yield f"networks.{network.name}.{key}", f"{address} is not given to tasks: {why}"
     for index, mount in enumerate(service.mounts):
         if mount.selinux:

@@ -29,7 +29,8 @@ def privileges(service: str, options: Iterable[str]) -> tuple[Json, tuple[str, .
     selinux: Json = {}
     rest = []
     for option in options:
-        name, value, *_ = *re.split("[=:]", option, maxsplit=1), ""  # a colon is the old spelling
+        name, *values = re.split("[=:]", option, maxsplit=1)  # a colon is the old spelling
+        value = values[0] if values else ""
         match name, value:
             case "no-new-privileges", "" | "true" | "false":
                 made["NoNewPrivileges"] = value != "false"
@@ -47,7 +48,7 @@ def privileges(service: str, options: Iterable[str]) -> tuple[Json, tuple[str, .
     if selinux:
         unset = {"Disable": False, **dict.fromkeys(_SELINUX_MEMBERS.values(), "")}
         made["SELinuxContext"] = unset | selinux
-    if not made.get("Seccomp", True):
+    if made.get("Seccomp") == {}:  # the default profile is left out
         del made["Seccomp"]
     return made, tuple(rest)
 
@@ -86,8 +87,9 @@ def updated(
     """
     adding = _canonical(add)
     dropping = _canonical(drop)
-    added = set() if _resets(add) else _canonical(present[0])
-    dropped = set() if _resets(drop) else _canonical(present[1])
+    present_added, present_dropped = present
+    added = set() if _resets(add) else _canonical(present_added)
+    dropped = set() if _resets(drop) else _canonical(present_dropped)
     return effective(
         (added - dropping) | (adding - dropped), (dropped - adding) | (dropping - added)
     )

@@ -29,23 +29,28 @@ def service_spec(compose: Compose, service: Service, linked_as: Sequence[str] = 
     ``docker stack deploy`` sends the same for what it knows of the same file.
     """
     deploy = service.deploy
-    containers = (service, *(step.container for step in service.pre_start))
-    same = (one.source for each in containers for one in each.mounts if one.is_same_on_all_nodes)
     spec = {
         "Name": scoped(compose.name, service.name),
-        "Labels": {
-            **labelled(compose.name, deploy.labels),
-            IMAGE_LABEL: service.image,
-            **_extension_label(compose, service),
-            **({} if service.early_checks else {EARLY_CHECKS_LABEL: "false"}),
-            **same_paths_labels(same),
-        },
+        "Labels": _labels(compose, service),
         "TaskTemplate": _task_template(compose, service, linked_as),
         "Mode": _mode(deploy),
         "EndpointSpec": endpoint_spec(service),
     }
     policies = {"UpdateConfig": deploy.update_config, "RollbackConfig": deploy.rollback_config}
     return plain(spec | filled(policies))
+
+
+def _labels(compose: Compose, service: Service) -> dict[str, str]:
+    labels = labelled(compose.name, service.deploy.labels)
+    labels[IMAGE_LABEL] = service.image
+    labels |= _extension_label(compose, service)
+    if not service.early_checks:
+        labels[EARLY_CHECKS_LABEL] = "false"
+    containers = (service, *(step.container for step in service.pre_start))
+    mounts = (mount for container in containers for mount in container.mounts)
+    return labels | same_paths_labels(
+        mount.source for mount in mounts if mount.is_same_on_all_nodes
+    )
 
 
 def _task_template(compose: Compose, service: Service, linked_as: Sequence[str]) -> Json:
@@ -61,17 +66,17 @@ def _task_template(compose: Compose, service: Service, linked_as: Sequence[str])
 
 
 def _mode(deploy: Deploy) -> Json:
-    given = {} if deploy.replicas is None else {"Replicas": deploy.replicas}
+    replicas = deploy.replicas
     match deploy.mode:
         case "global":
             return {"Global": {}}
         case "global-job":
             return {"GlobalJob": {}}
         case "replicated-job":
-            names = ("MaxConcurrent", "TotalCompletions")
-            return {"ReplicatedJob": {name: deploy.replicas for name in names if given}}
+            counts = {"MaxConcurrent": replicas, "TotalCompletions": replicas}
+            return {"ReplicatedJob": {} if replicas is None else counts}
         case _:
-            return {"Replicated": given}
+            return {"Replicated": {} if replicas is None else {"Replicas": replicas}}
 
 
 def _placement(placement: Placement, platform: str) -> Json:
@@ -113,6 +118,7 @@ def _extension_label(compose: Compose, service: Service) -> dict[str, str]:
 
 
 _OF_THE_SERVICE: Final = ("Configs", "Env", "Healthcheck", "Secrets")
+"""Members of a container that a step inherits, or that it changes in another way."""
 
 
 def _step(compose: Compose, service: Service, step: PreStart) -> extensions.PreStartStep:

@@ -1,4 +1,4 @@
-"""The table of options of ``stack service create`` and ``update``, and their effect on a spec.
+"""Lists the options of ``stack service create`` and ``update``, and applies them to a spec.
 
 Names and meanings are those of Docker's client.  A *setting* has one value; a *list* is given by
 repeating its option, and changed by ``--NAME-add`` and ``--NAME-rm``, or by ``--NAME`` where
@@ -63,11 +63,11 @@ class Many(msgspec.Struct, frozen=True):
         return self.name if self.is_added_by_name else f"{self.name}-add"
 
 
-def _of_name(item: Json) -> str:
+def _target_of_file(item: Json) -> str:
     return str(item["File"]["Name"])
 
 
-def _of_port(item: Json) -> str:
+def _identity_of_port(item: Json) -> str:
     place = f"{item.get('PublishedPort', 0)}:{_target(item)}"
     return f"{place}/host" if item.get("PublishMode") == "host" else place
 
@@ -92,10 +92,10 @@ def _names_of_host(line: str) -> Sequence[str]:
     return [*names, *(f"{name}:{address}" for name in names)]
 
 
-def _policy(which: str) -> tuple[Setting, ...]:
-    path = f"{which.capitalize()}Config"
-    name = which
-    actions = ("pause", "continue", "rollback") if which == "update" else ("pause", "continue")
+def _policy(name: str) -> tuple[Setting, ...]:
+    """Return the options of the "update" or the "rollback" policy."""
+    path = f"{name.capitalize()}Config"
+    actions = ("pause", "continue", "rollback") if name == "update" else ("pause", "continue")
     return (
         Setting(f"{name}-parallelism", f"{path}.Parallelism", v.whole, "N",
                 "Number of tasks to replace at once; 0 for all."),
@@ -166,31 +166,32 @@ SWITCHES: Final = (
 
 LISTS: Final[tuple[Many, ...]] = (
     Many("env", f"{_CONTAINER}.Env", v.variable, "NAME=VALUE", "An environment variable.",
-         lambda item: item.partition("=")[0], short="-e"),
+         identity=lambda item: item.partition("=")[0], short="-e"),
     Many("label", "Labels", v.pair, "KEY=VALUE", "A label of the service.", is_mapping=True,
          short="-l"),
     Many("container-label", f"{_CONTAINER}.Labels", v.pair, "KEY=VALUE", "A label of containers.",
          is_mapping=True),
     Many("publish", "EndpointSpec.Ports", v.port, "PORT",
-         "A port: 8080:80, 8080-8082:80-82, or mode=host,published=8080,target=80.", _of_port,
-         _names_of_port, short="-p"),
+         "A port: 8080:80, 8080-8082:80-82, or mode=host,published=8080,target=80.",
+         identity=_identity_of_port, other_names=_names_of_port, short="-p"),
     Many("mount", f"{_CONTAINER}.Mounts", v.mount, "MOUNT",
-         "A mount: type=volume,source=data,target=/data.", lambda item: str(item["Target"])),
+         "A mount: type=volume,source=data,target=/data.",
+         identity=lambda item: str(item["Target"])),
     Many("network", "TaskTemplate.Networks", v.network, "NETWORK", "A network to join.",
-         lambda item: str(item["Target"])),
+         identity=lambda item: str(item["Target"])),
     Many("secret", f"{_CONTAINER}.Secrets", v.file_reference, "SECRET",
-         "A secret: its name, or source=NAME,target=FILE,mode=0440.", _of_name,
-         _names_of_file),
+         "A secret: its name, or source=NAME,target=FILE,mode=0440.",
+         identity=_target_of_file, other_names=_names_of_file),
     Many("config", f"{_CONTAINER}.Configs", v.file_reference, "CONFIG",
-         "A config, written like a secret.", _of_name, _names_of_file),
+         "A config, written like a secret.", identity=_target_of_file, other_names=_names_of_file),
     Many("constraint", f"{_PLACEMENT}.Constraints", str, "EXPRESSION",
          "A placement constraint: node.labels.zone==a."),
     Many("placement-pref", f"{_PLACEMENT}.Preferences", v.preference, "PREFERENCE",
          "A node label to spread tasks over: spread=node.labels.zone.",
-         lambda item: f"spread={item['Spread']['SpreadDescriptor']}"),
+         identity=lambda item: f"spread={item['Spread']['SpreadDescriptor']}"),
     Many("generic-resource", f"{_RESERVED}.GenericResources", v.generic_resource, "KIND=N",
          "A generic resource to reserve, such as gpu=1.",
-         lambda item: str(item["DiscreteResourceSpec"]["Kind"])),
+         identity=lambda item: str(item["DiscreteResourceSpec"]["Kind"])),
     Many("cap-drop", _DROPPED, str, "NAME", "A capability to drop; ALL, RESET.",
          is_added_by_name=True),
     Many("cap-add", _ADDED, str, "NAME", "A capability to add; ALL, RESET.",
@@ -198,7 +199,7 @@ LISTS: Final[tuple[Many, ...]] = (
     Many("sysctl", f"{_CONTAINER}.Sysctls", v.pair, "KEY=VALUE", "A kernel setting.",
          is_mapping=True),
     Many("ulimit", f"{_CONTAINER}.Ulimits", v.ulimit, "NAME=SOFT[:HARD]", "A ulimit.",
-         lambda item: str(item["Name"])),
+         identity=lambda item: str(item["Name"])),
     Many("host", f"{_CONTAINER}.Hosts", v.host_line, "NAME:ADDRESS", "A line of /etc/hosts.",
          other_names=_names_of_host),
     Many("dns", f"{_CONTAINER}.DNSConfig.Nameservers", str, "ADDRESS", "A name server."),
@@ -239,13 +240,21 @@ def changed_spec(spec: Json, changes: Changes) -> Json:
         policy.setdefault("Parallelism", 1)  # without it the API replaces all at once
     _change_capabilities(spec, changes)
     for many in LISTS:
-        texts = () if many.path in (_ADDED, _DROPPED) else changes.added.get(many.name, ())
-        values = (read_option(many.name, many.read, text) for text in texts)
-        added = [one for each in values for one in (each if isinstance(each, list) else [each])]
+        is_capability = many.path in (_ADDED, _DROPPED)  # those were added above
+        added = [] if is_capability else _entries(many, changes.added.get(many.name, ()))
         removed = changes.removed.get(many.name, ())
         if added or removed:
             set_member(spec, many.path, _changed(many, member_at(spec, many.path), added, removed))
     return spec
+
+
+def _entries(many: Many, texts: Sequence[str]) -> list[Any]:
+    """Read the values of a repeated option; one text may give several entries."""
+    entries = []
+    for text in texts:
+        value = read_option(many.name, many.read, text)
+        entries += value if isinstance(value, list) else [value]
+    return entries
 
 
 def _begin_anew(spec: Json, changes: Changes) -> None:
@@ -273,6 +282,7 @@ def _change_capabilities(spec: Json, changes: Changes) -> None:
 
 
 def _changed(many: Many, present: Any, added: Sequence[Any], removed: Sequence[str]) -> Any:
+    """Return a list or mapping without the `removed` names, and with the `added` entries."""
     found = dict(present or {}) if many.is_mapping else {many.identity(i): i for i in present or ()}
     for key in removed:
         named = [one for one, item in found.items() if key in (one, *many.other_names(item))]

@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any
+from typing import Any, NamedTuple
 
 from stack.compose.quantities import duration_text
 from stack.engine.payloads import Json
@@ -16,7 +16,7 @@ def _nonzero(value: Any) -> Any:
     return value or None
 
 
-def _pause(nanoseconds: int) -> str | None:
+def _nonzero_duration(nanoseconds: int) -> str | None:
     return duration_text(nanoseconds) if nanoseconds else None
 
 
@@ -34,8 +34,10 @@ def _ulimits(limits: Iterable[Json]) -> Json:
 
 
 def _recursive(options: Json) -> str | None:
-    found = (word for word, said in RECURSIVE.items() if any(options.get(one) for one in said))
-    return next(found, None)
+    for word, members in RECURSIVE.items():
+        if any(options.get(member) for member in members):
+            return word
+    return None
 
 
 def _spread(preferences: Iterable[Json]) -> list[Json]:
@@ -53,84 +55,98 @@ def _cpus(billionths: int) -> str:
     return f"{billionths / 1e9:.9f}".rstrip("0").rstrip(".") if billionths else ""
 
 
-_Rows = tuple[tuple[str, str] | tuple[str, str, Callable[[Any], Any]], ...]
+def _no_new_privileges(is_set: object) -> list[str]:
+    return ["no-new-privileges"] if is_set else []
+
+
+class _Row(NamedTuple):
+    """A member of the API, and the key that says the same in a compose file."""
+
+    member: str
+    key: str
+    convert: Callable[[Any], Any] = lambda value: value
+
+
+_Rows = tuple[_Row, ...]
 
 _CONTAINER: _Rows = (
-    ("Command", "entrypoint"),
-    ("Args", "command"),
-    ("Env", "environment", _variables),
-    ("Labels", "labels", lambda labels: {k: v for k, v in labels.items() if k != NAMESPACE_LABEL}),
-    ("Hostname", "hostname"),
-    ("Dir", "working_dir"),
-    ("User", "user"),
-    ("StopSignal", "stop_signal"),
-    ("TTY", "tty", _nonzero),
-    ("OpenStdin", "stdin_open", _nonzero),
-    ("ReadOnly", "read_only", _nonzero),
-    ("Groups", "group_add"),
-    ("CapabilityAdd", "cap_add"),
-    ("CapabilityDrop", "cap_drop"),
-    ("Sysctls", "sysctls"),
-    ("OomScoreAdj", "oom_score_adj", _nonzero),
-    ("Hosts", "extra_hosts", _hosts),
-    ("Ulimits", "ulimits", _ulimits),
-    ("DNSConfig.Nameservers", "dns"),
-    ("DNSConfig.Search", "dns_search"),
-    ("DNSConfig.Options", "dns_opt"),
-    ("Init", "init"),
-    ("StopGracePeriod", "stop_grace_period", duration_text),
-    ("Healthcheck.Test", "healthcheck.test"),
-    ("Healthcheck.Retries", "healthcheck.retries"),
-    ("Healthcheck.Interval", "healthcheck.interval", _pause),
-    ("Healthcheck.Timeout", "healthcheck.timeout", _pause),
-    ("Healthcheck.StartPeriod", "healthcheck.start_period", _pause),
-    ("Healthcheck.StartInterval", "healthcheck.start_interval", _pause),
-    ("Privileges.NoNewPrivileges", "security_opt", lambda on: ["no-new-privileges"] * on),
+    _Row("Command", "entrypoint"),
+    _Row("Args", "command"),
+    _Row("Env", "environment", _variables),
+    _Row(
+        "Labels", "labels", lambda labels: {k: v for k, v in labels.items() if k != NAMESPACE_LABEL}
+    ),
+    _Row("Hostname", "hostname"),
+    _Row("Dir", "working_dir"),
+    _Row("User", "user"),
+    _Row("StopSignal", "stop_signal"),
+    _Row("TTY", "tty", _nonzero),
+    _Row("OpenStdin", "stdin_open", _nonzero),
+    _Row("ReadOnly", "read_only", _nonzero),
+    _Row("Groups", "group_add"),
+    _Row("CapabilityAdd", "cap_add"),
+    _Row("CapabilityDrop", "cap_drop"),
+    _Row("Sysctls", "sysctls"),
+    _Row("OomScoreAdj", "oom_score_adj", _nonzero),
+    _Row("Hosts", "extra_hosts", _hosts),
+    _Row("Ulimits", "ulimits", _ulimits),
+    _Row("DNSConfig.Nameservers", "dns"),
+    _Row("DNSConfig.Search", "dns_search"),
+    _Row("DNSConfig.Options", "dns_opt"),
+    _Row("Init", "init"),
+    _Row("StopGracePeriod", "stop_grace_period", duration_text),
+    _Row("Healthcheck.Test", "healthcheck.test"),
+    _Row("Healthcheck.Retries", "healthcheck.retries"),
+    _Row("Healthcheck.Interval", "healthcheck.interval", _nonzero_duration),
+    _Row("Healthcheck.Timeout", "healthcheck.timeout", _nonzero_duration),
+    _Row("Healthcheck.StartPeriod", "healthcheck.start_period", _nonzero_duration),
+    _Row("Healthcheck.StartInterval", "healthcheck.start_interval", _nonzero_duration),
+    _Row("Privileges.NoNewPrivileges", "security_opt", _no_new_privileges),
 )
-"""Members of ``ContainerSpec``, the keys that say the same in a file, and how if not as it is."""
+"""The members of ``ContainerSpec``."""
 
-_LOGGING: _Rows = (("Name", "driver"), ("Options", "options"))
+_LOGGING: _Rows = (_Row("Name", "driver"), _Row("Options", "options"))
 
 _UPDATE: _Rows = (
-    ("Parallelism", "parallelism"),
-    ("Delay", "delay", _pause),
-    ("Monitor", "monitor", _pause),
-    ("FailureAction", "failure_action"),
-    ("Order", "order"),
-    ("MaxFailureRatio", "max_failure_ratio", _nonzero),
+    _Row("Parallelism", "parallelism"),
+    _Row("Delay", "delay", _nonzero_duration),
+    _Row("Monitor", "monitor", _nonzero_duration),
+    _Row("FailureAction", "failure_action"),
+    _Row("Order", "order"),
+    _Row("MaxFailureRatio", "max_failure_ratio", _nonzero),
 )
 _RESTART: _Rows = (
-    ("Condition", "condition"),
-    ("MaxAttempts", "max_attempts", _nonzero),
-    ("Delay", "delay", duration_text),
-    ("Window", "window", duration_text),
+    _Row("Condition", "condition"),
+    _Row("MaxAttempts", "max_attempts", _nonzero),
+    _Row("Delay", "delay", duration_text),
+    _Row("Window", "window", duration_text),
 )
 _PLACEMENT: _Rows = (
-    ("Constraints", "constraints"),
-    ("Preferences", "preferences", _spread),
-    ("MaxReplicas", "max_replicas_per_node"),
+    _Row("Constraints", "constraints"),
+    _Row("Preferences", "preferences", _spread),
+    _Row("MaxReplicas", "max_replicas_per_node"),
 )
 _RESOURCES: _Rows = (
-    ("NanoCPUs", "cpus", _cpus),
-    ("MemoryBytes", "memory", lambda size: str(size or "")),
-    ("Pids", "pids"),
-    ("GenericResources", "generic_resources", _generic),
+    _Row("NanoCPUs", "cpus", _cpus),
+    _Row("MemoryBytes", "memory", lambda size: str(size or "")),
+    _Row("Pids", "pids"),
+    _Row("GenericResources", "generic_resources", _generic),
 )
 _MOUNT: _Rows = (
-    ("Type", "type"),
-    ("Source", "source"),
-    ("Target", "target"),
-    ("ReadOnly", "read_only", _nonzero),
-    ("Consistency", "consistency"),
-    ("BindOptions.Propagation", "bind.propagation"),
-    ("BindOptions", "bind.recursive", _recursive),
-    ("VolumeOptions.NoCopy", "volume.nocopy", _nonzero),
-    ("VolumeOptions.Subpath", "volume.subpath"),
-    ("TmpfsOptions.SizeBytes", "tmpfs.size", _nonzero),
-    ("TmpfsOptions.Mode", "tmpfs.mode", _nonzero),
+    _Row("Type", "type"),
+    _Row("Source", "source"),
+    _Row("Target", "target"),
+    _Row("ReadOnly", "read_only", _nonzero),
+    _Row("Consistency", "consistency"),
+    _Row("BindOptions.Propagation", "bind.propagation"),
+    _Row("BindOptions", "bind.recursive", _recursive),
+    _Row("VolumeOptions.NoCopy", "volume.nocopy", _nonzero),
+    _Row("VolumeOptions.Subpath", "volume.subpath"),
+    _Row("TmpfsOptions.SizeBytes", "tmpfs.size", _nonzero),
+    _Row("TmpfsOptions.Mode", "tmpfs.mode", _nonzero),
 )
 
-_ELSEWHERE = ("Image", "Mounts", "Secrets", "Configs", "Isolation", "HealthCheck")
+_HANDLED_SEPARATELY = ("Image", "Mounts", "Secrets", "Configs", "Isolation", "HealthCheck")
 _SAME_IN_FILES = ("depends_on", "post_start", "pre_stop", "pull_policy")  # of Stackyard's label
 
 
@@ -181,11 +197,12 @@ def _deploy(spec: Json, template: Json) -> Json:
 def _entry(members: Json | None, rows: _Rows) -> Json:
     """What a file says of the members that rows name; empty ones are left out."""
     entry: Json = {}
-    for member, key, *convert in rows:
-        value = member_at(members or {}, member)
-        value = convert[0](value) if convert and value is not None else value
+    for row in rows:
+        value = member_at(members or {}, row.member)
+        if value is not None:
+            value = row.convert(value)
         if value not in (None, "", [], {}):
-            set_member(entry, key, value)
+            set_member(entry, row.key, value)
     return entry
 
 
@@ -197,7 +214,7 @@ def _image(spec: Json, running: str) -> str:
 
 
 def _notes(spec: Json, container: Json) -> Iterator[str]:
-    known = {*_ELSEWHERE, *(member.partition(".")[0] for member, *_ in _CONTAINER)}
+    known = {*_HANDLED_SEPARATELY, *(row.member.partition(".")[0] for row in _CONTAINER)}
     for name in sorted(set(container) - known):
         if container[name]:
             yield f"ContainerSpec.{name} is not in the file"
@@ -226,8 +243,9 @@ def _port(port: Json, settings: Iterable[Json]) -> Iterator[Json]:
     protocol = port.get("Protocol") or "tcp"
     numbers = (port["TargetPort"], port.get("PublishedPort") or 0, protocol)
     known = {(s["target"], s.get("published", 0), s.get("protocol", "tcp")): s for s in settings}
-    said = known.get(numbers, {})
-    for address in said.get("allow_at" if said.get("allow") else "host_ips") or [""]:
+    setting = known.get(numbers, {})
+    addresses = setting.get("allow_at") if setting.get("allow") else setting.get("host_ips")
+    for address in addresses or [""]:
         yield without_empty(
             {
                 "target": port["TargetPort"],
@@ -236,8 +254,8 @@ def _port(port: Json, settings: Iterable[Json]) -> Iterator[Json]:
                 "mode": port.get("PublishMode") or "ingress",
                 "name": port.get("Name"),
                 "host_ip": address,
-                "x-hide-client": said.get("hide_client"),
-                "x-allow": said.get("allow"),
+                "x-hide-client": setting.get("hide_client"),
+                "x-allow": setting.get("allow"),
             }
         )
 

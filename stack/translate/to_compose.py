@@ -20,6 +20,8 @@ from stack.engine_api.well_known import IMAGE_LABEL, NAMESPACE_LABEL
 from stack.translate.json_members import filled, without_empty
 from stack.translate.service_to_compose import beyond_the_api, mount_entry, service_entry
 
+_DEFAULT_FILE_MODE = 0o444
+
 
 class Imported(msgspec.Struct, frozen=True):
     """A compose file, files that it needs beside it, and what it does not say."""
@@ -89,18 +91,7 @@ class _Writer:
             references = [self._reference(kind, one) for one in files]
             if references:
                 entry[f"{kind.lower()}s"] = references
-        settings = beyond_the_api(spec).get("container", {})
-        volumes = {one["volume"]: one["path"] for one in settings.get("volume_fills", ())}
-        mounts = [
-            self._kept_path(one, volumes[one["Source"]])
-            if one.get("Source") in volumes
-            else self._mount(one, spec)
-            for one in container.get("Mounts") or ()
-        ]
-        for one in settings.get("project_files", ()):
-            entry_of_path = self._path(one["path"], one.get("subpath", ""), one["target"])
-            mounts.append(entry_of_path | {"read_only": True})
-        if mounts:
+        if mounts := self._mounts(spec):
             entry["volumes"] = mounts
         return entry
 
@@ -113,7 +104,23 @@ class _Writer:
             else:
                 self.notes.append(f"services.{name}: depends on {other}, which is not in the file")
 
+    def _mounts(self, spec: Json) -> list[Json]:
+        """The ``volumes`` of a service, with paths of the project as the bind mounts they were."""
+        settings = beyond_the_api(spec).get("container", {})
+        paths = {fill["volume"]: fill["path"] for fill in settings.get("volume_fills", ())}
+        mounts = []
+        for mount in spec["TaskTemplate"]["ContainerSpec"].get("Mounts") or ():
+            if mount.get("Source") in paths:
+                mounts.append(self._kept_path(mount, paths[mount["Source"]]))
+            else:
+                mounts.append(self._mount(mount, spec))
+        for file in settings.get("project_files", ()):
+            entry = self._path(file["path"], file.get("subpath", ""), file["target"])
+            mounts.append(entry | {"read_only": True})
+        return mounts
+
     def _joined(self, spec: Json) -> Json | str:
+        """The ``networks`` of a service, or else its ``network_mode``."""
         joined: Json = {}
         for attachment in spec["TaskTemplate"].get("Networks") or spec.get("Networks") or ():
             target = attachment["Target"]
@@ -124,8 +131,8 @@ class _Writer:
             key = self._network(name, network)
             own = (self.key(spec["Name"]), spec["Name"])
             aliases = [one for one in attachment.get("Aliases") or () if one not in own]
-            said = {"aliases": aliases, "driver_opts": attachment.get("DriverOpts")}
-            joined[key] = without_empty(said) or None
+            options = {"aliases": aliases, "driver_opts": attachment.get("DriverOpts")}
+            joined[key] = without_empty(options) or None
         return joined or "bridge"  # else the file would mean the stack's default network
 
     def _network(self, name: str, network: Network | None) -> str:
@@ -167,7 +174,7 @@ class _Writer:
         for member, word in (("UID", "uid"), ("GID", "gid")):
             if target.get(member) not in (None, "", "0"):
                 entry[word] = target[member]
-        if target.get("Mode") not in (None, 0o444):
+        if target.get("Mode") not in (None, _DEFAULT_FILE_MODE):
             entry["mode"] = target["Mode"]
         return entry
 
@@ -191,10 +198,10 @@ class _Writer:
 
     def _kept_path(self, mount: Json, path: str) -> Json:
         """The mount of a volume that stands for a path; a file lies in it under its own name."""
-        said = mount.get("VolumeOptions") or {}
+        options = mount.get("VolumeOptions") or {}
         is_file = mount["Source"].startswith(f"{self._stack}_file-")
-        entry = self._path(path, "" if is_file else said.get("Subpath", ""), mount["Target"])
-        keys = keys_of_labels(said.get("Labels") or {})
+        entry = self._path(path, "" if is_file else options.get("Subpath", ""), mount["Target"])
+        keys = keys_of_labels(options.get("Labels") or {})
         return entry | without_empty({"read_only": mount.get("ReadOnly") or None, "x-stack": keys})
 
     def _path(self, path: str, below: str, target: str) -> Json:
@@ -205,13 +212,15 @@ class _Writer:
     def _mount(self, mount: Json, spec: Json) -> Json:
         entry = mount_entry(mount)
         with contextlib.suppress(msgspec.DecodeError):  # earlier releases have stored any label
-            if normal_path(mount.get("Source", "")) in same_paths_in(spec.get("Labels")):
-                entry |= {"x-stack": {"same_on_all_nodes": True}} if mount["Type"] == "bind" else {}
+            is_same = normal_path(mount.get("Source", "")) in same_paths_in(spec.get("Labels"))
+            if is_same and mount["Type"] == "bind":
+                entry["x-stack"] = {"same_on_all_nodes": True}
         if mount["Type"] == "volume" and "source" in entry:
             name = entry["source"]
-            entry["source"] = key = self.key(name)
-            said = mount.get("VolumeOptions") or {}
-            driver = said.get("DriverConfig") or {}
+            key = self.key(name)
+            entry["source"] = key
+            options = mount.get("VolumeOptions") or {}
+            driver = options.get("DriverConfig") or {}
             volume = without_empty(
                 {
                     "name": name if key == name else None,
@@ -219,10 +228,10 @@ class _Writer:
                     "driver_opts": driver.get("Options"),
                 }
             )
-            if self._stack and not driver and NAMESPACE_LABEL not in (said.get("Labels") or {}):
+            if self._stack and not driver and NAMESPACE_LABEL not in (options.get("Labels") or {}):
                 volume = {"external": True, "name": name}
-            volume |= without_empty({"x-stack": keys_of_labels(said.get("Labels") or {})})
-            if labels := _own(said.get("Labels")):
+            volume |= without_empty({"x-stack": keys_of_labels(options.get("Labels") or {})})
+            if labels := _own(options.get("Labels")):
                 entry.setdefault("volume", {})["labels"] = labels
             self.sections["volumes"][key] = volume or None
         return entry
