@@ -1,1 +1,1 @@
-"""What both ends of the Docker Engine API agree on: `stack` sends it, `stackd` understands it."""
+"""Defines what the client `stack` and the daemon `stackd` must agree on in the Engine API."""

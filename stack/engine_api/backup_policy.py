@@ -24,6 +24,10 @@ RATE_LABEL: Final = "com.stackyard.copy-rate"
 """On the cluster: the megabytes in a second that all backups together may send."""
 
 DEFAULT_RATE: Final = 50
+_MOST_RATE_DIGITS: Final = 9  # a label may be of any length, which `int` would refuse
+_MEGABYTE: Final = 1_000_000
+_HOUR_S: Final = 3600
+_LONGEST_FAILOVER_S: Final = 24 * _HOUR_S
 MAX_BACKUPS: Final = 5
 SHORTEST_S: Final = 10
 LONGEST_S: Final = 31 * 24 * 3600
@@ -69,17 +73,18 @@ class BackupPolicy(
 
     def problems(self) -> Iterator[tuple[str, str]]:
         """Yield what is wrong: the compose key, and a text with the way out."""
+        longest = f"{LONGEST_S // _HOUR_S}h"
         if not 0 <= self.backups <= MAX_BACKUPS:
             yield "backups", f"{self.backups} is not between 0 and {MAX_BACKUPS}"
         if not SHORTEST_S <= self.every_s <= LONGEST_S:
-            yield "every", f"{self.every_s}s is not between {SHORTEST_S}s and {LONGEST_S // 3600}h"
+            yield "every", f"{self.every_s}s is not between {SHORTEST_S}s and {longest}"
         if not 0 <= self.keep_days <= MAX_KEEP_DAYS:
             yield "keep_days", f"{self.keep_days} is not between 0 and {MAX_KEEP_DAYS}"
         if self.keep_days != DEFAULT_KEEP_DAYS and self.offsite and not self.backups:
             yield "keep_days", "is only for backups on nodes: add backups: 1, or leave it out"
         if not 1 <= self.max_pause_s <= LONGEST_S:
-            yield "max_pause", f"{self.max_pause_s}s is not between 1s and {LONGEST_S // 3600}h"
-        if self.failover_after_s and not SHORTEST_S <= self.failover_after_s <= 24 * 3600:
+            yield "max_pause", f"{self.max_pause_s}s is not between 1s and {longest}"
+        if self.failover_after_s and not SHORTEST_S <= self.failover_after_s <= _LONGEST_FAILOVER_S:
             yield "failover_after", f"{self.failover_after_s}s is not between {SHORTEST_S}s and 24h"
         if self.failover_after_s and not self.backups:
             yield "failover_after", "needs a backup on another node: add backups: 1"
@@ -88,9 +93,13 @@ class BackupPolicy(
 
     def labels(self) -> dict[str, str]:
         """Return the labels of a mount with this policy."""
-        rest = msgspec.structs.replace(self, keep_days=DEFAULT_KEEP_DAYS)
-        days = {KEEP_LABEL: str(self.keep_days)} if rest != self else {}
-        return {BACKUPS_LABEL: msgspec.json.encode(rest).decode(), **days} if self.is_wanted else {}
+        if not self.is_wanted:
+            return {}
+        without_days = msgspec.structs.replace(self, keep_days=DEFAULT_KEEP_DAYS)
+        labels = {BACKUPS_LABEL: msgspec.json.encode(without_days).decode()}
+        if self.keep_days != DEFAULT_KEEP_DAYS:
+            labels[KEEP_LABEL] = str(self.keep_days)
+        return labels
 
 
 def policy_in(labels: Mapping[str, str] | None) -> BackupPolicy:
@@ -118,5 +127,7 @@ def without_policy(labels: Mapping[str, str] | None) -> dict[str, str]:
 
 def rate_of(cluster_labels: Mapping[str, str]) -> int:
     """Return the bytes in a second that all backups together may send."""
-    text = cluster_labels.get(RATE_LABEL, "")[:9]
-    return ((int(text) if text.isdecimal() else 0) or DEFAULT_RATE) * 1_000_000
+    text = cluster_labels.get(RATE_LABEL, "")[:_MOST_RATE_DIGITS]
+    given = int(text) if text.isdecimal() else 0
+    megabytes = given or DEFAULT_RATE
+    return megabytes * _MEGABYTE

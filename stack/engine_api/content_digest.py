@@ -16,6 +16,11 @@ from typing import Final
 _SUFFIX_LENGTH: Final = 10
 _MAX_NAME_LENGTH: Final = 64
 
+_SCRYPT_COST: Final = 4096
+_SCRYPT_BLOCK_SIZE: Final = 8
+_DIGEST_BYTES: Final = 16
+"""These three must never change, as the digests are stored in labels and names."""
+
 
 def content_digest(content: bytes, name: str, templating: str) -> str:
     """Return the digest of a content.
@@ -23,7 +28,10 @@ def content_digest(content: bytes, name: str, templating: str) -> str:
     `name` is the one that all its versions share, `templating` the driver's name, "" for none.
     """
     salt = f"stackyard {name} {templating}".encode()
-    return hashlib.scrypt(content, salt=salt, n=4096, r=8, p=1, dklen=16).hex()
+    digest = hashlib.scrypt(
+        content, salt=salt, n=_SCRYPT_COST, r=_SCRYPT_BLOCK_SIZE, p=1, dklen=_DIGEST_BYTES
+    )
+    return digest.hex()
 
 
 def versioned_name(name: str, digest: str) -> str:

@@ -343,6 +343,12 @@ _LEAST: Final = {
     "memswap_limit": -1,
     "shm_size": 0,
 }
+_MOST_SWAPPINESS: Final = 100
+_BLOCK_IO_WEIGHTS: Final = range(10, 1001)
+"""The kernel accepts no other values."""
+
+_CACHED_LABELS: Final = 1024
+"""How many decoded labels are kept: they are read often, and services change rarely."""
 
 
 def _of_amounts(container: ContainerExtensions) -> Iterator[tuple[str, str]]:
@@ -351,7 +357,7 @@ def _of_amounts(container: ContainerExtensions) -> Iterator[tuple[str, str]]:
         if value < least:
             yield name, f"{value} is below {least}{', which means no limit' if least else ''}"
     swappiness = container.mem_swappiness
-    if swappiness is not None and not 0 <= swappiness <= 100:
+    if swappiness is not None and not 0 <= swappiness <= _MOST_SWAPPINESS:
         yield "mem_swappiness", f"{swappiness} is not from 0 to 100"
 
 
@@ -371,7 +377,7 @@ def _of_block_io(blkio: BlockIo) -> Iterator[tuple[str, str]]:
         for number, device in enumerate(blkio.weight_device)
     ]
     for place, weight in weights:
-        if not 10 <= weight <= 1000:
+        if weight not in _BLOCK_IO_WEIGHTS:
             yield f"blkio.{place}", f"{weight} is not from 10 to 1000"
     for name in ("device_read_bps", "device_read_iops", "device_write_bps", "device_write_iops"):
         for number, limit in enumerate(getattr(blkio, name)):
@@ -412,7 +418,7 @@ class _ForOthers(ExtensionStruct, frozen=True, kw_only=True, gc=False):
     ports: tuple[PortExtensions, ...] = ()
 
 
-@functools.lru_cache(maxsize=1024)  # services change rarely
+@functools.lru_cache(maxsize=_CACHED_LABELS)
 def _for_others(text: str) -> _ForOthers:
     try:
         return msgspec.json.decode(text or "{}", type=_ForOthers)

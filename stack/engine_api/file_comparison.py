@@ -1,6 +1,7 @@
-"""Defines how a client asks what a delivery of the project's files would do to a volume.
+"""Defines the answer to a client that asks how a deployment would change the files in a volume.
 
-The volume's node answers with the rule by which it delivers (`cluster.executor.fill_rules`).
+The volume's node computes it with the rule by which it delivers the project's files
+(`cluster.executor.fill_rules`).
 """
 
 from typing import Final

@@ -1,4 +1,4 @@
-"""Tells which bind mounts hold data, for the client and for the managers.
+"""Decides which bind mounts hold data; the client and the managers share these rules.
 
 A writable bind mount keeps a single task on its node. That does not apply to the host's own files,
 such as the engine's socket, or to paths that a service declares to be the same on all nodes.
@@ -54,7 +54,7 @@ def overlap(one: str, other: str) -> bool:
 
 
 def may_hold_data(path: str) -> bool:
-    """Whether a normal path is more than a part of the host, which every node has of its own."""
+    """Whether a normal path can hold a service's data, as opposed to the host's own files."""
     is_of_host = path in _FILLED_BY_THE_HOST or any(is_within(path, one) for one in _OF_THE_HOST)
     return not is_of_host and not path.endswith(".sock")
 

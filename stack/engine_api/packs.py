@@ -1,8 +1,8 @@
-"""Defines how a path that is too large for a secret lies in the managers' storage for images.
+"""Defines how a path that is too large for a secret is stored in the managers' image registry.
 
 The contents of its files, joined in the order of the entries, are cut into packs. A `Listing` has
 the entries and names those packs. It is cut into packs too, which the secret's `Archive.packs`
-names. So only who has the secret has any key.
+names. So all keys can only be reached through the secret.
 
 Each pack is one blob, encrypted with AES-GCM. Its key is derived from its content and the stack's
 name, so an unchanged project gives the same bytes, and no key ever encrypts two contents. One

@@ -1,4 +1,4 @@
-"""Names a file so that a client and a node can tell whether they see the very same one."""
+"""Computes an identity of a file, by which a client and a node find that they see the same one."""
 
 import hashlib
 

@@ -136,10 +136,11 @@ def pack(entries: Iterable[Entry]) -> bytes:
 
 def pack_archive(archive: Archive) -> bytes:
     """Return the bytes of an archive, in the oldest format that can hold it."""
-    entries = tuple(sorted(archive.entries, key=lambda one: (one.top, one.path)))
-    rows = [msgspec.structs.astuple(one)[:_MEMBERS_OF_FORMAT_1] for one in entries]
+    entries = tuple(sorted(archive.entries, key=lambda entry: (entry.top, entry.path)))
     archive = msgspec.structs.replace(archive, entries=entries)
-    if archive == Archive(entries=tuple(Entry(*row) for row in rows)):
+    rows = [msgspec.structs.astuple(entry)[:_MEMBERS_OF_FORMAT_1] for entry in entries]
+    as_format_1 = Archive(entries=tuple(Entry(*row) for row in rows))
+    if archive == as_format_1:  # nothing is lost
         return _HEADER + msgspec.msgpack.encode(rows)
     return _HEADER_2 + msgspec.msgpack.encode(archive)
 
@@ -161,11 +162,11 @@ def unpack_archive(data: bytes, most_entries: int = MOST_ENTRIES) -> Archive:
     is_format_1 = data.startswith(_HEADER)
     decode = msgspec.msgpack.decode
     try:
-        rows = (
-            decode(body, type=list[msgspec.Raw])
-            if is_format_1
-            else decode(body, type=_Rows).entries
-        )
+        # The entries are counted before they are decoded, which bounds the memory.
+        if is_format_1:
+            rows = decode(body, type=list[msgspec.Raw])
+        else:
+            rows = decode(body, type=_Rows).entries
         if len(rows) > most_entries:
             raise ValueError(f"it has {len(rows)} files, and the limit is {most_entries}")
         if is_format_1:
@@ -174,7 +175,8 @@ def unpack_archive(data: bytes, most_entries: int = MOST_ENTRIES) -> Archive:
             archive = decode(body, type=Archive)
     except (msgspec.DecodeError, RecursionError, UnicodeDecodeError):
         raise ValueError("the archive is damaged") from None
-    for problem in chain(_problems(archive.entries), _problems_of_parts(archive)):
+    problems = chain(_problems(archive.entries), _problems_of_parts(archive))
+    if problem := next(problems, ""):
         raise ValueError(problem)
     return archive
 
@@ -205,25 +207,29 @@ def shown_path(path: str) -> str:
 
 
 def _problems(entries: Iterable[Entry]) -> Iterator[str]:
-    kinds: dict[tuple[str, str], str] = {}
-    for number, one in enumerate(entries):
-        parent, _, name = one.path.rpartition("/")
-        if not one.path:
-            is_placed = one.kind != "link"  # the engine would follow it on the host
-        else:
-            is_name = name not in {"", ".", ".."} and "\0" not in name and one.path[0] != "/"
-            is_placed = is_name and kinds.get((one.top, parent)) == "directory"
-        if not is_placed or (one.top, one.path) in kinds:
+    """Yield what makes entries unsafe to write in their order."""
+    kinds: dict[tuple[str, str], str] = {}  # of the earlier entries, by top and path
+    for number, entry in enumerate(entries):
+        if not _is_placed(entry, kinds) or (entry.top, entry.path) in kinds:
             yield f"entry {number} is repeated, or lies in no directory of the archive"
-        if one.path.count("/") >= DEEPEST:
+        if entry.path.count("/") >= DEEPEST:
             yield f"entry {number} lies more than {DEEPEST} directories deep"
-        if one.kind == "link" and (not one.content or b"\0" in one.content):
+        if entry.kind == "link" and (not entry.content or b"\0" in entry.content):
             yield f"entry {number} is a link without a valid target"
-        if not all(part in _OWNER_NUMBERS for part in one.owner or ()):
+        if not all(part in _OWNER_NUMBERS for part in entry.owner or ()):
             yield f"entry {number} has no valid owner"
-        if one.stored and (one.kind != "file" or one.stored.size_bytes < 0):
+        if entry.stored and (entry.kind != "file" or entry.stored.size_bytes < 0):
             yield f"entry {number} names stored content that it cannot have"
-        kinds[one.top, one.path] = one.kind
+        kinds[entry.top, entry.path] = entry.kind
+
+
+def _is_placed(entry: Entry, kinds: Mapping[tuple[str, str], str]) -> bool:
+    """Whether an entry is a top, or has a plain name in a directory among the earlier `kinds`."""
+    if not entry.path:
+        return entry.kind != "link"  # the engine would follow it on the host
+    parent, _, name = entry.path.rpartition("/")
+    is_name = name not in {"", ".", ".."} and "\0" not in name and entry.path[0] != "/"
+    return is_name and kinds.get((entry.top, parent)) == "directory"
 
 
 def _problems_of_parts(archive: Archive) -> Iterator[str]:

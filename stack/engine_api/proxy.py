@@ -1,4 +1,4 @@
-"""Constants of the built-in HTTPS reverse proxy that the client and the managers share.
+"""Defines the constants of the built-in HTTPS reverse proxy that client and managers share.
 
 ``stack proxy up`` deploys its stack, and `cluster.features.proxy.leader` fills its directory.
 """

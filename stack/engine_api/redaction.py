@@ -1,8 +1,8 @@
 """Redacts what looks like a secret in settings that are shown, such as a password in a command.
 
 A secret is recognized by what precedes it: an option, variable or label with a revealing name, the
-user name in a URL or of a CIFS mount, or a short option of a program that checks and dumps call.
-The client uses it for the differences that it shows before a deployment, the server for what the
+user name in a URL or of a CIFS mount, or the password option of a program such as mysql or curl.
+The client redacts the differences that it shows before a deployment. The server redacts what the
 dashboard and read-only tokens get.
 """
 
@@ -57,6 +57,7 @@ _SHORT_OPTIONS: Final = ("-p", "-a", "-u", "--user")
 _BETWEEN: Final = "\x1f"  # between the words of a command; a space for patterns
 _LONGEST: Final = 8192  # how much of a text is looked at; the rest is hidden
 _LONGEST_NAME: Final = 100
+_CACHED_NAMES: Final = 1024  # the same names recur in every service and task
 
 
 def redacted(value: Any, name: str = "") -> Any:
@@ -71,12 +72,7 @@ def redacted(value: Any, name: str = "") -> Any:
         case dict() if name == _OPTIONS:
             return {key: redacted_option(one, key) for key, one in value.items()}
         case dict():
-            return {
-                key: dict.fromkeys(one, HIDDEN)
-                if key == _ENVIRONMENT and isinstance(one, dict)
-                else redacted(one, key)
-                for key, one in value.items()
-            }
+            return {key: _redacted_member(key, member) for key, member in value.items()}
         case _:
             return value
 
@@ -115,6 +111,12 @@ def without_values(value: Any, name: str = "") -> Any:
             return HIDDEN
         case _:
             return redacted(value, name)
+
+
+def _redacted_member(key: str, value: Any) -> Any:
+    if key == _ENVIRONMENT and isinstance(value, dict):
+        return dict.fromkeys(value, HIDDEN)
+    return redacted(value, key)
 
 
 def _name_of(variable: str) -> str:
@@ -158,7 +160,7 @@ def _redacted_words(words: Sequence[str]) -> list[str]:
     return shown + [HIDDEN] * (len(words) - len(shown))
 
 
-@functools.lru_cache(maxsize=1024)
+@functools.lru_cache(maxsize=_CACHED_NAMES)
 def _is_telling(name: str) -> bool:
     return _SPOKEN.fullmatch(name) is not None
 

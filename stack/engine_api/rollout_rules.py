@@ -1,4 +1,4 @@
-"""The rules that decide whether a deployment has succeeded, and the states of one that is watched.
+"""Decides whether a deployment has succeeded, and defines the states of one that is watched.
 
 Two programs apply them.  `stack` judges what the API shows it (`stack.deploy.progress`).  For
 ``stack deploy --atomic`` the leader judges stored objects (`cluster.orchestrator.rollout_outcome`),
@@ -222,12 +222,7 @@ class ServiceFacts(NamedTuple):
     def hopeless(self) -> list[TaskFacts]:
         """The tasks that cannot run and are not replaced, or whose replacements cannot either."""
         is_last = self.restart == "none" or 0 < self.max_attempts < self.crashes
-        return [
-            task
-            for task in self._new
-            if (task.state == "rejected" and task.message != REJECTED_BY_ENFORCER)
-            or (task.state == "failed" and (is_last or _lacks_program(task)))
-        ]
+        return [task for task in self._new if _is_hopeless(task, is_last_attempt=is_last)]
 
     @property
     def given_up(self) -> list[TaskFacts]:
@@ -357,12 +352,19 @@ def required_steady_s(stable_s: float, services: Iterable[ServiceFacts]) -> floa
     return max(stable_s, STEADY_AFTER_FAILURE_S) if has_failures else stable_s
 
 
-def _failed(service: ServiceFacts, what: str, culprits: Sequence[TaskFacts]) -> Failure:
+def _failed(service: ServiceFacts, summary: str, culprits: Sequence[TaskFacts]) -> Failure:
+    """Return a failure that blames the newest of some tasks, and quotes its error."""
     error = culprits[-1].error if culprits else ""
-    parts = [service.name, what, *([error] if error and error not in what else [])]
-    return Failure(
-        kind="failed", reason=": ".join(parts), task_id=culprits[-1].id if culprits else ""
-    )
+    reason = f"{service.name}: {summary}"
+    if error and error not in summary:
+        reason += f": {error}"
+    return Failure(kind="failed", reason=reason, task_id=culprits[-1].id if culprits else "")
+
+
+def _is_hopeless(task: TaskFacts, *, is_last_attempt: bool) -> bool:
+    if task.state == "rejected":
+        return task.message != REJECTED_BY_ENFORCER
+    return task.state == "failed" and (is_last_attempt or _lacks_program(task))
 
 
 def _lacks_program(task: TaskFacts) -> bool:

@@ -1,4 +1,7 @@
-"""Converts the Engine API's times to Unix times, without `datetime`: pure packages use it."""
+"""Converts the Engine API's times to Unix times.
+
+It avoids `datetime`, which the pure packages that use this module must not import.
+"""
 
 import re
 from calendar import timegm

@@ -53,8 +53,9 @@ class ArchiveReader:
 
     def feed(self, data: bytes) -> bytes:
         """Take a chunk, and return what belongs to the tar archive so far."""
-        content = self._rest + data
-        content, self._rest = content[:-TRAILER_BYTES], content[-TRAILER_BYTES:]
+        pending = self._rest + data
+        content = pending[:-TRAILER_BYTES]
+        self._rest = pending[-TRAILER_BYTES:]  # it is the trailer if nothing follows
         self._written.add(content)
         return content
 
@@ -85,9 +86,12 @@ def split_archives(chunks: Iterable[bytes], count: int) -> Iterator[tuple[int, b
     written = ArchiveWriter()
     rest = b""
     for chunk in chunks:
-        data = rest + chunk
-        whole = len(data) - len(data) % TRAILER_BYTES
-        data, rest, start, found = data[:whole], data[whole:], 0, -1
+        pending = rest + chunk
+        whole_blocks_end = len(pending) - len(pending) % TRAILER_BYTES
+        data = pending[:whole_blocks_end]
+        rest = pending[whole_blocks_end:]
+        start = 0  # of the data that has not been yielded
+        found = -1
         while (found := data.find(_TRAILER_START, found + 1)) >= 0:
             if found % TRAILER_BYTES or number == count:
                 continue
@@ -97,7 +101,7 @@ def split_archives(chunks: Iterable[bytes], count: int) -> Iterator[tuple[int, b
             if data.startswith(written.trailer(), found):  # not that of an archive in the volume
                 start += TRAILER_BYTES
                 yield number, data[found:start]
-                number = number + 1
+                number += 1
                 written = ArchiveWriter()
         written.add(data[start:])
         if number < count:

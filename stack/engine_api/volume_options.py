@@ -36,35 +36,41 @@ class VolumeSettings(NamedTuple):
         return self._replace(options=options)
 
 
-def difference(has: VolumeSettings, asks: VolumeSettings) -> str:
+def difference(current: VolumeSettings, wanted: VolumeSettings) -> str:
     """Return what a volume has in place of what a mount asks for, "" if it suits; no passwords.
 
     A mount that names no options takes the volume as it is, unless its own stack has made that.
     """
-    stack = asks.labels.get(NAMESPACE_LABEL)
-    is_own = stack is not None and stack == has.labels.get(NAMESPACE_LABEL)
-    if not (is_own or asks.options) and (not asks.driver or _driver(asks) == _driver(has)):
+    stack = wanted.labels.get(NAMESPACE_LABEL)
+    is_own = stack is not None and stack == current.labels.get(NAMESPACE_LABEL)
+    has_same_driver = _driver(wanted) == _driver(current)
+    accepts_driver = not wanted.driver or has_same_driver
+    if not is_own and not wanted.options and accepts_driver:
         return ""
-    if _driver(has) != _driver(asks):
-        return f"driver {_shown(_driver(has))} instead of {_shown(_driver(asks))}"
-    if _driver(has) != _LOCAL and not has.options:  # only the engine that made it knows them
+    if not has_same_driver:
+        return f"driver {_shown(_driver(current))} instead of {_shown(_driver(wanted))}"
+    if (
+        _driver(current) != _LOCAL and not current.options
+    ):  # only the engine that made it knows them
         return ""
-    return changed_values(has.options, asks.options)
+    return changed_values(current.options, wanted.options)
 
 
-def is_other_data(has: VolumeSettings, asks: VolumeSettings) -> bool:
+def is_other_data(current: VolumeSettings, wanted: VolumeSettings) -> bool:
     """Whether a `difference` may lead a task to other data than it asks for."""
-    return has.is_elsewhere or asks.is_elsewhere
+    return current.is_elsewhere or wanted.is_elsewhere
 
 
-def changed_values(has: Mapping[str, str], asks: Mapping[str, str]) -> str:
+def changed_values(current: Mapping[str, str], wanted: Mapping[str, str]) -> str:
     """Return the options or labels that differ, each with both values; no passwords."""
     found = []
-    for key in sorted(key for key in {*has, *asks} if has.get(key) != asks.get(key)):
-        old, new = (_shown(_redacted(it[key], key)) if key in it else "none" for it in (has, asks))
+    for key in sorted(key for key in {*current, *wanted} if current.get(key) != wanted.get(key)):
+        old = _shown_value(current, key)
+        new = _shown_value(wanted, key)
         is_secret = old == new and HIDDEN in old
         values = "with another secret" if is_secret else f"{old} instead of {new}"
-        found.append(f"{_shown(key)[1:-1]} {values}")
+        unquoted_key = _shown(key)[1:-1]
+        found.append(f"{unquoted_key} {values}")
     return ", ".join(found[:_MOST]) + (" and more" if len(found) > _MOST else "")
 
 
@@ -84,6 +90,10 @@ def _redacted(value: str, name: str) -> str:
 
 def _driver(settings: VolumeSettings) -> str:
     return settings.driver.removesuffix(":latest") or _LOCAL
+
+
+def _shown_value(values: Mapping[str, str], key: str) -> str:
+    return _shown(_redacted(values[key], key)) if key in values else "none"
 
 
 def _shown(value: str) -> str:

@@ -1,4 +1,4 @@
-"""Names that both ends of the API use: labels, headers of requests, and predefined networks.
+"""Defines the names that both ends of the API use: labels, headers and predefined networks.
 
 Labels of `com.docker` are those of Docker's own client and engine.  The document in
 `EXTENSION_LABEL` is described by `stack.engine_api.extensions`.

@@ -2,11 +2,13 @@
 
 from collections.abc import Iterable
 
+_ROUNDS_TO_1000 = 999.5  # from here on, three digits would show as 1e+03
+
 
 def format_size(size_bytes: float) -> str:
     """Return a size with three digits, in units of 1000 as Docker shows it: "12.3 MB"."""
     for unit in ("B", "kB", "MB", "GB"):
-        if abs(size_bytes) < 999.5:
+        if abs(size_bytes) < _ROUNDS_TO_1000:
             return f"{size_bytes:.3g} {unit}"
         size_bytes /= 1000
     return f"{size_bytes:.3g} TB"

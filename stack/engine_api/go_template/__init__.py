@@ -1,1 +1,1 @@
-"""Go's `text/template`, which the Engine API and Docker's command line use, as pure functions."""
+"""Implements Go's `text/template`, which the Engine API and Docker's command line use."""

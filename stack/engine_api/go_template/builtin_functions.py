@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from stack.engine_api.go_template.printf import printf, shown
 from stack.engine_api.go_template.values import (
+    RAW_BYTES,
     Record,
     TemplateError,
     UnfitValue,
@@ -57,10 +58,9 @@ def _index(item: Value, *keys: Value) -> Value:
 def _slice(item: Value, *bounds: Value) -> Value:
     is_list = isinstance(item, Sequence) and not isinstance(item, str)
     data: Any = item if is_list else to_bytes(text_of(item))
-    begin, end = (
-        *(_position(bound, len(data)) for bound in bounds),
-        *(0, len(data))[len(bounds) :],
-    )
+    positions = [_position(bound, len(data)) for bound in bounds]
+    begin = positions[0] if positions else 0
+    end = positions[1] if len(positions) > 1 else len(data)
     if begin > end:
         raise UnfitValue("invalid slice index: the begin is after the end")
     part = data[begin:end]
@@ -122,7 +122,7 @@ def _js(*values: Value) -> str:
         one = found[0]
         if one in _JS_ESCAPED:
             return f"\\{one}"
-        is_kept = one.isprintable() or 0xDC80 <= ord(one) <= 0xDCFF
+        is_kept = one.isprintable() or ord(one) in RAW_BYTES
         return one if is_kept and one not in "<>&=" else f"\\u{ord(one):04X}"
 
     return _JS_SPECIAL.sub(escaped, _print(*values))

@@ -1,4 +1,4 @@
-"""The state of a template that is being carried out: output, variables and remaining work."""
+"""Holds the state of a template while it runs: its output, variables and remaining work."""
 
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -39,8 +39,8 @@ class Execution:
     ) -> None:
         """Start with the data of a template; the work is limited for templates of others.
 
-        `tried` is a template that is only checked for errors.  This serves others beside it, and
-        may take as long as parsing the template does.
+        `tried` is the text of a template that is only checked for errors. As the server has other
+        work too, that may take only about as long as parsing the template does.
         """
         self.root = root  # ``$``
         self.dot: Value = root  # the current value, ``.``

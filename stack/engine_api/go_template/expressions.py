@@ -62,7 +62,8 @@ class ExpressionReader:
 
     def takes(self, text: str) -> bool:
         """Whether this sign or word comes next; it is taken then."""
-        is_next = self.peek()[:2] in {("sign", text), ("word", text)}
+        token = self.peek()
+        is_next = token.kind in {"sign", "word"} and token.text == text
         if is_next:
             self.take()
         return is_next
@@ -160,7 +161,12 @@ class ExpressionReader:
         variable = self._number(token) if start not in {"", "$"} else 0
 
         def run_one(run: Execution) -> Value:
-            value = run.variable(variable, token) if variable else run.root if start else run.dot
+            if variable:
+                value = run.variable(variable, token)
+            elif start == "$":
+                value = run.root
+            else:
+                value = run.dot
             if arguments:
                 return run.call(value, names, [argument(run) for argument in arguments], token)
             return run.member(value, names, token)
@@ -212,7 +218,9 @@ class ExpressionReader:
 
 
 def _begins_operand(token: Token) -> bool:
-    return token.text[0] != ")" if token.kind in _OPERANDS else token[:2] == ("sign", "(")
+    if token.kind in _OPERANDS:
+        return token.text[0] != ")"
+    return token.kind == "sign" and token.text == "("
 
 
 def _first_of(name: str, arguments: list[Expression]) -> Expression:

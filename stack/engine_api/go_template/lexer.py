@@ -6,10 +6,11 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from stack.engine_api.go_template.values import TemplateError, from_bytes, to_bytes
+from stack.engine_api.go_template.values import TemplateError, from_bytes, is_character, to_bytes
 
 _MAX_TOKENS: Final = 20_000
 _SPACE: Final = " \t\r\n"
+_INT64: Final = range(-(1 << 63), 1 << 63)
 
 _OPEN: Final = re.compile(r"\{\{(?P<trims>-(?=[ \t\r\n]))?")
 # No possessive group around the text: Python 3.11.2, which Debian 12 has, matches it wrongly.
@@ -111,7 +112,7 @@ def unquoted(token: Token) -> str:
     if quote == "`":
         return inner.replace("\r", "")
 
-    def one(found: re.Match[str]) -> str:
+    def unescaped(found: re.Match[str]) -> str:
         byte, octal, short, long, other = found.groups()
         if other is not None:
             if other != quote and other not in _ESCAPES:
@@ -120,11 +121,11 @@ def unquoted(token: Token) -> str:
         if byte or octal:
             return from_bytes(bytes([int(byte, 16) if byte else int(octal, 8)]))
         code = int(short or long, 16)
-        if code > 0x10FFFF or 0xD800 <= code < 0xE000:
+        if not is_character(code):
             raise TemplateError("an escape in a text stands for no character", token.at)
         return chr(code)
 
-    return from_bytes(to_bytes(_ESCAPE.sub(one, inner)))
+    return from_bytes(to_bytes(_ESCAPE.sub(unescaped, inner)))
 
 
 def number(token: Token) -> int | float:
@@ -144,10 +145,11 @@ def number(token: Token) -> int | float:
     try:
         value = int(text, 8 if is_octal else 0)
     except ValueError:
-        with suppress(ValueError):  # digits alone, as in 089, are no float either
-            if not digits.isdigit() and math.isfinite(real := float(text)):
+        with suppress(ValueError):
+            real = float(text)
+            if math.isfinite(real) and not digits.isdigit():  # 089 is no float either
                 return real
         raise TemplateError("bad number syntax", token.at) from None
-    if not -(1 << 63) <= value < 1 << 63:
+    if value not in _INT64:
         raise TemplateError("a number overflows int", token.at)
     return value

@@ -5,7 +5,15 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from stack.engine_api.go_template.values import Record, UnfitValue, Value, kind, to_bytes
+from stack.engine_api.go_template.values import (
+    RAW_BYTES,
+    Record,
+    UnfitValue,
+    Value,
+    is_character,
+    kind,
+    to_bytes,
+)
 from stack.engine_api.wording import float_text
 
 MAX_LENGTH: Final = 4_000_000
@@ -141,7 +149,8 @@ def _text(text: str, form: _Form) -> str | None:
         case "q":
             return f"`{cut}`" if "#" in form.flags and _is_raw(cut) else quoted(cut)
         case "x" | "X":
-            digits = to_bytes(text)[: form.precision].hex(*" " * (" " in form.flags))
+            data = to_bytes(text)[: form.precision]
+            digits = data.hex(" ") if " " in form.flags else data.hex()
             return digits.upper() if form.verb == "X" else digits
         case _:
             return None
@@ -156,16 +165,16 @@ def quoted(text: str, quote: str = '"') -> str:
 
     def escaped(found: re.Match[str]) -> str:
         one = found[0]
-        if one == '"' != quote:
+        if one == '"' and quote != '"':
             return one
         code = ord(one)
         if one in _ESCAPES:
             return _ESCAPES[one]
         if one.isprintable():
             return one
-        if 0xDC80 <= code <= 0xDCFF:  # a byte that is no UTF-8
-            return f"\\x{code - 0xDC00:02x}"
-        if code < 0x80:
+        if code in RAW_BYTES:
+            return f"\\x{to_bytes(one).hex()}"
+        if one.isascii():
             return f"\\x{code:02x}"
         return f"\\u{code:04x}" if code < 0x10000 else f"\\U{code:08x}"
 
@@ -173,8 +182,7 @@ def quoted(text: str, quote: str = '"') -> str:
 
 
 def _character(code: int) -> str:
-    is_one = 0 <= code < 0x110000 and not 0xD800 <= code < 0xE000
-    return chr(code) if is_one else "\N{REPLACEMENT CHARACTER}"
+    return chr(code) if is_character(code) else "\N{REPLACEMENT CHARACTER}"
 
 
 _OF_INTEGERS: Final[Mapping[str, Callable[[int], str]]] = {

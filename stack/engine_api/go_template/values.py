@@ -1,4 +1,4 @@
-"""The values that templates work with, and the errors that they raise.
+"""Defines the values that templates work with, and the errors that they raise.
 
 Strings are Go's, which are bytes: what is not UTF-8 is kept as ``surrogateescape`` has it, so that
 it goes through a template unchanged.
@@ -11,6 +11,12 @@ from dataclasses import dataclass, field
 from typing import Any, Final, TypeAlias
 
 _ESCAPED: Final = "surrogateescape"
+
+RAW_BYTES: Final = range(0xDC80, 0xDD00)
+"""The code points by which a string keeps the bytes from 0x80 on that are not UTF-8."""
+
+_CODE_POINTS: Final = range(0x110000)
+_SURROGATES: Final = range(0xD800, 0xE000)
 
 
 @dataclass(frozen=True)
@@ -66,6 +72,11 @@ def to_bytes(text: str) -> bytes:
 def from_bytes(data: bytes) -> str:
     """Return the string that consists of these bytes."""
     return data.decode(errors=_ESCAPED)
+
+
+def is_character(code: int) -> bool:
+    """Whether a number is a code point that UTF-8 can encode."""
+    return code in _CODE_POINTS and code not in _SURROGATES
 
 
 _KINDS: Final = {bool: "bool", int: "int", float: "float64", str: "string", Record: "struct"}
