@@ -12,7 +12,7 @@ from cluster.locality.homes import homes_of, left_volumes
 from cluster.locality.places import VolumePlaces
 from cluster.locality.renewal import is_dispensable, is_renewable
 from cluster.locality.restored import doubt_about, unreported_nodes
-from cluster.locality.storage import Storage, storage_map
+from cluster.locality.storage import Storage, StorageMap, storage_map
 from cluster.model.ids import NodeId, ServiceId
 from cluster.model.node import Node
 from cluster.model.service import Service
@@ -35,58 +35,32 @@ _ANY_SLOT: Final = 918273645  # stands for a slot's number in the name of a volu
 
 def volumes_json(state: ClusterState, now: Timestamp, sizes: Sizes) -> list[dict[str, Any]]:
     """Return one entry for each volume of each node, and for data on removed nodes."""
-    places = VolumePlaces(state, now)
     services = _services(state)
-    restorable = _restorable(state)
     homes = homes_of(state)
     storages = storage_map(state)
     needed = {name for group in storages.groups for name in group.volumes}
-    apart = {  # several tasks use these, each the one of its node
-        name
-        for service in state.services
-        for needs in [storages.needs_of(service)]
-        for name in volumes_of_service(service)
-        if Storage("volume", name) not in needs
-    }
-    found: list[dict[str, Any]] = []
+    per_node = _per_node_volumes(state, storages)
+    places = VolumePlaces(state, now)
+    entries: list[dict[str, Any]] = []
     for node in state.nodes:
         for volume in node.volumes or ():
-            use: Use = "own"
-            home = homes.get(volume.name)
-            is_apart = volume.name in apart
-            having = places.nodes_in_use(volume.name) if home is None else {home.node_id}
-            if node.id in having and (not is_apart or (home and volume.name in needed)):
-                use = "data"
-            elif home is not None and node.id in home.former_nodes and not is_apart:
-                use = "copy"
-            shown = _volume(volume, node, use, services.get(volume.name, ()))
+            name = volume.name
+            home = homes.get(name)
+            use = _use(
+                name, node.id, home, places, is_per_node=name in per_node, is_needed=name in needed
+            )
+            entry = _volume(volume, node, use, services.get(name, ()))
             if home is not None and home.node_id == node.id and use != "data":
-                shown["IsHome"] = True  # a single task would run here again
-            size = sizes.get(node.id, {}).get(volume.name)
-            found.append(shown if size is None else {**shown, "Size": size})
-    listed = {(one["Name"], one["NodeID"]) for one in found}
-    found += (
-        _unreported(state, name, home, services.get(name, ()))
-        for name, home in homes.items()
-        if (name, home.node_id) not in listed
-    )
-    left = {(one.name, node.id) for one, node in left_volumes(state)}
-    single = (one["Name"] for one in found if one["Name"] in homes or one["Name"] not in apart)
-    doubted = _in_doubt(state, Counter(single))
-    for one in found:
-        home = homes.get(one["Name"])
-        if home is not None and home.node_id == one["NodeID"]:
-            one.update(_of_home(home))
-        one.update(_aside(one, left))
-        if one["Use"] == "data" and one["Services"] and one["Name"] not in needed:
-            one["IsIdle"] = True  # its service was scaled, and has no task that needs it
-        if one["Use"] == "data" and one["Name"] in needed:
-            one.update(_renewal(state, one["Name"]))
-        if one["Name"] in doubted:
-            one["IsInDoubt"] = True
-        if not one["Services"] and one["Name"] in restorable:
-            one["RestorableBy"] = sorted(restorable[one["Name"]])
-    return sorted(found, key=lambda one: (one["Name"], one["Use"] != "data", one["Node"]))
+                entry["IsHome"] = True  # a single task would run here again
+            if (size := sizes.get(node.id, {}).get(name)) is not None:
+                entry["Size"] = size
+            entries.append(entry)
+    listed = {(entry["Name"], entry["NodeID"]) for entry in entries}
+    for name, home in homes.items():
+        if (name, home.node_id) not in listed:
+            entries.append(_unreported(state, name, home, services.get(name, ())))
+    _add_remarks(state, entries, needed, per_node)
+    return sorted(entries, key=lambda entry: (entry["Name"], entry["Use"] != "data", entry["Node"]))
 
 
 def paths_json(state: ClusterState) -> Iterator[dict[str, Any]]:
@@ -114,21 +88,81 @@ def paths_json(state: ClusterState) -> Iterator[dict[str, Any]]:
         }
 
 
+def _per_node_volumes(state: ClusterState, storages: StorageMap) -> set[str]:
+    """Return the volumes that several tasks use, each the one on its own node."""
+    found = set()
+    for service in state.services:
+        needs = storages.needs_of(service)
+        found |= {
+            name for name in volumes_of_service(service) if Storage("volume", name) not in needs
+        }
+    return found
+
+
+def _use(
+    name: str,
+    node_id: NodeId,
+    home: VolumeHome | None,
+    places: VolumePlaces,
+    *,
+    is_per_node: bool,
+    is_needed: bool,
+) -> Use:
+    """Classify the volume of one node; `is_needed` says that it binds some task to its node."""
+    data_nodes = places.nodes_in_use(name) if home is None else {home.node_id}
+    binds_tasks = not is_per_node or (home is not None and is_needed)
+    if node_id in data_nodes and binds_tasks:
+        return "data"
+    if home is not None and node_id in home.former_nodes and not is_per_node:
+        return "copy"
+    return "own"
+
+
+def _add_remarks(
+    state: ClusterState, entries: list[dict[str, Any]], needed: set[str], per_node: set[str]
+) -> None:
+    """Add the members that only some entries have."""
+    homes = homes_of(state)
+    restorable = _restorable(state)
+    left = {(volume.name, node.id) for volume, node in left_volumes(state)}
+    names = (entry["Name"] for entry in entries)
+    node_counts = Counter(name for name in names if name in homes or name not in per_node)
+    doubted = _in_doubt(state, node_counts)
+    for entry in entries:
+        name = entry["Name"]
+        home = homes.get(name)
+        if home is not None and home.node_id == entry["NodeID"]:
+            entry.update(_of_home(home))
+        entry.update(_aside(entry, left))
+        if entry["Use"] == "data" and entry["Services"] and name not in needed:
+            entry["IsIdle"] = True  # its service was scaled, and has no task that needs it
+        if entry["Use"] == "data" and name in needed:
+            entry.update(_renewal(state, name))
+        if name in doubted:
+            entry["IsInDoubt"] = True
+        if not entry["Services"] and name in restorable:
+            entry["RestorableBy"] = sorted(restorable[name])
+
+
 def _unreported(
     state: ClusterState, name: str, home: VolumeHome, services: Iterable[str]
 ) -> dict[str, Any]:
+    """Return the entry for a volume that its home node does not report."""
     node = state.node(home.node_id)
     # a task has run with it on a node that reports nothing, as one of the first release
     is_silent = node is not None and node.volumes is None and not home.may_create
     is_away = node is not None and node.status.state != "ready"  # a task may have made the volume
-    return {
+    entry = {
         "Name": name,
         "NodeID": home.node_id,
         "Node": home.node_name,
         "Use": "data",
         "IsMissing": node is None or not (home.may_create or is_silent),
         "Services": sorted(services),
-    } | ({"NodeState": node.status.state} if node and (is_away or is_silent) else {})
+    }
+    if node is not None and (is_away or is_silent):
+        entry["NodeState"] = node.status.state
+    return entry
 
 
 def _in_doubt(state: ClusterState, nodes_with: Mapping[str, int]) -> set[str]:
@@ -162,10 +196,11 @@ def _restore_test(test: RestoreTest) -> dict[str, str]:
     return shown
 
 
-def _aside(one: Mapping[str, Any], left: set[tuple[str, NodeId]]) -> dict[str, str]:
-    if (one["Name"], one["NodeID"]) in left and one["Use"] == "own":
+def _aside(entry: Mapping[str, Any], left: set[tuple[str, NodeId]]) -> dict[str, str]:
+    """Say whether other data has replaced a volume; `left` has those that still have its name."""
+    if (entry["Name"], entry["NodeID"]) in left and entry["Use"] == "own":
         return {"Aside": "to be set aside"}
-    return {"Aside": "set aside"} if ASIDE_LABEL in one.get("Labels", ()) else {}
+    return {"Aside": "set aside"} if ASIDE_LABEL in entry.get("Labels", ()) else {}
 
 
 def _volume(volume: NodeVolume, node: Node, use: Use, services: Iterable[str]) -> dict[str, Any]:
@@ -195,19 +230,31 @@ def _services(state: ClusterState) -> Mapping[str, set[str]]:
     anonymous = _anonymous(state)
     found: dict[str, set[str]] = {}
     for service in state.services:
-        places = {(node.id, 0 if service.spec.is_global else 1) for node in state.nodes}
-        places |= {(task.node_id, task.slot) for task in state.tasks_of_service(service.id)}
-        known = [(node, slot) for node_id, slot in places if (node := state.node(node_id))]
-        names = {*volumes_of_service(service), *all_volume_names(service, known)}
-        for name in set(all_volume_names(service, [(node, _ANY_SLOT) for node in state.nodes])):
-            if str(_ANY_SLOT) in name and not service.spec.is_global:
-                of_slots = re.compile(re.escape(name).replace(str(_ANY_SLOT), "[0-9]+"))
-                names.update(filter(of_slots.fullmatch, existing))
+        names = _mounted_names(state, service, existing)
+        names.update(anonymous.get((stack_of(service.spec.labels), service.spec.name), ()))
         for name in names:
             found.setdefault(name, set()).add(service.spec.name)
-        for name in anonymous.get((stack_of(service.spec.labels), service.spec.name), ()):
-            found.setdefault(name, set()).add(service.spec.name)
     return found
+
+
+def _mounted_names(state: ClusterState, service: Service, existing: set[str]) -> set[str]:
+    """Return the named volumes of a service, with templates filled in for its nodes and slots.
+
+    `existing` is searched for the volumes of slots that no longer have a task.
+    """
+    first_slot = 0 if service.spec.is_global else 1
+    places = {(node.id, first_slot) for node in state.nodes}
+    places |= {(task.node_id, task.slot) for task in state.tasks_of_service(service.id)}
+    known_places = []
+    for node_id, slot in places:
+        if (node := state.node(node_id)) is not None:
+            known_places.append((node, slot))
+    names = {*volumes_of_service(service), *all_volume_names(service, known_places)}
+    for name in set(all_volume_names(service, [(node, _ANY_SLOT) for node in state.nodes])):
+        if str(_ANY_SLOT) in name and not service.spec.is_global:
+            of_any_slot = re.compile(re.escape(name).replace(str(_ANY_SLOT), "[0-9]+"))
+            names.update(filter(of_any_slot.fullmatch, existing))
+    return names
 
 
 def _restorable(state: ClusterState) -> Mapping[str, set[str]]:

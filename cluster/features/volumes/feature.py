@@ -1,4 +1,4 @@
-"""Plugs the work on volumes into the core."""
+"""Registers the routes, reconcilers, leader's jobs and node's steps for volumes with the core."""
 
 from typing import Final
 

@@ -15,7 +15,7 @@ from cluster.errors import RUN_AGAIN, FailedPrecondition, InvalidArgument, Unava
 from cluster.features.volumes.rules import why_not_on
 from cluster.locality.homes import check_homes, forget_home, hold_volume, homes_of, release_volume
 from cluster.locality.places import VolumePlaces
-from cluster.locality.storage import Storage, storage_map, uses_of
+from cluster.locality.storage import Storage, Use, storage_map, uses_of
 from cluster.locality.task_places import TaskPlaces
 from cluster.model.endpoint import NetworkAttachment
 from cluster.model.ids import NetworkId, NewId
@@ -44,6 +44,21 @@ class FirstFill(NamedTuple):
     token: DeployToken | None = None  # that asks for it
 
 
+class FillPlan(NamedTuple):
+    """Where a new volume can be made, and with which labels."""
+
+    nodes: list[Node]  # the best first
+    labels: Labels
+    refusals: list[str]  # why other nodes do not suit
+
+
+class _Mounting(NamedTuple):
+    """A service, and one of its mounts of the volume that is to be filled."""
+
+    service: Service
+    use: Use
+
+
 def unfinished_on(state: ClusterState, name: str) -> list[Node] | None:
     """Return the nodes where a fill that has not ended made a volume; None if the volume exists.
 
@@ -66,60 +81,56 @@ def unfinished_on(state: ClusterState, name: str) -> list[Node] | None:
             )
         if FIRST_FILL_LABEL not in volume.labels:
             return None
-    away = [node for node, _ in having]
-    away += filter(None, [state.node(home.node_id)] if home is not None else ())
-    for node in (one for one in away if one.status.state != "ready"):
-        raise FailedPrecondition(
-            f"{node.shown_name} may have volume {name}, and is {node.status.state}: deploy when it"
-            " is back, or has been removed from the cluster"
-        )
-    return [node for node, _ in having]
+    nodes = [node for node, _ in having]
+    home_node = state.node(home.node_id) if home is not None else None
+    for node in filter(None, (*nodes, home_node)):
+        if node.status.state != "ready":
+            raise FailedPrecondition(
+                f"{node.shown_name} may have volume {name}, and is {node.status.state}: deploy"
+                " when it is back, or has been removed from the cluster"
+            )
+    return nodes
 
 
-def plan_first_fill(
-    state: ClusterState, fill: FirstFill, new_id: NewId
-) -> tuple[list[Node], Labels, list[str]]:
-    """Return the nodes for a new volume, the best first, its labels, and why no other nodes.
+def plan_first_fill(state: ClusterState, fill: FirstFill, new_id: NewId) -> FillPlan:
+    """Choose the nodes on which the services of a deployment could run with a new volume.
 
     Raises:
         ClusterError: the deployment is refused, or its services cannot use one volume on one node.
     """
     check_homes(state)
-    name = fill.volume
-    tx = Transaction(state, fill.now)
-    if (home := homes_of(state).get(name)) is not None and home.hold is not None:
-        release_volume(tx, name, home.hold.id)
-    for node in unfinished_on(state, name) or ():
-        forget_home(tx, name, node.id)
-    lease = held_lease(state.stack_by_name(fill.stack), fill.now)
-    wanted = replace(fill.deployment, lease=lease.token if lease else "")
-    deploy_stack(tx, fill.stack, wanted, new_id)
-    storage = Storage("volume", name)
-    uses = [
-        (one, use) for one in tx.state.services for use in uses_of(one) if use.storage == storage
+    tx = _after_deployment(state, fill, new_id)
+    storage = Storage("volume", fill.volume)
+    mountings = [
+        _Mounting(service, use)
+        for service in tx.state.services
+        for use in uses_of(service)
+        if use.storage == storage
     ]
-    if not uses:
-        raise InvalidArgument(f"no service of the deployment keeps its data in volume {name}")
-    group = storage_map(tx.state).group_of(storage)
-    stacks = {stack_of(one.spec.labels) for one in (*group.services, *(one for one, _ in uses))}
-    if fill.token is not None and not all(map(fill.token.covers, stacks)):
-        raise denied(fill.token, f"fill volume {name}", "ask an administrator to deploy it once")
-    for service in (one for one, use in uses if not use.is_binding):
-        raise FailedPrecondition(
-            f"service {service.spec.name} needs a volume {name} on each of its nodes, and a large"
-            " path is sent to one node only: mount it with `:ro`, or run one replica"
+    if not mountings:
+        raise InvalidArgument(
+            f"no service of the deployment keeps its data in volume {fill.volume}"
         )
-    tasks = {one.id: _renew_tasks(tx, one, new_id) for one in group.services}
-    place = TaskPlaces(tx.state, fill.now).place_of(tasks[uses[0][0].id])
+    group = storage_map(tx.state).group_of(storage)
+    _check_token(fill, [*group.services, *(mounting.service for mounting in mountings)])
+    _check_one_node(fill.volume, mountings)
+    tasks = {service.id: _renew_tasks(tx, service, new_id) for service in group.services}
+    first = mountings[0]
+    place = TaskPlaces(tx.state, fill.now).place_of(tasks[first.service.id])
     if place.refusal:
         raise FailedPrecondition(place.refusal)
-    nodes = [one for one in state.nodes if not place.nodes or one.id in place.nodes]
-    nodes.sort(key=lambda one: (state.tasks.count("load", carried_key(one.id)), one.id))
-    reasons = [(one, why_not_on(tx.state, one, [name])) for one in nodes]
-    refusals = [place.reason, *(f"{one.shown_name}: {why}" for one, why in reasons if why)]
-    options = uses[0][1].mount.volume_options
-    labels = {**((options and options.labels) or {}), FIRST_FILL_LABEL: ""}
-    return [one for one, why in reasons if not why], labels, list(filter(None, refusals))
+    candidates = [node for node in state.nodes if not place.nodes or node.id in place.nodes]
+    candidates.sort(key=lambda node: (state.tasks.count("load", carried_key(node.id)), node.id))
+    nodes = []
+    refusals = [place.reason] if place.reason else []
+    for node in candidates:
+        if reason := why_not_on(tx.state, node, [fill.volume]):
+            refusals.append(f"{node.shown_name}: {reason}")
+        else:
+            nodes.append(node)
+    options = first.use.mount.volume_options
+    labels = options.labels if options is not None else None
+    return FillPlan(nodes, {**(labels or {}), FIRST_FILL_LABEL: ""}, refusals)
 
 
 def begin_first_fill(tx: Transaction, name: str, node: Node, transfer_id: str) -> None:
@@ -134,6 +145,38 @@ def begin_first_fill(tx: Transaction, name: str, node: Node, transfer_id: str) -
     if home is not None and home.hold is None:
         forget_home(tx, name, home.node_id)
     hold_volume(tx, name, node, VolumeHold(id=transfer_id, reason=BEING_FILLED))
+
+
+def _after_deployment(state: ClusterState, fill: FirstFill, new_id: NewId) -> Transaction:
+    """Return a transaction that has made the deployment, without the remains of earlier fills."""
+    tx = Transaction(state, fill.now)
+    home = homes_of(state).get(fill.volume)
+    if home is not None and home.hold is not None:
+        release_volume(tx, fill.volume, home.hold.id)
+    for node in unfinished_on(state, fill.volume) or ():
+        forget_home(tx, fill.volume, node.id)
+    lease = held_lease(state.stack_by_name(fill.stack), fill.now)
+    wanted = replace(fill.deployment, lease=lease.token if lease else "")
+    deploy_stack(tx, fill.stack, wanted, new_id)
+    return tx
+
+
+def _check_token(fill: FirstFill, services: list[Service]) -> None:
+    """Check that a deploy token covers the stacks of all services that the volume affects."""
+    stacks = {stack_of(service.spec.labels) for service in services}
+    if fill.token is not None and not all(map(fill.token.covers, stacks)):
+        raise denied(
+            fill.token, f"fill volume {fill.volume}", "ask an administrator to deploy it once"
+        )
+
+
+def _check_one_node(name: str, mountings: list[_Mounting]) -> None:
+    for service, use in mountings:
+        if not use.is_binding:
+            raise FailedPrecondition(
+                f"service {service.spec.name} needs a volume {name} on each of its nodes, and a"
+                " large path is sent to one node only: mount it with `:ro`, or run one replica"
+            )
 
 
 def _renew_tasks(tx: Transaction, service: Service, new_id: NewId) -> Task:

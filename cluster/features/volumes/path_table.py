@@ -1,7 +1,8 @@
-"""Keeps the table that says what each path of a project is (`stack.engine_api.path_records`).
+"""Keeps the table that records where each mounted path of a project has its files.
 
-Clients write a stack's records. Whether the data still lives in a directory that was taken over is
-the leader's knowledge: `followed` derives it from the volume's home, whatever has changed that.
+`stack.engine_api.path_records` defines the records, and clients write those of their stack. Only
+the leader knows whether a volume's data is still in the directory that it took over: `followed`
+derives that from the volume's home.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -30,7 +31,7 @@ FORMAT: Final = 4
 """The stored format that has the table."""
 
 MOST_KIB: Final = 512
-"""Of one stack's records: each change of the cluster object writes all of them to the log."""
+"""The largest size of one stack's records, as each change of the cluster object logs them all."""
 
 MOST_TEXT_LETTERS: Final = 4096
 KEPT_REMOVED_STACKS: Final = 100
@@ -63,7 +64,7 @@ def check_records(stack: str, records: Sequence[PathRecord]) -> None:
         )
     seen: set[str] = set()
     for number, record in enumerate(records):
-        for problem in _problems(record, seen):
+        if problem := next(_problems(record, seen), ""):
             raise InvalidArgument(f"Paths[{number}].{problem}")
         seen.add(record.path)
 
@@ -108,7 +109,8 @@ def store_records(tx: Transaction, stack: str, records: Iterable[PathRecord]) ->
     cluster = tx.state.cluster
     if cluster is None or tuple(stored) == former:
         return False
-    dropped = {stack, *_forgettable(tx.state)[:-KEPT_REMOVED_STACKS]}
+    forgotten = _forgettable(tx.state)[:-KEPT_REMOVED_STACKS]
+    dropped = {stack, *forgotten}  # the stack itself is added again, at the end
     table = {name: kept for name, kept in cluster.project_paths.items() if name not in dropped}
     if stored:
         table[stack] = tuple(stored)
@@ -117,7 +119,11 @@ def store_records(tx: Transaction, stack: str, records: Iterable[PathRecord]) ->
 
 
 def followed(state: ClusterState, record: PathRecord, now: Timestamp) -> PathRecord:
-    """Return a record that says whether the data of its volume is still in its directory."""
+    """Return the record with its volume's present place.
+
+    `left_at` is 0 while the data is in the record's directory, and else the time when it left. The
+    record of a volume that was removed loses its directory.
+    """
     if record.kind == "bind" or not (record.directory and record.volume):
         return record
     if not _exists(state, record.volume):
@@ -125,7 +131,7 @@ def followed(state: ClusterState, record: PathRecord, now: Timestamp) -> PathRec
     home = homes_of(state).get(record.volume)
     node_id = home.node_id if home is not None else NodeId(record.node_id)
     node = state.node(node_id)
-    volumes = node.volumes or () if node is not None else ()
+    volumes = (node.volumes or ()) if node is not None else ()
     volume = next((one for one in volumes if one.name == record.volume), None)
     if volume is not None and volume.directory == record.directory:
         return replace(record, node_id=node_id, left_at=0)  # its host may have joined anew
@@ -178,9 +184,11 @@ def _forgettable(state: ClusterState) -> list[str]:
     volumes.update(homes_of(state))
     with_binds = {one.stack for one in path_homes(state)}
 
-    def is_needed(stack: str, records: Iterable[PathRecord]) -> bool:
+    def is_still_needed(stack: str, records: Iterable[PathRecord]) -> bool:
         is_known = state.stack_by_name(stack) or state.stack_by_name(archived_name(stack))
         has_data = stack in with_binds or any(one.volume in volumes for one in records)
         return bool(is_known) or has_data or has_services(state, stack)
 
-    return [stack for stack, records in table_of(state).items() if not is_needed(stack, records)]
+    return [
+        stack for stack, records in table_of(state).items() if not is_still_needed(stack, records)
+    ]

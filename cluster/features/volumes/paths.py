@@ -1,4 +1,4 @@
-"""Lists the bind mounts that keep services on a node, and changes or forgets that node for users.
+"""Lists the bind mounts that keep services on a node, and lets users change or forget that node.
 
 `cluster.locality.paths` decides where a task finds a path. Nothing here touches files.
 """
@@ -36,13 +36,22 @@ class KeptPath(NamedTuple):
     services: tuple[str, ...]
 
 
+class _Need(NamedTuple):
+    """A path that one slot of a service must find on its node."""
+
+    service: Service
+    slot: int
+    path: Storage
+
+
 def kept_paths(state: ClusterState, services: Iterable[Service] | None = None) -> list[KeptPath]:
     """Return the paths that keep some `services` on a node; without any, all that are known."""
     names: dict[NodeId, str] = {}
     users: defaultdict[tuple[Storage, NodeId], set[str]] = defaultdict(set)
-    for home in path_homes(state) if services is None else ():
-        names[home.node_id] = home.node_name
-        users[path_of(home), home.node_id] = set()
+    if services is None:
+        for home in path_homes(state):
+            names[home.node_id] = home.node_name
+            users[path_of(home), home.node_id] = set()
     for service, slot, path in _needs(state, state.services if services is None else services):
         for node_id, name in nodes_of_path(state, path, next_task(service, slot)).items():
             names[node_id] = name
@@ -66,21 +75,23 @@ def use_path(tx: Transaction, name: str, node: Node, stack: str | None = None) -
     state = tx.state
     name = normal_path(name)
     needs = list(_needs(state, state.services))
-    known = {path for _, _, path in needs} | set(map(path_of, path_homes(state)))
+    known = {need.path for need in needs} | set(map(path_of, path_homes(state)))
     paths = {one for one in known if overlap(one.name, name) and stack in (None, one.stack)}
     if not paths:
         raise NotFound(f"path {name} does not pin any service to a node", "see `stack volume ls`")
     paths = _of_meant_stacks(state, name, paths)
-    while more := {one for one in known - paths if any(map(one.overlaps, paths))}:
-        paths |= more
-    users = [(service, path) for service, _, path in needs if path in paths]
-    services = {service.spec.name: service for service, _ in users}
-    able = [one for one in services.values() if suits(one.spec.task_template, node)]
-    apart = {n for n, s in services.items() if able and all(are_apart(state, s, a) for a in able)}
-    _check_unwritten(state, (one for n, one in services.items() if n not in apart), paths, node)
+    paths = _with_overlapping(paths, known)
+    users = [need for need in needs if need.path in paths]
+    services = {need.service.spec.name: need.service for need in users}
+    staying = _kept_apart(state, services, node)
+    following = (services[service] for service in services if service not in staying)
+    _check_unwritten(state, following, paths, node)
     # also those of removed services, which a rollback would take back to the older files
-    moved = {(one.service, path_of(one)) for one in path_homes(state) if path_of(one) in paths}
-    moved = {one for one in moved | {(s.spec.name, p) for s, p in users} if one[0] not in apart}
+    recorded = {
+        (home.service, path_of(home)) for home in path_homes(state) if path_of(home) in paths
+    }
+    wanted = {(need.service.spec.name, need.path) for need in users}
+    moved = {(service, path) for service, path in recorded | wanted if service not in staying}
     there = (
         PathHome(
             stack=path.stack,
@@ -104,10 +115,11 @@ def forget_path(tx: Transaction, name: str, node_id: str, stack: str) -> None:
         NotFound: that is not recorded.
         FailedPrecondition: a service needs the path there.
     """
-    key = Storage("path", normal_path(name), stack), node_id
+    path = Storage("path", normal_path(name), stack)
+    key = path, node_id
     kept = next((one for one in kept_paths(tx.state) if (one.path, one.node_id) == key), None)
     if kept is None:
-        raise NotFound(f"{key[0]} is not recorded on that node")
+        raise NotFound(f"{path} is not recorded on that node")
     if kept.services:
         raise FailedPrecondition(
             f"{kept.path} on {kept.node_name} has the data of {', '.join(kept.services)}",
@@ -121,29 +133,58 @@ def next_task(service: Service, slot: int, task_id: str = "") -> Task:
     return new_task(service, slot, task_id, now=Timestamp(0))
 
 
-def _needs(
-    state: ClusterState, services: Iterable[Service]
-) -> Iterator[tuple[Service, int, Storage]]:
+def _needs(state: ClusterState, services: Iterable[Service]) -> Iterator[_Need]:
     storages = storage_map(state)
     for service in services:
         for slot in storages.slots_of(service):
             needs = storages.needs_of_slot(service, slot)
-            yield from ((service, slot, one) for one in needs if one.kind == "path")
+            yield from (
+                _Need(service, slot, storage) for storage in needs if storage.kind == "path"
+            )
+
+
+def _with_overlapping(paths: set[Storage], known: set[Storage]) -> set[Storage]:
+    """Add the known paths above and below some paths, those above and below these, and so on."""
+    found = set(paths)
+    while more := {path for path in known - found if any(map(path.overlaps, found))}:
+        found |= more
+    return found
+
+
+def _kept_apart(state: ClusterState, services: dict[str, Service], node: Node) -> set[str]:
+    """Return the names of the services that can never run beside any that suits a node."""
+    suiting = [service for service in services.values() if suits(service.spec.task_template, node)]
+    if not suiting:
+        return set()
+    return {
+        name
+        for name, service in services.items()
+        if all(are_apart(state, service, other) for other in suiting)
+    }
 
 
 def _of_meant_stacks(state: ClusterState, name: str, paths: set[Storage]) -> set[Storage]:
-    """Choose among stacks with one path: those that wait for a node, if it is the same one."""
+    """Narrow paths down to the stacks that the user must mean, if several have the path.
+
+    Paths that services use are preferred, and among them those whose node takes no tasks. What
+    remains must be on one node.
+    """
     if len({one.stack for one in paths}) == 1:
         return paths
     kept = [one for one in kept_paths(state) if one.path in paths]
     kept = [one for one in kept if one.services] or kept
-    away = [one for one in kept if not ((node := state.node(one.node_id)) and node.accepts_tasks)]
+    away = [one for one in kept if not _accepts_tasks(state, one.node_id)]
     if len({one.node_id for one in away or kept}) > 1:
         places = sorted({f"{quote(one.path.stack)} on {one.node_name}" for one in kept})
         raise InvalidArgument(
             f"several stacks have path {name} ({', '.join(places)})", "name one with --stack"
         )
     return {one.path for one in away or kept} or paths
+
+
+def _accepts_tasks(state: ClusterState, node_id: NodeId) -> bool:
+    node = state.node(node_id)
+    return node is not None and node.accepts_tasks
 
 
 def _check_unwritten(
@@ -158,13 +199,7 @@ def _check_unwritten(
                 f"{run.name} writes to {min(paths)} on {there.shown_name}",
                 f"let it end, copy the files to {node.shown_name}, and run this again",
             )
-    writers = {
-        there.id: (task, there)
-        for service in services
-        for task in state.tasks_of_service(service.id)
-        if task.is_active and (there := state.node(task.node_id)) and there.status.state == "ready"
-        if any(u.is_written and u.storage in paths for u in uses_of(service, task.slot, task.spec))
-    }
+    writers = _writers(state, services, paths)
     if writers and node.id not in writers:
         task, there = writers[min(writers)]
         raise FailedPrecondition(
@@ -172,6 +207,22 @@ def _check_unwritten(
             f"stop it, as with `stack node drain --wait {quote(there.shown_name)}`, copy the files"
             f" to {node.shown_name}, and run this again",
         )
+
+
+def _writers(
+    state: ClusterState, services: Iterable[Service], paths: set[Storage]
+) -> dict[NodeId, tuple[Task, Node]]:
+    """Return, for each ready node that has one, a task of the services that writes to the paths."""
+    found = {}
+    for service in services:
+        for task in state.tasks_of_service(service.id):
+            node = state.node(task.node_id)
+            if not task.is_active or node is None or node.status.state != "ready":
+                continue
+            uses = uses_of(service, task.slot, task.spec)
+            if any(use.is_written and use.storage in paths for use in uses):
+                found[node.id] = task, node
+    return found
 
 
 def _write(tx: Transaction, homes: Sequence[PathHome]) -> None:

@@ -4,6 +4,7 @@
 """
 
 from collections.abc import Callable, Iterable
+from http import HTTPStatus
 from typing import Any
 
 from aiohttp import web
@@ -32,6 +33,7 @@ from cluster.features.volumes.first_fills import FirstFill
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.path_table import table_of
 from cluster.features.volumes.paths import forget_path, use_path
+from cluster.features.volumes.take_overs import SHOWN_PATH_LETTERS
 from cluster.locality.homes import forget_home, home_node, homes_of, load_target, use_volume
 from cluster.model.audit import Deed
 from cluster.model.node import Node
@@ -64,7 +66,7 @@ async def list_volumes(api: RequestContext, request: ApiRequest) -> web.StreamRe
     token = api.caller.token
     if token is not None and api.is_limited:
         state = api.node.replica().view()
-        return json_response(_part(api, state, token))
+        return json_response(_answer_for_token(api, state, token))
     if not lenient_flag(request.query, "sizes"):
         return json_response(_answer(api, api.state, {}))
     sizes = await api.node.leading_part(VolumeControl).sizes(request.query.get("name", ""))
@@ -88,10 +90,11 @@ async def delete_volume(api: RequestContext, request: ApiRequest) -> web.StreamR
         unused = unused_volumes([one for one in listed if one["Name"] == name])
         if not any(one["NodeID"] == node_text and not reason for one, reason in unused):
             raise FailedPrecondition(f"volume {name} has changed meanwhile, and was not removed")
-    if home is not None and home.node_id == node_text and not (node and node.has_volume(name)):
+    is_on_home_node = node is not None and node.has_volume(name)
+    if home is not None and home.node_id == node_text and not is_on_home_node:
         await store.update(lambda tx: forget_home(tx, name, home.node_id))
         await record(api, name, "removed", None)
-        return empty_response(204)
+        return empty_response(HTTPStatus.NO_CONTENT)
     node = find_node(store.view(), node_text)
     volume = next((one for one in node.volumes or () if one.name == name), None)
     if volume is None:
@@ -101,7 +104,7 @@ async def delete_volume(api: RequestContext, request: ApiRequest) -> web.StreamR
         raise denied(token, f"remove volume {name}", "ask an administrator")
     await api.node.leading_part(VolumeControl).remove(name, node)
     await record(api, name, "removed", node)
-    return empty_response(204)
+    return empty_response(HTTPStatus.NO_CONTENT)
 
 
 @ROUTES.add("POST", "/stackyard/volumes/{name}/use", audit="volume use")
@@ -144,7 +147,7 @@ async def delete_path(api: RequestContext, request: ApiRequest) -> web.StreamRes
         lambda tx: forget_path(tx, path, node_id, request.query.get("stack", ""))
     )
     await record(api, path, "removed", None)
-    return empty_response(204)
+    return empty_response(HTTPStatus.NO_CONTENT)
 
 
 @ROUTES.add("POST", "/stackyard/volumes/{name}/move", audit="volume move")
@@ -244,8 +247,8 @@ async def fill_volume(api: RequestContext, request: ApiRequest) -> web.StreamRes
     if begun is None:
         return json_response({})
     if not is_trial:
-        await record(api, fill.volume, "created", begun[1])
-    return json_response({"ID": begun[0], "Node": begun[1].shown_name})
+        await record(api, fill.volume, "created", begun.node)
+    return json_response({"ID": begun.job_id, "Node": begun.node.shown_name})
 
 
 @ROUTES.add("POST", "/stackyard/volume-jobs/{id}/data", audit=NOT_AUDITED, tokens="stack")
@@ -257,7 +260,7 @@ async def take_data(api: RequestContext, request: ApiRequest) -> web.StreamRespo
     job_id = request.parameter("id")
     data = await request.body(is_json=False)
     await control.write(job_id, offset, data, is_end=is_end, token=_deploy_token(api))
-    return empty_response(204)
+    return empty_response(HTTPStatus.NO_CONTENT)
 
 
 @ROUTES.add("GET", "/stackyard/volume-jobs/{id}", tokens="stack", dashboard="look", is_plain=True)
@@ -301,7 +304,8 @@ def _may_remove(token: DeployToken, name: str, labels: Labels | None) -> bool:
 def _path(request: ApiRequest) -> str:
     path = request.query.get("path", "")
     if not path.startswith("/"):
-        raise InvalidArgument(f"invalid path {path[:200]!r}: expected an absolute one")
+        shown = path[:SHOWN_PATH_LETTERS]
+        raise InvalidArgument(f"invalid path {shown!r}: expected an absolute one")
     return path
 
 
@@ -322,35 +326,49 @@ async def job_begun(
     """Record a request that has begun a job on volumes, and return its response."""
     for name in names:
         await record(api, name, "updated", node)
-    return json_response({"ID": job_id}, status=201)
+    return json_response({"ID": job_id}, status=HTTPStatus.CREATED)
 
 
 def named_node(state: ClusterState, request: ApiRequest) -> Node | None:
     """Return the ``node`` of a request, None if it names none."""
-    return find_node(state, text) if (text := request.query.get("node")) else None
+    text = request.query.get("node")
+    return find_node(state, text) if text else None
 
 
-def _part(api: RequestContext, state: ClusterState, token: DeployToken) -> dict[str, Any]:
+def _answer_for_token(
+    api: RequestContext, state: ClusterState, token: DeployToken
+) -> dict[str, Any]:
     """Return what a deploy token may see of an answer, without the services of others."""
-    own = {s.spec.name for s in state.services if token.covers(stack_of(s.spec.labels))}
+    own_services = {s.spec.name for s in state.services if token.covers(stack_of(s.spec.labels))}
     others = OtherStacks(state, token)
 
-    def is_own(one: dict[str, Any]) -> bool:
-        return others.is_own_volume(one["Name"])
+    def is_own(entry: dict[str, Any]) -> bool:
+        return others.is_own_volume(entry["Name"])
 
-    shown = []
     answer = _answer(api, state, {}, is_own)
-    for one in answer["Volumes"]:
-        if is_own(one):
-            stacks = [stack for stack in one.get("RestorableBy", ()) if token.covers(stack)]
-            rest = {key: value for key, value in one.items() if key != "RestorableBy"}
-            rest["Services"] = [name for name in one["Services"] if name in own]
-            if not _may_remove(token, one["Name"], one.get("Labels")):
-                rest["IsProtected"] = True
-            shown.append({**rest, "RestorableBy": stacks} if stacks else rest)
-    paths = [one for one in answer.pop("Paths", ()) if token.covers(one["Stack"])]
-    table = {stack: one for stack, one in answer["ProjectPaths"].items() if token.covers(stack)}
-    return {**answer, "Volumes": shown, "ProjectPaths": table} | ({"Paths": paths} if paths else {})
+    answer["Volumes"] = [
+        _entry_for_token(entry, token, own_services) for entry in answer["Volumes"] if is_own(entry)
+    ]
+    answer["ProjectPaths"] = {
+        stack: records for stack, records in answer["ProjectPaths"].items() if token.covers(stack)
+    }
+    if paths := [entry for entry in answer.pop("Paths", ()) if token.covers(entry["Stack"])]:
+        answer["Paths"] = paths
+    return answer
+
+
+def _entry_for_token(
+    entry: dict[str, Any], token: DeployToken, own_services: set[str]
+) -> dict[str, Any]:
+    """Return the entry of a token's volume without the services and stacks of others."""
+    shown = dict(entry)
+    stacks = [stack for stack in shown.pop("RestorableBy", ()) if token.covers(stack)]
+    shown["Services"] = [name for name in entry["Services"] if name in own_services]
+    if not _may_remove(token, entry["Name"], entry.get("Labels")):
+        shown["IsProtected"] = True
+    if stacks:
+        shown["RestorableBy"] = stacks
+    return shown
 
 
 def _answer(

@@ -1,6 +1,7 @@
 """Plans moves of volumes: which ones move together, to which node, and whether they fit there.
 
-`cluster.locality.storage` says what belongs together. Paths are not moved, so they hold a group.
+`cluster.locality.storage` says which volumes and paths form a group that must be on one node. Bind
+mounts are not moved, so a group that has one stays on its node.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -35,7 +36,8 @@ from stack.engine_api.anonymous_volumes import SERVICE_LABEL, UNADOPTED_LABEL
 from stack.engine_api.host_paths import is_within
 from stack.engine_api.wording import format_size
 
-_SHOWN: Final = 600  # characters of reasons
+_SHOWN_CHARACTERS: Final = 600
+"""How much of the nodes' reasons an error shows, so that it stays readable in a large cluster."""
 
 
 class Part(NamedTuple):
@@ -54,19 +56,22 @@ class Move(NamedTuple):
 
     @property
     def names(self) -> tuple[str, ...]:
-        """Of the volumes."""
+        """The names of the volumes."""
         return tuple(part.name for part in self.parts)
 
     @property
     def freed_names(self) -> tuple[str, ...]:
-        """Of the volumes whose old copy on the target would make room; a directory there stays."""
+        """The volumes whose old copy on the target would make room; a directory there stays."""
         return tuple(name for name in self.names if not directory_of(self.target, name))
 
     @property
     def sources(self) -> list[tuple[Node, tuple[str, ...]]]:
-        """Their nodes, each with the names of its volumes."""
-        nodes = {part.source.id: part.source for part in self.parts}.values()
-        return [(n, tuple(p.name for p in self.parts if p.source.id == n.id)) for n in nodes]
+        """The nodes that have the volumes now, each with the names of its volumes."""
+        nodes = {part.source.id: part.source for part in self.parts}
+        return [
+            (node, tuple(part.name for part in self.parts if part.source.id == node.id))
+            for node in nodes.values()
+        ]
 
 
 class User(NamedTuple):
@@ -180,17 +185,7 @@ def plan_moves(
     """
     check_homes(state)
     names = companions(state, name)
-    parts = []
-    for one in names:
-        check_free(state, one)
-        if one != name and _unmade_on(state, one) is not None:
-            continue  # `why_held` looks at it
-        source = source_of(state, one, now)
-        _check_one_node(state, one)
-        _check_runs(state, one)
-        check_no_bind_mount(state, one, source)
-        labels = next(volume.labels for volume in source.volumes or () if volume.name == one)
-        parts.append(Part(one, source, labels))
+    parts = _parts_of(state, name, names, now)
     for service in _services_of(state, names):
         tasks = state.tasks_of_service(service.id)
         if any(task.node_id and not task.status.state.is_terminal for task in tasks):
@@ -217,7 +212,8 @@ def why_not_on(state: ClusterState, node: Node, names: Sequence[str]) -> str:
     if not node.accepts_tasks:
         return "it accepts no tasks"
     services = _services_of(state, names)
-    if unfit := next((one for one in services if not suits(one.spec.task_template, node)), None):
+    unfit = next((one for one in services if not suits(one.spec.task_template, node)), None)
+    if unfit is not None:
         return f"it does not meet the constraints of service {unfit.spec.name}"
     return _scheduling(state, node, services, names)
 
@@ -234,7 +230,8 @@ def why_held(state: ClusterState, names: Sequence[str], target: Node) -> str:
                 f" {quote(one.path.name)} {quote(target.shown_name)}` first"
             )
     for name in names:
-        if (node := _unmade_on(state, name)) is not None and node.id != target.id:
+        node = _unmade_on(state, name)
+        if node is not None and node.id != target.id:
             return (
                 f"volume {name} is to be created on {node.shown_name}: if it may start empty, run"
                 f" `stack volume use {name} {quote(target.shown_name)}` first"
@@ -262,13 +259,13 @@ def left_behind(state: ClusterState, move: Move) -> Iterator[Task]:
 
 def no_way(name: str, target: Node | None, refusals: Sequence[str]) -> FailedPrecondition:
     """Return the error for a move that all nodes refuse."""
-    ends = accumulate(map(len, refusals))  # whole ones only, as they contain commands
-    reasons = "; ".join(refusals[: max(1, sum(end <= _SHOWN for end in ends))])
+    # Reasons are shown whole, as they contain commands. The first is shown however long it is.
+    fitting = sum(length <= _SHOWN_CHARACTERS for length in accumulate(map(len, refusals)))
+    reasons = "; ".join(refusals[: max(1, fitting)])
     if target is not None:
         return FailedPrecondition(f"volume {name} cannot be moved to {reasons}")
-    return FailedPrecondition(
-        f"volume {name}: there is no other node for its services{reasons and f' ({reasons})'}"
-    )
+    details = f" ({reasons})" if reasons else ""
+    return FailedPrecondition(f"volume {name}: there is no other node for its services{details}")
 
 
 def lack_of_room(needed_bytes: int, target: Measures) -> str:
@@ -346,6 +343,25 @@ def check_no_bind_mount(state: ClusterState, name: str, node: Node) -> None:
                 )
 
 
+def _parts_of(state: ClusterState, asked: str, names: Sequence[str], now: Timestamp) -> list[Part]:
+    """Find the volumes of a group on their nodes, and check that each can be moved.
+
+    One that is still to be created is left out, unless it is the one that the user `asked` for.
+    """
+    parts = []
+    for name in names:
+        check_free(state, name)
+        if name != asked and _unmade_on(state, name) is not None:
+            continue  # `why_held` looks at it
+        source = source_of(state, name, now)
+        _check_one_node(state, name)
+        _check_runs(state, name)
+        check_no_bind_mount(state, name, source)
+        labels = next(volume.labels for volume in source.volumes or () if volume.name == name)
+        parts.append(Part(name, source, labels))
+    return parts
+
+
 def _check_adopted(node: Node, name: str) -> None:
     for volume in node.volumes or ():
         if volume.name == name and UNADOPTED_LABEL in volume.labels:
@@ -357,6 +373,7 @@ def _check_adopted(node: Node, name: str) -> None:
 
 
 def _check_runs(state: ClusterState, name: str) -> None:
+    """Check that no one-off task uses a volume, as it would not start again."""
     for task in state.tasks.find("one-off", ""):
         if task.is_active and task.node_id and any(one.name == name for one in volumes_of(task)):
             raise FailedPrecondition(f"{task.name} uses volume {name}: wait until it has ended")
@@ -398,10 +415,12 @@ def _services_of(state: ClusterState, names: Sequence[str]) -> list[Service]:
     """Return the services with some volumes, and the rest of their group if a node suits all."""
     own = [one for one in state.services if not volumes_of_service(one).isdisjoint(names)]
     groups = (storage_map(state).group_of(Storage("volume", name)) for name in names)
-    joined = {one.id: one for one in (*own, *(s for g in groups for s in g.services))}.values()
-    specs = [one.spec.task_template for one in joined]
-    is_whole = any(all(suits(spec, node) for spec in specs) for node in state.nodes)
-    return list(joined) if is_whole else own
+    joined = {service.id: service for service in own}
+    for group in groups:
+        joined |= {service.id: service for service in group.services}
+    specs = [service.spec.task_template for service in joined.values()]
+    can_run_together = any(all(suits(spec, node) for spec in specs) for node in state.nodes)
+    return list(joined.values()) if can_run_together else own
 
 
 def _tasks_of_group(

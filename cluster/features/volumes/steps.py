@@ -1,4 +1,4 @@
-"""The steps on volumes that the leader sends to nodes: one struct for each action.
+"""Defines the steps on volumes that the leader sends to nodes, with one struct for each action.
 
 A transfer of a volume's data reads a mirror beside the volume on the source node, and fills a
 staging directory beside the volume on the target node. `node.steps` carries the steps out.

@@ -1,11 +1,11 @@
-"""Decides whether a volume may take over a directory of a node, and records that it has.
+"""Decides whether a volume may take over a directory of a node, and records the result.
 
 `leader.take_overs` carries it out, and `node.directories` touches the files.
 """
 
 import posixpath
 from collections.abc import Iterator, Mapping
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -34,6 +34,9 @@ from stack.engine_api.path_records import PathRecord
 from stack.engine_api.project_files import shown_path
 from stack.engine_api.well_known import NAMESPACE_LABEL
 
+SHOWN_PATH_LETTERS: Final = 200
+"""How much of an invalid path an error repeats, as a request may hold a path of any length."""
+
 Found = Mapping[NodeId, steps.Holding]
 """What the volume has on each node that matters."""
 
@@ -56,7 +59,7 @@ class TakeOver(SpecStruct, frozen=True, kw_only=True, gc=False):
 
     @property
     def all_labels(self) -> dict[str, str]:
-        """Of the volume, if it is new."""
+        """The labels that the volume gets if it is new."""
         return {**(self.labels or {}), NAMESPACE_LABEL: self.stack, PATH_LABEL: self.path}
 
     @property
@@ -125,8 +128,11 @@ def other_places(state: ClusterState, wanted: TakeOver) -> list[Node]:
     having = [one for one in others if one.has_volume(wanted.volume)]
     if home is None:
         return having
-    may_have = [one for one in others if one.volumes is None or one.status.state != "ready"]
-    return [one for one in (*having, *may_have) if one.id == home.node_id][:1]
+    for node in others:
+        may_have = node.volumes is None or node.status.state != "ready"
+        if node.id == home.node_id and (node.has_volume(wanted.volume) or may_have):
+            return [node]
+    return []
 
 
 def reported_holding(node: Node, volume: str) -> steps.Holding:
@@ -181,9 +187,11 @@ def _check_request(state: ClusterState, wanted: TakeOver) -> None:
     check_stack_name(wanted.stack)
     directory = wanted.directory
     if directory != normal_path(directory):
-        raise InvalidArgument(f"Directory: {directory[:200]!r} is not a plain absolute path")
+        shown = directory[:SHOWN_PATH_LETTERS]
+        raise InvalidArgument(f"Directory: {shown!r} is not a plain absolute path")
     if wanted.is_file and wanted.file_name in {"", ".", ".."}:
-        raise InvalidArgument(f"Path: {wanted.path[:200]!r} is not the name of a file")
+        shown = wanted.path[:SHOWN_PATH_LETTERS]
+        raise InvalidArgument(f"Path: {shown!r} is not the name of a file")
     if not may_hold_data(directory):
         raise InvalidArgument(
             f"{directory} is a part of the host, and no volume takes it over",

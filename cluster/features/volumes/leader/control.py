@@ -11,7 +11,7 @@ import contextlib
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from cluster.clock import Clock
 from cluster.dispatcher.node_requests import NodeRequests, time_limit
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, NotLeader, Unavailable
-from cluster.features.volumes.first_fills import FirstFill, plan_first_fill, unfinished_on
+from cluster.features.volumes.first_fills import FillPlan, FirstFill, plan_first_fill, unfinished_on
 from cluster.features.volumes.leader import fill_quotas
 from cluster.features.volumes.leader.pipes import Write
 from cluster.features.volumes.leader.take_overs import TakeOvers
@@ -48,11 +48,21 @@ KEPT_JOBS: Final = 100
 MAX_CHUNKS: Final = 8
 """Chunks of a client's archive in memory; the client waits when there are so many."""
 
+_MOST_SHOWN_REFUSALS: Final = 5
+"""An error gives the reasons of so many nodes, so that it stays readable in a large cluster."""
+
 Work = Callable[[Report], Awaitable[None]]
 Listing = Callable[
     [ClusterState, Timestamp, Callable[[dict[str, Any]], bool] | None], dict[str, Any]
 ]
 """Returns further members of the list of volumes; a deploy token gets what passes the filter."""
+
+
+class BegunFill(NamedTuple):
+    """The job that waits for the archive of a new volume, and the node that gets the volume."""
+
+    job_id: str  # "" for a trial
+    node: Node
 
 
 class VolumeControl:
@@ -135,7 +145,7 @@ class VolumeControl:
     ) -> None:
         """Pass archives of volumes to `write`, all of one moment; an error means incomplete."""
         self.leading()
-        job = self._add(_Job(job_id or self._new_id(), (), ""))
+        job = self._add(_Job(job_id or self._new_id(), volumes=(), purpose=""))
         try:
             await self.transfers.save(names, options, write, job.report)
         except ClusterError as error:
@@ -156,8 +166,8 @@ class VolumeControl:
         data: BoundedStream[bytes] = BoundedStream(MAX_CHUNKS)
         return self.start((name,), partial(self.transfers.load, name, node, data), data=data)
 
-    async def first_fill(self, fill: FirstFill, *, is_trial: bool) -> tuple[str, Node] | None:
-        """Begin to make a volume of a client's archive; return the job and the node.
+    async def first_fill(self, fill: FirstFill, *, is_trial: bool) -> BegunFill | None:
+        """Begin to make a volume of a client's archive.
 
         The caller holds the stack's lease, so an earlier job for the volume has lost its client.
         A trial changes nothing and has no job. Returns None if the cluster has the volume.
@@ -166,29 +176,40 @@ class VolumeControl:
             ClusterError: no node can take it, or one that is away may have it.
         """
         name = fill.volume
-        measure = self.transfers.measure
-        left = unfinished_on(self._store.view(), name) or []
-        if any([(await measure(one, (name,))).sizes.get(name) for one in left]):
-            return None
-        for job in [] if is_trial else list(self._jobs.values()):
-            if job.purpose == f"fill {name}" and job.data is not None and job.task is not None:
-                job.data.end(Unavailable("another deployment has taken over"))
-                await asyncio.wait({job.task})
+        unfinished = unfinished_on(self._store.view(), name) or []
+        measures = [await self.transfers.measure(node, (name,)) for node in unfinished]
+        if any(measured.sizes.get(name) for measured in measures):
+            return None  # a volume gets all its files at once, so that fill was complete
+        if not is_trial:
+            await self._end_earlier_fills(name)
         if unfinished_on(self._store.view(), name) is None:
             return None
         self._check_quota(fill)
-        nodes, labels, refusals = plan_first_fill(self._store.view(), fill, self._new_id)
-        for node in nodes:
-            if refusal := lack_of_room(fill.size_bytes, await measure(node, ())):
-                refusals.append(f"{node.shown_name}: {refusal}")
-                continue
-            if is_trial:
-                return "", node
-            for one in left:
-                with contextlib.suppress(FailedPrecondition):  # its node has removed it
-                    await self.remove(name, one)
-            return self._start_fill(fill, labels, node), node
-        raise FailedPrecondition(f"no node suits volume {name} ({'; '.join(refusals[:5])})")
+        plan = plan_first_fill(self._store.view(), fill, self._new_id)
+        node = await self._node_with_room(fill, plan)
+        if is_trial:
+            return BegunFill("", node)
+        for former_node in unfinished:
+            with contextlib.suppress(FailedPrecondition):  # its node has removed it
+                await self.remove(name, former_node)
+        return BegunFill(self._start_fill(fill, plan.labels, node), node)
+
+    async def _end_earlier_fills(self, name: str) -> None:
+        for job in list(self._jobs.values()):
+            if job.purpose == f"fill {name}" and job.data is not None and job.task is not None:
+                job.data.end(Unavailable("another deployment has taken over"))
+                await asyncio.wait({job.task})
+
+    async def _node_with_room(self, fill: FirstFill, plan: FillPlan) -> Node:
+        """Return the first of the plan's nodes whose disk has room for the volume."""
+        refusals = list(plan.refusals)
+        for node in plan.nodes:
+            refusal = lack_of_room(fill.size_bytes, await self.transfers.measure(node, ()))
+            if not refusal:
+                return node
+            refusals.append(f"{node.shown_name}: {refusal}")
+        reasons = "; ".join(refusals[:_MOST_SHOWN_REFUSALS])
+        raise FailedPrecondition(f"no node suits volume {fill.volume} ({reasons})")
 
     def _start_fill(self, fill: FirstFill, labels: Labels, node: Node) -> str:
         self._check_quota(fill)  # others may have begun while the nodes were asked
@@ -247,15 +268,24 @@ class VolumeControl:
         purpose: str = "",
         data: BoundedStream[bytes] | None = None,
     ) -> str:
-        """Begin work that replaces the data of volumes, and return the ID of its job."""
+        """Begin work that replaces the data of volumes, and return the ID of its job.
+
+        If a job with the same `purpose` already works on the first volume, its ID is returned.
+
+        Raises:
+            FailedPrecondition: another job works on one of the volumes.
+        """
         group = self.leading()
         for other in self._jobs.values():  # two transfers would write to the same files
-            if not other.state.is_done and (both := set(names).intersection(other.volumes)):
-                if purpose and other.purpose == purpose and names[0] in both and not other.data:
-                    return other.id
-                raise FailedPrecondition(
-                    f"volume {min(both)} is being copied: wait until that has ended"
-                )
+            shared = set(names).intersection(other.volumes)
+            if other.state.is_done or not shared:
+                continue
+            has_same_purpose = bool(purpose) and other.purpose == purpose
+            if has_same_purpose and names[0] in shared and not other.data:
+                return other.id
+            raise FailedPrecondition(
+                f"volume {min(shared)} is being copied: wait until that has ended"
+            )
         job = self._add(_Job(self._new_id(), names, purpose, data))
         job.task = group.create_task(_carry_out(job, work), name="volume job")
         return job.id

@@ -1,7 +1,8 @@
-"""Limits what deploy tokens send to fill new volumes: `control` asks for each job and chunk.
+"""Limits how much data a deploy token may send to fill new volumes.
 
-Bytes count as they arrive, whatever size a client has announced, and also if the fill then fails.
-The leader keeps the count in memory, so a new leader begins a new one.
+`control` asks before each job and each chunk. Bytes count as they arrive, whatever size a client
+has announced, and also if the fill then fails. The leader keeps the count in memory, so a new
+leader starts from zero.
 """
 
 from dataclasses import dataclass
@@ -68,7 +69,7 @@ class FillQuotas:
 
     def _check_size(self, token: DeployToken, size_bytes: int) -> None:
         oldest_s = self._clock.monotonic_s() - PERIOD_S
-        self._sent = {key: one for key, one in self._sent.items() if one.since_s > oldest_s}
+        self._sent = {key: sent for key, sent in self._sent.items() if sent.since_s > oldest_s}
         sent_bytes = self._sent[token.id].size_bytes if token.id in self._sent else 0
         if sent_bytes + size_bytes > MOST_BYTES:
             raise PermissionDenied(

@@ -1,7 +1,8 @@
-"""Keeps the table of paths true when a volume's data leaves a directory that it has taken over.
+"""Updates the table of paths when a volume's data leaves a directory that it has taken over.
 
-A move, a load, a restore, a failover and a removal all change a home or a node's report, so none
-of them has to think of the table. `path_table.followed` is the rule.
+A move, a load, a restore, a failover and a removal all change a volume's home or a node's report.
+This reconciler follows those changes, so none of them has to update the table. The rule is in
+`path_table.followed`.
 """
 # ruff: noqa: D102, ARG002 - the methods are those of `Reconciler`
 

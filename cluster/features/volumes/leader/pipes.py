@@ -26,6 +26,11 @@ NODE_TIMEOUT_S: Final = 1800.0
 """How long a node may read files without finding a change; that it is gone is noticed sooner."""
 
 _MOST_ASKED_BYTES: Final = 32 * 1024 * 1024
+_MOST_ASKED_DIGITS: Final = 9
+"""Limits for one request of a node to send more, so that it cannot use up the cluster's rate."""
+
+_MOST_ANSWER_BYTES: Final = 300
+"""What is read of a node's offer of a link, or of its reason why there is none."""
 
 Write = Callable[[bytes], Awaitable[None]]
 Pace = Callable[[int], Awaitable[None]]
@@ -55,25 +60,38 @@ async def pipe(requests: NodeRequests, source: End, target: End, pace: Pace | No
         if pace is not None:
             await pace(more)
 
-    async with time_limit(target[0], TRANSFER_TIMEOUT_S):
-        if all(node.supports(BACKUPS_FEATURE) for node, _ in (source, target)):
-            if not (why := await _directly(requests, source, target, count)):
+    source_node, _ = source
+    target_node, _ = target
+    async with time_limit(target_node, TRANSFER_TIMEOUT_S):
+        if source_node.supports(BACKUPS_FEATURE) and target_node.supports(BACKUPS_FEATURE):
+            obstacle = await _directly(requests, source, target, count)
+            if not obstacle:
                 return Piped(size, is_relayed=False)
-            log.warning("no direct link", node=target[0].shown_name, port=LINK_PORT, error=why)
+            log.warning(
+                "no direct link", node=target_node.shown_name, port=LINK_PORT, error=obstacle
+            )
         await _relayed(requests, source, target, count)
     return Piped(size, is_relayed=True)
 
 
 async def _directly(requests: NodeRequests, source: End, target: End, count: Pace) -> str:
-    """Return why the nodes cannot reach each other; "" if they have carried out their steps."""
-    async with requests.open(target[0], replace(target[1], link=LISTEN)) as sink:
-        offer = (await sink.head()).data[:300].decode(errors="replace")
+    """Return why the nodes cannot reach each other; "" if they have carried out their steps.
+
+    The target listens, and offers the digest of its certificate and a ticket. The source connects
+    with these. It then reports each amount that it sends, and waits for the answer to go on.
+    """
+    source_node, source_step = source
+    target_node, target_step = target
+    async with requests.open(target_node, replace(target_step, link=LISTEN)) as sink:
+        offer = (await sink.head()).data[:_MOST_ANSWER_BYTES].decode(errors="replace")
         if not offer.startswith(LINKED.decode()) or offer.count(" ") != 1:
             return offer or "no offer"
-        link = f"{''.join(target[0].address.split())} {offer[len(LINKED) :]}"
-        async with requests.open(source[0], replace(source[1], link=link)) as sender:
-            if (said := (await sender.head()).data) != LINKED:
-                return said[:300].decode(errors="replace") or "no response"
+        address = "".join(target_node.address.split())  # spaces separate the parts of a link
+        link = f"{address} {offer[len(LINKED) :]}"
+        async with requests.open(source_node, replace(source_step, link=link)) as sender:
+            answer = (await sender.head()).data
+            if answer != LINKED:
+                return answer[:_MOST_ANSWER_BYTES].decode(errors="replace") or "no response"
             has_all = asyncio.Event()
 
             async def watch() -> None:
@@ -82,11 +100,12 @@ async def _directly(requests: NodeRequests, source: End, target: End, count: Pac
 
             async def grant() -> None:
                 async for asked in sender.chunks():
-                    if not asked[:9].isdigit():
+                    digits = asked[:_MOST_ASKED_DIGITS]
+                    if not digits.isdigit():
                         raise FailedPrecondition(
                             f"node {sender.node_name} sent an invalid response"
                         )
-                    await count(min(int(asked[:9]), _MOST_ASKED_BYTES))
+                    await count(min(int(digits), _MOST_ASKED_BYTES))
                     await sender.send(LINKED)
                 await has_all.wait()
 
@@ -95,6 +114,8 @@ async def _directly(requests: NodeRequests, source: End, target: End, count: Pac
 
 
 async def _relayed(requests: NodeRequests, source: End, target: End, count: Pace) -> None:
+    """Pass the output of each step to the other one, through this manager."""
+    _, source_step = source
     async with requests.open(*source) as sender, requests.open(*target) as sink:
         has_all = asyncio.Event()
 
@@ -109,7 +130,7 @@ async def _relayed(requests: NodeRequests, source: End, target: End, count: Pace
 
         async def forth() -> None:
             # without a mirror, rsync may be silent while it reads all files
-            may_be_silent = isinstance(source[1], Push) and not source[1].is_mirrored
+            may_be_silent = isinstance(source_step, Push) and not source_step.is_mirrored
             idle_s = TRANSFER_TIMEOUT_S if may_be_silent else NODE_TIMEOUT_S
             await relay(counted(), sink, idle_s)
             await has_all.wait()
@@ -130,7 +151,8 @@ async def pass_on(data: AsyncIterator[bytes], send: Write, idle_timeout_s: float
     Raises:
         Unavailable: one end did not continue for `idle_timeout_s`.
     """
-    size, loop = 0, asyncio.get_running_loop()
+    size = 0
+    loop = asyncio.get_running_loop()
     late = "the other end of the transfer has stalled"
     async with unavailable_after(idle_timeout_s, late) as limit:
         async for chunk in data:

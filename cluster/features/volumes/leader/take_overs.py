@@ -1,10 +1,10 @@
-"""Has a node make one of its directories the data of a volume; `take_overs` has the rules.
+"""Directs a node to turn one of its directories into the data of a volume.
 
-The node changes the volume in one step, and one log entry then records home and path. What was
-interrupted in between is finished by the same request, as the node then finds nothing to do.
+`cluster.features.volumes.take_overs` has the rules. The node changes the volume in one step, and
+one log entry then records the volume's home and its path. If the work is interrupted between the
+two, repeating the request finishes it, as the node then finds nothing left to do.
 """
 
-from dataclasses import dataclass
 from typing import Final
 
 from cluster.clock import Clock
@@ -21,14 +21,16 @@ from cluster.store.transaction import ClusterStore, Transaction
 STEP_TIMEOUT_S: Final = 600.0
 
 
-@dataclass(eq=False, repr=False)
 class TakeOvers:
     """Takes directories over, on the leader."""
 
-    _store: ClusterStore
-    _requests: NodeRequests
-    _clock: Clock
-    _transfers: VolumeTransfers
+    def __init__(
+        self, store: ClusterStore, requests: NodeRequests, clock: Clock, transfers: VolumeTransfers
+    ) -> None:
+        self._store = store
+        self._requests = requests
+        self._clock = clock
+        self._transfers = transfers
 
     async def try_out(self, wanted: TakeOver) -> list[SetAside]:
         """Return what `carry_out` would set aside, and raise what it would; nothing changes."""

@@ -12,7 +12,6 @@ continue with one complete side, and the command can be run again.
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
-from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
@@ -57,6 +56,8 @@ SMALL_BYTES: Final = 32 * 1024 * 1024
 """So little data is left to the pass while the service is stopped."""
 
 LIVE_PASSES: Final = 4
+"""The most passes while the services run: data that changes as fast as it is copied never ends."""
+
 _POLL_S: Final = 0.02
 _CHANGED: Final = "the volumes of the services have changed meanwhile"
 
@@ -64,14 +65,16 @@ Report = Callable[[str], None]
 """Takes a text that shows users the progress."""
 
 
-@dataclass(eq=False, repr=False)
 class VolumeTransfers:
     """Carries out transfers on the leader."""
 
-    _store: ClusterStore
-    _requests: NodeRequests
-    _clock: Clock
-    _new_id: NewId
+    def __init__(
+        self, store: ClusterStore, requests: NodeRequests, clock: Clock, new_id: NewId
+    ) -> None:
+        self._store = store
+        self._requests = requests
+        self._clock = clock
+        self._new_id = new_id
 
     async def move(
         self, name: str, target: Node | None, report: Report, *, is_mirrored: bool
@@ -92,38 +95,23 @@ class VolumeTransfers:
         if not move.parts:
             report("is there already")
             return
-        there = move.target.shown_name
+        target_name = move.target.shown_name
         transfer_id = self._new_id()
         try:
             await self._store.update(lambda tx: _begin_move(tx, name, move, transfer_id))
             others = ", ".join(one for one in move.names if one != name)
-            report(f"copying to {there}{others and f', together with {others}'}")
+            together = f", together with {others}" if others else ""
+            report(f"copying to {target_name}{together}")
             for path in rules.unmoved_paths(self._store.view(), move):
-                report(f"path {path} is not moved: its service gets what {there} has there")
+                report(f"path {path} is not moved: its service gets what {target_name} has there")
             async with AsyncExitStack() as begun:
-                for part in move.parts:
-                    create = steps.Create(
-                        volume=part.name, transfer_id=transfer_id, labels=part.labels, is_move=True
-                    )
-                    await begun.enter_async_context(self._requests.begun(move.target, create))
-                    if is_mirrored:
-                        mirror = steps.KeepMirror(
-                            volume=part.name, transfer_id=transfer_id, is_move=True
-                        )
-                        await begun.enter_async_context(self._requests.begun(part.source, mirror))
-                last = 0
-                for number in range(LIVE_PASSES):
-                    size = await self._pass(
-                        move, transfer_id, is_mirrored=is_mirrored, is_final=False
-                    )
-                    if size <= SMALL_BYTES or (number and size > last // 2):
-                        break
-                    last = size
+                await self._prepare_nodes(begun, move, transfer_id, is_mirrored=is_mirrored)
+                await self._copy_while_running(move, transfer_id, is_mirrored=is_mirrored)
                 report("stopping the service")
                 await self._finish(move, transfer_id, report, is_mirrored=is_mirrored)
             for part in move.parts:  # the user's next command must find them there
                 await self.until_reported(move.target, part.name)
-            report(f"moved to {there}")
+            report(f"moved to {target_name}")
             for part in move.parts:
                 _report_directory(part.name, part.source, report)
         finally:
@@ -277,14 +265,10 @@ class VolumeTransfers:
 
     async def _choose(self, name: str, target: Node | None, *, is_mirrored: bool) -> rules.Move:
         """Return the best move for which the nodes have room."""
-        deadline_s = self._clock.monotonic_s() + REGISTERING_S
-        while self._clock.monotonic_s() < deadline_s and any(  # noqa: ASYNC110
-            node.status.state == "unknown" for node in self._store.view().nodes
-        ):
-            await asyncio.sleep(_POLL_S)
+        await self._until_nodes_are_known()
         moves, refusals = rules.plan_moves(self._store.view(), name, target, self._clock.now())
         measure = partial(self.measure, is_move=True)
-        known: dict[tuple[str, ...], Measures] = {}
+        known: dict[tuple[str, ...], Measures] = {}  # all moves have the same sources
         for move in moves:
             if not move.parts:
                 return move
@@ -306,6 +290,40 @@ class VolumeTransfers:
                 return move
             refusals.append(f"{move.target.shown_name}: {refusal}")
         raise rules.no_way(name, target, refusals)
+
+    async def _until_nodes_are_known(self) -> None:
+        """Wait a moment for the nodes that have not registered with a new leader yet."""
+        deadline_s = self._clock.monotonic_s() + REGISTERING_S
+        while self._clock.monotonic_s() < deadline_s:
+            if all(node.status.state != "unknown" for node in self._store.view().nodes):
+                return
+            await asyncio.sleep(_POLL_S)
+
+    async def _prepare_nodes(
+        self, begun: AsyncExitStack, move: rules.Move, transfer_id: str, *, is_mirrored: bool
+    ) -> None:
+        """Have the nodes keep staging directories and mirrors until `begun` is closed."""
+        for part in move.parts:
+            create = steps.Create(
+                volume=part.name, transfer_id=transfer_id, labels=part.labels, is_move=True
+            )
+            await begun.enter_async_context(self._requests.begun(move.target, create))
+            if is_mirrored:
+                mirror = steps.KeepMirror(volume=part.name, transfer_id=transfer_id, is_move=True)
+                await begun.enter_async_context(self._requests.begun(part.source, mirror))
+
+    async def _copy_while_running(
+        self, move: rules.Move, transfer_id: str, *, is_mirrored: bool
+    ) -> None:
+        """Copy in several passes, so that little is left for the time when the services stop."""
+        previous_bytes = None
+        for _ in range(LIVE_PASSES):
+            sent_bytes = await self._pass(
+                move, transfer_id, is_mirrored=is_mirrored, is_final=False
+            )
+            if not _is_worth_another_pass(sent_bytes, previous_bytes):
+                return
+            previous_bytes = sent_bytes
 
     async def _finish(
         self, move: rules.Move, transfer_id: str, report: Report, *, is_mirrored: bool
@@ -342,11 +360,12 @@ class VolumeTransfers:
     ) -> int:
         """Copy what has changed since the last pass; return the number of bytes."""
         size = 0
-        for node, names in move.sources if is_mirrored else ():
-            freeze = steps.Freeze(
-                volumes=names, transfer_id=transfer_id, is_move=True, is_final=is_final
-            )
-            await self._freeze(node, freeze)
+        if is_mirrored:
+            for node, names in move.sources:
+                freeze = steps.Freeze(
+                    volumes=names, transfer_id=transfer_id, is_move=True, is_final=is_final
+                )
+                await self._freeze(node, freeze)
         for part in move.parts:
             if is_mirrored:
                 source = part.source, steps.SendPatches(volume=part.name, transfer_id=transfer_id)
@@ -449,6 +468,12 @@ class VolumeTransfers:
                 return
 
 
+def _is_worth_another_pass(sent_bytes: int, previous_bytes: int | None) -> bool:
+    """Whether a pass has sent much, yet at most half as much as any pass before it."""
+    is_shrinking = previous_bytes is None or sent_bytes <= previous_bytes // 2
+    return sent_bytes > SMALL_BYTES and is_shrinking
+
+
 def _report_directory(name: str, before: Node, report: Report) -> None:
     """Say that a volume's data has left the directory that a node had reported for it."""
     if directory := rules.directory_of(before, name):
@@ -463,7 +488,8 @@ def _begin_move(tx: Transaction, name: str, move: rules.Move, transfer_id: str) 
     moves, refusals = rules.plan_moves(tx.state, name, move.target, tx.now)
     if not moves:
         raise rules.no_way(name, move.target, refusals)
-    planned, present = ([(p.name, p.source.id) for p in one.parts] for one in (move, moves[0]))
+    planned = [(part.name, part.source.id) for part in move.parts]
+    present = [(part.name, part.source.id) for part in moves[0].parts]
     if planned != present:
         raise Unavailable(_CHANGED, RUN_AGAIN)
     hold = VolumeHold(id=transfer_id, reason=f"is being moved to {move.target.shown_name}")

@@ -21,8 +21,10 @@ CHUNK_BYTES: Final = 1024 * 1024
 class ChildProcess:
     """A program in a process group of its own; its owner must `close` it."""
 
-    def __init__(self, command: Sequence[str], errors: IO[bytes] | None = None, **how: Any) -> None:
-        """Start it; `errors` takes its messages, and `how` is for `subprocess.Popen`."""
+    def __init__(
+        self, command: Sequence[str], errors: IO[bytes] | None = None, **options: Any
+    ) -> None:
+        """Start it; `errors` takes its messages, and `options` are for `subprocess.Popen`."""
         self._socket, theirs = socket.socketpair()
         with theirs, contextlib.ExitStack() as failure:
             failure.enter_context(self._socket)
@@ -33,7 +35,7 @@ class ChildProcess:
                 stdout=theirs.fileno(),
                 stderr=errors,
                 start_new_session=True,
-                **how,
+                **options,
             )
             failure.pop_all()
         self._socket.settimeout(0)
@@ -44,7 +46,7 @@ class ChildProcess:
         return self._process.poll() is not None
 
     def moved_bytes(self) -> int | None:
-        """Return how much the program has read and written, None if the kernel does not tell."""
+        """Return the bytes that the program has read and written, None if the kernel is silent."""
         try:
             words = Path(f"/proc/{self._process.pid}/io").read_text().split()
         except OSError:

@@ -1,6 +1,6 @@
-"""Tells a client what a delivery of its project's files would do to a volume of this node.
+"""Compares a project's files with a volume of this node, to show what a deployment would change.
 
-The request comes as the client has sent it, so it is read within limits, and in a thread.
+No manager has checked the client's request, so it is unpacked within limits, and in a thread.
 """
 
 import asyncio
@@ -21,7 +21,7 @@ from stack.engine_api.file_comparison import Comparison
 from stack.engine_api.project_files import Archive, unpack_archive
 
 MOST_MIB: Final = 64
-"""Of a request's archive, once it is decompressed."""
+"""The largest size of a request's archive, once it is decompressed."""
 
 MOST_ENTRIES: Final = 200_000
 AT_ONCE: Final = 2

@@ -40,6 +40,7 @@ _NEEDED: Final = ("usr", "bin", "lib", "lib64", "etc/ld.so.cache", "dev/null")
 """What programs start with."""
 
 _ESCAPED: Final = re.compile(rb"\\([0-7]{3})")
+_MOUNT_POINT_FIELD: Final = 4  # of a line of mountinfo; see proc(5)
 
 _libc = ctypes.CDLL(None, use_errno=True)
 _text = ctypes.c_char_p
@@ -168,7 +169,8 @@ def _change_root(directory: Path, extras: Extras, *, is_writable: bool) -> int:
 def _mounts() -> list[bytes]:
     """Return all places with a mount, those with several mounts on each other several times."""
     lines = Path("/proc/thread-self/mountinfo").read_bytes().splitlines()
-    return [_ESCAPED.sub(lambda m: bytes((int(m[1], 8),)), line.split()[4]) for line in lines]
+    escaped = (line.split()[_MOUNT_POINT_FIELD] for line in lines)
+    return [_ESCAPED.sub(lambda octal: bytes([int(octal[1], 8)]), path) for path in escaped]
 
 
 def _bind(source: Path, target: Path, flags: int) -> None:

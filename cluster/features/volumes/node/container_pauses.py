@@ -79,8 +79,8 @@ class ContainerPauses:
         guard, users = await self._begin(volumes, limit_s)
         try:
             async with asyncio.timeout(limit_s):
-                if (said := await guard.read()) != b"paused\n":
-                    raise Unavailable(f"containers cannot be paused: {said.decode().strip()}")
+                if (output := await guard.read()) != b"paused\n":
+                    raise Unavailable(f"containers cannot be paused: {output.decode().strip()}")
                 await self._check_paused(volumes, users)
                 await work()
                 await self._check_paused(volumes, users)
@@ -92,9 +92,9 @@ class ContainerPauses:
                 paused = self._guards.get(guard, ())
                 if await guard.wait():  # it was killed
                     await self._unpause(paused)
-                said = await guard.read()
+                output = await guard.read()
             self._write_file()
-        pause_s = float(said or 0)
+        pause_s = float(output or 0)
         log.info("containers paused", volumes=",".join(volumes), seconds=round(pause_s, 3))
         return pause_s if users else 0.0
 
@@ -106,7 +106,7 @@ class ContainerPauses:
         """Start a guard when no other one has these containers; return it and all of them."""
         while True:
             async with self._beginning:
-                taken = {one for g, ids in self._guards.items() if not g.has_ended for one in ids}
+                taken = self._guarded_containers()
                 users = await self._users(volumes)
                 ids = {str(one["Id"]) for one in users}
                 if not ids & taken:
@@ -117,6 +117,10 @@ class ContainerPauses:
                     self._guards[guard] = running
                     return guard, ids
             await asyncio.sleep(UNUSED_PAUSE_S)
+
+    def _guarded_containers(self) -> set[str]:
+        running = (ids for guard, ids in self._guards.items() if not guard.has_ended)
+        return {container_id for ids in running for container_id in ids}
 
     async def _check_paused(self, volumes: Collection[str], ids: Collection[str]) -> None:
         for one in await self._users(volumes):
@@ -169,6 +173,7 @@ class ContainerPauses:
         return users
 
     def _write_file(self, beginning: Iterable[str] = ()) -> None:
+        """Record the containers of all running guards, and those whose pause is `beginning`."""
         self._guards = {one: ids for one, ids in self._guards.items() if not one.has_ended}
         paused = [*beginning, *(one for ids in self._guards.values() for one in ids)]
         with contextlib.suppress(OSError):  # a full disk is a time for backups

@@ -12,8 +12,7 @@ import hashlib
 import secrets
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable
-from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, NamedTuple
 
 from cluster.agent.node_lines import CarryOut
 from cluster.ca.chain import digest_of
@@ -33,21 +32,43 @@ LISTEN_TIMEOUT_S: Final = 15.0
 SILENT_S: Final = 300
 """After so long without an acknowledgement of TCP, a link counts as lost."""
 
+_KEEPALIVE_IDLE_S: Final = SILENT_S // 10
+"""An idle link is probed long before it would count as lost."""
+
 _GRANT_BYTES: Final = 512 * 1024
+"""The source asks the leader each time that it has sent so much."""
+
 _FRAME_BYTES: Final = 1024 * 1024
 _LARGEST_FRAME_BYTES: Final = 16 * _FRAME_BYTES
+_LENGTH_BYTES: Final = 4  # before each frame
+_WAITING_FRAMES: Final = 4  # in memory, until the step reads them
+_TICKET_BYTES: Final = 32
 
-_Link = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+_OTHER_REPORT_S: Final = 1.0
+"""How long to wait before reporting a lost link: the other node may tell the leader the cause."""
 
 
-@dataclass(eq=False, repr=False)
+class _Link(NamedTuple):
+    """A TLS connection to the other node."""
+
+    reader: asyncio.StreamReader
+    writer: asyncio.StreamWriter
+
+
 class DirectLinks:
     """The links of one node."""
 
-    _carry_out: CarryOut  # does the steps
-    _credentials: Callable[[], NodeCredentials]
-    _host: Callable[[], str]  # the IP address, when the node has to listen
-    _listening: asyncio.Lock = field(default_factory=asyncio.Lock)
+    def __init__(
+        self,
+        carry_out: CarryOut,
+        credentials: Callable[[], NodeCredentials],
+        host: Callable[[], str],
+    ) -> None:
+        """Do steps with `carry_out`; `host` returns the IP address on which the node listens."""
+        self._carry_out = carry_out
+        self._credentials = credentials
+        self._host = host
+        self._listening = asyncio.Lock()
 
     async def carry_out(self, step: NodeStep, received: AsyncIterator[bytes], send: Send) -> None:
         """Carry out a step; one with a link first tells the leader `LINKED`, or why not."""
@@ -74,16 +95,17 @@ class DirectLinks:
                 await send(LINKED)
             await self._over(link, step, ask)
             await ask(0, is_last=True)
-            if not link[1].is_closing():  # Python 3.11.2 cannot abort what was closed twice
-                link[1].close()
+            if not link.writer.is_closing():  # Python 3.11.2 cannot abort what was closed twice
+                link.writer.close()
             with contextlib.suppress(OSError):
-                await link[1].wait_closed()  # the last frame is sent
+                await link.writer.wait_closed()  # the last frame is sent
         finally:
-            link[1].transport.abort()
+            link.writer.transport.abort()
 
     async def _accept(self, send: Send) -> _Link:
+        """Offer a ticket through the leader, and listen until a connection presents it."""
         credentials = self._credentials()
-        ticket = secrets.token_hex(32).encode()
+        ticket = secrets.token_hex(_TICKET_BYTES).encode()
         loop = asyncio.get_running_loop()
         context = server_context(credentials)
         async with asyncio.timeout(LISTEN_TIMEOUT_S), self._listening:
@@ -106,7 +128,8 @@ class DirectLinks:
                         if secrets.compare_digest(shown, ticket):
                             failure.pop_all()
                             transport.write(LINKED)
-                            return reader, asyncio.StreamWriter(transport, protocol, reader, loop)
+                            writer = asyncio.StreamWriter(transport, protocol, reader, loop)
+                            return _Link(reader, writer)
 
     async def _over(
         self, link: _Link, step: PipedStep, ask: Callable[[int], Awaitable[None]]
@@ -115,13 +138,13 @@ class DirectLinks:
         reader, writer = link
         options = writer.get_extra_info("socket")
         options.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        options.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, SILENT_S // 10)
+        options.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, _KEEPALIVE_IDLE_S)
         options.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, SILENT_S * 1000)
-        frames: BoundedStream[bytes] = BoundedStream(4)
+        frames: BoundedStream[bytes] = BoundedStream(_WAITING_FRAMES)
 
         async def receive() -> None:
             async with _watched():
-                while size := int.from_bytes(await reader.readexactly(4)):
+                while size := int.from_bytes(await reader.readexactly(_LENGTH_BYTES)):
                     if size > _LARGEST_FRAME_BYTES:
                         raise FailedPrecondition("the other node sends too much at once")
                     await frames.put(await reader.readexactly(size))
@@ -129,7 +152,7 @@ class DirectLinks:
 
         async def write(data: bytes) -> None:
             async with _watched():
-                writer.write(len(data).to_bytes(4) + data)
+                writer.write(len(data).to_bytes(_LENGTH_BYTES) + data)
                 await writer.drain()
 
         async def send(data: bytes) -> None:
@@ -160,7 +183,7 @@ async def _connect(order: str) -> _Link:
             writer.write(ticket.encode())
             await reader.readexactly(len(LINKED))
             failure.pop_all()
-    return reader, writer
+    return _Link(reader, writer)
 
 
 @contextlib.asynccontextmanager
@@ -168,5 +191,5 @@ async def _watched() -> AsyncIterator[None]:
     try:
         yield
     except (OSError, EOFError) as error:
-        await asyncio.sleep(1.0)  # the other node may know why, and tell the leader first
+        await asyncio.sleep(_OTHER_REPORT_S)
         raise Unavailable("the link to the other node was lost") from error

@@ -117,7 +117,9 @@ def _check_source(
             f"{source} has files of the host, of Docker or of stackd, so no volume takes it over",
             "mount it with x-stack: {host_path: true}",
         )
-    for one in volumes if not step.file_name else ():
+    if step.file_name:  # a single file is copied, so other volumes cannot redirect it
+        return
+    for one in volumes:
         if one["Name"] != step.volume and _has_part_of(one, real):
             raise FailedPrecondition(
                 f"volume {one['Name']} has taken over files of {source} already",
@@ -148,6 +150,7 @@ def _holding_for(top: Path, directory: str) -> steps.Holding:
 
 
 def _holding(top: Path) -> steps.Holding:
+    """Return whether a volume has data, or only what a deployment would bring back."""
     if (top.with_name(PENDING_DUMP) / DUMP_FILE).exists():
         return "data"
     if top.is_symlink():

@@ -22,6 +22,7 @@ from cluster.model.room import room_bytes
 
 _BLOCK_BYTES: Final = 512
 _CHUNK_BYTES: Final = 1024 * 1024
+_NO_MORE_DATA: Final = 2**63  # an offset beyond the end of every file
 _COMMON_DEVICES: Final = frozenset(
     os.makedev(*numbers)
     for numbers in ((0, 0), (1, 3), (1, 5), (1, 7), (1, 8), (1, 9), (5, 0), (5, 2))
@@ -106,7 +107,7 @@ def walk(os_root: bytes) -> Iterator[tuple[bytes, bytes, os.stat_result, bytes]]
 
 def next_data(files: tuple[int, ...], offset: int) -> int:
     """Return where one of the files has data, from `offset` on: holes may be terabytes."""
-    found = [2**63]
+    found = [_NO_MORE_DATA]
     for file in files:
         try:
             found.append(os.lseek(file, offset, os.SEEK_DATA))

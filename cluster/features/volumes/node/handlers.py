@@ -1,4 +1,4 @@
-"""Pairs each kind of step with its handler, and has what the handlers on a node share."""
+"""Pairs each kind of step with its handler, and provides the helpers that handlers share."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable

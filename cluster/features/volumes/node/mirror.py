@@ -218,7 +218,9 @@ class _Update:
         os.utime(directory)  # by the clock that the files have
         self._recent_ns = self._directory.stat().st_mtime_ns - RECENT_NS
         self._mapped: set[int] = set()
-        self._is_quiet = self._notes_changes = self._can_clone = False
+        self._is_quiet = False
+        self._notes_changes = False
+        self._can_clone = False
 
     def run(self, *, is_quiet: bool, notes_changes: bool, can_clone: bool) -> None:
         self._is_quiet = is_quiet
@@ -347,9 +349,8 @@ class _Update:
     ) -> None:
         new, old = self._buffers
         offset = 0
-        while (
-            offset := files.next_data((original,) if is_new else (original, copy), offset)
-        ) < size:
+        compared = (original,) if is_new else (original, copy)
+        while (offset := files.next_data(compared, offset)) < size:
             _check_wanted(self._is_removed)
             data = memoryview(new)[: min(_CHUNK_BYTES, size - offset)]
             data = data[: os.preadv(original, [data], offset)]
@@ -448,8 +449,9 @@ def _differing(data: memoryview, old: bytes | bytearray) -> Blocks:
         block = data[start : start + _BLOCK_BYTES]
         if old.startswith(block, start):
             continue
-        if found and sum(found[-1]) == start:
-            found[-1] = (found[-1][0], found[-1][1] + len(block))
+        if found and sum(found[-1]) == start:  # the previous part ends here
+            previous_start, previous_length = found[-1]
+            found[-1] = (previous_start, previous_length + len(block))
         else:
             found.append((start, len(block)))
     return found

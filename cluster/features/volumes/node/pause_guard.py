@@ -19,6 +19,9 @@ _STUCK_S = 0.25
 _RETRY_S = 1.0
 _CALL_TIMEOUT_S = 10.0
 _ENGINE_AWAY_S = 600.0
+_FREEZE_POLL_S = 0.005  # how often to look whether a thawed container is frozen again
+_SHORTEST_TIMEOUT_S = 0.001  # a timeout of 0 would make a socket non-blocking
+_READ_BYTES = 65536
 
 
 def main(engine: str, limit_s: float, containers: list[str]) -> None:
@@ -28,7 +31,7 @@ def main(engine: str, limit_s: float, containers: list[str]) -> None:
     begin_s = time.monotonic()
 
     def left_s() -> float:
-        return max(0.001, begin_s + limit_s - time.monotonic())
+        return max(_SHORTEST_TIMEOUT_S, begin_s + limit_s - time.monotonic())
 
     pausing = None
     try:
@@ -86,7 +89,7 @@ def _let_commands_start(
     while ("FROZEN" if is_v1 else "frozen 1") not in _read(state):
         if left_s() < _STUCK_S:
             raise TimeoutError("the container does not freeze")
-        time.sleep(_STUCK_S / 50)
+        time.sleep(_FREEZE_POLL_S)
         _write(freezer, "FROZEN" if is_v1 else "1")
 
 
@@ -114,7 +117,8 @@ def _resume(engine: str, containers: list[str]) -> None:
         for container in containers:
             with contextlib.suppress(OSError):
                 _response(_send(engine, f"POST /containers/{container}/unpause"))
-        if not (containers := list(filter(is_paused, containers))):
+        containers = list(filter(is_paused, containers))
+        if not containers:
             return
         time.sleep(_RETRY_S)
 
@@ -129,7 +133,7 @@ def _send(engine: str, request: str) -> socket.socket:
 
 def _response(connection: socket.socket, timeout_s: float = _CALL_TIMEOUT_S) -> bytes:
     connection.settimeout(timeout_s)
-    response = b"".join(iter(lambda: connection.recv(65536), b""))
+    response = b"".join(iter(lambda: connection.recv(_READ_BYTES), b""))
     if not response:
         raise ConnectionResetError("no response")
     return response

@@ -3,6 +3,8 @@
 Both keep owners, modes, times, links, extended attributes, ACLs and holes, and both run in a
 `closed_host`.  Archives are as `stack.engine_api.volume_archive` describes.  The two ends of rsync
 talk over a link that the leader orders; each node fixes the options of its own end.
+
+This module matches text of tar and rsync.
 """
 
 import contextlib
@@ -51,7 +53,8 @@ _REMOTE_SHELL: Final = "sh -c 'exec 5<&0; cat <&5 >&4 & exec cat <&3'"
 """Together they make the standard input and output of rsync its connection to the server."""
 
 _KEPT_BYTES: Final = 1024 * 1024  # of the messages of a program
-_SHOWN: Final = 300
+_SHOWN_CHARACTERS: Final = 300  # of those messages, in an error
+_SHOWN_BYTES: Final = 4 * _SHOWN_CHARACTERS  # the most that they take in UTF-8
 
 
 class _End(NamedTuple):
@@ -59,8 +62,8 @@ class _End(NamedTuple):
     messages: bytes
 
     def __str__(self) -> str:
-        text = " ".join(self.messages[: 4 * _SHOWN].decode(errors="replace").split())
-        return text[:_SHOWN] or f"exit status {self.status}"
+        text = " ".join(self.messages[:_SHOWN_BYTES].decode(errors="replace").split())
+        return text[:_SHOWN_CHARACTERS] or f"exit status {self.status}"
 
 
 async def pack(root: Path, send: Send, *, is_quiet: bool) -> bytes:
@@ -146,7 +149,7 @@ async def push(
     """
     check_mounts(root)
     command = (
-        *_AS_CLIENT, "rsync", _RSYNC_FLAGS + "c" * by_content, *_RSYNC, "--no-inc-recursive",
+        *_AS_CLIENT, "rsync", _rsync_flags(by_content=by_content), *_RSYNC, "--no-inc-recursive",
         "--blocking-io", f"--rsh={_REMOTE_SHELL}", f"{DIRECTORY}/", f"target:{DIRECTORY}/",
     )  # fmt: skip
     end = await _run(command, root, received, send, is_writable=False)
@@ -168,13 +171,17 @@ async def take(
     Raises:
         Unavailable: rsync failed.
     """
-    flags = _RSYNC_FLAGS + "c" * by_content + _RSYNC_ABILITIES
+    flags = _rsync_flags(by_content=by_content) + _RSYNC_ABILITIES
     top = Path(os.path.commonpath((root, basis or root)))  # links are made within one mount
     links = [f"--link-dest={DIRECTORY / basis.relative_to(top)}"] if basis else []
     target = f"{DIRECTORY / root.relative_to(top)}/"
     command = ("rsync", "--server", flags, *_RSYNC, *links, ".", target)
     _check_rsync_end(await _run(command, top, received, send, is_writable=True), _RSYNC_PARTIAL)
     await _finish(root)
+
+
+def _rsync_flags(*, by_content: bool) -> str:
+    return f"{_RSYNC_FLAGS}c" if by_content else _RSYNC_FLAGS  # "c" is short for --checksum
 
 
 def _check_rsync_end(end: _End, harmless: Collection[int]) -> None:
@@ -213,7 +220,8 @@ async def _run(
             return await process.wait()
 
         async with process:
-            status = await run_beside(work(), *([] if send is None else [_feed(process, received)]))
+            feeding = [] if send is None else [_feed(process, received)]
+            status = await run_beside(work(), *feeding)
         return _End(status, os.pread(errors.fileno(), _KEPT_BYTES, 0))
 
 

@@ -250,7 +250,8 @@ class VolumeSteps:
             took_s = time.monotonic() - begin_s
             for mirror in mirrors:
                 await in_thread(mirror.tidy)
-            if not QUICK_S < took_s < last_s / 2:
+            is_worth_repeating = QUICK_S < took_s < last_s / 2
+            if not is_worth_repeating:
                 break
             last_s = took_s
         if not step.pause_s:
@@ -422,8 +423,9 @@ class VolumeSteps:
             write_out(root)  # before anybody relies on it
 
     def _remove_staged(self, root: Path, step: steps.Create) -> None:
+        staged = _beside(root, STAGED_PREFIX, step)
         with self._changing.setdefault(step.volume, Lock()):
-            remove_tree(staged := _beside(root, STAGED_PREFIX, step))
+            remove_tree(staged)
             remove_tree(staged_dump(staged))
 
     async def root(self, name: str) -> Path:
