@@ -23,6 +23,8 @@ configs are written to memory (`task_files`), and the image is pulled if necessa
 Then it waits for containers whose volumes the task takes over (`former_writers`).
 `start` first makes the volumes ready that stand for paths of the project (`volume_fills`), and
 those that keep the slot's anonymous data (`slot_volumes`).
+
+This module matches text of the Docker Engine.
 """
 
 from __future__ import annotations

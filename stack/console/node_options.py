@@ -1,4 +1,7 @@
-"""The options of the commands that make a node a member of a cluster: init, join and restore."""
+"""The options of the commands that make a node a member of a cluster: init, join and restore.
+
+This module matches text of the Docker Engine.
+"""
 
 import click
 

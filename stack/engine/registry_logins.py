@@ -2,6 +2,8 @@
 
 They are in ``config.json`` or in the credential helper that it names.  The variable
 DOCKER_AUTH_CONFIG, for pipelines, overrides both for the registries in it.
+
+This module matches text of Docker's credential helpers.
 """
 
 import base64

@@ -3,6 +3,8 @@
 Scripts, their values and sudo's password travel on standard input, so that they appear in no
 command line. This module limits the size of a host's output, but does not escape it: the code that
 shows it has to do that. `stack.hosts.fleet` works on many hosts at once.
+
+This module matches text of ssh and sudo.
 """
 
 from __future__ import annotations

@@ -12,6 +12,7 @@ from stack.deploy.poller import Poller
 from stack.deploy.rebalancing import wait_until_empty
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Node, node_name
+from stack.engine_api.phrases import KEPT_BEFORE_SHRINKING
 from stack.engine_api.spare_volumes import unused_volumes
 from stack.errors import NotFound, StackError, Unavailable, UsageError
 from stack.hosts.destination import (
@@ -293,7 +294,8 @@ def _spare_backups(listed: Json, node_id: str | None) -> dict[str, int]:
         here = [backup for backup in on_all_nodes if backup["NodeID"] == node_id]
         # A stale backup, or one from before the volume shrank, may have data that the volume lacks.
         may_be_last = any(
-            not kept["IsRenewed"] or "before shrinking" in kept.get("KeptAs", ()) for kept in here
+            not kept["IsRenewed"] or KEPT_BEFORE_SHRINKING in kept.get("KeptAs", ())
+            for kept in here
         )
         if here and not may_be_last:
             spare[backups["Name"]] = len(here) - 1

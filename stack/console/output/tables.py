@@ -10,7 +10,7 @@ import click
 
 from stack.console.option_groups import option_group
 from stack.console.output.rows import WORDS, Columns, Row, is_table
-from stack.console.output.terminal_table import terminal_table
+from stack.console.output.terminal_table import AGO, UNDER_A_SECOND, terminal_table
 from stack.console.terminal import ellipsis, harmless, one_line, say, size, text_width
 from stack.engine_api.wording import counted
 from stack.errors import UsageError
@@ -196,6 +196,6 @@ def age(timestamp: str, now_s: float) -> str:
     moment = datetime.fromisoformat(timestamp).replace(microsecond=0)
     seconds = max(0, int(now_s - moment.timestamp()))
     if seconds < 1:
-        return "less than a second ago"
+        return f"{UNDER_A_SECOND} {AGO}"
     unit = next(unit for unit, length_s in _UNITS_S.items() if seconds >= length_s)
-    return f"{counted(seconds // _UNITS_S[unit], unit)} ago"
+    return f"{counted(seconds // _UNITS_S[unit], unit)} {AGO}"

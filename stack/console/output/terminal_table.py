@@ -20,8 +20,12 @@ _SHORT_HEADINGS = {
     "MANAGER STATUS": "MANAGER",
     "ENGINE VERSION": "ENGINE",
 }
-_AGE = re.compile(r" (less than a second|second|minute|hour|day|week)s? ago\Z")
-_SHORT_UNITS = {"less than a second": "0 s", "minute": "min"}  # others keep their first letter
+AGO = "ago"
+UNDER_A_SECOND = "less than a second"
+"""The words with which `stack.console.output.tables` writes an age, and `_AGE` finds it."""
+
+_AGE = re.compile(rf" ({UNDER_A_SECOND}|second|minute|hour|day|week)s? {AGO}\Z")
+_SHORT_UNITS = {UNDER_A_SECOND: "0 s", "minute": "min"}  # others keep their first letter
 _ENDS_MATTER = ("IMAGE",)
 """Columns that are shortened at their beginning: the end of an image names what it is."""
 

@@ -21,6 +21,7 @@ from stack.deploy.image_digests import Distribution
 from stack.engine.client import EngineClient
 from stack.engine.local_engine import LocalEngine
 from stack.engine.payloads import Json
+from stack.engine_api.phrases import PUSHED
 from stack.engine_api.wording import format_size
 from stack.errors import EngineError, EngineUnreachable, StackError, Unavailable, UsageError
 from stack.features.registry.relay import PushRegistry, digest_of
@@ -167,7 +168,7 @@ def push_images(
             before = sender.sent_bytes
             digest = digest_of(_push(engine, registry, image))
             found = name_image(client, image, digest, notify)
-            notify(f"{image}: pushed, {format_size(sender.sent_bytes - before)} sent")
+            notify(f"{image}{PUSHED}{format_size(sender.sent_bytes - before)} sent")
             pushed[image] = Distribution(digest, tuple(found.get("Platforms") or ()))
     return pushed
 
