@@ -6,9 +6,14 @@ from typing import Any
 from cluster.api.convert.objects import rfc3339
 from cluster.features.backups.rules.anonymous import anonymous_with
 from cluster.features.backups.rules.groups import desired_backups, group_of, left_backups
-from cluster.features.backups.rules.health import healths, is_untested, offsite_statuses
+from cluster.features.backups.rules.health import Health, healths, is_untested, offsite_statuses
 from cluster.features.backups.rules.obstacles import obstacles, owner_name
-from cluster.features.backups.rules.retention import reasons_of, room_warnings, shrink_warning
+from cluster.features.backups.rules.retention import (
+    VolumeWarning,
+    reasons_of,
+    room_warnings,
+    shrink_warning,
+)
 from cluster.locality.homes import homes_of
 from cluster.metrics import of_managers
 from cluster.metrics.page import MetricsPage
@@ -19,99 +24,123 @@ from cluster.model.volume import VolumeBackup
 from cluster.store.state import ClusterState
 from stack.engine_api.phrases import KEPT_AS_NEWEST
 
+_Items = defaultdict[str, dict[str, Any]]
+"""The items of the listing, by the name of their volume."""
+
+_Reasons = dict[tuple[NodeId, str, str], list[str]]
+"""Why each backup is kept, by its node, volume and ID."""
+
 
 def backups_json(state: ClusterState, now: Timestamp) -> list[dict[str, Any]]:
     """Return an item for each volume that has backups or asks for them.
 
     ``Kept`` has the newest backup on each node and its newest stale one, and ``Older`` the rest.
     """
-    found: defaultdict[str, dict[str, Any]] = defaultdict(lambda: {"Wanted": 0, "Kept": []})
-    reasons: dict[tuple[NodeId, str, str], list[str]] = {}
+    items: _Items = defaultdict(lambda: {"Wanted": 0, "Kept": []})
+    reasons: _Reasons = {}
     lacked_room = room_warnings(state, now)
-    for one in healths(state):
-        if one.name == one.group.names[0]:
-            reasons |= reasons_of(state, one.group)
-        trouble = one.trouble(now)
-        error = one.home.backup_error
-        warning = shrink_warning(state, one.group, one.name) or lacked_room.get(one.name)
-        if warning and not trouble:
-            trouble, error = warning
-        found[one.name] |= {
-            "Wanted": one.group.backups,
-            "Every": one.group.every_ns,
-            "Trouble": trouble,
-            "Error": error,
+    for health in healths(state):
+        if health.name == health.group.names[0]:  # once for each group
+            reasons |= reasons_of(state, health.group)
+        items[health.name] |= _health_json(state, health, lacked_room.get(health.name), now)
+    _add_obstacles(state, items)
+    _add_kept(state, reasons, items)
+    for status in offsite_statuses(state, now):
+        items[status.name or "(cluster)"]["Elsewhere"] = {
+            "TakenAt": rfc3339(status.saved.at) if status.saved.at else "",
+            "Size": status.saved.size_bytes or None,
+            "Trouble": status.trouble,
+            "Error": status.reason,
         }
-        if is_untested(state, one):
-            found[one.name]["IsVerified"] = False
-    _add_obstacles(state, found)
-    left = {(node.id, backup.volume, backup.id) for node, backup in left_backups(state)}
-    kept = ((node, backup) for node in state.nodes for backup in node.backups)
-    seen = set()
-    for node, backup in sorted(kept, key=lambda one: (-one[1].taken_at, one[0].shown_name)):
-        key = node.id, backup.volume, backup.id
-        kind = (node.id, backup.volume, key in left)
-        why = reasons.get(key, [])
-        is_older = kind in seen or (why and KEPT_AS_NEWEST not in why)
-        seen.add(kind)
-        found[backup.volume].setdefault("Older" if is_older else "Kept", []).append(
-            {
-                "ID": backup.id,
-                "KeptAs": why,
-                "NodeID": node.id,
-                "Node": node.shown_name,
-                "NodeState": node.status.state,
-                "TakenAt": rfc3339(backup.taken_at),
-                "Source": backup.source,
-                "Size": backup.size_bytes,
-                "IsDump": backup.is_dump,
-                "IsDamaged": backup.is_damaged,
-                "IsRenewed": key not in left,
-                **(
-                    {"IsComplete": False} if key not in left and _lacks(state, node, backup) else {}
-                ),
-            }
-        )
-    for there in offsite_statuses(state, now):
-        found[there.name or "(cluster)"]["Elsewhere"] = {
-            "TakenAt": rfc3339(there.saved.at) if there.saved.at else "",
-            "Size": there.saved.size_bytes or None,
-            "Trouble": there.trouble,
-            "Error": there.reason,
-        }
-    return [{"Name": name, **found[name]} for name in sorted(found)]
+    return [{"Name": name, **items[name]} for name in sorted(items)]
 
 
-def _add_obstacles(state: ClusterState, found: defaultdict[str, dict[str, Any]]) -> None:
+def _health_json(
+    state: ClusterState, health: Health, room_warning: VolumeWarning | None, now: Timestamp
+) -> dict[str, Any]:
+    """Return what a volume asks for and what is wrong; a warning shows only if nothing else is."""
+    trouble = health.trouble(now)
+    error = health.home.backup_error
+    warning = shrink_warning(state, health.group, health.name) or room_warning
+    if warning is not None and not trouble:
+        trouble = warning.problem
+        error = warning.remedy
+    shown = {
+        "Wanted": health.group.backups,
+        "Every": health.group.every_ns,
+        "Trouble": trouble,
+        "Error": error,
+    }
+    if is_untested(state, health):
+        shown["IsVerified"] = False
+    return shown
+
+
+def _add_obstacles(state: ClusterState, items: _Items) -> None:
     """Mark the volumes whose stack would not come back with its backups."""
-    owners = {name: owner_name(one.service) for name, one in desired_backups(state).items()}
-    first = {one.owner: one for one in reversed(obstacles(state, set(owners.values())))}
+    owners = {name: owner_name(desired.service) for name, desired in desired_backups(state).items()}
+    first_reasons: dict[str, str] = {}
+    for obstacle in obstacles(state, set(owners.values())):
+        first_reasons.setdefault(obstacle.owner, obstacle.reason)
     for name, owner in owners.items():
-        if owner not in first or name not in homes_of(state):
+        if owner not in first_reasons or name not in homes_of(state):
             continue
-        found[name]["IsEnough"] = False
-        if not found[name].get("Trouble"):
-            found[name]["Trouble"] = f"is not enough to bring {owner} back"
-            found[name]["Error"] = f"{first[owner].reason}; `stack cluster doctor` says what to do"
+        item = items[name]
+        item["IsEnough"] = False
+        if not item.get("Trouble"):
+            item["Trouble"] = f"is not enough to bring {owner} back"
+            item["Error"] = f"{first_reasons[owner]}; `stack cluster doctor` says what to do"
 
 
-def _lacks(state: ClusterState, node: Node, backup: VolumeBackup) -> bool:
+def _add_kept(state: ClusterState, reasons: _Reasons, items: _Items) -> None:
+    """Add each backup on each node to ``Kept`` or ``Older`` of its volume, the newest first."""
+    stale = {(node.id, backup.volume, backup.id) for node, backup in left_backups(state)}
+    every = [(node, backup) for node in state.nodes for backup in node.backups]
+    every.sort(key=lambda kept: (-kept[1].taken_at, kept[0].shown_name))
+    begun = set()  # the series of which the newest backup has been listed
+    for node, backup in every:
+        key = (node.id, backup.volume, backup.id)
+        is_stale = key in stale
+        kept_as = reasons.get(key, [])
+        series = (node.id, backup.volume, is_stale)
+        is_older = series in begun or (kept_as and KEPT_AS_NEWEST not in kept_as)
+        begun.add(series)
+        shown = {
+            "ID": backup.id,
+            "KeptAs": kept_as,
+            "NodeID": node.id,
+            "Node": node.shown_name,
+            "NodeState": node.status.state,
+            "TakenAt": rfc3339(backup.taken_at),
+            "Source": backup.source,
+            "Size": backup.size_bytes,
+            "IsDump": backup.is_dump,
+            "IsDamaged": backup.is_damaged,
+            "IsRenewed": not is_stale,
+        }
+        if not is_stale and _lacks_anonymous(state, node, backup):
+            shown["IsComplete"] = False
+        items[backup.volume].setdefault("Older" if is_older else "Kept", []).append(shown)
+
+
+def _lacks_anonymous(state: ClusterState, node: Node, backup: VolumeBackup) -> bool:
     """Whether a backup is older than the first one of an anonymous volume that goes with it."""
     group = group_of(state, backup.volume)
     anonymous = anonymous_with(state, backup.volume).keys() & set(group.names if group else ())
-    kept = (one for one in node.backups if one.same_since <= backup.taken_at)
-    return bool(anonymous - {one.volume for one in kept})
+    begun_by_then = {other.volume for other in node.backups if other.same_since <= backup.taken_at}
+    return bool(anonymous - begun_by_then)
 
 
 def add_backups(page: MetricsPage, state: ClusterState) -> None:
     """Add the metrics of the volumes that ask for backups."""
-    for one in healths(state):
-        taken_at = one.sets[0].taken_at if one.sets else 0
-        page.add(of_managers.BACKUP_TIME, taken_at // SECOND_NS, one.name)
-        page.add(of_managers.BACKUP_MAX_AGE, one.max_age_ns // SECOND_NS, one.name)
-        page.add(of_managers.BACKUPS_MISSING, max(0, one.group.backups - len(one.sets)), one.name)
-    for there in offsite_statuses(state, Timestamp(0)):  # ages are left to the reader
-        name = there.name or "(cluster)"
-        page.add(of_managers.OFFSITE_TIME, there.saved.at // SECOND_NS, name)
-        page.add(of_managers.OFFSITE_MAX_AGE, there.max_age_ns // SECOND_NS, name)
-        page.add(of_managers.OFFSITE_FAILING, int(bool(there.trouble)), name)
+    for health in healths(state):
+        taken_at = health.sets[0].taken_at if health.sets else 0
+        missing = max(0, health.group.backups - len(health.sets))
+        page.add(of_managers.BACKUP_TIME, taken_at // SECOND_NS, health.name)
+        page.add(of_managers.BACKUP_MAX_AGE, health.max_age_ns // SECOND_NS, health.name)
+        page.add(of_managers.BACKUPS_MISSING, missing, health.name)
+    for status in offsite_statuses(state, Timestamp(0)):  # ages are left to the reader
+        name = status.name or "(cluster)"
+        page.add(of_managers.OFFSITE_TIME, status.saved.at // SECOND_NS, name)
+        page.add(of_managers.OFFSITE_MAX_AGE, status.max_age_ns // SECOND_NS, name)
+        page.add(of_managers.OFFSITE_FAILING, int(bool(status.trouble)), name)

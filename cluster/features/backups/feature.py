@@ -6,7 +6,12 @@ from functools import partial
 from typing import Final
 
 from cluster.features.backups import convert
-from cluster.features.backups.findings import backup_findings, restored_findings, volume_findings
+from cluster.features.backups.findings import (
+    backup_findings,
+    restore_test_findings,
+    restored_findings,
+    volume_findings,
+)
 from cluster.features.backups.leader.control import BackupControl
 from cluster.features.backups.leader.offsite import OffsiteBackups
 from cluster.features.backups.leader.relay import SCRATCH
@@ -19,7 +24,6 @@ from cluster.features.backups.routes import offsite, on_nodes
 from cluster.features.backups.rules.groups import check_backups, with_backups
 from cluster.features.backups.rules.lost_volumes import offer_for
 from cluster.features.backups.rules.offsite import after_restore
-from cluster.features.backups.rules.restore_tests import restore_test_findings
 from cluster.features.interface import Feature, ManagerContext, NodeContext
 from cluster.features.registry.storage.image_store import ImageStore
 from cluster.features.volumes.leader.control import VolumeControl

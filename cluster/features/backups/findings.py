@@ -1,26 +1,40 @@
-"""Finds lost volumes, old or missing backups, and what a restore leaves to the user; pure."""
+"""Reports lost volumes, old or missing backups and failed restore tests to the doctor; pure.
+
+It also reports what the restore of a cluster leaves to the user. `loss_findings` adds what the loss
+of a node would cost.
+"""
 
 from collections import defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 
+from cluster.features.backups.loss_findings import left_findings, loss_findings
 from cluster.features.backups.rules.groups import (
     backed_up_names,
     backup_sets,
+    desired_backups,
     left_backups,
 )
-from cluster.features.backups.rules.health import LATE, healths, offsite_statuses
-from cluster.features.backups.rules.losses import left_findings, loss_findings
+from cluster.features.backups.rules.health import (
+    LATE,
+    Health,
+    OffsiteStatus,
+    healths,
+    offsite_statuses,
+)
 from cluster.features.backups.rules.lost_volumes import age_of
 from cluster.features.backups.rules.offsite import PAUSED
 from cluster.features.backups.rules.plans import lack_of_nodes, targets
+from cluster.features.backups.rules.restore_tests import LATE_NS, next_restore_test
 from cluster.features.backups.rules.retention import has_shrunk, room_warnings, shrink_warning
 from cluster.locality.homes import homes_of
 from cluster.locality.renewal import is_renewable
 from cluster.locality.restored import doubt_about, unreported_nodes, way_to_reports
 from cluster.locality.storage import storage_map
+from cluster.model.cron import time_text
 from cluster.model.diagnosis import Finding, Severity, finding
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
+from cluster.model.offsite import CLUSTER
 from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.model.volume import LINK_PORT, VolumeBackup
@@ -33,79 +47,141 @@ from cluster.store.state import ClusterState
 def backup_findings(
     state: ClusterState, now: Timestamp, delay_of: Callable[..., str]
 ) -> Iterator[Finding]:
-    """Yield what is wrong with the backups of all volumes; see `Turns.backup_delay`."""
+    """Yield what is wrong with the backups of all volumes.
+
+    `delay_of` says what holds up the backup of a volume, as `Turns.backup_delay` does.
+    """
     relayed: dict[NodeId, Node] = {}
     lacked_room = room_warnings(state, now)
-    for one in healths(state):
-        if trouble := one.trouble(now):
-            text = f"volume {one.name} {trouble}"
-            for newest in one.sets[:1]:
-                age = age_of(newest.taken_at, now).text
-                text += f": the newest is {age} old, on {newest.node.shown_name}"
-            is_safe = bool(one.sets) and now - one.sets[0].taken_at <= one.max_age_ns
-            remedy = "; ".join(filter(None, (one.home.backup_error, delay_of(one.name)))) or (
-                "wait until its node is ready and a backup has arrived; for a large volume raise"
-                " x-stack.every, or `stack backup rate`"
-            )
-            source = state.node(one.home.node_id)
-            if source and (found := len(targets(state, one.group, source))) < one.group.backups:
-                remedy = one.home.backup_error or lack_of_nodes(state, one.group, found)
-            is_bad = not is_safe and bool(one.sets or one.home.backup_error)
-            severity: Severity = "error" if is_bad else "warning"
-            yield finding(severity, "volumes", one.home, text, remedy, one.name)
-        for warning in (shrink_warning(state, one.group, one.name), lacked_room.get(one.name)):
-            if warning:
-                text = f"volume {one.name} {warning[0]}"
-                yield finding("warning", "volumes", one.home, text, warning[1])
-        relayed |= {s.node.id: s.node for s in one.sets if s.backups[0].is_relayed}
+    for health in healths(state):
+        name = health.name
+        if trouble := health.trouble(now):
+            yield _trouble_finding(state, health, trouble, delay_of(name), now)
+        for warning in (shrink_warning(state, health.group, name), lacked_room.get(name)):
+            if warning is not None:
+                text = f"volume {name} {warning.problem}"
+                yield finding("warning", "volumes", health.home, text, warning.remedy)
+        relayed |= {kept.node.id: kept.node for kept in health.sets if kept.backups[0].is_relayed}
     for node in relayed.values():
         text = "backups of volumes reach this node through the leader"
         remedy = f"open TCP port {LINK_PORT} between all nodes"
         yield finding("warning", "volumes", node, text, remedy)
-    for there in offsite_statuses(state, now):
-        if there.trouble and (there.reason != PAUSED or not there.name):
-            what = f"volume {there.name}" if there.name else "the cluster"
-            is_bad = now - there.saved.at > there.max_age_ns and there.reason != PAUSED
-            delay = delay_of(there.name, is_offsite=True)
-            reason = "; ".join(filter(None, (there.reason, delay)))
-            reason = (
-                (delay or "wait for it, or raise x-stack.every") if there.reason == LATE else reason
-            )
-            text = f"{what} {there.trouble}"
-            remedy = reason or "wait until it has arrived"
-            yield finding("error" if is_bad else "warning", "volumes", None, text, remedy, what)
+    for status in offsite_statuses(state, now):
+        is_repetition = status.reason == PAUSED and status.name != CLUSTER  # one finding says so
+        if status.trouble and not is_repetition:
+            yield _offsite_finding(status, delay_of(status.name, is_offsite=True), now)
     yield from _stale_findings(state, now)
 
 
+def restore_test_findings(
+    state: ClusterState, now: Timestamp, delay_of: Callable[[str], str]
+) -> Iterator[Finding]:
+    """Yield the volumes whose last restore test has failed, or whose next one is overdue.
+
+    `delay_of` says what holds up the test of a volume, as `Turns.test_delay` does.
+    """
+    for name, desired in desired_backups(state).items():
+        home = homes_of(state).get(name)
+        if home is None:
+            continue
+        last = home.restore_test
+        due_at = next_restore_test(state, name, desired, now)
+        severity: Severity
+        if last is not None and last.error:
+            severity = "error"
+            text = f"its restore test of {time_text(last.at)} failed: {last.error}"
+            remedy = f"fix the cause, then: stack backup verify {name}"
+        elif 0 < due_at < now - LATE_NS:
+            severity = "warning"
+            text = f"its restore test of {time_text(due_at)} has not taken place"
+            remedy = delay_of(name) or f"see why: stack backup verify {name}"
+        else:
+            continue
+        yield finding(severity, "volumes", home, f"volume {name}: {text}", remedy, f"test {name}")
+
+
+def _trouble_finding(
+    state: ClusterState, health: Health, trouble: str, delay: str, now: Timestamp
+) -> Finding:
+    """Describe the trouble with a volume's backups on nodes.
+
+    It is an error if even the newest backup is too old, or if there is none and a run has failed.
+    """
+    text = f"volume {health.name} {trouble}"
+    if health.sets:
+        newest = health.sets[0]
+        age = age_of(newest.taken_at, now).text
+        text += f": the newest is {age} old, on {newest.node.shown_name}"
+        is_error = now - newest.taken_at > health.max_age_ns
+    else:
+        is_error = bool(health.home.backup_error)
+    severity: Severity = "error" if is_error else "warning"
+    return finding(
+        severity, "volumes", health.home, text, _remedy(state, health, delay), health.name
+    )
+
+
+def _remedy(state: ClusterState, health: Health, delay: str) -> str:
+    """Return why a volume lacks backups on nodes, or else general advice."""
+    error = health.home.backup_error
+    source = state.node(health.home.node_id)
+    if source is not None:
+        possible = len(targets(state, health.group, source))
+        if possible < health.group.backups:
+            return error or lack_of_nodes(state, health.group, possible)
+    if error or delay:
+        return "; ".join(filter(None, (error, delay)))
+    return (
+        "wait until its node is ready and a backup has arrived; for a large volume raise"
+        " x-stack.every, or `stack backup rate`"
+    )
+
+
+def _offsite_finding(status: OffsiteStatus, delay: str, now: Timestamp) -> Finding:
+    subject = "the cluster" if status.name == CLUSTER else f"volume {status.name}"
+    is_too_old = now - status.saved.at > status.max_age_ns
+    severity: Severity = "error" if is_too_old and status.reason != PAUSED else "warning"
+    if status.reason == LATE:
+        remedy = delay or "wait for it, or raise x-stack.every"
+    else:
+        remedy = "; ".join(filter(None, (status.reason, delay))) or "wait until it has arrived"
+    return finding(severity, "volumes", None, f"{subject} {status.trouble}", remedy, subject)
+
+
 def _stale_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
-    """Yield the stale backups; removing them is advised only if a good newer backup exists."""
+    """Yield the newest stale backup of each volume on each node."""
     backed_up = backed_up_names(state)
-    homes = homes_of(state)
     stale: defaultdict[str, list[tuple[Node, VolumeBackup]]] = defaultdict(list)
-    for node, backup in sorted(left_backups(state), key=lambda one: one[1].taken_at):
+    for node, backup in sorted(left_backups(state), key=lambda kept: kept[1].taken_at):
         stale[backup.volume].append((node, backup))
     for name, found in sorted(stale.items()):
-        test = homes[name].restore_test if name in backed_up and name in homes else None
-        newer = [one.backups[0] for one in backup_sets(state, [name])]
-        remedy = f"it may have data that no other backup has: see `stack backup ls {name}`"
-        is_verified = test is not None and test.worked_at and not test.error
-        if (
-            is_verified
-            and not doubt_about(state, name)
-            and any(
-                not new.is_damaged and not any(has_shrunk(old, new) for _, old in found)
-                for new in newer
-            )
-        ):
+        why = (
+            "the volume's data was replaced" if name in backed_up else "no service asks for backups"
+        )
+        if name in backed_up and _are_superseded(state, name, [backup for _, backup in found]):
             remedy = f"if nobody needs it: stack backup rm --stale {name}"
-        why = "the volume's data was replaced"
-        why = why if name in backed_up else "no service asks for backups"
-        for node, backup in {node.id: (node, backup) for node, backup in found}.values():
+        else:
+            remedy = f"it may have data that no other backup has: see `stack backup ls {name}`"
+        newest_by_node = {node.id: (node, backup) for node, backup in found}
+        for node, backup in newest_by_node.values():
             text = (
                 f"a stale backup of volume {name} is kept ({why});"
                 f" it is {age_of(backup.taken_at, now).text} old"
             )
             yield finding("warning", "volumes", node, text, remedy)
+
+
+def _are_superseded(state: ClusterState, name: str, stale: Sequence[VolumeBackup]) -> bool:
+    """Whether a volume has passed a restore test, and has a good backup that is not far smaller."""
+    home = homes_of(state).get(name)
+    test = home.restore_test if home is not None else None
+    if test is None or not test.worked_at or test.error or doubt_about(state, name):
+        return False
+    for kept in backup_sets(state, [name]):
+        [newer] = kept.backups
+        if not newer.is_damaged and not any(has_shrunk(old, newer) for old in stale):
+            return True
+    return False
 
 
 def volume_findings(state: ClusterState) -> Iterator[Finding]:
@@ -139,7 +215,8 @@ def restored_findings(state: ClusterState) -> Iterator[Finding]:
     """Yield the volumes that are in doubt, and the one-shot services that were interrupted."""
     missing = [node for node in unreported_nodes(state) if node.status.state == "down"]
     for name in (name for group in storage_map(state).groups for name in group.volumes):
-        if (doubt := doubt_about(state, name)) and not doubt.is_brief:
+        doubt = doubt_about(state, name)
+        if doubt and not doubt.is_brief:
             yield finding("error", "volumes", None, doubt.problem, doubt.remedy)
     if missing and storage_map(state).groups:
         text = "no service starts on a new volume until all nodes of the backup have reported"
@@ -150,11 +227,13 @@ def restored_findings(state: ClusterState) -> Iterator[Finding]:
 def _interrupted(state: ClusterState) -> Iterator[Finding]:
     """Yield the services without restarts whose last task was lost; it may have done its work."""
     for service in state.services:
-        tasks = [] if service.spec.is_job or service.timetable else present_tasks(state, service)
+        if service.spec.is_job or service.timetable:
+            continue
+        tasks = present_tasks(state, service)
         last = max(tasks, key=lambda task: task.meta.created_at, default=None)
         if last is None or policy_of(last).condition != "none" or ended_by_itself(last):
             continue
-        if last.desired_state is TaskState.SHUTDOWN and not any(one.is_active for one in tasks):
+        if last.desired_state is TaskState.SHUTDOWN and not any(task.is_active for task in tasks):
             name = service.spec.name
             text = (
                 f"service {name} was interrupted by a restore or the loss of its node, and its"

@@ -129,7 +129,7 @@ class BackupRuns:
             await self._until_reported(present)  # the user's next command must see them
         for volume in present.names:
             if warning := retention.shrink_warning(self._store.view(), present, volume):
-                report(f"warning: volume {volume} {': '.join(warning)}")
+                report(f"warning: volume {volume} {warning.problem}: {warning.remedy}")
 
     @asynccontextmanager
     async def suspended(self, names: Sequence[str], report: Report) -> AsyncIterator[None]:

@@ -40,8 +40,9 @@ from cluster.task_group import run_beside, unavailable_after
 from stack.engine_api.well_known import TASK_ID_LABEL
 from stack.engine_api.wording import format_size
 
-DUMP_SILENT_S: Final = 1800.0
-_DIRECT: Final = contextlib.nullcontext("")
+DUMP_SILENT_S: Final = 1800.0  # a dump that writes nothing for so long is taken to hang
+_EXPIRE_MIRRORS_EVERY_S: Final = 60  # an unused mirror costs only disk space meanwhile
+_DIRECT: Final = contextlib.nullcontext("")  # stands in for `relayed` where there is no relay
 
 
 class BackupSteps:
@@ -85,7 +86,7 @@ class BackupSteps:
     async def run(self) -> None:
         """Remove the mirrors that no leader has asked for in time, until cancelled."""
         while True:
-            await asyncio.sleep(60)
+            await asyncio.sleep(_EXPIRE_MIRRORS_EVERY_S)
             for name, until_s in list(self._until_s.items()):
                 if until_s < asyncio.get_running_loop().time() and not self._lent[name].locked():
                     await self._unmirror(name)
@@ -93,6 +94,7 @@ class BackupSteps:
     # -- at the source -----------------------------------------------------------------------
 
     async def _lend(self, step: steps.LendMirror, _: Received, send: Send) -> None:
+        """Lend a volume's lasting mirror to a backup run, until the leader ends the step."""
         name = step.volume
         async with self._lent[name]:
             root = await self._volumes.root(name)
@@ -125,6 +127,7 @@ class BackupSteps:
             await clean_up(self._lasting.pop(name).remove)
 
     async def _dump(self, step: steps.Dump) -> int:
+        """Run the dump command in a task's container, into the run's mirror; return the size."""
         if "exec" in self._forbidden:  # unlike a hook, the command is no part of the task
             raise PermissionDenied(
                 "this node does not allow running commands in containers (stackd --forbid exec):"
@@ -148,11 +151,11 @@ class BackupSteps:
                     limit.reschedule(loop.time() + DUMP_SILENT_S)
 
                 work = self._engine.execute(found[0]["Id"], payload, write=write)
-                status, said = await run_beside(work, watch_room(files, step.volume))
+                status, errors = await run_beside(work, watch_room(files, step.volume))
                 size = file.tell()
         if status or not size:
             how = f"ended with status {status}" if status else "wrote nothing to its output"
-            why = why_failed(step.command, status, said)
+            why = why_failed(step.command, status, errors)
             raise FailedPrecondition(f"the dump command {how}: {why}".rstrip(": "))
         return size
 
@@ -198,26 +201,29 @@ class BackupSteps:
         if not step.replaces:
             _check_room(f"a backup of {step.volume}", step.record.size_bytes, incoming)
         (incoming / FILES).mkdir()
-        basis = [
-            await self.directories.directory(step.volume, one) / FILES for one in step.replaces
+        bases = [
+            await self.directories.directory(step.volume, backup_id) / FILES
+            for backup_id in step.replaces
         ]
         work = take(
             incoming / FILES,
             received,
             send,
             by_content=bool(step.attempt),
-            basis=next(iter(basis), None),
+            basis=bases[0] if bases else None,
         )
         await run_beside(work, watch_room(incoming, step.volume))
 
     async def _sums(self, step: steps.SumBackup) -> str:
+        """Store the checksums of a backup that has arrived, and return their digest."""
         incoming = await self._incoming(step.volume, step.transfer_id)
         known = dict[bytes, bytes]()
         if step.record.is_dump:
             await in_thread(check_dump, incoming / FILES)
-        for one in () if step.attempt else step.replaces:
-            path = await self.directories.directory(step.volume, one) / CHECKSUMS
-            known.update((await in_thread(read_listing, path)).known)
+        if step.attempt == 0:  # after a mismatch, every file is read
+            for backup_id in step.replaces:
+                path = await self.directories.directory(step.volume, backup_id) / CHECKSUMS
+                known.update((await in_thread(read_listing, path)).known)
         listing = await in_thread(list_files, incoming / FILES, known)
         await in_thread(write_listing, incoming / CHECKSUMS, listing)
         return listing.digest
@@ -229,8 +235,8 @@ class BackupSteps:
 
     async def _renew(self, step: steps.RenewBackup) -> None:
         async with self.directories.locks[step.volume]:
-            for had in await self.directories.list(step.volume):
-                if had.id == step.transfer_id and not had.is_damaged:
+            for kept in await self.directories.list(step.volume):
+                if kept.id == step.transfer_id and not kept.is_damaged:
                     await self.directories.write(step.record)
                     return
         self.directories.on_change()

@@ -1,9 +1,8 @@
 """Finds the volumes that get backups, and the backups that nodes have reported.
 
-`leader.runs` makes the backups. They belong to a generation of a volume's
-data, which its home names. A home that is recorded anew has none yet: a load, a recovery or an
-empty beginning ends a generation, and a move does not. Backups of former generations are never
-replaced, and `retention` chooses among the others.
+`leader.runs` makes the backups. Each belongs to a generation of its volume's data, which the
+volume's home names. Loading, recovering or emptying a volume ends a generation, and moving it does
+not. Backups of former generations are never replaced, and `retention` chooses among the others.
 """
 
 import functools
@@ -39,7 +38,11 @@ from stack.engine_api.backup_policy import BACKUPS_LABEL, KEEP_LABEL, BackupPoli
 
 MOST_BACKUPS: Final = 5000
 MOST_OF_VOLUME: Final = 100
-"""Of one node; managers store them, and compare those of a volume with each other."""
+"""A node may report so many backups in all, and of one volume. Managers store them, and compare
+those of a volume with each other."""
+
+_BACKUPS_FORMAT: Final = 2  # the first stored format whose managers make backups
+_KEEP_DAYS_FORMAT: Final = 3  # the first one whose managers keep older backups
 
 
 class DesiredBackup(NamedTuple):
@@ -56,7 +59,7 @@ class Group(NamedTuple):
 
     @property
     def names(self) -> tuple[str, ...]:
-        """Of the volumes."""
+        """The names of the volumes."""
         return tuple(self.members)
 
     @property
@@ -66,7 +69,7 @@ class Group(NamedTuple):
 
     @property
     def backups(self) -> int:
-        """On how many other nodes they are kept."""
+        """The number of other nodes that keep backups."""
         return max(desired.policy.backups for desired in self.members.values())
 
     @property
@@ -76,7 +79,7 @@ class Group(NamedTuple):
 
     @property
     def keep_days(self) -> int:
-        """Of how many earlier days a backup is kept."""
+        """The number of earlier days of which a backup is kept."""
         return max(desired.policy.keep_days for desired in self.members.values())
 
     @property
@@ -94,7 +97,7 @@ class BackupSet(NamedTuple):
 
     @property
     def names(self) -> tuple[str, ...]:
-        """Of the volumes."""
+        """The names of the volumes."""
         return tuple(backup.volume for backup in self.backups)
 
     @property
@@ -110,9 +113,9 @@ def check_backups(tx: Writer, spec: ServiceSpec) -> None:
         ClusterError: as `use_format`.
     """
     if _has_label(spec, BACKUPS_LABEL):
-        use_format(tx, 2, "backups of volumes")
+        use_format(tx, _BACKUPS_FORMAT, "backups of volumes")
     if _has_label(spec, KEEP_LABEL):
-        use_format(tx, 3, "keep_days of backups")
+        use_format(tx, _KEEP_DAYS_FORMAT, "keep_days of backups")
 
 
 def desired_backups(state: ClusterState) -> dict[str, DesiredBackup]:
@@ -121,34 +124,45 @@ def desired_backups(state: ClusterState) -> dict[str, DesiredBackup]:
     Of several services the first by name counts, but a job only if there is no other: dumps need a
     task that runs, and restore tests one that serves the data.
     """
-    return {name: one for group in groups_of(state) for name, one in group.members.items()}
+    return {name: desired for group in groups_of(state) for name, desired in group.members.items()}
 
 
 def groups_of(state: ClusterState) -> Sequence[Group]:
     """Return all volumes with a policy, each in one group."""
-    return _groups(state.services, storage_map(state), unadopted_volumes(state.nodes))[0]
+    return _groups(state.services, storage_map(state), unadopted_volumes(state.nodes)).all
 
 
 def group_of(state: ClusterState, name: str) -> Group | None:
     """Return the group of a volume; None if it has no policy."""
-    return _groups(state.services, storage_map(state), unadopted_volumes(state.nodes))[1].get(name)
+    groups = _groups(state.services, storage_map(state), unadopted_volumes(state.nodes))
+    return groups.by_volume.get(name)
+
+
+class _Groups(NamedTuple):
+    all: Sequence[Group]
+    by_volume: Mapping[str, Group]
 
 
 @functools.lru_cache(maxsize=1)  # the leader's loops ask each second
-def _groups(
-    services: Table[Service], storage: StorageMap, unadopted: frozenset[str]
-) -> tuple[Sequence[Group], Mapping[str, Group]]:
+def _groups(services: Table[Service], storage: StorageMap, unadopted: frozenset[str]) -> _Groups:
+    """Group the volumes with a policy as their tasks need them, leaving out `unadopted` ones."""
     members: dict[str, DesiredBackup] = {}
     asking = (service for service in services if _has_label(service.spec, BACKUPS_LABEL))
-    for service in sorted(asking, key=lambda one: (_is_job(one), one.spec.name)):
+    for service in sorted(asking, key=lambda service: (_is_job(service), service.spec.name)):
         uses = (use for slot in storage.slots_of(service) for use in uses_of(service, slot))
-        for use in (use for use in uses if not (use.is_of_step or use.storage.name in unadopted)):
-            if use.storage.kind == "volume" and (policy := policy_of(use.mount)).is_wanted:
+        for use in uses:
+            if use.is_of_step or use.storage.kind != "volume" or use.storage.name in unadopted:
+                continue
+            policy = policy_of(use.mount)
+            if policy.is_wanted:
                 members.setdefault(use.storage.name, DesiredBackup(policy, service))
-    joined = {storage.group_of(Storage("volume", name)).volumes for name in members}
-    groups = [Group({n: members[n] for n in names if n in members}) for names in joined]
-    groups.sort(key=lambda one: one.names)
-    return groups, {name: group for group in groups for name in group.names}
+    needed_together = {storage.group_of(Storage("volume", name)).volumes for name in members}
+    groups = [
+        Group({name: members[name] for name in names if name in members})
+        for names in needed_together
+    ]
+    groups.sort(key=lambda group: group.names)
+    return _Groups(groups, {name: group for group in groups for name in group.names})
 
 
 def below_dumps(state: ClusterState, dumps: Collection[str]) -> dict[str, AnonymousVolume]:
@@ -169,7 +183,8 @@ def owner_of(state: ClusterState, name: str) -> str:
     """
     group = group_of(state, name)
     stack = group.stack if group else ""
-    if tokens := sorted(t.name for t in state.tokens if t.covers(stack) and not t.is_read_only):
+    deploying = (token for token in state.tokens if not token.is_read_only)
+    if tokens := sorted(token.name for token in deploying if token.covers(stack)):
         return f"deploy token {' and '.join(tokens)}"
     return f"stack {stack}" if stack else "work outside stacks"
 
@@ -184,11 +199,12 @@ def is_current(backup: VolumeBackup, home: VolumeHome | None) -> bool:
     """Whether a volume's present data descends from a backup, so a newer one may replace it."""
     if home is None or not backup.generation:
         return False
-    origin = home.origin
-    is_before = (
-        origin and origin.generation == backup.generation and origin.taken_at >= backup.taken_at
-    )
-    return backup.generation == home.generation or bool(is_before)
+    if backup.generation == home.generation:
+        return True
+    origin = home.origin  # the backup from which the present data was restored
+    if origin is None:
+        return False
+    return backup.generation == origin.generation and backup.taken_at <= origin.taken_at
 
 
 def backup_sets(
@@ -198,39 +214,43 @@ def backup_sets(
 
     Nodes that are down are among them. Backups of former generations only count with `former`.
     """
+    if not names:
+        return []
     homes = homes_of(state)
     found = []
-    for node in state.nodes.find("copy", names[0]) if names else ():
+    for node in state.nodes.find("copy", names[0]):
         kept = [
             backup
             for backup in node.backups
             if backup.volume in names and (former or is_current(backup, homes.get(backup.volume)))
         ]
         for moment in sorted({backup.taken_at for backup in kept}, reverse=True):
-            shown = {c.volume: c for c in kept if c.shows(moment)}
+            shown = {backup.volume: backup for backup in kept if backup.shows(moment)}
             if len(shown) == len(names):
                 found.append(BackupSet(node, moment, tuple(shown[name] for name in names)))
                 break
-    return sorted(found, key=lambda one: (-one.taken_at, one.node.id))
+    return sorted(found, key=lambda backups: (-backups.taken_at, backups.node.id))
 
 
 def restorable_sets(
     state: ClusterState, names: Sequence[str], *, former: bool = False
 ) -> list[BackupSet]:
-    """Return the `backup_sets` of volumes, or else those of the ones that no restore can lack.
+    """Return the `backup_sets` of all these volumes, or if there are none, of the essential ones.
 
-    Anonymous volumes may have got their first data since, and renewable ones need no backup.
+    Anonymous volumes are not essential, because they may have got their first data only after the
+    last backup. Neither are renewable volumes, which need no backup.
     """
     anonymous = anonymous_with(state, names[0])
     needed = [name for name in names if name not in anonymous and not is_renewable(state, name)]
     found = backup_sets(state, names, former=former) or backup_sets(state, needed, former=former)
-    return [with_anonymous(state, one) for one in found]
+    return [with_anonymous(state, backups) for backups in found]
 
 
 def with_anonymous(state: ClusterState, chosen: BackupSet) -> BackupSet:
-    """Return a set with all backups of its moment that are of its services' anonymous volumes.
+    """Add to a set the backups that its services' anonymous volumes have of the same moment.
 
-    These need not get backups now: they are gone after ``stack down -v``, until a task writes.
+    They are found by their labels, because such a volume may be in no group now: it does not exist
+    from ``stack down -v`` until a task writes to it.
     """
     storages = storage_map(state)
     homes = homes_of(state)
@@ -244,11 +264,15 @@ def with_anonymous(state: ClusterState, chosen: BackupSet) -> BackupSet:
             return False
         if backup.volume in homes and homes[backup.volume].node_id not in nodes:
             return False
-        slots = (n for n in storages.slots_of(service) if str(n) == backup.labels.get(SLOT_LABEL))
+        label = backup.labels.get(SLOT_LABEL)
+        slots = (slot for slot in storages.slots_of(service) if str(slot) == label)
         return any(storages.needs_of_slot(service, slot) & group.storage for slot in slots)
 
-    of_moment = (one for one in chosen.node.backups if one.shows(chosen.taken_at))
-    more = {one.volume: one for one in of_moment if one.volume not in chosen.names and belongs(one)}
+    more = {
+        backup.volume: backup
+        for backup in chosen.node.backups
+        if backup.shows(chosen.taken_at) and backup.volume not in chosen.names and belongs(backup)
+    }
     return chosen._replace(backups=(*chosen.backups, *more.values()))
 
 
@@ -260,9 +284,11 @@ def backups_with_id(
     Raises:
         NotFound: there are none, or they have different IDs.
     """
-    every = [(n, b) for n in state.nodes.find("copy", name) for b in n.backups if b.volume == name]
-    found = [one for one in every if one[1].id == backup_id]
-    found = found or [one for one in every if one[1].id.startswith(backup_id)]
+    keepers = state.nodes.find("copy", name)
+    every = [(node, backup) for node in keepers for backup in node.backups if backup.volume == name]
+    found = [(node, backup) for node, backup in every if backup.id == backup_id]
+    if not found:
+        found = [(node, backup) for node, backup in every if backup.id.startswith(backup_id)]
     if len({backup.id for _, backup in found}) != 1:
         what = "several backups whose IDs begin with" if found else "no backup"
         raise NotFound(f"volume {name} has {what} {backup_id}: see `stack backup ls {name}`")
@@ -272,25 +298,36 @@ def backups_with_id(
 def sets_with_id(
     state: ClusterState, names: Sequence[str], name: str, backup_id: str, node: Node | None
 ) -> list[BackupSet]:
-    """Return a backup of the volume `name`, with those that the others have of the same moment.
+    """Return the backup of `name` with this ID, and those of the other `names` of the same moment.
 
-    There is a set for each node, or only for `node`, that has the most complete and newest one.
+    A backup may stand for several moments, and be on several nodes. The result has the sets with
+    the most volumes, and among those the newest, one for each node. With `node`, only it counts.
 
     Raises:
         NotFound: as `backups_with_id`.
     """
     found = []
     for keeper, backup in backups_with_id(state, name, backup_id):
-        others = [one for one in keeper.backups if one.volume in names and one.volume != name]
-        is_asked = node is None or node.id == keeper.id
-        for at in {one.taken_at for one in (backup, *others)} if is_asked else ():
-            shown = {one.volume: one for one in (backup, *others) if one.shows(at)}
+        if node is not None and node.id != keeper.id:
+            continue
+        candidates = [backup]
+        candidates += (
+            other for other in keeper.backups if other.volume in names and other.volume != name
+        )
+        for at in {candidate.taken_at for candidate in candidates}:
+            shown = {candidate.volume: candidate for candidate in candidates if candidate.shows(at)}
             if name in shown:
-                found.append(BackupSet(keeper, at, tuple(shown[one] for one in sorted(shown))))
+                found.append(
+                    BackupSet(keeper, at, tuple(shown[volume] for volume in sorted(shown)))
+                )
     if not found:
         raise NotFound(f"backup {backup_id} is on another node: leave out --from")
-    best = max((len(one.backups), one.taken_at) for one in found)
-    return [with_anonymous(state, one) for one in found if (len(one.backups), one.taken_at) == best]
+
+    def merit(kept: BackupSet) -> tuple[int, Timestamp]:
+        return len(kept.backups), kept.taken_at
+
+    best = max(map(merit, found))
+    return [with_anonymous(state, kept) for kept in found if merit(kept) == best]
 
 
 def is_starting(state: ClusterState, group: Group, node_id: NodeId) -> bool:
@@ -320,9 +357,9 @@ def left_backups(state: ClusterState) -> Iterator[tuple[Node, VolumeBackup]]:
 def with_backups(state: ClusterState, node: Node, reported: Sequence[VolumeBackup]) -> Node:
     """Return a node with the backups that it reports.
 
-    Those that no leader has sent it belong to no generation: a node that lies neither gets the
-    data of a volume that way, nor has its own taken for it. Names must be those of volumes,
-    as users are shown commands with them.
+    A backup that no leader has sent to the node gets no generation. So a node that lies cannot
+    attract a volume's data, nor pass its own data off as the volume's. Invalid names of volumes are
+    dropped, because users are shown commands with them.
     """
     homes = homes_of(state)
     had = {(backup.volume, backup.generation) for backup in node.backups}
@@ -331,17 +368,17 @@ def with_backups(state: ClusterState, node: Node, reported: Sequence[VolumeBacku
         home = homes.get(backup.volume)
         return (backup.volume, backup.generation) in had or bool(home and node.id in home.keepers)
 
-    backups = []
+    accepted = []  # the newest first
+    ranks = []  # of each accepted backup among those of its volume; 1 is the newest
     counts = Counter[str]()
-    for one in reversed(reported):  # of each volume the newest first
-        counts[one.volume] += 1
-        if counts[one.volume] <= MOST_OF_VOLUME and VOLUME_NAME.fullmatch(one.volume):
-            backups.append(
-                (counts[one.volume], one if is_sent(one) else replace(one, generation=0))
-            )
+    for backup in reversed(reported):
+        counts[backup.volume] += 1
+        if counts[backup.volume] <= MOST_OF_VOLUME and VOLUME_NAME.fullmatch(backup.volume):
+            accepted.append(backup if is_sent(backup) else replace(backup, generation=0))
+            ranks.append(counts[backup.volume])
     # The older backups of one volume must not take the place of another's newest.
-    kept = sorted(range(len(backups)), key=lambda index: backups[index][0])[:MOST_BACKUPS]
-    return replace(node, backups=tuple(backups[index][1] for index in sorted(kept, reverse=True)))
+    kept = sorted(range(len(accepted)), key=lambda index: ranks[index])[:MOST_BACKUPS]
+    return replace(node, backups=tuple(accepted[index] for index in sorted(kept, reverse=True)))
 
 
 def _is_job(service: Service) -> bool:
@@ -349,5 +386,6 @@ def _is_job(service: Service) -> bool:
 
 
 def _has_label(spec: ServiceSpec, label: str) -> bool:
-    options = (mount.volume_options for mount in mounts_of(spec.task_template))
-    return any(one is not None and label in (one.labels or ()) for one in options)
+    """Whether a service mounts a volume with this label."""
+    of_mounts = (mount.volume_options for mount in mounts_of(spec.task_template))
+    return any(options is not None and label in (options.labels or ()) for options in of_mounts)

@@ -1,7 +1,7 @@
 """Decides which backup can take the place of a lost volume, and whether a failover is safe.
 
-`leader.recovery` carries it out, and the scheduler tells the tasks that
-wait. Only the newest backup is restored unless a user names a node.
+`leader.recovery` carries the decision out, and the scheduler shows the offer in the tasks that
+wait. Only the newest backup is restored, unless a user names a node or a backup.
 """
 
 from collections.abc import Iterator, Sequence
@@ -24,12 +24,14 @@ from cluster.model.volume_mounts import volumes_of
 from cluster.model.volume_recovery import FEATURE
 from cluster.store.state import ClusterState
 from stack.engine_api.phrases import RESTORE_COMMAND
+from stack.engine_api.wording import counted
 
-_UNITS: Final = (("day", 86400), ("hour", 3600), ("minute", 60))
+_UNITS_S: Final = {"day": 86400, "hour": 3600, "minute": 60}
+_FEWEST_UNITS: Final = 2  # an age is shown in the largest unit of which it has so many
 
 
 class Offer(NamedTuple):
-    """A text with an age in it, which is right `until` then."""
+    """A text with an age in it, and the time at which that age has to be worded anew."""
 
     text: str
     until: Timestamp
@@ -37,17 +39,21 @@ class Offer(NamedTuple):
 
 def limits_of(task: Task) -> dict[str, int]:
     """Return for how many seconds a task may go on without a manager, by volume."""
-    return {name: one.failover_after_s for name, one in policies_of(task) if one.failover_after_s}
+    return {
+        name: policy.failover_after_s
+        for name, policy in policies_of(task)
+        if policy.failover_after_s
+    }
 
 
 def lost_with(state: ClusterState, name: str) -> tuple[str, ...]:
     """Return the volumes that are recovered together: those of a group that were on one node."""
     group = groups.group_of(state, name)
+    if group is None:
+        return (name,)
     homes = homes_of(state)
-    nodes = {
-        n: homes[n].node_id if n in homes else None for n in (group.names if group else [name])
-    }
-    return tuple(one for one in nodes if nodes[one] == nodes[name])
+    nodes = {volume: homes[volume].node_id if volume in homes else None for volume in group.names}
+    return tuple(volume for volume in group.names if nodes[volume] == nodes[name])
 
 
 def check_lost(state: ClusterState, name: str, names: Sequence[str], target: Node) -> None:
@@ -58,19 +64,23 @@ def check_lost(state: ClusterState, name: str, names: Sequence[str], target: Nod
     """
     home = homes_of(state).get(name)
     for node in state.nodes:
+        if node.status.state == "down":
+            continue
+        # Without a recorded home, the data may be on any node other than the target.
         is_home = node.id == home.node_id if home is not None else node.id != target.id
-        if node.has_volume(name) and is_home and node.status.state != "down":
+        if is_home and node.has_volume(name):
             if node.status.state != "ready":
                 raise FailedPrecondition(
                     f"volume {name} is on {node.shown_name}, which has not registered yet: retry"
                     " when it is down"
                 )
-            if not (home is not None and home.hold is not None and node.id == target.id):
+            is_being_restored = home is not None and home.hold is not None and node.id == target.id
+            if not is_being_restored:
                 raise FailedPrecondition(
                     f"volume {name} is not lost: its data is on {node.shown_name}, which is ready",
                     f"to go back to one of `stack backup ls {name}`, add --id ID",
                 )
-        for task in users_of(state, node, names) if node.status.state != "down" else ():
+        for task in users_of(state, node, names):
             if task.is_wanted and not task.status.state.is_terminal:
                 raise FailedPrecondition(
                     f"{task.name} still uses a volume that is recovered with {name}: stop it first"
@@ -94,20 +104,21 @@ def choose_backups(
     if backup_id:
         found = groups.sets_with_id(state, names, name, backup_id, node)
     elif node is not None:
-        found = [one for one in (*current, *every) if one.node.id == node.id][:1]
+        found = [kept for kept in (*current, *every) if kept.node.id == node.id][:1]
     else:
-        found = [one for one in current if one.taken_at == current[0].taken_at]
-    for one in names:
-        check_free(state, one)
-    if usable := [one for one in found if not _obstacle(state, one)]:
-        return min(usable, key=lambda one: bool(why_not_on(state, one.node, one.names)))
-    others = "".join(
-        f"; one that is {age_of(one.taken_at, now).text} old is on {one.node.shown_name}:"
-        f" `stack backup restore {name} --from {quote(one.node.shown_name)}`"
-        for one in [one for one in current or every if not _obstacle(state, one)][:1]
-    )
+        found = [kept for kept in current if kept.taken_at == current[0].taken_at]
+    for volume in names:
+        check_free(state, volume)
+    if usable := [kept for kept in found if not _obstacle(state, kept)]:
+        # A node on which the services can start comes first.
+        return min(usable, key=lambda kept: bool(why_not_on(state, kept.node, kept.names)))
+    others = _alternative(state, name, current or every, now)
     if not found:
-        where = f" on {node.shown_name}" if node is not None else " of its last data" * bool(others)
+        where = ""
+        if node is not None:
+            where = f" on {node.shown_name}"
+        elif others:
+            where = " of its last data"
         raise NotFound(f"volume {' with '.join(names)} has no backup{where}{others}")
     which = "backup" if node is not None or backup_id else "newest backup"
     raise FailedPrecondition(
@@ -117,9 +128,10 @@ def choose_backups(
 
 
 def stops_after_s(state: ClusterState, name: str) -> int:
-    """Return after how long without a manager nothing can write to a volume on its node.
+    """Return after how many seconds without a manager nothing writes to a volume on its node.
 
-    0 if it has no failover. What counts for the time is how tasks there were started.
+    The result is 0 if the volume has no failover. A task that was started with a longer
+    `failover_after` than the present one makes the time longer.
 
     Raises:
         FailedPrecondition: its policy asks for that, but it is not safe, the node was switched off
@@ -127,32 +139,16 @@ def stops_after_s(state: ClusterState, name: str) -> int:
     """
     group = groups.group_of(state, name)
     node = home_node(state, name)
-    members = group.members if group is not None else {}
-    if node is None or name not in members or not members[name].policy.failover_after_s:
+    if group is None or node is None:
         return 0
-    names = lost_with(state, name)
-    users = list(users_of(state, node, names))
-    live = [
-        t for t in users if t.status.state is TaskState.ORPHANED or not t.status.state.is_terminal
-    ]
-    writers = [w for volume in node.volumes or () if volume.name in names for w in volume.writers]
-    assert group is not None
-    ages_ns = [node.status.since - one.taken_at for one in groups.backup_sets(state, names)]
-    is_stale = homes_of(state)[name].backup_error and min(ages_ns, default=0) > max_age_ns(group)
-    reasons = (
-        *[f"{node.shown_name} is drained"] * (node.spec.availability == "drain"),
-        *_left_behind(state, name, group, node),
-        *(f"{t.name} was started without failover_after" for t in live if not limits_of(t)),
-        *(f"container {writer} is not a task and may still write" for writer in writers),
-        *[f"{node.shown_name} has an older stackd"] * (not node.supports(FEATURE)),
-        *[f"it is not known what runs on {node.shown_name}"] * (not any(map(limits_of, users))),
-        *(f"{t.name} was stopped before its node went down" for t in _stopped(users) if not live),
-        *["backups had been failing, and more would be lost than `every` says"] * bool(is_stale),
-    )
-    if reasons:
-        raise FailedPrecondition(reasons[0])
-    limits_s = (min(limits_of(task).values()) for task in live)
-    return max((members[name].policy.failover_after_s, *limits_s))
+    failover_after_s = group.members[name].policy.failover_after_s
+    if not failover_after_s:
+        return 0
+    users = list(users_of(state, node, lost_with(state, name)))
+    if reason := next(_against_failover(state, name, group, node, users), ""):
+        raise FailedPrecondition(reason)
+    limits_s = [min(limits_of(task).values()) for task in users if _may_run(task)]
+    return max([failover_after_s, *limits_s])
 
 
 def users_of(state: ClusterState, node: Node, names: Sequence[str]) -> Iterator[Task]:
@@ -167,45 +163,103 @@ def offer_for(state: ClusterState, name: str, now: Timestamp) -> Offer | None:
     has_backups = any(node.backups for node in state.nodes)
     sets = groups.restorable_sets(state, lost_with(state, name)) if has_backups else []
     if not sets:
-        setting = state.cluster and state.cluster.offsite
-        if not (saved := setting and setting.saved.get(name)) or not saved.at:
-            return None
-        age = age_of(saved.at, now)
-        command = f"{RESTORE_COMMAND}--offsite {name} --node NODE`"
-        return Offer(
-            f"the newest backup is {age.text} old, off-site: {command} restores it", age.until
-        )
-    newest = min(sets, key=lambda one: (-one.taken_at, bool(_obstacle(state, one))))
+        return _offsite_offer(state, name, now)
+    newest = min(sets, key=lambda kept: (-kept.taken_at, bool(_obstacle(state, kept))))
     age = age_of(newest.taken_at, now)
     obstacle = _obstacle(state, newest)
     text = f"the newest backup is {age.text} old, on {newest.node.shown_name}"
     if obstacle:
         return Offer(f"{text}, {obstacle}: see {RESTORE_COMMAND}{name}`", age.until)
     text += f": {RESTORE_COMMAND}{name}` restores it"
-    try:
-        if (limit_s := stops_after_s(state, name)) and (
-            error := homes_of(state)[name].failover_error
-        ):
-            text += f"; automatic failover failed, and is retried: {error}"
-        elif limit_s:
-            text += f", which happens automatically once the node has been down for over {limit_s}s"
-    except FailedPrecondition as reason:
-        text += f"; there is no automatic failover, as {reason}"
-    return Offer(text, age.until)
+    return Offer(text + _about_failover(state, name), age.until)
 
 
 def age_of(moment: Timestamp, now: Timestamp) -> Offer:
     """Return the time since a moment in words, and when they change."""
     age_s = max(0, now - moment) // SECOND_NS
-    unit, unit_s = next((one for one in _UNITS if age_s >= 2 * one[1]), _UNITS[-1])
+    fitting = (unit for unit, unit_s in _UNITS_S.items() if age_s >= _FEWEST_UNITS * unit_s)
+    unit = next(fitting, "minute")
+    unit_s = _UNITS_S[unit]
     number = age_s // unit_s
-    text = f"{number} {unit}{'s' * (number > 1)}" if number else "less than a minute"
+    text = counted(number, unit) if number else "less than a minute"
     return Offer(text, Timestamp(moment + (number + 1) * unit_s * SECOND_NS))
+
+
+def _alternative(
+    state: ClusterState, name: str, sets: Sequence[groups.BackupSet], now: Timestamp
+) -> str:
+    """Return the end of an error that names the first of `sets` that can be restored, or ""."""
+    for kept in sets:
+        if not _obstacle(state, kept):
+            there = kept.node.shown_name
+            return (
+                f"; one that is {age_of(kept.taken_at, now).text} old is on {there}:"
+                f" `stack backup restore {name} --from {quote(there)}`"
+            )
+    return ""
+
+
+def _offsite_offer(state: ClusterState, name: str, now: Timestamp) -> Offer | None:
+    setting = state.cluster.offsite if state.cluster is not None else None
+    saved = setting.saved.get(name) if setting is not None else None
+    if saved is None or not saved.at:
+        return None
+    age = age_of(saved.at, now)
+    command = f"{RESTORE_COMMAND}--offsite {name} --node NODE`"
+    return Offer(f"the newest backup is {age.text} old, off-site: {command} restores it", age.until)
+
+
+def _about_failover(state: ClusterState, name: str) -> str:
+    """Return the end of an offer, which says whether the volume is restored automatically."""
+    try:
+        limit_s = stops_after_s(state, name)
+    except FailedPrecondition as reason:
+        return f"; there is no automatic failover, as {reason}"
+    if not limit_s:
+        return ""
+    if error := homes_of(state)[name].failover_error:
+        return f"; automatic failover failed, and is retried: {error}"
+    return f", which happens automatically once the node has been down for over {limit_s}s"
+
+
+def _against_failover(
+    state: ClusterState, name: str, group: groups.Group, node: Node, users: Sequence[Task]
+) -> Iterator[str]:
+    """Yield the reasons against the failover of a volume, whose `users` are tasks on `node`."""
+    names = lost_with(state, name)
+    live = [task for task in users if _may_run(task)]
+    if node.spec.availability == "drain":
+        yield f"{node.shown_name} is drained"
+    yield from _left_behind(state, name, group, node)
+    for task in live:
+        if not limits_of(task):
+            yield f"{task.name} was started without failover_after"
+    for volume in node.volumes or ():
+        if volume.name in names:
+            for writer in volume.writers:
+                yield f"container {writer} is not a task and may still write"
+    if not node.supports(FEATURE):
+        yield f"{node.shown_name} has an older stackd"
+    if not any(limits_of(task) for task in users):
+        yield f"it is not known what runs on {node.shown_name}"
+    if not live:
+        for task in _stopped(users):
+            yield f"{task.name} was stopped before its node went down"
+    ages_ns = [node.status.since - kept.taken_at for kept in groups.backup_sets(state, names)]
+    if homes_of(state)[name].backup_error and min(ages_ns, default=0) > max_age_ns(group):
+        yield "backups had been failing, and more would be lost than `every` says"
+
+
+def _may_run(task: Task) -> bool:
+    """Whether a task's container may still run; nobody knows that of an orphaned one."""
+    return task.status.state is TaskState.ORPHANED or not task.status.state.is_terminal
 
 
 def _left_behind(state: ClusterState, name: str, group: groups.Group, node: Node) -> Iterator[str]:
     """Yield why the services of a volume would not have all their storage after its failover."""
-    leased = [one for one, desired in group.members.items() if desired.policy.failover_after_s]
+    leased = [
+        volume for volume, desired in group.members.items() if desired.policy.failover_after_s
+    ]
     needed = storage_map(state).group_of(Storage("volume", name))
     for storage, nodes in stranded(state, needed, leased, group.dumps):
         if node.id in nodes and storage.kind == "path":
@@ -216,8 +270,8 @@ def _left_behind(state: ClusterState, name: str, group: groups.Group, node: Node
 
 def _stopped(tasks: Sequence[Task]) -> list[Task]:
     """Return the last task of each service, if the cluster has shut it down."""
-    last = {one.service_id: one for one in sorted(tasks, key=lambda one: one.meta.created_at)}
-    return [one for one in last.values() if one.status.state is TaskState.SHUTDOWN]
+    last = {task.service_id: task for task in sorted(tasks, key=lambda task: task.meta.created_at)}
+    return [task for task in last.values() if task.status.state is TaskState.SHUTDOWN]
 
 
 def _obstacle(state: ClusterState, backups: groups.BackupSet) -> str:
@@ -230,7 +284,7 @@ def _obstacle(state: ClusterState, backups: groups.BackupSet) -> str:
         return f"which is {node.status.state}"
     if not node.supports(FEATURE):
         return "which has an older stackd"
-    for name in set(backups.names) & {one.name for one in node.volumes or ()}:
+    for name in set(backups.names) & {volume.name for volume in node.volumes or ()}:
         if name not in homes or node.id not in homes[name].former_nodes:
             remove = f"stack volume rm --node {quote(node.shown_name)} {name}"
             return f"which has other data in a volume {name} (`{remove}` removes it)"

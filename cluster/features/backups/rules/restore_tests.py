@@ -1,9 +1,9 @@
-"""Decides when a restore test is due, stores its result, and reports failed and late ones.
+"""Decides when a restore test is due and how long it may take, and stores its result.
 
-`leader.restore_tests` carries out the tests.
+`leader.restore_tests` carries out the tests, and `findings` reports failed and late ones.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from msgspec.structs import replace
@@ -12,8 +12,7 @@ from cluster.features.backups.rules import groups
 from cluster.features.backups.rules.anonymous import anonymous_with, unadopted_volumes
 from cluster.features.backups.rules.obstacles import adoption_advice
 from cluster.locality.homes import homes_of, set_home
-from cluster.model.cron import next_time, schedule_problem, time_text
-from cluster.model.diagnosis import Finding, Severity, finding
+from cluster.model.cron import next_time, schedule_problem
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import RestoreTest, VolumeBackup
 from cluster.store.state import ClusterState
@@ -99,24 +98,3 @@ def note_restore_test(tx: Transaction, backups: Iterable[VolumeBackup], test: Re
             before = home.restore_test or RestoreTest()
             result = replace(before, error=error) if error else replace(test, worked_at=tx.now)
             set_home(tx, backup.volume, replace(home, restore_test=replace(result, at=tx.now)))
-
-
-def restore_test_findings(
-    state: ClusterState, now: Timestamp, delay_of: Callable[[str], str]
-) -> Iterator[Finding]:
-    """Yield the volumes whose last restore test has failed, or whose next one is overdue."""
-    for name, desired in groups.desired_backups(state).items():
-        home = homes_of(state).get(name)
-        due = next_restore_test(state, name, desired, now)
-        severity: Severity = "error"
-        if home is not None and home.restore_test is not None and home.restore_test.error:
-            last = home.restore_test
-            text = f"its restore test of {time_text(last.at)} failed: {last.error}"
-            remedy = f"fix the cause, then: stack backup verify {name}"
-        elif home is not None and 0 < due < now - LATE_NS:
-            severity = "warning"
-            text = f"its restore test of {time_text(due)} has not taken place"
-            remedy = delay_of(name) or f"see why: stack backup verify {name}"
-        else:
-            continue
-        yield finding(severity, "volumes", home, f"volume {name}: {text}", remedy, f"test {name}")

@@ -27,7 +27,7 @@ from cluster.model.cron import time_text
 from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import VolumeBackup
+from cluster.model.volume import VolumeBackup, VolumeHome
 from cluster.store.state import ClusterState
 from stack.engine_api.backup_policy import ID_CHARACTERS
 from stack.engine_api.phrases import KEPT_AS_NEWEST, KEPT_BEFORE_SHRINKING
@@ -42,8 +42,15 @@ FULL_DISK_ACTION: Final = "backup rm (disk full)"
 """In the audit log, which is the record of backups that were removed early."""
 
 
+class VolumeWarning(NamedTuple):
+    """A problem of a volume's backups, as the words that follow its name, and the remedy."""
+
+    problem: str
+    remedy: str
+
+
 class Moment(NamedTuple):
-    """A time at which backups are kept; unless it `is_expendable`, also on a full disk."""
+    """A time whose backups are kept. If it `is_expendable`, a full disk may give them up."""
 
     at: int
     reason: str
@@ -60,51 +67,69 @@ def current_on(state: ClusterState, node: Node, names: Collection[str]) -> list[
 def surplus(
     state: ClusterState, group: Group, made: Mapping[NodeId, Sequence[VolumeBackup]]
 ) -> Iterator[tuple[Node, VolumeBackup]]:
-    """Yield the backups that go when a run has `made` or renewed these, which may be unreported.
+    """Yield the backups to remove after a run, each with its node.
 
-    A node that no longer gets backups keeps only the moments that the others lack.
+    `made` has what the run has made or renewed on each node, which may not be reported yet. A node
+    that has got nothing keeps only the moments that those nodes lack, provided that the run has
+    made all the backups that the group asks for.
     """
-    had = {}
+    kept = {}
     for node in state.nodes:
         known = (*current_on(state, node, group.members), *made.get(node.id, ()))
-        had[node.id] = list({(one.volume, one.id): one for one in known}.values())
-    renewed = [one for node_id in made for one in had.get(node_id, ())]
+        kept[node.id] = list({(backup.volume, backup.id): backup for backup in known}.values())
+    on_targets = [backup for node_id in made for backup in kept.get(node_id, ())]
+    is_complete = len(made) >= group.backups
     for node in state.nodes:
-        if node.id in made or (len(made) >= group.backups and node.status.state == "ready"):
-            own = had[node.id]
-            others = [] if node.id in made else renewed
-            times = [
-                one.at
-                for one in kept_moments(state, group, own + others)
-                if _shown(own, one.at) - _shown(others, one.at)
-            ]
-            yield from ((node, b) for b in own if not any(_shown([b], at) for at in times))
+        if node.id in made:
+            unneeded = _unneeded(state, group, kept[node.id], [])
+        elif is_complete and node.status.state == "ready":
+            unneeded = _unneeded(state, group, kept[node.id], on_targets)
+        else:
+            continue
+        yield from ((node, backup) for backup in unneeded)
+
+
+def _unneeded(
+    state: ClusterState, group: Group, own: list[VolumeBackup], others: list[VolumeBackup]
+) -> list[VolumeBackup]:
+    """Return those of a node's `own` backups that no kept moment needs beside the `others`."""
+    needed = [
+        moment.at
+        for moment in kept_moments(state, group, own + others)
+        if _restorable(own, moment.at) - _restorable(others, moment.at)
+    ]
+    return [backup for backup in own if not any(_can_restore(backup, at) for at in needed)]
 
 
 def expendable(state: ClusterState, group: Group, node: Node) -> list[list[VolumeBackup]]:
-    """Return what a full disk gives up for a group, run by run, the oldest first.
+    """Return the backups that a full disk gives up for a group, run by run, the oldest first.
 
-    It is only of the group's own stack, as a stack must not cost others their backups.
+    They are all of the group's own stack, as a stack must not cost others their backups.
     """
     found: list[VolumeBackup] = []
-    for other in (one for one in groups_of(state) if one.stack == group.stack):
+    for other in groups_of(state):
+        if other.stack != group.stack:
+            continue
         own = current_on(state, node, other.members)
-        needed = [one.at for one in kept_moments(state, other, own) if not one.is_expendable]
-        found += (one for one in own if not any(map(one.shows, needed)))
-    found.sort(key=lambda one: one.taken_at)
-    return [list(run) for _, run in groupby(found, key=lambda one: one.taken_at)]
+        needed = [
+            moment.at for moment in kept_moments(state, other, own) if not moment.is_expendable
+        ]
+        found += (backup for backup in own if not any(backup.shows(at) for at in needed))
+    found.sort(key=lambda backup: backup.taken_at)
+    return [list(run) for _, run in groupby(found, key=lambda backup: backup.taken_at)]
 
 
 def reasons_of(state: ClusterState, group: Group) -> dict[tuple[NodeId, str, str], list[str]]:
     """Return why each backup of a group is kept, by its node, volume and ID."""
-    had = {node.id: current_on(state, node, group.members) for node in _keepers(state, group)}
-    newest = max(had.values(), key=lambda own: own[-1].taken_at if own else 0, default=[])
+    kept = {node.id: current_on(state, node, group.members) for node in _keepers(state, group)}
+    freshest = max(kept.values(), key=lambda own: own[-1].taken_at if own else 0, default=[])
     found = {}
-    for node_id, own in had.items():
-        is_behind = own and own[-1].taken_at < newest[-1].taken_at
-        moments = kept_moments(state, group, own + newest if is_behind else own)
+    for node_id, own in kept.items():
+        # The last backup on a node that has fallen behind must not be called the newest.
+        is_behind = own and own[-1].taken_at < freshest[-1].taken_at
+        moments = kept_moments(state, group, own + freshest if is_behind else own)
         for backup in own:
-            reasons = (one.reason for one in moments if _shown([backup], one.at))
+            reasons = (moment.reason for moment in moments if _can_restore(backup, moment.at))
             found[node_id, backup.volume, backup.id] = list(dict.fromkeys(reasons))
     return found
 
@@ -113,28 +138,34 @@ def kept_moments(
     state: ClusterState, group: Group, backups: Sequence[VolumeBackup]
 ) -> list[Moment]:
     """Return the moments that are kept of these backups of a group."""
-    backups = [one for one in backups if not one.is_damaged]
-    days = _last_of_days(backups, group.keep_days + 1)
+    intact = [backup for backup in backups if not backup.is_damaged]
+    days = _last_of_days(intact, group.keep_days + 1)
     found = [Moment(at, KEPT_AS_NEWEST) for at in days[:1]]
     found += (Moment(at, "daily", is_expendable=True) for at in days[1:])
     for name in group.names:
-        own = [one for one in backups if one.volume == name]
+        own = [backup for backup in intact if backup.volume == name]
         home = homes_of(state).get(name)
-        if not own or home is None:
-            continue
-        found.append(Moment(max(one.taken_at for one in own), KEPT_AS_NEWEST))
-        test = home.restore_test
-        verified_at = test and (test.taken_at or test.worked_at)  # earlier releases name no backup
-        if verified_at:
-            found.append(Moment(verified_at, "verified"))
-        if home.origin is not None:
-            at = home.origin.taken_at
-            found.append(Moment(at, "restored from", is_expendable=bool(verified_at)))
-            earlier = (one.taken_at for one in own if one.taken_at < at and not verified_at)
-            found += (Moment(one, "before restore", is_expendable=True) for one in earlier)
-        if large := _before_shrinking(own):
-            found.append(Moment(large.taken_at, KEPT_BEFORE_SHRINKING))
+        if own and home is not None:
+            found += _moments_of_volume(own, home)
     return found
+
+
+def _moments_of_volume(backups: Sequence[VolumeBackup], home: VolumeHome) -> Iterator[Moment]:
+    """Yield the moments that are kept for the sake of one volume, which has these backups."""
+    yield Moment(max(backup.taken_at for backup in backups), KEPT_AS_NEWEST)
+    test = home.restore_test
+    # Earlier releases have recorded only when a test passed, and not which backup it was of.
+    verified_at = (test.taken_at or test.worked_at) if test is not None else 0
+    if verified_at:
+        yield Moment(verified_at, "verified")
+    if home.origin is not None:
+        origin_at = home.origin.taken_at
+        yield Moment(origin_at, "restored from", is_expendable=bool(verified_at))
+        for backup in backups:
+            if not verified_at and backup.taken_at < origin_at:
+                yield Moment(backup.taken_at, "before restore", is_expendable=True)
+    if large := _before_shrinking(backups):
+        yield Moment(large.taken_at, KEPT_BEFORE_SHRINKING)
 
 
 def has_shrunk(before: VolumeBackup, after: VolumeBackup) -> bool:
@@ -143,30 +174,31 @@ def has_shrunk(before: VolumeBackup, after: VolumeBackup) -> bool:
     return before.is_dump == after.is_dump and before.size_bytes >= least_bytes
 
 
-def shrink_warning(state: ClusterState, group: Group, name: str) -> tuple[str, str] | None:
-    """Return the words that follow the name of a volume that has shrunk, and the remedy.
+def shrink_warning(state: ClusterState, group: Group, name: str) -> VolumeWarning | None:
+    """Return a warning if a volume has shrunk.
 
     The warning ends when the backup from before is older than all daily ones. That backup stays.
     """
-    every = (one for node in _keepers(state, group) for one in current_on(state, node, [name]))
-    backups = [one for one in every if not one.is_damaged]
-    if not backups or not (large := _before_shrinking(backups)):
+    kept = (backup for node in _keepers(state, group) for backup in current_on(state, node, [name]))
+    backups = [backup for backup in kept if not backup.is_damaged]
+    large = _before_shrinking(backups) if backups else None
+    if large is None:
         return None
     oldest = _last_of_days(backups, max(1, group.keep_days) + 1)[-1]
     if large.taken_at // DAY_NS < oldest // DAY_NS:
         return None
-    size_bytes = max(backups, key=lambda one: one.taken_at).size_bytes
+    size_bytes = max(backups, key=lambda backup: backup.taken_at).size_bytes
     command = f"stack backup restore {name} --id {large.id[:ID_CHARACTERS]}"
-    return (
+    return VolumeWarning(
         f"has shrunk from {format_size(large.size_bytes)} to {format_size(size_bytes)}",
         f"if data was lost, restore {time_text(large.taken_at)}: `{command}`",
     )
 
 
-def room_warnings(state: ClusterState, now: Timestamp) -> dict[str, tuple[str, str]]:
-    """Return, like `shrink_warning`, the volumes that a full disk has cost a backup in a day."""
+def room_warnings(state: ClusterState, now: Timestamp) -> dict[str, VolumeWarning]:
+    """Return a warning for each volume that a full disk has cost a backup in the last day."""
     return {
-        change.name: (
+        change.name: VolumeWarning(
             f"has lost its oldest backups {change.note}, as the disk was full",
             "free some space there, or lower keep_days in x-stack",
         )
@@ -177,25 +209,39 @@ def room_warnings(state: ClusterState, now: Timestamp) -> dict[str, tuple[str, s
 
 
 def _keepers(state: ClusterState, group: Group) -> Collection[Node]:
-    return {one.id: one for name in group.names for one in state.nodes.find("copy", name)}.values()
+    """Return the nodes that report a backup of some volume of a group."""
+    nodes = {node.id: node for name in group.names for node in state.nodes.find("copy", name)}
+    return nodes.values()
 
 
-def _shown(backups: Sequence[VolumeBackup], moment: int) -> set[str]:
+def _can_restore(backup: VolumeBackup, moment: int) -> bool:
+    return backup.shows(moment) and not backup.is_damaged
+
+
+def _restorable(backups: Sequence[VolumeBackup], moment: int) -> set[str]:
     """Return the volumes that can be restored to a moment from these backups."""
-    return {one.volume for one in backups if one.shows(moment) and not one.is_damaged}
+    return {backup.volume for backup in backups if _can_restore(backup, moment)}
 
 
 def _last_of_days(backups: Sequence[VolumeBackup], count: int) -> list[int]:
-    """Return the last moment that all volumes have of each of the last days, the newest first."""
-    last: defaultdict[int, dict[str, int]] = defaultdict(dict)
-    for one in backups:  # that of an unchanged volume stands for many days
-        end = one.taken_at // DAY_NS
-        for day in range(max(one.same_since // DAY_NS, end - count), end + 1):
-            at = min(one.taken_at, (day + 1) * DAY_NS - 1)
-            last[day][one.volume] = max(at, last[day].get(one.volume, 0))
-    return [min(last[day].values()) for day in sorted(last, reverse=True)[:count]]
+    """Return a moment for each of the last `count` days with backups, the newest first.
+
+    It is the last moment of that day that all volumes have. The backup of a volume that has not
+    changed stands for all days from its `same_since` to its `taken_at`.
+    """
+    latest: defaultdict[int, dict[str, int]] = defaultdict(dict)  # by day and volume
+    for backup in backups:
+        last_day = backup.taken_at // DAY_NS
+        first_day = max(backup.same_since // DAY_NS, last_day - count)
+        for day in range(first_day, last_day + 1):
+            end_of_day = (day + 1) * DAY_NS - 1
+            at = min(backup.taken_at, end_of_day)
+            latest[day][backup.volume] = max(at, latest[day].get(backup.volume, 0))
+    days = sorted(latest, reverse=True)[:count]
+    return [min(latest[day].values()) for day in days]
 
 
 def _before_shrinking(backups: Sequence[VolumeBackup]) -> VolumeBackup | None:
-    newest, *older = sorted(backups, key=lambda one: -one.taken_at)
-    return next((one for one in older if has_shrunk(one, newest)), None)
+    """Return the last backup of a volume that is several times larger than its newest one."""
+    newest, *older = sorted(backups, key=lambda backup: -backup.taken_at)
+    return next((backup for backup in older if has_shrunk(backup, newest)), None)

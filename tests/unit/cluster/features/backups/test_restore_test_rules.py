@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from cluster.features.backups.findings import restore_test_findings
 from cluster.features.backups.rules.groups import desired_backups
 from cluster.features.backups.rules.restore_tests import (
     due_restore_tests,
     next_restore_test,
     note_restore_test,
-    restore_test_findings,
 )
 from cluster.locality.homes import homes_of, set_home
 from cluster.model.container import ContainerSpec, Mount, VolumeOptions

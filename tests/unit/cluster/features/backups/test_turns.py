@@ -16,14 +16,13 @@ from msgspec.structs import replace
 from cluster.clock import SystemClock
 from cluster.errors import FailedPrecondition
 from cluster.features.backups import steps
-from cluster.features.backups.findings import backup_findings
+from cluster.features.backups.findings import backup_findings, restore_test_findings
 from cluster.features.backups.leader import restore_tests
 from cluster.features.backups.leader.control import BackupControl
 from cluster.features.backups.leader.offsite import OffsiteBackups
 from cluster.features.backups.leader.turns import Queue, Turns
 from cluster.features.backups.rules import offsite, plans
 from cluster.features.backups.rules.groups import owner_of
-from cluster.features.backups.rules.restore_tests import restore_test_findings
 from cluster.features.volumes.node import steps as node_steps
 from cluster.features.volumes.node.handlers import plain, streaming
 from cluster.features.volumes.steps import Clean
