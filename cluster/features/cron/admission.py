@@ -29,7 +29,8 @@ def check_schedule(tx: Writer, spec: ServiceSpec, _: Leaving) -> None:
 
 def warnings(state: ClusterState, spec: ServiceSpec) -> list[str]:
     """Warn of a schedule that starts no runs."""
-    return [f"service {spec.name}: {why}"] if (why := why_not_followed(state, spec)) else []
+    why = why_not_followed(state, spec)
+    return [f"service {spec.name}: {why}"] if why else []
 
 
 def take_over_schedules(tx: Writer) -> None:

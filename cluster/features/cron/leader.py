@@ -1,12 +1,13 @@
-"""The reconciler that starts cron jobs on their schedules, and records how each run ends.
+"""Starts cron jobs on their schedules, and records how each run ends; a reconciler.
 
-A run is an iteration of a job (`jobs`). One change of the service both begins it and moves the
-timetable past its time. So a new leader finds either both or neither, and no time starts two runs,
-or none. The tasks follow from the stored run, like those of any job.
+A run is an iteration of a job (`jobs`). One change of the service both begins the run and moves the
+timetable past its time. A new leader therefore finds both changes or neither, and each time starts
+exactly one run. The tasks follow from the stored run, like those of any job.
 
 A task is first prepared, and starts only when its node has reported that. If the node is lost
-before, another one takes over. After that the run waits for the node, which alone knows whether the
-task has started, until the next time or for an hour; unless the restart policy allows a repetition.
+before then, another node takes over. After that, only the node knows whether the task has started.
+Unless the restart policy allows a repetition, the run waits for the node until the next scheduled
+time, or for an hour.
 
 A run that has ended gets no more tasks, whatever happens to the service or the nodes.
 """
@@ -49,6 +50,7 @@ CORRECTION_NS: Final = 3 * 3600 * SECOND_NS
 """A clock that goes back by more was wrong, and the new time counts at once, as in Debian."""
 
 _MAX_REASON: Final = 300
+_REASON_HEAD: Final = 97  # characters that a shortened reason keeps of its beginning
 _LOST: Final = "its node was lost"
 
 
@@ -252,11 +254,7 @@ class _ScheduledRun(JobRun):
         if self._awaits_node(slot):
             return
         last = slot.latest
-        if (
-            last is not None
-            and last.desired_state is not TaskState.READY
-            and (last.spec_version != self._service.spec_version or reconciler.is_outdated(last))
-        ):  # it may have begun its work, with the settings of before
+        if last is not None and self._may_have_begun_outdated(last):
             state = last.status.state
             if self._is_gone(last) or (state.is_terminal and state is not TaskState.COMPLETE):
                 slot.set_desired(last, TaskState.SHUTDOWN, self._now)
@@ -270,6 +268,12 @@ class _ScheduledRun(JobRun):
     def _stop_on_node(self, slot: Slot) -> None:
         if not self._awaits_node(slot):
             super()._stop_on_node(slot)
+
+    def _may_have_begun_outdated(self, task: Task) -> bool:
+        """Whether a task may have begun its work with earlier settings, and so is not replaced."""
+        if task.desired_state is TaskState.READY:
+            return False
+        return task.spec_version != self._service.spec_version or self._reconciler.is_outdated(task)
 
     def _is_gone(self, task: Task) -> bool:
         return self._reconciler.is_lost(task) or self._reconciler.is_on_drained_node(task)
@@ -308,5 +312,10 @@ def _timetable(service: Service) -> Timetable:
 
 
 def _short(reason: str) -> str:
-    text = str(redacted(reason))  # the cause and the advice are at its end
-    return text if len(text) <= _MAX_REASON else f"{text[:97]}...{text[100 - _MAX_REASON :]}"
+    """Shorten a reason in the middle, as the cause and the advice are at its end."""
+    text = str(redacted(reason))
+    if len(text) <= _MAX_REASON:
+        return text
+    head = f"{text[:_REASON_HEAD]}..."
+    tail_length = _MAX_REASON - len(head)
+    return head + text[-tail_length:]

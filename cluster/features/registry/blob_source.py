@@ -38,7 +38,7 @@ class BlobSource(msgspec.Struct, frozen=True):
             Unavailable: a manager that might have it does not respond.
         """
         managers = self.managers()
-        without = 0
+        lacking = 0  # managers that have answered that they do not have the blob
         unavailable = None
         for addr in managers:
             request = BlobRequest(digest=digest, offset=offset)
@@ -56,10 +56,10 @@ class BlobSource(msgspec.Struct, frozen=True):
             except Unimplemented:  # a manager of release 0.1.0
                 continue
             except ClusterError:
-                without += 1
-                if not self.asks_all and without * 2 > len(managers):
+                lacking += 1
+                if not self.asks_all and lacking * 2 > len(managers):
                     break
-        if unavailable is not None and without * 2 <= len(managers):
+        if unavailable is not None and lacking * 2 <= len(managers):
             raise unavailable
         raise NotFound(f"no manager has the blob {digest}")
 

@@ -1,4 +1,4 @@
-"""Has all nodes count the images of their engines, and remove the unused ones."""
+"""Asks all nodes to count the images of their engines, and to remove the unused ones."""
 
 from collections.abc import Iterable
 from typing import Final, NamedTuple

@@ -16,6 +16,7 @@ import secrets
 import socket
 from collections.abc import AsyncIterator
 from contextlib import aclosing, asynccontextmanager
+from http import HTTPStatus
 from typing import Final
 
 import msgspec
@@ -33,6 +34,7 @@ PORT: Final = 2374
 """The preferred port: the engine's names of images contain it. Any free one works as well."""
 
 _USER: Final = "stackd"
+_PASSWORD_BYTES: Final = 32  # of randomness, far too many to guess
 _KEPT_BYTES: Final = 1 << 20  # of manifests
 _SHUTDOWN_S: Final = 1.0
 _PATH: Final = re.compile(
@@ -46,7 +48,7 @@ class PullRegistry:
 
     def __init__(self, source: BlobSource) -> None:
         self._source = source
-        self._password = secrets.token_urlsafe(32)
+        self._password = secrets.token_urlsafe(_PASSWORD_BYTES)
         self._address = ""  # host:port while it is open
         self._manifests: dict[str, bytes] = {}  # by digest
         login = base64.b64encode(f"{_USER}:{self._password}".encode()).decode()
@@ -100,14 +102,21 @@ class PullRegistry:
         sent = request.headers.get("Authorization", "").encode(errors="surrogateescape")
         if not hmac.compare_digest(sent, self._authorization):
             challenge = {"WWW-Authenticate": 'Basic realm="stackd"'}
-            return _error(401, "UNAUTHORIZED", "only the engine of this node may pull", challenge)
+            return _error(
+                HTTPStatus.UNAUTHORIZED,
+                "UNAUTHORIZED",
+                "only the engine of this node may pull",
+                challenge,
+            )
         if request.method not in {"GET", "HEAD"}:
-            return _error(405, "UNSUPPORTED", "push with `stack image push`")
+            return _error(
+                HTTPStatus.METHOD_NOT_ALLOWED, "UNSUPPORTED", "push with `stack image push`"
+            )
         if request.path == "/v2/":
             return web.json_response({})
         match = _PATH.fullmatch(request.path)
         if match is None:
-            return _error(404, "NAME_UNKNOWN", "images are known by digest only")
+            return _error(HTTPStatus.NOT_FOUND, "NAME_UNKNOWN", "images are known by digest only")
         try:
             if match["kind"] == "manifests":
                 content = await self._manifest_of(match["digest"])
@@ -116,10 +125,10 @@ class PullRegistry:
                 return web.Response(body=content, headers=headers)
             return await self._blob(request, match["digest"])
         except NotFound as error:
-            return _error(404, "BLOB_UNKNOWN", str(error))
+            return _error(HTTPStatus.NOT_FOUND, "BLOB_UNKNOWN", str(error))
         except ClusterError as error:
             log.warning("cannot serve an image to the engine", error=str(error))
-            return _error(503, "UNAVAILABLE", str(error))
+            return _error(HTTPStatus.SERVICE_UNAVAILABLE, "UNAVAILABLE", str(error))
 
     async def _blob(self, request: web.BaseRequest, digest: str) -> web.StreamResponse:
         """Stream a blob; an engine that lost the connection continues with ``Range``.
@@ -128,7 +137,7 @@ class PullRegistry:
         """
         start = re.fullmatch(r"bytes=(\d+)-", request.headers.get("Range", ""))
         offset = int(start[1]) if start else 0
-        response = web.StreamResponse(status=206 if start else 200)
+        response = web.StreamResponse(status=HTTPStatus.PARTIAL_CONTENT if start else HTTPStatus.OK)
         try:
             async with aclosing(self._source.chunks(digest, offset)) as chunks:
                 async for chunk in chunks:

@@ -8,6 +8,7 @@ forwarded to the leader. Pruning and the images of nodes need the leader, which 
 import asyncio
 import contextlib
 from collections.abc import Mapping
+from http import HTTPStatus
 from typing import Any, Final
 
 from aiohttp import web
@@ -51,11 +52,15 @@ class _PushBody(SpecStruct, frozen=True, kw_only=True, gc=False):
 async def list_images(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """List the images that were pushed to the cluster; with ``all``, large paths too."""
     with_packs = strict_flag(request.query, "all")
-    kept = (one for one in api.node.part(ImageReplication).images if with_packs or not one.is_packs)
-    images = sorted(kept, key=lambda one: (one.name, -one.pushed_at))
+    kept = (
+        image
+        for image in api.node.part(ImageReplication).images
+        if with_packs or not image.is_packs
+    )
+    images = sorted(kept, key=lambda image: (image.name, -image.pushed_at))
     state = api.node.replica().view()
     return json_response(
-        [{**_image_json(one), "Stacks": stacks_of_image(state, one)} for one in images]
+        [{**_image_json(image), "Stacks": stacks_of_image(state, image)} for image in images]
     )
 
 
@@ -63,9 +68,10 @@ async def list_images(api: RequestContext, request: ApiRequest) -> web.StreamRes
 async def blob_state(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Show how much of a blob this manager has.
 
-    With ``name`` clients ask before a long build or push whether they may push under that name. For
-    the manifest of an image, ``PushedBy`` names who has pushed that last. If the name has the
-    digest, ``StoreFor`` lists the platforms to copy from its registry, or is null if none lacks.
+    With ``name``, clients ask before a long build or push whether they may push under that name.
+    For the manifest of an image, ``PushedBy`` names who has pushed it last. If the name ends with
+    the digest, the image is to be copied from its registry. ``StoreFor`` then lists the platforms
+    to copy, or is null if the managers have all that is needed.
 
     Raises:
         InvalidArgument: it is no name of an image.
@@ -73,18 +79,21 @@ async def blob_state(api: RequestContext, request: ApiRequest) -> web.StreamResp
     """
     digest = request.parameter("digest")
     images = api.node.part(ImageReplication)
-    pushed = [one for one in images.images if one.digest == digest and not one.is_stored]
-    if (name := request.query.get("name", "")).endswith(f"@{digest}"):
+    pushed = [image for image in images.images if image.digest == digest and not image.is_stored]
+    name = request.query.get("name", "")
+    if name.endswith(f"@{digest}"):
         only = images.node_platforms()
         is_served = digest in images.served_digests()
         if pushed or (is_served and not (await images.files.blobs_of(digest, only)).missing):
             return json_response({"StoreFor": None})
-        return json_response({"StoreFor": [f"{one.os}/{one.architecture}" for one in only]})
+        return json_response(
+            {"StoreFor": [f"{platform.os}/{platform.architecture}" for platform in only]}
+        )
     if name:
         _check_name(api, name)
         if api.caller.token is not None:
             await images.files.check_room(api.caller.token.name)
-    newest = max(pushed, key=lambda one: one.pushed_at, default=None)
+    newest = max(pushed, key=lambda image: image.pushed_at, default=None)
     state = await images.files.blob(digest, *_sender(api, request))
     content = {"Received": state.received_bytes, "Complete": state.is_complete}
     return json_response({**content, "PushedBy": newest.author} if newest else content)
@@ -122,7 +131,8 @@ async def push(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
         raise InvalidArgument("Name: is missing")
     name = wanted.name
     if name.endswith(f"@{wanted.digest}"):  # a copy from a registry replaces nobody's image
-        check_image_name(name := stored_name(name, wanted.digest))
+        name = stored_name(name, wanted.digest)
+        check_image_name(name)
     else:
         _check_name(api, name)
     check_digest(wanted.digest)
@@ -132,8 +142,10 @@ async def push(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     stacks = () if token is None else token.stacks
     result = await api.run_to_completion(images.push(name, wanted.digest, who, stacks))
     pushed = result.image
-    former = [one for one in before if (one.name, one.token) == (pushed.name, pushed.token)]
-    newest = max(former, key=lambda one: one.pushed_at, default=None)
+    former = [
+        image for image in before if image.name == pushed.name and image.token == pushed.token
+    ]
+    newest = max(former, key=lambda image: image.pushed_at, default=None)
     is_change = newest is None or newest.digest != wanted.digest  # clients ask until all have it
     if is_change and not pushed.is_packs:  # the deployment that names packs is recorded
         await _record(api, pushed, is_new=newest is None)
@@ -150,9 +162,9 @@ async def prune(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     _ = api.store  # only the leader reaches all nodes
     images = api.node.part(ImageReplication)
     unused, freed = await api.run_to_completion(images.remove_unused(_JUST_PUSHED_NS))
-    removed = [one for one in unused if not one.is_packs]
+    removed = [image for image in unused if not image.is_packs]
     if removed:
-        names = [one.name for one in removed]
+        names = [image.name for image in removed]
         author = api.author
         action = api.action
         await api.store.update(lambda tx: record_removed_images(tx, author, action, names))
@@ -160,15 +172,16 @@ async def prune(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     used = used_images(api.store.view())
     counted = await queries.node_images(used.all, used.spare, prune=False) if used.spare else ()
     present = {image for node in counted for image in node.answer.spare}
-    pullable = await _can_be_pulled(api, {i: used.spare[i] for i in present & used.spare.keys()})
+    logins = {image: used.spare[image] for image in present & used.spare.keys()}
+    pullable = await _can_be_pulled(api, logins)
     used = used_images(api.store.view())  # a rollback may have begun meanwhile
     kept = used.spare.keys() - pullable
     nodes = await api.run_to_completion(queries.node_images(used.needed | kept, kept, prune=True))
     return json_response(
         {
-            "Removed": [_image_json(one) for one in removed],
+            "Removed": [_image_json(image) for image in removed],
             "FreedBytes": freed,
-            "Nodes": [_node_json(one) for one in nodes],
+            "Nodes": [_node_json(node) for node in nodes],
         }
     )
 
@@ -178,11 +191,11 @@ async def list_nodes(api: RequestContext, request: ApiRequest) -> web.StreamResp
     """Show how many images each node's engine has, and how many a prune would remove."""
     needed = used_images(api.store.view()).needed
     nodes = await api.node.leading_part(NodeImages).node_images(needed, prune=False)
-    return json_response([_node_json(one) for one in nodes])
+    return json_response([_node_json(node) for node in nodes])
 
 
 async def _can_be_pulled(api: RequestContext, logins: Mapping[str, str]) -> set[str]:
-    """Return those images that the managers have, or their registry; some delete old ones."""
+    """Return those images that the managers or their registry still have, given their logins."""
     pushed = api.node.part(ImageReplication).served_digests()
     found = {image for image in logins if image.partition("@")[2] in pushed}
     waiting = iter(sorted(logins.keys() - found))
@@ -190,7 +203,7 @@ async def _can_be_pulled(api: RequestContext, logins: Mapping[str, str]) -> set[
     async def ask() -> None:
         for image in waiting:
             with contextlib.suppress(ClusterError):
-                if (await ask_registry(api, image, logins[image])).status == 200:
+                if (await ask_registry(api, image, logins[image])).status == HTTPStatus.OK:
                     found.add(image)
 
     with contextlib.suppress(TimeoutError):
@@ -219,8 +232,10 @@ def _check_name(api: RequestContext, name: str) -> None:
 
 
 def _sender(api: RequestContext, request: ApiRequest) -> tuple[str, str]:
+    """Return the name of the caller's token, "" for an administrator, and the ID of its push."""
     token = api.caller.token
-    return token.name if token else "", request.query.get("push", "")[:_LONGEST_PUSH_ID]
+    token_name = token.name if token else ""
+    return token_name, request.query.get("push", "")[:_LONGEST_PUSH_ID]
 
 
 def _image_json(image: PushedImage) -> dict[str, Any]:

@@ -2,12 +2,11 @@
 
 `node_queries` sends the orders. The newest samples are shared by all who request them within a
 second, so that several viewers cost no more than one. A node that does not respond is listed with
-the reason, and for a while it delays the others' samples no more.
+the reason. For a while it then gets a short timeout, so that it does not delay the other samples.
 """
 
 import asyncio
 from collections.abc import Mapping, Sequence, Set
-from dataclasses import dataclass, field
 from math import ceil
 from typing import Final
 
@@ -39,7 +38,7 @@ SILENT_TIMEOUT_S: Final = 0.25
 """The timeout of a node that has not responded in time lately."""
 
 SILENT_S: Final = 30.0
-"""For so long: it may be slow, and not hang."""
+"""After this time a silent node gets the full timeout again, as it may be only slow."""
 
 SHARED_S: Final = 1.0
 REPORT_DELAY_S: Final = 3
@@ -48,18 +47,20 @@ REPORT_DELAY_S: Final = 3
 Reports = Sequence[tuple[Node, UsageReport]]  # with an error for a node that has not responded
 
 
-@dataclass(eq=False, repr=False)
 class UsageQueries:
     """The queries about usage; each raises `NotLeader` unless this manager leads."""
 
-    _store: ClusterStore
-    _dispatcher: Dispatcher
-    _clock: Clock
-    _new_id: NewId
-    _running: asyncio.Lock = field(default_factory=asyncio.Lock)
-    _silent: dict[NodeId, float] = field(default_factory=dict)  # until when, monotonic
-    _newest: Reports = ()
-    _collected_s: float = -SHARED_S  # monotonic
+    def __init__(
+        self, store: ClusterStore, dispatcher: Dispatcher, clock: Clock, new_id: NewId
+    ) -> None:
+        self._store = store
+        self._dispatcher = dispatcher
+        self._clock = clock
+        self._new_id = new_id
+        self._running = asyncio.Lock()
+        self._silent: dict[NodeId, float] = {}  # until when, monotonic
+        self._newest: Reports = ()
+        self._collected_s = -SHARED_S  # monotonic
 
     async def usage(self) -> Reports:
         """Return the samples of all nodes, at most a second old."""
@@ -98,6 +99,7 @@ class UsageQueries:
         return times, tuple(found.values()), reports
 
     async def _run(self, orders: Mapping[NodeId, UsageOrder], nodes: Sequence[Node]) -> Reports:
+        """Send the orders, and return a report or the reason for its absence for each node."""
         able = {
             node.id for node in nodes if node.supports(FEATURE) and node.status.state == "ready"
         }
@@ -134,10 +136,13 @@ def times_of(now_s: float, since_s: float, points: int) -> UsageTimes:
     """
     until = int(now_s) - REPORT_DELAY_S
     since = int(min(max(since_s, until - LONG_HISTORY_S), until))
+    # A step is a multiple of the steps that nodes have recorded for this time.
     unit = STEP_S if since >= until - SHORT_HISTORY_S else LONG_STEP_S
     step = max(1, ceil((until - since) / points / unit)) * unit
-    end = ceil(until // STEP_S * STEP_S / step) * step
-    count = min(points, (end - since // step * step) // step)
+    recorded_until = until // STEP_S * STEP_S
+    begin = since // step * step
+    end = ceil(recorded_until / step) * step
+    count = min(points, (end - begin) // step)
     return UsageTimes(start=end - count * step, step_s=step, count=count)
 
 
@@ -153,7 +158,13 @@ def _sum(one: UsageSeries, other: UsageSeries) -> UsageSeries:
 
 
 def _plus(some: Sequence[float | None], others: Sequence[float | None]) -> tuple[float | None, ...]:
-    """Add values; a missing one counts as 0 unless both are missing."""
-    return tuple(
-        b if a is None else a if b is None else a + b for a, b in zip(some, others, strict=True)
-    )
+    return tuple(_add(first, second) for first, second in zip(some, others, strict=True))
+
+
+def _add(first: float | None, second: float | None) -> float | None:
+    """Add two values; a missing one counts as 0 unless both are missing."""
+    if first is None:
+        return second
+    if second is None:
+        return first
+    return first + second

@@ -31,6 +31,8 @@ ROUTES = Routes()
 DEFAULT_HISTORY_S: Final = 3600
 DEFAULT_POINTS: Final = 240
 MAX_POINTS: Final = 1000
+_TIME_DIGITS: Final = 3  # milliseconds
+_CPU_DIGITS: Final = 4  # a hundredth of a percent of a core
 
 
 @ROUTES.add("GET", "/stackyard/usage", tokens="stack", dashboard="look", is_plain=True)
@@ -41,22 +43,23 @@ async def show_usage(api: RequestContext, request: ApiRequest) -> web.StreamResp
     stack = query.get("stack", "")
     service_id = find_service(state, query["service"]).id if query.get("service") else None
     node_id = find_node(state, query["node"]).id if query.get("node") else None
-    if stack and not any(stack_of(one.spec.labels) == stack for one in state.services):
+    if stack and not any(stack_of(service.spec.labels) == stack for service in state.services):
         raise NotFound(f"stack {stack} not found")
     used = await api.node.leading_part(UsageQueries).usage()
     reports = [(node, report) for node, report in used if node_id in {None, node.id}]
     samples = [(node, report.sample) for node, report in reports if report.sample is not None]
+    tasks = []
+    for usage in (usage for _, sample in samples for usage in sample.tasks):
+        task = state.task(usage.task_id)
+        if task is None or service_id not in {None, task.service_id}:
+            continue
+        task_stack = stack_of_task(state, task)
+        if stack in {"", task_stack}:
+            tasks.append(_task(task, task_stack, usage))
     return json_response(
         {
             "Nodes": [_node(node, sample, is_limited=api.is_limited) for node, sample in samples],
-            "Tasks": [
-                _task(task, stack_of_task(state, task), usage)
-                for _, sample in samples
-                for usage in sample.tasks
-                if (task := state.task(usage.task_id)) is not None
-                if service_id in {None, task.service_id}
-                and stack in {"", stack_of_task(state, task)}
-            ],
+            "Tasks": tasks,
             "Missing": _missing(reports),
         }
     )
@@ -76,7 +79,9 @@ async def show_history(api: RequestContext, request: ApiRequest) -> web.StreamRe
     return json_response(
         {
             "Times": [times.start + step * times.step_s for step in range(times.count)],
-            "Series": [{"Name": names.get(one.id, one.id), **all_members(one)} for one in series],
+            "Series": [
+                {"Name": names.get(line.id, line.id), **all_members(line)} for line in series
+            ],
             "Missing": _missing(reports),
         }
     )
@@ -104,7 +109,7 @@ def _series(
 
 
 def _node(node: Node, sample: UsageSample, *, is_limited: bool) -> dict[str, Any]:
-    named = {"NodeID": node.id, "Hostname": node.shown_name, "At": round(sample.at, 3)}
+    named = {"NodeID": node.id, "Hostname": node.shown_name, "At": round(sample.at, _TIME_DIGITS)}
     return named if is_limited else named | _rounded(sample.node)
 
 
@@ -116,7 +121,7 @@ def _missing(reports: Reports) -> list[dict[str, str]]:
 def _rounded(usage: NodeUsage | TaskUsage) -> dict[str, Any]:
     """Return a sample with as many digits as anybody needs."""
     shown = all_members(usage)
-    shown["CpuCores"] = round(usage.cpu_cores, 4)
+    shown["CpuCores"] = round(usage.cpu_cores, _CPU_DIGITS)
     return shown | {name: round(shown[name]) for name in shown if name.endswith("PerS")}
 
 

@@ -1,15 +1,14 @@
-"""Tries the stored registry logins, so that an expired one shows before a task has to move.
+"""Tries the stored registry logins, so that an expired one is found before a task has to move.
 
-The leader's engine does what ``docker login`` does, which counts against no limit of pulls.
-
-This module matches text of registries.
+The leader's engine does what ``docker login`` does, which does not count against limits on pulls.
 """
 
 import asyncio
 import re
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import Final
+from http import HTTPStatus
+from typing import Final, NamedTuple
 
 from cluster.engine.client import EngineClient
 from cluster.errors import ClusterError
@@ -23,8 +22,16 @@ from cluster.store.state import ClusterState
 from cluster.task_group import TaskGroup
 
 TIMEOUT_S: Final = 10.0
+_MOST_AT_ONCE: Final = 16  # logins, so that a large cluster does not flood the engine
 _REFUSAL: Final = re.compile(rb"unauthorized|denied:|status: 40[013]", re.IGNORECASE)
 _REMEDY: Final = "'docker login' again, and deploy with --store-images or --with-registry-auth"
+
+
+class _Login(NamedTuple):
+    """A registry, and the credentials for it as the Engine API encodes them."""
+
+    host: str
+    encoded: str
 
 
 class LoginChecks:
@@ -32,8 +39,8 @@ class LoginChecks:
 
     def __init__(self, manager: ManagerContext) -> None:
         self._manager = manager
-        self._refused: set[tuple[str, str]] = set()
-        self._slots = asyncio.Semaphore(16)
+        self._refused: set[_Login] = set()
+        self._slots = asyncio.Semaphore(_MOST_AT_ONCE)
 
     async def run(self) -> None:
         """Try each login once, however many services have it."""
@@ -45,29 +52,40 @@ class LoginChecks:
 
     def findings(self, state: ClusterState, _: Timestamp) -> Iterator[Finding]:
         """Yield the services that still have a refused login."""
-        for name, login in self._logins(state) if self._refused else ():
+        if not self._refused:
+            return
+        for name, login in self._logins(state):
             if login in self._refused:
-                text = f"service {name}: {login[0]} refuses the login for its image"
+                text = f"service {name}: {login.host} refuses the login for its image"
                 yield finding("warning", "logins", None, text, _REMEDY)
 
-    def _logins(self, state: ClusterState) -> Iterator[tuple[str, tuple[str, str]]]:
+    def _logins(self, state: ClusterState) -> Iterator[tuple[str, _Login]]:
+        """Yield each service's name and login, unless the managers serve its images themselves."""
         served = self._manager.served_digests.value()
         for service in state.services:
             auth = service.registry_auth
             container = service.spec.task_template.container_spec
             if auth and container:
                 images = filter(None, images_of(service.spec.task_template))
-                needed = {registry_host(i) for i in images if i.partition("@")[2] not in served}
+                needed = {
+                    registry_host(image)
+                    for image in images
+                    if image.partition("@")[2] not in served
+                }
                 if (host := registry_host(container.image)) in needed:
-                    yield service.spec.name, (host, auth.encoded)
+                    yield service.spec.name, _Login(host, auth.encoded)
 
-    async def _try(self, engine: EngineClient, login: tuple[str, str]) -> None:
+    async def _try(self, engine: EngineClient, login: _Login) -> None:
         with suppress(ClusterError, TimeoutError):
-            auth = {key.lower(): value for key, value in decode_registry_auth(login[1]).items()}
-            auth["serveraddress"] = login[0]
+            auth = {
+                key.lower(): value for key, value in decode_registry_auth(login.encoded).items()
+            }
+            auth["serveraddress"] = login.host
             async with asyncio.timeout(TIMEOUT_S), self._slots:
                 response = await engine.request("POST", "/auth", content=auth)
-            if response.status == 200 or auth.get("registrytoken"):  # which only pulls use
+            if response.status == HTTPStatus.OK or auth.get(
+                "registrytoken"
+            ):  # which only pulls use
                 self._refused.discard(login)
             elif _REFUSAL.search(response.body):
                 self._refused.add(login)

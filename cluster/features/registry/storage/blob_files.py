@@ -1,12 +1,13 @@
 """Keeps the blobs of images as files named by their digest, and receives them in chunks.
 
 A blob that is not complete has the suffix ``.part``. It stays when a transfer breaks off, so that
-the next one continues there. Each deploy token has parts of its own: with a wrong byte one could
-else spoil what others send. All methods block: `image_store` calls them in threads.
+the next one continues there. Each deploy token has parts of its own, so that it cannot spoil what
+others send with a wrong byte. All methods block, and `image_store` calls them in threads.
 """
 
 import contextlib
 import hashlib
+import math
 import os
 from collections.abc import Collection, Iterator
 from functools import partial
@@ -141,8 +142,9 @@ class BlobFiles:
         used = self.used_bytes()
         limit = self.limit_bytes(used)
         if used + more_bytes > limit:
+            more_mib = math.ceil(more_bytes / 2**20)
             raise NoSpace(
-                f"no space for {-(-more_bytes >> 20)} MiB of an image in {self._directory}: pushed "
+                f"no space for {more_mib} MiB of an image in {self._directory}: pushed "
                 f"images take {used >> 20} MiB there, and the limit is {limit >> 20} MiB (half of "
                 "the space not used by other files, and never the disk's reserve): run `stack "
                 "image prune`, or free disk space"

@@ -139,8 +139,10 @@ class ImageStore:
             self._quota.reserve(token, digest, size, limit_bytes)
         lock = self._writing.setdefault((digest, token), asyncio.Lock())
         async with lock:
-            if token and (state := await self.blob(digest, token, push)).is_complete:
-                return state  # another one has sent it: it is not this token's to lose
+            if token:
+                state = await self.blob(digest, token, push)
+                if state.is_complete:
+                    return state  # another one has sent it: it is not this token's to lose
             try:
                 state = await self._in_thread(self._files.write, digest, offset, size, data, token)
             except (InvalidArgument, NoSpace):  # it was removed
@@ -298,7 +300,8 @@ class ImageStore:
             if removed == self._swept and not is_due:
                 return 0
             freed = await self._remove_unnamed((now - unfinished_for_ns) / SECOND_NS)
-            self._swept, self._next_sweep = removed, Timestamp(now + _SWEEP_INTERVAL_NS)
+            self._swept = removed
+            self._next_sweep = Timestamp(now + _SWEEP_INTERVAL_NS)
             return freed
 
     async def _remove_unnamed(self, before_s: float) -> int:

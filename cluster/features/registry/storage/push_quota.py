@@ -1,7 +1,7 @@
 """Limits how many images and bytes a deploy token may push, so that others find room.
 
 `image_store` asks before it takes a blob or a name. Each manager counts for itself what was sent to
-it, since its start; `unnamed` blobs are gone after a day.
+it since its start. A blob is "unnamed" until an image has it, or else is removed after a day.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -18,6 +18,9 @@ MOST_RECORD_BYTES: Final = 16 << 20
 
 MOST_BLOBS: Final = 2000
 """Unnamed ones of one token. An image has about ten, and a push names it at its end."""
+
+_TOKEN_PERCENT: Final = 75
+"""One token may take so much of the room for images, so that an administrator can still push."""
 
 
 class PushQuota:
@@ -52,7 +55,7 @@ class PushQuota:
                 "finish the interrupted pushes, or wait a day until these layers are removed"
             )
         taken = sum(others) + self._named.get(token, 0)
-        most = limit_bytes * 3 // 4
+        most = limit_bytes * _TOKEN_PERCENT // 100
         if taken + size_bytes > most:
             raise PermissionDenied(
                 f"deploy token {token} has {taken >> 20} MiB of images and may have {most >> 20} "

@@ -8,7 +8,6 @@ do not know these methods, and are passed over.
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
 from contextlib import aclosing
-from dataclasses import dataclass
 from typing import Final
 
 from msgspec.structs import replace
@@ -46,6 +45,7 @@ from cluster.task_group import TaskGroup, wait_at_most
 from stack.engine_api.packs import PACKS_LABEL
 
 _ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64"}
+_PLATFORMS_FORMAT: Final = 3  # the releases that read it can keep an image for some platforms only
 CHUNK_BYTES: Final = 1024 * 1024
 STREAMS: Final = 16
 """Blobs that a manager sends at a time; others wait, as it also has to send heartbeats."""
@@ -56,16 +56,23 @@ FETCH_WAIT_S: Final = 20.0
 """How long another manager fetches what it lacks before it responds; then it is asked again."""
 
 
-@dataclass(eq=False, repr=False)
 class ImageReplication:
-    """The images of one manager, whose disk is `files`, and its part in spreading them."""
+    """The images of one manager, whose disk is `files`, and its part in spreading them.
 
-    files: ImageStore
-    _store: ClusterStore  # says which images are used
-    _others: Callable[[], Sequence[str]]  # the addresses (host:port) of the other managers
-    _connect: Callable[[str], NodeChannel]
+    `store` says which images are used, and `others` returns the other managers as host:port.
+    """
 
-    def __post_init__(self) -> None:
+    def __init__(
+        self,
+        files: ImageStore,
+        store: ClusterStore,
+        others: Callable[[], Sequence[str]],
+        connect: Callable[[str], NodeChannel],
+    ) -> None:
+        self.files = files
+        self._store = store
+        self._others = others
+        self._connect = connect
         self._source = BlobSource(self._others, self._connect, asks_all=True)
         self._fetching = asyncio.Lock()
         self._refused: dict[str, str] = {}  # by digest: why an image does not fit here
@@ -104,19 +111,27 @@ class ImageReplication:
     def images(self) -> tuple[PushedImage, ...]:
         """The images that are kept."""
         tokens = self._store.view().tokens
-        return tuple(_with_stacks(one, tokens) for one in self.files.images if one.is_kept)
+        return tuple(_with_stacks(image, tokens) for image in self.files.images if image.is_kept)
 
     def named(self, image: str) -> tuple[PushedImage, ...]:
         """Return those that were pushed under a name."""
         tokens = self._store.view().tokens
-        return tuple(_with_stacks(one, tokens) for one in self.files.named(image))
+        return tuple(_with_stacks(pushed, tokens) for pushed in self.files.named(image))
 
     def node_platforms(self) -> Only:
-        """Return the platforms for which images are stored; older managers need all of them."""
-        nodes = [(one, one.description) for one in self._store.view().nodes if one.description]
-        names = {_ARCHITECTURES.get(about.platform.architecture, "") for _, about in nodes}
-        if "" in names or any(n.role == "manager" and newest_format_of(n) < 3 for n, _ in nodes):
-            return ()
+        """Return the platforms for which images are stored, or none if that is all of them.
+
+        All are stored while a node has an unknown architecture, or a manager an older release.
+        """
+        names = set()
+        for node in self._store.view().nodes:
+            if node.description is None:
+                continue
+            name = _ARCHITECTURES.get(node.description.platform.architecture)
+            is_older_manager = node.role == "manager" and newest_format_of(node) < _PLATFORMS_FORMAT
+            if name is None or is_older_manager:
+                return ()
+            names.add(name)
         return tuple(Platform(architecture=name, os="linux") for name in sorted(names))
 
     def served_digests(self) -> set[str]:
@@ -133,13 +148,13 @@ class ImageReplication:
         pushed = await self.files.add(image, digest, author, stacks, only)
         others = self._others()
         responses = await self._exchange_with_all()
-        complete = sum(digest not in one.incomplete for one in responses.values())
+        complete = sum(digest not in response.incomplete for response in responses.values())
         state = self._store.view()
         names = {node.manager_addr: node.shown_name for node in state.nodes}
         refusals = tuple(
-            f"manager {names.get(addr, addr)} rejected it: {one.refused[digest]}"
-            for addr, one in responses.items()
-            if digest in one.refused
+            f"manager {names.get(addr, addr)} rejected it: {response.refused[digest]}"
+            for addr, response in responses.items()
+            if digest in response.refused
         )
         if len(refusals) * 2 > len(others) and digest not in used_digests(state):
             # nodes look for an image on a majority, so its name must not lead to it
@@ -191,15 +206,20 @@ class ImageReplication:
         return ImagesResponse(
             images=self.files.images,
             incomplete=incomplete,
-            refused={one: self._refused[one] for one in incomplete if one in self._refused},
+            refused={
+                digest: self._refused[digest] for digest in incomplete if digest in self._refused
+            },
         )
 
     async def _exchange_with_all(self) -> dict[str, ImagesResponse]:
         """Return the responses by address."""
         async with TaskGroup() as group:
             calls = {addr: group.create_task(self._exchange_with(addr)) for addr in self._others()}
-        responses = {addr: found for addr, call in calls.items() if (found := call.result())}
-        await self.files.merge(image for one in responses.values() for image in one.images)
+        results = {addr: call.result() for addr, call in calls.items()}
+        responses = {addr: response for addr, response in results.items() if response is not None}
+        await self.files.merge(
+            image for response in responses.values() for image in response.images
+        )
         return responses
 
     async def _exchange_with(self, addr: str) -> ImagesResponse | None:
@@ -229,7 +249,7 @@ class ImageReplication:
                     log.info("cannot fetch an image, retrying", image=digest, error=str(error))
 
     async def _fetch_image(self, digest: str) -> None:
-        sizes = (one.size_bytes for one in self.files.images if one.digest == digest)
+        sizes = (image.size_bytes for image in self.files.images if image.digest == digest)
         size = max(sizes, default=0)
         only = kept_platforms(self.files.images).get(digest, ())
         while (blobs := await self.files.blobs_of(digest, only)).missing:  # manifests name more
@@ -240,7 +260,7 @@ class ImageReplication:
                 lacking -= await self._fetch_blob(blob, lacking)
 
     async def _fetch_blob(self, digest: str, lacking_bytes: int) -> int:
-        """Fetch a blob, a large one only if all fits that its image lacks; return the bytes."""
+        """Fetch a blob, and return the bytes received. A large one needs `lacking_bytes` free."""
         first = offset = (await self.files.blob(digest)).received_bytes
         async with aclosing(self._source.chunks(digest, offset)) as chunks:
             async for chunk in chunks:
@@ -271,7 +291,10 @@ def used_digests(state: ClusterState) -> frozenset[str]:
 def used_images(state: ClusterState) -> UsedImages:
     """Return the images of services, of their tasks, and of revisions to which one can return."""
     live = (task for task in state.tasks if task.is_wanted or not task.status.state.is_terminal)
-    templates = (*(one.spec.task_template for one in state.services), *(t.spec for t in live))
+    templates = (
+        *(service.spec.task_template for service in state.services),
+        *(task.spec for task in live),
+    )
     needed = frozenset(image for template in templates for image in images_of(template) if image)
     spare: dict[str, str] = {}
     for template, auth in _former_templates(state):

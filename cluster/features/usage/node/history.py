@@ -35,6 +35,7 @@ Values = tuple[float, float, float, float]
 
 _NOTHING: Final[Values] = (math.nan, math.nan, math.nan, math.nan)
 _WIDTH: Final = len(_NOTHING)
+_DIGITS: Final = 4  # after the point; further ones are noise of the 32-bit numbers
 
 
 class UsageHistory:
@@ -52,7 +53,7 @@ class UsageHistory:
         self._steps.mark(place)
         self._long_steps.mark(long_place)
         same_long = [
-            one for one in range(long_place * _STEPS_PER_LONG, place + 1) if self._steps.has(one)
+            step for step in range(long_place * _STEPS_PER_LONG, place + 1) if self._steps.has(step)
         ]
         values = _values(node_id, sample)
         self._make_room(values)
@@ -73,17 +74,20 @@ class UsageHistory:
         if (series := self._series.get(key)) is None:
             return None
         is_long = times.step_s % LONG_STEP_S == 0
-        ring, step_s = (self._long_steps, LONG_STEP_S) if is_long else (self._steps, STEP_S)
+        ring = self._long_steps if is_long else self._steps
+        step_s = LONG_STEP_S if is_long else STEP_S
         width = max(1, times.step_s // step_s)
         first = times.start // step_s
         groups = [
-            [one for one in range(begin, begin + width) if ring.has(one)]
+            [place for place in range(begin, begin + width) if ring.has(place)]
             for begin in range(first, first + width * times.count, width)
         ]
         values = series.long_steps if is_long else series.steps
         means = [values.mean(group) for group in groups]
         columns = {
-            member: tuple(None if math.isnan(one[at]) else round(one[at], 4) for one in means)
+            member: tuple(
+                None if math.isnan(mean[at]) else round(mean[at], _DIGITS) for mean in means
+            )
             for at, member in enumerate(SERIES_MEMBERS)
         }
         return UsageSeries(id=key, **columns)
@@ -149,9 +153,13 @@ def _values(node_id: str, sample: UsageSample) -> dict[str, Values]:
     values = {node_id: _values_of(sample.node)}
     tasks: dict[str, Values] = {task.task_id: _values_of(task) for task in sample.tasks}
     for task in sample.tasks:
-        own = tasks[task.task_id]
         cpu, memory, received, sent = values.get(task.service_id, (0.0, 0.0, 0.0, 0.0))
-        values[task.service_id] = (cpu + own[0], memory + own[1], received + own[2], sent + own[3])
+        values[task.service_id] = (
+            cpu + task.cpu_cores,
+            memory + task.memory_bytes,
+            received + task.received_bytes_per_s,
+            sent + task.sent_bytes_per_s,
+        )
     return values | tasks
 
 

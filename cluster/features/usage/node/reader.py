@@ -34,6 +34,11 @@ _MOST_INTERFACES: Final = 64
 _START_FIELD: Final = 19
 """Of ``/proc/PID/stat`` after the name: when the process started, in ticks since the boot."""
 
+_MEMORY_LINES: Final = 3
+"""``/proc/meminfo`` begins with MemTotal, MemFree and MemAvailable."""
+
+_MOUNT_POINT_FIELD: Final = 4  # of a line of ``mountinfo``
+
 _BUSY: Final = (0, 1, 2, 5, 6, 7)
 """The fields of a processor in ``/proc/stat`` that are not idle: user, nice, system, irq, softirq
 and steal. Time of virtual machines is in the first two already."""
@@ -140,9 +145,8 @@ class UsageReader:
             line for line in read_file(f"{self._proc}/stat").splitlines() if line.startswith(b"cpu")
         ]
         total = processors[0].split()[1:]
-        memory = dict(
-            line.split()[:2] for line in read_file(f"{self._proc}/meminfo").splitlines()[:3]
-        )
+        lines = read_file(f"{self._proc}/meminfo").splitlines()[:_MEMORY_LINES]
+        memory = dict(line.split()[:2] for line in lines)  # names with numbers of KiB
         memory_bytes = int(memory[b"MemTotal:"]) * 1024
         used, size = _disk(disk)
         interfaces = self._interfaces()
@@ -206,7 +210,8 @@ def _mounted_device(mountinfo: str, directory: str) -> str:
     found = {"": ""}
     for line in read_file(mountinfo).decode(errors="replace").splitlines():
         place, _, system = line.partition(" - ")
-        if path.is_relative_to(point := place.split()[4]):
+        point = place.split()[_MOUNT_POINT_FIELD]
+        if path.is_relative_to(point):
             found[point] = system.split(" ")[1]
     return found[max(found, key=len)]
 

@@ -1,13 +1,12 @@
 """Measures what this node and its tasks use of CPU, memory, disk and network, for the leader.
 
-That is the difference between two readings of `reader`. Every 15 s one goes into
-`history`. All else is read when it is requested: without viewers a node reads its kernel four
-times a minute. Requests within a second share the newest counters.
+Usage is the difference between two readings of `reader`. Every 15 s a sample goes into `history`.
+Everything else is read on request, so without viewers a node reads its kernel's counters four times
+a minute. Requests within a second share the newest counters.
 """
 
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from cluster.clock import Clock
@@ -42,20 +41,31 @@ class _Reading(NamedTuple):
     counters: UsageCounters
 
 
-@dataclass(eq=False, repr=False)
 class UsageSampler:
-    """The usage of a node, which it reads in a thread; `run` keeps the history."""
+    """The usage of a node, which it reads in a thread; `run` keeps the history.
 
-    _reader: UsageReader
-    _clock: Clock
-    _node_id: NodeId
-    _tasks: Callable[[], Mapping[TaskId, Task]]
-    _containers: Callable[[], Iterable[RunningContainer]]
-    _engine_directory: Callable[[], str]  # where the engine keeps its data, "" while unknown
-    _history: UsageHistory = field(default_factory=UsageHistory)
-    _reading: asyncio.Lock = field(default_factory=asyncio.Lock)
-    _newest: _Reading | None = None
-    _previous: _Reading | None = None
+    `engine_directory` returns where the engine keeps its data, or "" while that is unknown.
+    """
+
+    def __init__(
+        self,
+        reader: UsageReader,
+        clock: Clock,
+        node_id: NodeId,
+        tasks: Callable[[], Mapping[TaskId, Task]],
+        containers: Callable[[], Iterable[RunningContainer]],
+        engine_directory: Callable[[], str],
+    ) -> None:
+        self._reader = reader
+        self._clock = clock
+        self._node_id = node_id
+        self._tasks = tasks
+        self._containers = containers
+        self._engine_directory = engine_directory
+        self._history = UsageHistory()
+        self._reading = asyncio.Lock()
+        self._newest: _Reading | None = None
+        self._previous: _Reading | None = None
 
     async def run(self) -> None:
         """Record the history until cancelled."""
@@ -113,8 +123,8 @@ class UsageSampler:
                 self._clock.now() / SECOND_NS,
             )
             self._previous = newest
-            self._newest = newest = _Reading(self._clock.monotonic_s(), counters)
-            return newest
+            self._newest = _Reading(self._clock.monotonic_s(), counters)
+            return self._newest
 
     def _usage(self, before: _Reading | None, after: _Reading) -> UsageSample:
         if before is None:
@@ -130,12 +140,13 @@ def usage(
     Without an earlier reading the host has no rates. `seconds` are by a clock that never jumps.
     Counters of tasks that are not in `tasks` are left out.
     """
-    earlier = {(one.task_id, one.container_id): one for one in (before.tasks if before else ())}
-    used = (
-        _task_usage(earlier.get((task.id, one.container_id)), one, seconds, after.at, task)
-        for one in after.tasks
-        if (task := tasks.get(one.task_id)) is not None
-    )
+    earlier = {(old.task_id, old.container_id): old for old in (before.tasks if before else ())}
+    used = []
+    for counters in after.tasks:
+        task = tasks.get(counters.task_id)
+        if task is not None:
+            previous = earlier.get((task.id, counters.container_id))
+            used.append(_task_usage(previous, counters, seconds, after.at, task))
     node = _node_usage((before or after).host, after.host, seconds)
     return UsageSample(at=after.at, node=node, tasks=tuple(used))
 
