@@ -20,6 +20,7 @@ from tests.support.canary import listening
 from tests.support.packages import release_archive
 from tests.support.proxy_lab import IMAGE, caddy_archive
 from tests.support.small_image import SMALL, busybox_archive
+from tests.support.webhook_receiver import PORT, RECEIVER
 from tools.lab.cluster import wait_for
 from tools.lab.host import ROOT, environment, run
 from tools.lab.lab import Lab
@@ -66,15 +67,6 @@ services:
     deploy: {{placement: {{constraints: [node.hostname == h2]}}}}
 """
 NEWS = f"services: {{web: {{image: '{SMALL}', init: true, command: [sleep, '100000']}}}}"
-RECEIVER = """
-import http.server
-class Handler(http.server.BaseHTTPRequestHandler):
-    def do_POST(self):
-        print(self.rfile.read(int(self.headers["Content-Length"])).decode(), flush=True)
-        self.send_response_only(204)
-        self.end_headers()
-http.server.HTTPServer(("", 9000), Handler).serve_forever()
-"""
 FOUNDERS = ("admin@h1", "cloud@h2", "root@far")
 
 
@@ -292,6 +284,18 @@ def test_the_same_command_finishes_after_a_cut_cable_and_a_locked_apt(site: Site
         assert "SWMTKN" not in log
 
 
+@pytest.mark.parametrize("unit", ["stackd", "stack-netd"])
+def test_the_daemons_run_on_the_python_that_the_packages_ship(site: Site, unit: str) -> None:
+    """Most other tests use the Python of `.venv`, which is older and checks certificates less."""
+    locked = (ROOT / "packaging/interpreter.lock").read_text()
+    for host in (1, 2):
+        pid = site.hosts.run(host, f"systemctl show --value --property MainPID {unit}").strip()
+        interpreter = site.hosts.run(host, f"readlink /proc/{pid}/exe").strip()
+        assert Path(interpreter).match("/opt/stackyard-*/python/bin/python3.*")
+        version = site.hosts.run(host, f"{interpreter} --version").split()[1]
+        assert f"/python-{version}-" in locked
+
+
 def test_the_third_manager_is_let_in_later_with_a_package_that_the_clone_builds(
     site: Site, tmp_path: Path
 ) -> None:
@@ -380,8 +384,8 @@ def test_without_the_first_host_the_laptop_deploys_and_one_alert_is_sent_and_res
     receiving = hosts.argv_on_laptop(sys.executable, "-c", RECEIVER)
     with log.open("w") as output, subprocess.Popen(receiving, stdout=output) as receiver:
         try:
-            wait_for("the receiver", lambda: ":9000" in hosts.on_laptop("ss", "-ltn").stdout)
-            site.stack("alert", "add", f"http://{hosts.laptop.address}:9000/hook")
+            wait_for("the receiver", lambda: f":{PORT}" in hosts.on_laptop("ss", "-ltn").stdout)
+            site.stack("alert", "add", f"http://{hosts.laptop.address}:{PORT}/hook")
             hosts.lab.poweroff(1)
             try:
                 assert "going on with ssh://cloud@h2" in site.deploy("news", NEWS)
