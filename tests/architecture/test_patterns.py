@@ -32,6 +32,7 @@ KINDS = {code.CATEGORY_DIGIT: "1", code.CATEGORY_SPACE: " ", code.CATEGORY_WORD:
 RUNS = 400
 ENDS = ("", "\0")  # most patterns refuse the second, after all of the text
 NOTICEABLE_S = 0.0000005  # for each letter; most patterns need a tenth of it
+WITH_LONG_PATTERNS = ("stack/engine_api/redaction.py",)  # more work than all others together
 
 Uses = Iterator[tuple[re.Pattern[Any], str]]
 """Patterns, each with a method that is called on it."""
@@ -178,12 +179,18 @@ def _slow_text(use: tuple[re.Pattern[Any], str]) -> str | None:
     return None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("text", "method"), [(r"\s+$", "search"), (r"\d*\d+x", "match")])
 def test_a_slow_pattern_is_found(text: str, method: str) -> None:
     assert _slow_text((re.compile(text), method))
 
 
-@pytest.mark.parametrize("file", list(_modules()))
+def _parameter(file: str) -> object:
+    marks = [pytest.mark.slow] if file in WITH_LONG_PATTERNS else []
+    return pytest.param(file, marks=marks)
+
+
+@pytest.mark.parametrize("file", [_parameter(file) for file in _modules()])
 def test_patterns_need_linear_time(file: str) -> None:
     for pattern, method in {*_uses(file), *BUILT_LATER.get(file, tuple)()}:
         slow = _slow_text((pattern, method))

@@ -36,8 +36,9 @@ from tests.simulation.data_ledger import (
 )
 from tests.simulation.data_scenarios import Scenario, Step, scenario_of
 from tests.simulation.data_simulation import DataSimulation, failure_of, story_of
-from tests.support.random_cases import cases, first_seed, seeds
+from tests.support.random_cases import cases, seeds, slow_after
 
+FEW_SEEDS = 10
 SEEDS = cases(1000)
 BUDGET = 200
 
@@ -69,9 +70,11 @@ MUST_HAPPEN = (
 )
 
 
-def test_no_data_is_lost_in_silence(only_seed: int | None) -> None:
+@pytest.mark.timeout(3600)  # a thousand seeds, on a busy machine
+@pytest.mark.parametrize("seed_count", slow_after(1, [FEW_SEEDS, SEEDS]))
+def test_no_data_is_lost_in_silence(seed_count: int, only_seed: int | None) -> None:
     seen: Counter[str] = Counter()
-    for seed in seeds(SEEDS, only_seed):
+    for seed in seeds(seed_count, only_seed):
         simulation = DataSimulation(scenario_of(seed))
         try:
             simulation.play()
@@ -80,7 +83,7 @@ def test_no_data_is_lost_in_silence(only_seed: int | None) -> None:
             error.add_note(f"repeat it with: scripts/simulate --seeds {seed} --data")
             raise
         seen += simulation.seen
-    if only_seed is None and first_seed() == 0:  # other seeds may miss a rare event
+    if seeds(seed_count, only_seed) == range(SEEDS):  # other seeds may miss a rare event
         assert [name for name in MUST_HAPPEN if not seen[name]] == []
 
 

@@ -19,7 +19,7 @@ from cluster.model.task import Task
 from cluster.model.units import SECOND_NS
 from tests.support.builders import make_cluster, make_node, make_service
 from tests.support.cluster_model import Behaviour, ClusterModel, one_task_runs_per_slot
-from tests.support.random_cases import cases, seeds
+from tests.support.random_cases import cases, seeds, slow_after
 
 BEHAVIOURS = {
     "bad": Behaviour(crash_after_s=0.3),
@@ -109,7 +109,7 @@ COURSES: dict[str, tuple[Service, Course]] = {
 
 
 @pytest.mark.parametrize("name", COURSES)
-@pytest.mark.parametrize("gap_s", [0, 0.7])
+@pytest.mark.parametrize("gap_s", slow_after(1, [0.7, 0]))
 def test_a_new_leader_at_any_step_reaches_the_same_state(name: str, gap_s: float) -> None:
     undisturbed = ending(name)
     steps = round(COURSE_S / STEP_S)
@@ -119,7 +119,7 @@ def test_a_new_leader_at_any_step_reaches_the_same_state(name: str, gap_s: float
 
 
 @pytest.mark.parametrize("name", COURSES)
-@pytest.mark.parametrize("seed", seeds(3))
+@pytest.mark.parametrize("seed", slow_after(1, seeds(3)))
 def test_repeated_changes_of_leaders_do_not_change_the_final_state(name: str, seed: int) -> None:
     rng = random.Random(f"{name} {seed}")
     losses = [(rng.uniform(0, COURSE_S / 2), rng.uniform(0, 2)) for _ in range(rng.randint(2, 6))]

@@ -24,7 +24,7 @@ from stack.deploy.way_back import _before_failures
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.support.builders import make_cluster, make_network, make_node, make_service
 from tests.support.cluster_model import Behaviour, ClusterModel
-from tests.support.random_cases import seeds
+from tests.support.random_cases import seeds, slow_after
 
 LABELS = {NAMESPACE_LABEL: "shop"}
 TIMEOUT_S, STABLE_S = 60, 5
@@ -152,7 +152,7 @@ def image_of(one: ServiceSpec) -> str:
     return one.task_template.container_spec.image
 
 
-@pytest.mark.parametrize("seed", seeds(40))
+@pytest.mark.parametrize("seed", slow_after(5, seeds(40)))
 def test_a_deployment_is_kept_or_rolled_back_completely(seed: int) -> None:
     rng = random.Random(seed)
     stack = Stack()
@@ -178,7 +178,7 @@ def test_a_deployment_is_kept_or_rolled_back_completely(seed: int) -> None:
         good = wanted
 
 
-@pytest.mark.parametrize("seed", seeds(20))
+@pytest.mark.parametrize("seed", slow_after(5, seeds(20)))
 def test_a_first_deployment_is_kept_or_removed_completely(seed: int) -> None:
     rng = random.Random(seed)
     stack = Stack()

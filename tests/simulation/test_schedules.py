@@ -24,7 +24,7 @@ from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import EXTENSION_LABEL
 from tests.support.builders import make_cluster, make_node, make_service
 from tests.support.cluster_model import Behaviour, ClusterModel
-from tests.support.random_cases import cases, seeds
+from tests.support.random_cases import cases, seeds, slow_after
 
 ONCE = RestartPolicy(condition="none")
 BEHAVIOURS = {
@@ -102,31 +102,31 @@ KINDS: dict[str, tuple[Callable[[str], Service], int]] = {
 }
 
 
+@pytest.mark.parametrize("seed", slow_after(2, seeds(cases(400))))
 @pytest.mark.parametrize("kind", KINDS)
 def test_leaders_lost_at_the_moment_of_a_run_start_it_neither_twice_nor_never(
-    kind: str, only_seed: int | None
+    kind: str, seed: int
 ) -> None:
     make, tasks = KINDS[kind]
-    for seed in seeds(cases(400), only_seed):
-        rng = random.Random(f"{kind} {seed}")
-        model = Model(make("quick"))
-        minutes = 8
-        for _ in range(minutes):
-            to_go_s = 60 - model.now % (60 * SECOND_NS) / SECOND_NS
-            model.run_for(to_go_s + rng.choice((-1e-9, 0, 1e-9, rng.uniform(-2, 4))))
-            for _ in range(rng.randint(1, 3)):
-                lose_leader(model, rng)
-                if rng.random() < 0.3:
-                    model.deploy(make(rng.choice(("quick", "quick2"))))
-            model.run_for(15)
-            if rng.random() < 0.3:  # the next leader's clock is behind
-                model.set_clock(-(back_s := rng.uniform(1, 59)))
-                model.run_for(back_s)
-        due = [run.due_at // SECOND_NS for run in model.runs]
-        assert due == list(range(due[0], due[0] + 60 * minutes, 60)), f"seed {seed}"
-        assert set(model.outcomes) == {"completed"}, f"seed {seed}: {model.runs}"
-        expected = {run.number: tasks for run in model.runs}
-        assert Counter(model.started.values()) == expected, f"seed {seed}"
+    rng = random.Random(f"{kind} {seed}")
+    model = Model(make("quick"))
+    minutes = 8
+    for _ in range(minutes):
+        to_go_s = 60 - model.now % (60 * SECOND_NS) / SECOND_NS
+        model.run_for(to_go_s + rng.choice((-1e-9, 0, 1e-9, rng.uniform(-2, 4))))
+        for _ in range(rng.randint(1, 3)):
+            lose_leader(model, rng)
+            if rng.random() < 0.3:
+                model.deploy(make(rng.choice(("quick", "quick2"))))
+        model.run_for(15)
+        if rng.random() < 0.3:  # the next leader's clock is behind
+            model.set_clock(-(back_s := rng.uniform(1, 59)))
+            model.run_for(back_s)
+    due = [run.due_at // SECOND_NS for run in model.runs]
+    assert due == list(range(due[0], due[0] + 60 * minutes, 60))
+    assert set(model.outcomes) == {"completed"}, model.runs
+    expected = {run.number: tasks for run in model.runs}
+    assert Counter(model.started.values()) == expected
 
 
 def lose_leader(model: Model, rng: random.Random) -> None:

@@ -101,6 +101,7 @@ def disk_errors_of_received_snapshots_are_ignored(monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr(Driver, "_fail", lambda self, error: None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "break_it",
     [

@@ -7,6 +7,9 @@ asks for all of them, and `scripts/check --search` for other seeds.
 from __future__ import annotations
 
 import os
+from collections.abc import Iterable
+
+import pytest
 
 ALL_CASES = "STACKYARD_ALL_CASES"
 """The environment variable that asks for all cases."""
@@ -30,3 +33,10 @@ def seeds(count: int, only_seed: int | None = None) -> range:
     if only_seed is not None:
         return range(only_seed, only_seed + 1)
     return range(first_seed(), first_seed() + count)
+
+
+def slow_after(count: int, values: Iterable[object]) -> list[object]:
+    """Return parameters of a test: `scripts/check` runs the first `count`, `scripts/test` all."""
+    listed = list(values)
+    later = [pytest.param(value, marks=pytest.mark.slow) for value in listed[count:]]
+    return [*listed[:count], *later]

@@ -29,10 +29,18 @@ MOST_TOGETHER = 30
 TOLD_S = 0.5  # a setup or teardown that passes is only reported if it takes so long
 NUMBER_BYTES = 4
 
+OBJECTS_BETWEEN_COLLECTIONS = 20_000
+"""With Python's default of 700, tests spend much time in collections that find no garbage."""
+
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Add the option that says how many processes run tests."""
     parser.addoption("--forks", type=int, default=0, help="processes that share the tests")
+
+
+def pytest_configure() -> None:
+    """Make garbage collections rarer, already while the tests are imported."""
+    gc.set_threshold(OBJECTS_BETWEEN_COLLECTIONS)
 
 
 @pytest.hookimpl(tryfirst=True)
