@@ -11,7 +11,6 @@ each request; ``{http.regexp.NAME.1}`` is the first group of the pattern that wa
 
 import ipaddress
 import json
-from http import HTTPStatus
 from typing import Final, NamedTuple
 
 from stack.engine.payloads import Json
@@ -35,6 +34,14 @@ _CLAIMS: Final = ("Forwarded", "X-Forwarded-*", "X_Forwarded_*", "X_Real_IP")
 
 _MAX_HEADER_BYTES: Final = 64 * 1024
 """Enough for large cookies, and little enough that many connections fit into the memory limit."""
+
+# The statuses of HTTP. This module is pure, so it may not import them from the package `http`.
+_OK: Final = 200
+_PERMANENT_REDIRECT: Final = 308
+_UNAUTHORIZED: Final = 401
+_NOT_FOUND: Final = 404
+_BAD_GATEWAY: Final = 502
+_SERVICE_UNAVAILABLE: Final = 503
 
 _ERRORS: Final = {
     "connection refused": "connection_refused",
@@ -123,12 +130,12 @@ def _public_servers(options: ProxyOptions, cluster_id: str) -> Json:
     from_balancer = {"remote_ip": {"ranges": balancers}}
     drop_claims = _route({"not": [from_balancer]}, _headers(delete=_CLAIMS))
     preparations = [_close_at_shutdown(), _lower_case_host(), drop_claims]
-    not_found = _route({}, _response(HTTPStatus.NOT_FOUND, "no service has this name and path\n"))
+    not_found = _route({}, _response(_NOT_FOUND, "no service has this name and path\n"))
 
     decrypted_by_balancer = {**from_balancer, "header": {"X-Forwarded-Proto": ["https"]}}
     http_routes = [
         *preparations,
-        _route({"path": [proxy.PROBE_PATH]}, _response(HTTPStatus.OK, cluster_id)),
+        _route({"path": [proxy.PROBE_PATH]}, _response(_OK, cluster_id)),
         _route(decrypted_by_balancer, _then(_serve_domain())),
         _if_known("host", _redirect(_HOST)),
         not_found,
@@ -181,9 +188,7 @@ def _error_routes() -> list[Json]:
     """Return the routes that name the reason in Proxy-Status when a service does not answer."""
     routes = []
     for pattern, name in _ERRORS.items():
-        response = _response(
-            HTTPStatus.BAD_GATEWAY, "", {"Proxy-Status": f"stackyard; error={name}"}
-        )
+        response = _response(_BAD_GATEWAY, "", {"Proxy-Status": f"stackyard; error={name}"})
         routes.append(_route(_matches("{http.error.message}", "error", pattern), response))
     return routes
 
@@ -212,7 +217,7 @@ def _follow_route_file() -> Json:
     file_name = "{http.matchers.file.relative}"
     address = "=([0-9.]+):([0-9]+)"
     stopped = _response(
-        HTTPStatus.SERVICE_UNAVAILABLE,
+        _SERVICE_UNAVAILABLE,
         "This service is stopped. Try again later.\n",
         {"Retry-After": "60"},
     )
@@ -234,7 +239,7 @@ def _password() -> Json:
     )
     is_known = _exists(f"/passwords/{_HOST}/={{http.regexp.login.1}}")
     ask = _response(
-        HTTPStatus.UNAUTHORIZED,
+        _UNAUTHORIZED,
         "This site needs a password.\n",
         {"WWW-Authenticate": 'Basic realm="site"'},
     )
@@ -267,8 +272,8 @@ def _local_routes() -> list[Json]:
     key = _then(rewrite, _route({}, {"handler": "file_server", "root": DIRECTORY}))
     return [
         _if_known("{http.request.uri.query.server_name}", key),
-        _route({"path": ["/"], **_exists("/written")}, _response(HTTPStatus.OK)),
-        _route({}, _response(HTTPStatus.NOT_FOUND)),
+        _route({"path": ["/"], **_exists("/written")}, _response(_OK)),
+        _route({}, _response(_NOT_FOUND)),
     ]
 
 
@@ -315,12 +320,10 @@ def _matches(variable: str, name: str, pattern: str) -> Json:
     return {"vars_regexp": {variable: {"name": name, "pattern": pattern}}}
 
 
-def _response(status: HTTPStatus, body: str = "", headers: dict[str, str] | None = None) -> Json:
+def _response(status: int, body: str = "", headers: dict[str, str] | None = None) -> Json:
     lists = {name: [value] for name, value in (headers or {}).items()}
     return {"handler": "static_response", "status_code": status, "body": body, "headers": lists}
 
 
 def _redirect(name: str) -> Json:
-    return _response(
-        HTTPStatus.PERMANENT_REDIRECT, "", {"Location": f"https://{name}{{http.request.uri}}"}
-    )
+    return _response(_PERMANENT_REDIRECT, "", {"Location": f"https://{name}{{http.request.uri}}"})
