@@ -1,14 +1,20 @@
 """``stack audit``: shows the cluster's audit log."""
 
+from http import HTTPStatus
+from typing import Final
+
 import click
 
 from stack.console.command_context import if_unsupported, parse_since, pass_client
 from stack.console.option_groups import text_option
 from stack.console.output.rows import table_columns
-from stack.console.output.tables import Listing, list_options
+from stack.console.output.tables import Listing, date_and_time, list_options
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.errors import NotFound
+
+_DEFAULT_LIMIT: Final = 50
+"""About one screen of entries."""
 
 _COLUMNS = table_columns(
     "At=TIME", "Who", "Origin=FROM", "Node", "Action", "Stack", "Revision", "Changes"
@@ -24,7 +30,7 @@ _SHOWN_CHANGES = 3
 @click.option(
     "-n",
     "--limit",
-    default=50,
+    default=_DEFAULT_LIMIT,
     show_default=True,
     type=click.IntRange(min=0),
     help="Maximum number of entries; 0 for all.",
@@ -37,19 +43,22 @@ def audit(client: EngineClient, *, stack: str, since: str, limit: int, listing: 
     Rejected requests of deploy tokens are included, at most one per minute. The table shows three
     changes per record, and --json up to 50. The newest 3000 records are kept.
     """
-    with if_unsupported(NotFound(404, "the server does not support audit logs: connect to stackd")):
+    with if_unsupported(
+        NotFound(HTTPStatus.NOT_FOUND, "the server does not support audit logs: connect to stackd")
+    ):
         found = client.audit(stack=stack, since=parse_since(since, client), limit=limit)
     rows = found if listing.form == "json" else [_row(one) for one in found]
-    for row in rows if listing.form == "table" else ():
-        if row["Who"].startswith("user "):  # as in the history and on the dashboard
-            row["Who"] = f"{row['Who'].removeprefix('user ')}@{row['Node']}"
+    if listing.form == "table":
+        for row in rows:
+            if row["Who"].startswith("user "):  # as in the history and on the dashboard
+                row["Who"] = f"{row['Who'].removeprefix('user ')}@{row['Node']}"
     listing.show(rows, _COLUMNS)
 
 
 def _row(entry: Json) -> Json:
     return {
         **entry,
-        "At": entry["At"][:19].replace("T", " "),
+        "At": date_and_time(entry["At"]),
         "Node": entry["Node"]["Hostname"] or entry["Node"]["ID"],
         "Revision": entry["Revision"] or "",
         "Changes": _changes(entry),

@@ -4,6 +4,7 @@ The module of a command is imported when the command runs.
 """
 
 import importlib
+from typing import NamedTuple
 
 import click
 
@@ -30,68 +31,82 @@ Exit codes:
   2  wrong usage or an invalid compose file
 """
 
+
+class Entry(NamedTuple):
+    """A command in the table."""
+
+    location: str  # "MODULE:ATTRIBUTE", with the module relative to the package `stack`
+    summary: str
+
+
 SECTIONS = {
     "Stacks": {
-        "deploy": ("cli.deploy:deploy", "Deploy or update a stack from a compose file."),
-        "build": ("cli.build:build", "Build the images of a compose project."),
-        "diff": ("cli.diff:diff", "Show what a deployment would change."),
-        "status": ("cli.status:status", "Show the status of a stack's services."),
-        "wait": ("cli.history:wait", "Wait until all services of a stack are running."),
-        "ls": ("cli.ls:ls", "List stacks."),
-        "ps": ("cli.ls:ps", "List the tasks of a stack."),
-        "services": ("cli.ls:services", "List the services of a stack."),
-        "top": ("features.usage.commands:top", "Show CPU, memory and network usage."),
-        "logs": ("cli.logs:stack_logs", "Show the logs of a stack, service or task."),
-        "run": ("features.run.commands:run", "Run a command in a new container of a service."),
-        "exec": ("cli.exec:exec_", "Run a command in a task, on any node."),
-        "cp": ("cli.cp:cp", "Copy files from and to a task, on any node."),
-        "attach": ("cli.exec:attach", "Connect to the main process of a task."),
-        "port-forward": ("cli.port_forward:port_forward", "Forward a local port to a service."),
-        "history": ("cli.history:history", "List the revisions of a stack."),
-        "rollback": ("cli.history:rollback", "Roll back a stack to an earlier revision."),
-        "rm": ("cli.remove:rm", "Remove stacks."),
-        "unlock": ("cli.status:unlock", "Release the deployment lock of a stack."),
+        "deploy": Entry("cli.deploy:deploy", "Deploy or update a stack from a compose file."),
+        "build": Entry("cli.build:build", "Build the images of a compose project."),
+        "diff": Entry("cli.diff:diff", "Show what a deployment would change."),
+        "status": Entry("cli.status:status", "Show the status of a stack's services."),
+        "wait": Entry("cli.history:wait", "Wait until all services of a stack are running."),
+        "ls": Entry("cli.ls:ls", "List stacks."),
+        "ps": Entry("cli.ls:ps", "List the tasks of a stack."),
+        "services": Entry("cli.ls:services", "List the services of a stack."),
+        "top": Entry("features.usage.commands:top", "Show CPU, memory and network usage."),
+        "logs": Entry("cli.logs:stack_logs", "Show the logs of a stack, service or task."),
+        "run": Entry("features.run.commands:run", "Run a command in a new container of a service."),
+        "exec": Entry("cli.exec:exec_", "Run a command in a task, on any node."),
+        "cp": Entry("cli.cp:cp", "Copy files from and to a task, on any node."),
+        "attach": Entry("cli.exec:attach", "Connect to the main process of a task."),
+        "port-forward": Entry(
+            "cli.port_forward:port_forward", "Forward a local port to a service."
+        ),
+        "history": Entry("cli.history:history", "List the revisions of a stack."),
+        "rollback": Entry("cli.history:rollback", "Roll back a stack to an earlier revision."),
+        "rm": Entry("cli.remove:rm", "Remove stacks."),
+        "unlock": Entry("cli.status:unlock", "Release the deployment lock of a stack."),
     },
     "As in Docker Compose": {
-        "up": ("cli.up:up", "Deploy the project in this directory, or some services."),
-        "down": ("cli.remove:down", "Remove the project's stack."),
-        "stop": ("cli.lifecycle:stop", "Stop services."),
-        "start": ("cli.lifecycle:start", "Start stopped services."),
-        "restart": ("cli.lifecycle:restart", "Restart services in a rolling update."),
-        "pull": ("cli.up:pull", "Look up the project's newest images."),
+        "up": Entry("cli.up:up", "Deploy the project in this directory, or some services."),
+        "down": Entry("cli.remove:down", "Remove the project's stack."),
+        "stop": Entry("cli.lifecycle:stop", "Stop services."),
+        "start": Entry("cli.lifecycle:start", "Start stopped services."),
+        "restart": Entry("cli.lifecycle:restart", "Restart services in a rolling update."),
+        "pull": Entry("cli.up:pull", "Look up the project's newest images."),
     },
     "Compose files": {
-        "config": ("cli.config:config", "Validate a compose project and print it."),
-        "check": ("cli.check:check", "Check a compose project for problems on several nodes."),
-        "import": ("cli.import_stack:import_stack", "Write compose files for a running stack."),
+        "config": Entry("cli.config:config", "Validate a compose project and print it."),
+        "check": Entry("cli.check:check", "Check a compose project for problems on several nodes."),
+        "import": Entry(
+            "cli.import_stack:import_stack", "Write compose files for a running stack."
+        ),
     },
     "Cluster": {
-        "cluster": ("cli.cluster:cluster", "Manage the cluster."),
-        "node": ("cli.node:node", "Manage nodes."),
-        "service": ("cli.service:service", "Manage services."),
-        "network": ("cli.network:network", "Manage networks."),
-        "proxy": ("features.proxy.commands:proxy", "Manage the built-in HTTPS reverse proxy."),
-        "image": ("features.registry.commands:image", "Manage images in the built-in registry."),
-        "volume": ("features.volumes.commands:volume", "Manage named volumes."),
-        "backup": (
+        "cluster": Entry("cli.cluster:cluster", "Manage the cluster."),
+        "node": Entry("cli.node:node", "Manage nodes."),
+        "service": Entry("cli.service:service", "Manage services."),
+        "network": Entry("cli.network:network", "Manage networks."),
+        "proxy": Entry("features.proxy.commands:proxy", "Manage the built-in HTTPS reverse proxy."),
+        "image": Entry(
+            "features.registry.commands:image", "Manage images in the built-in registry."
+        ),
+        "volume": Entry("features.volumes.commands:volume", "Manage named volumes."),
+        "backup": Entry(
             "features.backups.commands:backup",
             "Back up and restore volumes and the cluster.",
         ),
-        "secret": ("cli.secrets_and_configs:secret", "Manage secrets."),
-        "configs": ("cli.secrets_and_configs:configs", "Manage configs of services."),
-        "token": ("cli.token:token", "Manage deploy tokens."),
-        "alert": ("features.alerts.commands:alert", "Get a message when something breaks."),
-        "audit": ("cli.audit:audit", "Show the audit log of the cluster."),
-        "dashboard": ("cli.ui:ui", "Open the dashboard in a browser."),
-        "ui": ("cli.ui:ui", "Open the dashboard in a browser."),
+        "secret": Entry("cli.secrets_and_configs:secret", "Manage secrets."),
+        "configs": Entry("cli.secrets_and_configs:configs", "Manage configs of services."),
+        "token": Entry("cli.token:token", "Manage deploy tokens."),
+        "alert": Entry("features.alerts.commands:alert", "Get a message when something breaks."),
+        "audit": Entry("cli.audit:audit", "Show the audit log of the cluster."),
+        "dashboard": Entry("cli.ui:ui", "Open the dashboard in a browser."),
+        "ui": Entry("cli.ui:ui", "Open the dashboard in a browser."),
     },
     "Tools": {
-        "completion": ("cli.system:completion", "Print a shell completion script."),
-        "version": ("cli.system:version", "Show the versions of client, daemon and engine."),
-        "system": ("cli.system:system", "Low-level commands for other tools."),
+        "completion": Entry("cli.system:completion", "Print a shell completion script."),
+        "version": Entry("cli.system:version", "Show the versions of client, daemon and engine."),
+        "system": Entry("cli.system:system", "Low-level commands for other tools."),
     },
 }
-"""The commands as ``stack --help`` groups them: where each is in `stack`, and its summary."""
+"""The commands as ``stack --help`` groups them, by the titles of the sections."""
 
 FORMER_NAMES = {
     "entry": "proxy",
@@ -122,7 +137,7 @@ def import_command(name: str) -> click.Command | None:
     """Import a command; None if there is none."""
     for rows in SECTIONS.values():
         if name in rows:
-            module, _, attribute = rows[name][0].partition(":")
+            module, _, attribute = rows[name].location.partition(":")
             command: click.Command = vars(importlib.import_module(f"stack.{module}"))[attribute]
             return command
     return None

@@ -24,6 +24,9 @@ from stack.engine.containers import Containers, PathStat
 from stack.engine_api.docker_phrases import NO_SUCH_CONTAINER
 from stack.errors import NotFound, StackError, UsageError
 
+_QUEUED_CHUNKS: Final = 4
+"""So many chunks of an archive may wait to be sent, which bounds the memory of an upload."""
+
 _CHUNK_BYTES: Final = 256 * 1024
 _STANDARD: Final = "-"
 
@@ -48,8 +51,9 @@ def cp(
     place = far_source or far_destination
     if place is None or (far_source and far_destination):
         raise UsageError("give one path as TASK:PATH and the other as a local path")
-    found = find_target(client, place[0])
-    far = _Container(client.containers, found.container, place[1], archive)
+    task, path = place
+    found = find_target(client, task)
+    far = _Container(client.containers, found.container, path, archive)
     with reaching(client, found):
         if far_source:
             _copy_from(far, destination, follow_link=follow_link)
@@ -133,13 +137,14 @@ def _extract(files: tarfile.TarFile, into: Path, name: str | None, *, keep_owner
             continue  # the directory is there
         member.uname = member.gname = ""  # the container's names mean others here
         if not keep_owner:
-            member.uid, member.gid = os.geteuid(), os.getegid()
+            member.uid = os.geteuid()
+            member.gid = os.getegid()
         for path in (member.name, member.linkname if member.islnk() else ""):
             if not Path(os.path.realpath(into / path)).is_relative_to(os.path.realpath(into)):
                 raise StackError(
                     f"the container's archive is refused: {path!r} leads out of {into}"
                 )
-        member.mode &= 0o755
+        member.mode &= 0o755  # no setuid, and only the owner may write
         files.extract(member, into, set_attrs=True)
 
 
@@ -189,7 +194,7 @@ def _far_target(far: _Container, source: str, *, is_directory: bool) -> tuple[st
 
 def _archive(path: Path, name: str) -> Iterator[bytes]:
     """Yield a tar archive of a file or directory, whose root gets a name."""
-    chunks: Queue[bytes | BaseException] = Queue(maxsize=4)
+    chunks: Queue[bytes | BaseException] = Queue(maxsize=_QUEUED_CHUNKS)
 
     writer: Any = SimpleNamespace(write=lambda data: chunks.put(bytes(data)))
 

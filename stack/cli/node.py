@@ -2,13 +2,14 @@
 
 from collections.abc import Iterable, Iterator
 from shlex import quote
+from typing import Final, NamedTuple
 
 import click
 
 from stack.cli.filters import NODE_KEYS, Wanted, filter_option, of_tasks, within
 from stack.cli.node_hosts import add, uninstall
 from stack.console.command_context import now_s, pairs, pass_client, print_warnings
-from stack.console.duration_type import seconds_option
+from stack.console.duration_type import TASKS_TIMEOUT_S, seconds_option
 from stack.console.option_groups import repeated_option
 from stack.console.output.listings import show_tasks
 from stack.console.output.tables import Listing, list_options, object_format_option, show_objects
@@ -20,6 +21,9 @@ from stack.engine_api.anonymous_volumes import is_anonymous
 from stack.engine_api.docker_phrases import AMBIGUOUS
 from stack.errors import EngineError, NotFound, StackError, UsageError
 from stack.features.volumes.transfers import move_volume
+
+_REBALANCE_TIMEOUT_S: Final = 600.0
+"""Longer than for other commands, because a rebalance moves one task after the other."""
 
 _COLUMNS = {
     "ID": "ID",
@@ -214,7 +218,7 @@ To reboot a host, or restart its engine, without an interruption:
 @click.option("--move-volumes", is_flag=True, help="First move the services' volumes away.")
 @click.option("--no-mirror", is_flag=True, help="As for 'stack volume move'.")
 @click.option("--wait", is_flag=True, help="Wait until the nodes have no tasks.")
-@seconds_option("--timeout", "timeout_s", default=300.0, text="Timeout of --wait.")
+@seconds_option("--timeout", "timeout_s", default=TASKS_TIMEOUT_S, text="Timeout of --wait.")
 @pass_client
 def drain(
     client: EngineClient,
@@ -234,18 +238,9 @@ def drain(
     """
     found = [_find(client, name) for name in names]
     if move_volumes:
-        try:
-            for one in found:  # all first: no volume may move to a node that is drained next
-                _change(client, one["ID"], {}, Availability="pause")
-            for volume in _data_on(client, found)[0]:
-                move_volume(client, volume["Name"], source=volume["NodeID"], no_mirror=no_mirror)
-        except BaseException:  # also Ctrl-C: services stopped for a move continue where they were
-            for one in found:
-                _change(
-                    client, one["ID"], {}, Availability=one["Spec"].get("Availability") or "active"
-                )
-            raise
-    warnings = [*_held_services(*_data_on(client, found))]  # a drain gives some volumes up at once
+        _move_volumes_away(client, found, no_mirror=no_mirror)
+    # The warnings are collected first, because a drain gives up some volumes at once.
+    warnings = list(_held_services(_data_on(client, found)))
     for one in found:
         _change(client, one["ID"], {}, Availability="drain")
         say(node_name(one))
@@ -254,23 +249,46 @@ def drain(
         wait_until_empty(client, found, timeout_s=timeout_s, report=say)
 
 
-def _data_on(client: EngineClient, nodes: Iterable[Node]) -> tuple[list[Json], list[Json]]:
-    """The volumes and the paths on some nodes with data of services; none on other servers."""
+def _move_volumes_away(client: EngineClient, nodes: list[Node], *, no_mirror: bool) -> None:
+    """Pause nodes and move their volumes to others; after a failure, undo the pause."""
+    try:
+        for one in nodes:  # all first: no volume may move to a node that is drained next
+            _change(client, one["ID"], {}, Availability="pause")
+        for volume in _data_on(client, nodes).volumes:
+            move_volume(client, volume["Name"], source=volume["NodeID"], no_mirror=no_mirror)
+    except BaseException:  # also Ctrl-C: services stopped for a move continue where they were
+        for one in nodes:
+            before = one["Spec"].get("Availability") or "active"
+            _change(client, one["ID"], {}, Availability=before)
+        raise
+
+
+class _NodeData(NamedTuple):
+    """The volumes and the mounted paths in which services keep data, as the API lists them."""
+
+    volumes: list[Json]
+    paths: list[Json]
+
+
+def _data_on(client: EngineClient, nodes: Iterable[Node]) -> _NodeData:
+    """Return the data of services on some nodes; none if the server does not track volumes."""
     ids = {one["ID"] for one in nodes}
     try:
         listed = client.volumes()
     except NotFound:
-        return [], []
-    volumes, paths = (
-        [one for one in listed.get(kind, ()) if one["NodeID"] in ids and one["Services"]]
-        for kind in ("Volumes", "Paths")
-    )
-    return [one for one in volumes if one["Use"] == "data"], paths
+        return _NodeData(volumes=[], paths=[])
+
+    def in_use(kind: str) -> list[Json]:
+        return [one for one in listed.get(kind, ()) if one["NodeID"] in ids and one["Services"]]
+
+    volumes = [volume for volume in in_use("Volumes") if volume["Use"] == "data"]
+    return _NodeData(volumes=volumes, paths=in_use("Paths"))
 
 
-def _held_services(volumes: Iterable[Json], paths: Iterable[Json]) -> Iterator[str]:
+def _held_services(data: _NodeData) -> Iterator[str]:
     """Yield a warning for each volume or path that a drain leaves behind, or that holds a task."""
-    for one in (*paths, *(volume for volume in volumes if not volume.get("IsIdle"))):
+    used_volumes = [volume for volume in data.volumes if not volume.get("IsIdle")]
+    for one in (*data.paths, *used_volumes):
         name = one["Name"]
         services = ", ".join(one["Services"])
         if one.get("IsRenewable"):
@@ -302,7 +320,7 @@ def _held_services(volumes: Iterable[Json], paths: Iterable[Json]) -> Iterator[s
 @seconds_option(
     "--timeout",
     "timeout_s",
-    default=600.0,
+    default=_REBALANCE_TIMEOUT_S,
     text="How long to wait; the rebalance continues afterwards.",
 )
 @pass_client

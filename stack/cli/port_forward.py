@@ -5,6 +5,7 @@ import select
 import socket
 import threading
 from contextlib import closing, suppress
+from typing import Final
 
 import click
 
@@ -16,6 +17,8 @@ from stack.engine.raw_stream import RawStream
 from stack.engine_api.docker_phrases import PAGE_NOT_FOUND
 from stack.engine_api.released_phrases import NO_PORT_FORWARDING
 from stack.errors import StackError, UsageError
+
+_MAX_PORT: Final = 65535
 
 _MAX_CONNECTIONS = 100
 _CHUNK_BYTES = 64 * 1024
@@ -30,9 +33,7 @@ def port_forward(client: EngineClient, name: str, ports: str) -> None:
 
     Each connection goes to its first running task. LOCAL defaults to PORT; 0 takes a free port.
     """
-    match = re.fullmatch(r"(?:([0-9]{1,5}):)?([1-9][0-9]{0,4})", ports)
-    if not match or max(local := int(match[1] or match[2]), port := int(match[2])) > 65535:
-        raise UsageError(f"invalid port {ports!r}: expected [LOCAL:]PORT, such as 15432:5432")
+    local, port = _parse_ports(ports)
     target = find_target(client, name)
     try:
         client.request("POST", f"/containers/{target.container}/port-forward", {"port": port})
@@ -44,7 +45,7 @@ def port_forward(client: EngineClient, name: str, ports: str) -> None:
     def serve(accepted: socket.socket) -> None:
         with accepted, suppress(OSError):
             try:
-                if threading.active_count() > _MAX_CONNECTIONS + 1:
+                if threading.active_count() > _MAX_CONNECTIONS + 1:  # one is the main thread
                     raise StackError(f"refused a connection: {_MAX_CONNECTIONS} are open")
                 # The task may have been replaced.
                 container = find_target(client, target.full_text or name).container
@@ -63,29 +64,55 @@ def port_forward(client: EngineClient, name: str, ports: str) -> None:
         server.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         say(f"Forwarding 127.0.0.1:{server.getsockname()[1]} to port {port} of {target.name}")
         while True:
-            threading.Thread(target=serve, args=[server.accept()[0]], daemon=True).start()
+            connection, _ = server.accept()
+            threading.Thread(target=serve, args=[connection], daemon=True).start()
+
+
+def _parse_ports(text: str) -> tuple[int, int]:
+    """Return the local port and the task's port of ``[LOCAL:]PORT``."""
+    if match := re.fullmatch(r"(?:([0-9]{1,5}):)?([1-9][0-9]{0,4})", text):
+        port = int(match[2])
+        local = int(match[1]) if match[1] else port
+        if max(local, port) <= _MAX_PORT:
+            return local, port
+    raise UsageError(f"invalid port {text!r}: expected [LOCAL:]PORT, such as 15432:5432")
 
 
 def _relay(local: socket.socket, remote: RawStream, received: bytes) -> None:
-    """Copy both ways until both have ended; neither side is read faster than the other takes."""
+    """Copy both ways until both have ended; neither side is read faster than the other takes.
+
+    `received` is what has arrived from `remote` and still has to be sent to `local`. In the other
+    direction, `remote.waiting` counts the bytes that the stream has not sent yet.
+    """
     local.settimeout(0)
     remote.begin()
-    sources: list[socket.socket | RawStream] = [local, remote]
-    while sources or remote.waiting:
-        if remote in sources and not received:  # TLS may hold data that `select` does not see
-            received = (data := remote.read()) or b""
+    is_local_open = True
+    is_remote_open = True
+    while is_local_open or is_remote_open or remote.waiting:
+        if is_remote_open and not received:  # TLS may hold data that `select` does not see
+            data = remote.read()  # None if nothing has arrived
             if data == b"":
-                sources.remove(remote)
+                is_remote_open = False
                 local.shutdown(socket.SHUT_WR)
                 continue
-        reading = [one for one in sources if not (remote.waiting if one is local else received)]
-        writing = [one for one, has in ((local, received), (remote, remote.waiting)) if has]
+            received = data or b""
+        reading: list[socket.socket | RawStream] = []
+        writing: list[socket.socket | RawStream] = []
+        if remote.waiting:
+            writing.append(remote)
+        elif is_local_open:
+            reading.append(local)
+        if received:
+            writing.append(local)
+        elif is_remote_open:
+            reading.append(remote)
         readable, writable, _ = select.select(reading, writing, [])
         if local in writable:
             received = received[local.send(received) :]
-        if local in readable and (data := local.recv(_CHUNK_BYTES)):
-            remote.write(data)
-        elif local in readable:
-            sources.remove(local)
-            remote.end()
+        if local in readable:
+            if data := local.recv(_CHUNK_BYTES):
+                remote.write(data)
+            else:
+                is_local_open = False
+                remote.end()
         remote.flush()

@@ -54,18 +54,20 @@ class RootGroup(click.Group):
         name, *rest = without_alias(args)
         if ctx.resilient_parsing:
             return super().resolve_command(ctx, [name, *rest])
-        if name == "proxy" and all(w[:1] == "-" and w not in ("--help", "-h") for w in rest[:1]):
+        if name == "proxy" and _lacks_subcommand(rest):
             rest.insert(0, "status")
-        if name not in (known := self.list_commands(ctx)) and not name.startswith("-"):
+        known = self.list_commands(ctx)
+        if name not in known and not name.startswith("-"):
             ctx.fail(f"No such command {name!r}. {suggest(name, known)}".rstrip())
-        if rest and (hint := IN_GROUPS.get((name, rest[0]), "")):
+        if rest and (name, rest[0]) in IN_GROUPS:
+            hint = IN_GROUPS[name, rest[0]]
             ctx.fail(f"No such command '{name} {rest[0]}'. {sentence(hint)}")
         if name in _OF_PROJECT and {"-c", "-f", "-p"} & {*rest}:
             ctx.fail(f"Name the project before the command: stack -f FILE -p STACK {name}")
         return super().resolve_command(ctx, [name, *rest])
 
     def invoke(self, ctx: click.Context) -> Any:
-        """Run the command, and explain errors that another server may not have."""
+        """Run the command; an error that depends on the server gets a note on which was asked."""
         try:
             return super().invoke(ctx)
         except StackError as error:
@@ -75,7 +77,7 @@ class RootGroup(click.Group):
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
         """Complete command names without importing the commands."""
         found = [
-            CompletionItem(name, help=row[1])
+            CompletionItem(name, help=row.summary)
             for rows in SECTIONS.values()
             for name, row in rows.items()
             if name.startswith(incomplete)
@@ -89,7 +91,16 @@ class RootGroup(click.Group):
         column = max(len(name) for rows in SECTIONS.values() for name in rows)
         for title, rows in SECTIONS.items():
             with formatter.section(title):
-                formatter.write_dl([(name.ljust(column), row[1]) for name, row in rows.items()])
+                formatter.write_dl(
+                    [(name.ljust(column), row.summary) for name, row in rows.items()]
+                )
+
+
+def _lacks_subcommand(words: list[str]) -> bool:
+    """Whether the words after a group's name neither name a command nor ask for help."""
+    if not words:
+        return True
+    return words[0].startswith("-") and words[0] not in ("--help", "-h")
 
 
 def _complete_contexts(_ctx: object, _param: object, incomplete: str) -> list[CompletionItem]:

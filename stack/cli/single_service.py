@@ -36,7 +36,7 @@ def request_from_files(client: EngineClient, service: ServiceOfFiles) -> Json:
         raise StackError(f"{service.name} mounts a large directory: run 'stack up -d' first")
     create_paths(wanted)
     pinning = StackPinning(
-        images, client, lambda stack: supply_images(client, loaded, stack, lambda: None)
+        images, client, lambda lacking: supply_images(client, loaded, lacking, lambda: None)
     )
     pinned = pinning.pinned(wanted, observed)
     # Without the deployed services, the plan has the whole spec even if that has not changed.

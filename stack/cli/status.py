@@ -16,6 +16,7 @@ from stack.deploy.converge import read_progress
 from stack.deploy.path_owners import OwnedPath, owned_paths
 from stack.deploy.way_back import way_back
 from stack.engine.client import EngineClient
+from stack.engine.payloads import Json
 from stack.errors import EngineError, StackError
 from stack.features.proxy.probe import certificate_problem, expiry_of
 
@@ -38,34 +39,41 @@ def status(client: EngineClient, stack: str, *, listing: Listing) -> None:
     services = read_progress(client, stack, ())
     found = [msgspec.structs.asdict(one.after_rollback().event) for one in services]
     if not found:
-        raise StackError(f"nothing found in stack: {stack}{note and f': {note}'}")
+        reason = f": {note}" if note else ""
+        raise StackError(f"nothing found in stack: {stack}{reason}")
     rows = [{**row, "counts": _counts(row)} for row in found]
     paths = owned_paths(client, stack)
-    if listing.form != "table":
-        rows = [row | _paths_of(row["name"], paths) for row in rows]
+    if listing.form == "table":
+        scheduled = {one.name for one in services if one.has_next_run}
+        rows = [_for_people(row, is_scheduled=row["name"] in scheduled) for row in rows]
+    else:
         deployment = msgspec.to_builtins(deployment_status.read_status(client, stack))
-        rows = [{**row, **deployment} for row in rows]
+        rows = [row | _paths_of(row["name"], paths) | deployment for row in rows]
     if listing.form == "json":
         for row in rows:
             del row["counts"]  # redundant
-    scheduled = {one.name for one in services if one.has_next_run}
-    for row in rows if listing.form == "table" else ():
-        if row["former"] and not row["running"]:  # the counts are of the new version
-            row["reason"] = "; ".join(filter(None, ("the old version still runs", row["reason"])))
-        if row["name"] in scheduled:
-            row |= {"phase": "scheduled", "counts": ""}
-        elif row["phase"] == "running" and row["wanted"] == 0:
-            row |= {"phase": "stopped", "reason": row["reason"] or "no replicas are wanted"}
     listing.show(rows, _COLUMNS)
     print_warnings(text for one in services for text in one.warnings)
     if listing.form == "table":
-        is_left = any(row["phase"] == "stopped" for row in found) and not state.get("Lease")
-        advice = way_back(client, stack) if is_left else []
+        is_abandoned = any(row["phase"] == "stopped" for row in found) and not state.get("Lease")
+        advice = way_back(client, stack) if is_abandoned else []
         domains = "\n".join(_domains(client, {row["name"] for row in found}))
         owners = "\n".join(map(str, paths))
         holder = deployment_status.describe_holder(state)
         for line in filter(None, (owners, domains, note, holder, *advice)):
             say(f"\n{line}")
+
+
+def _for_people(service: Json, *, is_scheduled: bool) -> Json:
+    """Return a service's row for the table, whose phases and reasons say more than in JSON."""
+    row = dict(service)
+    if row["former"] and not row["running"]:  # the counts are of the new version
+        row["reason"] = "; ".join(filter(None, ("the old version still runs", row["reason"])))
+    if is_scheduled:
+        row |= {"phase": "scheduled", "counts": ""}
+    elif row["phase"] == "running" and row["wanted"] == 0:
+        row |= {"phase": "stopped", "reason": row["reason"] or "no replicas are wanted"}
+    return row
 
 
 def _paths_of(service: str, paths: list[OwnedPath]) -> dict[str, object]:
@@ -77,9 +85,12 @@ def _domains(client: EngineClient, services: set[str]) -> Iterator[str]:
     with suppress(EngineError):  # Docker Swarm and the first releases have no reverse proxy
         proxy = client.proxy()
         for route in (one for one in proxy["Routes"] if one["Service"] in services):
-            down = "" if proxy["Nodes"] else "is not served: see 'stack proxy status'"
-            text = down or certificate_problem(route, client.now_s())
-            text = text or f"has a certificate until {expiry_of(route)} UTC"
+            if not proxy["Nodes"]:
+                text = "is not served: see 'stack proxy status'"
+            elif problem := certificate_problem(route, client.now_s()):
+                text = problem
+            else:
+                text = f"has a certificate until {expiry_of(route)} UTC"
             yield f"{route['Service']}: https://{route['Name']}{route['Path']} {text}"
 
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from http import HTTPStatus
 from typing import NamedTuple
 
 from stack.console.output.listings import natural_order
@@ -42,13 +43,7 @@ def find_target(client: EngineClient, text: str) -> Target:
         StackError: several stacks have it.
     """
     services = client.services()
-    place = ""
-    service = service_called(services, text)
-    ends = [at for at, character in enumerate(text) if character == "."]
-    while service is None and ends:  # host names have dots, too
-        at = ends.pop()
-        place = text[at + 1 :]
-        service = service_called(services, text[:at])
+    service, place = _service_and_place(services, text)
     if service is None:
         # a container, or the ID of a task
         return Target(text, text, _stack_hint(client, services, text))
@@ -60,14 +55,15 @@ def find_target(client: EngineClient, text: str) -> Target:
         if not place or place in _places(client, task):
             container = (task["Status"].get("ContainerStatus") or {}).get("ContainerID")
             shown = f"{full_name}.{task.get('Slot') or task['NodeID']}"
-            return Target(str(container), shown, "", task["NodeID"], shown if place else full_name)
+            full_text = shown if place else full_name
+            return Target(str(container), shown, node_id=task["NodeID"], full_text=full_text)
     wanted = f"task {full_name}.{place}" if place else f"task of service {full_name}"
-    raise NotFound(404, f"no {wanted} runs: see 'stack service ps {full_name}'")
+    raise NotFound(HTTPStatus.NOT_FOUND, f"no {wanted} runs: see 'stack service ps {full_name}'")
 
 
 @contextmanager
 def reaching(client: EngineClient, target: Target) -> Iterator[None]:
-    """Explain in an error why there may be no container for the server."""
+    """Add a note to the server's error that the target's container does not exist, saying why."""
     try:
         yield
     except NotFound as error:
@@ -79,6 +75,21 @@ def reaching(client: EngineClient, target: Target) -> Iterator[None]:
             with suppress(StackError):  # such as a node that has left: the first error counts
                 _explain_place(client, target, error)
         raise
+
+
+def _service_and_place(services: list[Service], text: str) -> tuple[Service | None, str]:
+    """Split ``SERVICE[.PLACE]``, where the place is a slot or a node; None if no service fits.
+
+    Names of services and of hosts may have dots too, so the longest name of a service wins.
+    """
+    place = ""
+    service = service_called(services, text)
+    dots = [at for at, character in enumerate(text) if character == "."]
+    while service is None and dots:
+        at = dots.pop()
+        place = text[at + 1 :]
+        service = service_called(services, text[:at])
+    return service, place
 
 
 def _explain_place(client: EngineClient, target: Target, error: NotFound) -> None:

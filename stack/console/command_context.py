@@ -1,4 +1,7 @@
-"""Connects commands to the API, and has what else they share: time, KEY=VALUE options, output."""
+"""Connects commands to the API, and has small things that many commands share.
+
+These are the clock, the parsing of --since and of KEY=VALUE options, and the printing of warnings.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +53,9 @@ def new_client(ctx: click.Context) -> EngineClient:
     from stack.engine.endpoint import remembered_host
 
     file = ctx.find_root().params.get("token_file")
-    token = (read_text(file).strip() or "-") if file else ""
+    token = ""
+    if file:
+        token = read_text(file).strip() or "-"  # an empty file is an invalid token, not none
     host = given_host(ctx)
     context = given_context(ctx)
     client = EngineClient.at(host, token, context)
@@ -83,9 +88,10 @@ def context_of(ctx: click.Context) -> FollowedContext | None:
 
 
 def add_server_notes(error: StackError, ctx: click.Context) -> None:
-    """Say in an error that another server may not have why this one was asked, and name others.
+    """Add notes to an error that may come from asking the wrong server.
 
-    Those are the managers, if it is a worker; the why is the followed context of Docker's client.
+    They say why this server was asked (a remote token, a Docker context or the remembered cluster),
+    and they name the managers if it is a worker.
     """
     if isinstance(error, Unavailable) and OF_WORKERS in str(error):
         _add_managers(error, ctx)
@@ -160,7 +166,8 @@ def pairs(option: str, texts: Sequence[str]) -> dict[str, str]:
     for text in texts:
         if text[:1] in ("", "="):
             raise UsageError(f"invalid {option} {text!r}: expected KEY=VALUE")
-    return dict(text.partition("=")[::2] for text in texts)
+    parts = (text.partition("=") for text in texts)
+    return {key: value for key, _, value in parts}
 
 
 def print_warnings(warnings: Iterable[object]) -> None:

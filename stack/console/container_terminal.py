@@ -24,8 +24,17 @@ from stack.errors import UsageError
 
 _CHUNK_BYTES: Final = 64 * 1024
 _MAX_WAITING_BYTES: Final = 256 * 1024
+"""Standard input is not read while this much input waits to be sent to the command."""
+
 _PASSED: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+_INTERRUPTS_TO_QUIT: Final = 3
+"""This Ctrl-C ends the client instead of being passed on, in case the command ignores it."""
+
+_SIGNAL_EXIT_BASE: Final = 128
+"""Shells report a process that a signal has ended with this number plus that of the signal."""
+
 _END_S: Final = 2.0
+"""How long the engine may take to notice the end of a process whose output has ended."""
 _END_POLL_S: Final = 0.05
 
 DEFAULT_KEYS: Final = "ctrl-p,ctrl-q"
@@ -40,7 +49,7 @@ class Session(NamedTuple):
     has_terminal: bool  # then the command's output has no frames
     has_input: bool = True  # standard input goes to the command
     passes_signals: bool = False  # except the third Ctrl-C
-    detach_keys: str = ""  # with which users of a terminal leave the command alone
+    detach_keys: str = ""  # they disconnect a terminal, and leave the command running
 
     def converse(self, stream: RawStream, early: bytes) -> bool:
         """Copy in both directions until the output ends; return False if the user has left before.
@@ -55,28 +64,36 @@ class Session(NamedTuple):
             stream.begin()
             # TLS may have decrypted more than the head, and the socket would not tell.
             rest = self._print(early + (stream.read() or b""))
-            sources = [resized, stream.fileno(), *[stdin] * self.has_input]
+            is_input_open = self.has_input
             while True:
+                sources = [resized, stream.fileno()]
                 # Input that the command does not take waits in its pipe, not here.
-                listened = sources if stream.waiting < _MAX_WAITING_BYTES else sources[:2]
-                ready, _, _ = select.select(listened, [stream] if stream.waiting else [], [])
+                if is_input_open and stream.waiting < _MAX_WAITING_BYTES:
+                    sources.append(stdin)
+                ready, _, _ = select.select(sources, [stream] if stream.waiting else [], [])
                 if stream.fileno() in ready:
                     if (data := stream.read()) == b"":
                         return True
                     rest = self._print(rest + (data or b""))
                 if resized in ready and os.read(resized, _CHUNK_BYTES) and self.has_terminal:
-                    self.containers.tell(self.place, "resize", dict(zip("wh", size(), strict=True)))
-                if stdin in ready and (typed := os.read(stdin, _CHUNK_BYTES)):
-                    if (passed := keys.passed(typed) if is_raw else typed) is None:
-                        return False
-                    stream.write(passed)
-                elif stdin in ready:
-                    stream.end()
-                    sources.remove(stdin)
+                    width, height = size()
+                    self.containers.tell(self.place, "resize", {"w": width, "h": height})
+                if stdin in ready:
+                    if typed := os.read(stdin, _CHUNK_BYTES):
+                        passed = keys.passed(typed) if is_raw else typed
+                        if passed is None:
+                            return False
+                        stream.write(passed)
+                    else:
+                        stream.end()
+                        is_input_open = False
                 stream.flush()
 
     def _take_over(self, undo: ExitStack, *, is_raw: bool) -> int:
-        """Take terminal and signals; return a pipe that is readable now and after each resize."""
+        """Handle signals, and make the terminal raw if `is_raw`; `undo` gets what reverts that.
+
+        Returns a pipe that is readable now, and again after each resize of the terminal.
+        """
         reading, writing = os.pipe()
         undo.callback(os.close, reading)
         undo.callback(os.close, writing)
@@ -86,14 +103,20 @@ class Session(NamedTuple):
         def handle(number: int, _frame: object) -> None:
             if number == signal.SIGWINCH:
                 os.write(writing, b"x")
-            elif not self.passes_signals or (number == signal.SIGINT and next(interrupts) == 3):
-                raise Exit(128 + number)  # which restores the terminal
-            else:
-                self.containers.tell(self.place, "kill", {"signal": signal.Signals(number).name})
+                return
+            is_insisting = number == signal.SIGINT and next(interrupts) == _INTERRUPTS_TO_QUIT
+            if is_insisting or not self.passes_signals:
+                raise Exit(_SIGNAL_EXIT_BASE + number)  # which restores the terminal
+            self.containers.tell(self.place, "kill", {"signal": signal.Signals(number).name})
 
-        kinds = _PASSED if self.passes_signals else (signal.SIGTERM,) * is_raw
-        for kind in (signal.SIGWINCH, *kinds):
-            undo.callback(signal.signal, kind, signal.signal(kind, handle))
+        handled = [signal.SIGWINCH]
+        if self.passes_signals:
+            handled += _PASSED
+        elif is_raw:
+            handled.append(signal.SIGTERM)
+        for kind in handled:
+            former_handler = signal.signal(kind, handle)
+            undo.callback(signal.signal, kind, former_handler)
         if is_raw:  # every key goes to the command, Ctrl-C as well
             before = termios.tcgetattr(sys.stdin)
             undo.callback(termios.tcsetattr, sys.stdin, termios.TCSADRAIN, before)
@@ -109,20 +132,22 @@ class Session(NamedTuple):
 
 
 def exit_code(read_state: Callable[[], Json]) -> int | None:
-    """Return the exit code of a process whose output has ended, None if it goes on without.
+    """Return the exit code of a process whose output has ended; None if it keeps running.
 
     Args:
         read_state: returns its state: Running and ExitCode. The engine notices the end of a process
             a little later than that of its output.
     """
     deadline_s = time.monotonic() + _END_S
-    while (state := read_state())["Running"] and time.monotonic() < deadline_s:
+    state = read_state()
+    while state["Running"] and time.monotonic() < deadline_s:
         time.sleep(_END_POLL_S)
+        state = read_state()
     return None if state["Running"] else int(state["ExitCode"] or 0)
 
 
 class DetachKeys:
-    """Finds the keys that leave a command alone in what is typed."""
+    """Watches what is typed for the sequence of keys that disconnects from a command."""
 
     def __init__(self, names: str) -> None:
         """Read keys such as "ctrl-p,ctrl-q" or "x".
@@ -131,12 +156,12 @@ class DetachKeys:
             UsageError: there is no such key.
         """
         self._sequence = b"".join(_key(name) for name in names.split(","))
-        self._held = b""  # those of them that were typed last
+        self._held = b""  # the beginning of the sequence, if that was typed last
 
     def passed(self, typed: bytes) -> bytes | None:
-        """Return what the command gets, None once all keys were typed.
+        """Return the input to pass on to the command; None once the whole sequence was typed.
 
-        The first keys wait for the next ones, which show whether they are meant.
+        The beginning of the sequence is held back until the next keys show whether it was meant.
         """
         typed = self._held + typed
         if self._sequence in typed:
@@ -147,6 +172,7 @@ class DetachKeys:
 
 
 def _key(name: str) -> bytes:
+    """Return the byte of a key such as "x" or "ctrl-p"; Ctrl keeps a letter's low five bits."""
     if len(name) == 1 and name.isascii():
         return name.encode()
     _, control, letter = name.lower().partition("ctrl-")

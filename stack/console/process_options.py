@@ -33,9 +33,14 @@ class Process(msgspec.Struct, frozen=True):
 
     @property
     def variables(self) -> list[str]:
-        """Each as NAME=VALUE; one without a value has that of this process, if any."""
-        known = (one for one in self.env if "=" in one or one in os.environ)
-        return [one if "=" in one else f"{one}={os.environ[one]}" for one in known]
+        """The values of --env as NAME=VALUE. A bare NAME gets our own value, or is left out."""
+        variables = []
+        for text in self.env:
+            if "=" in text:
+                variables.append(text)
+            elif text in os.environ:
+                variables.append(f"{text}={os.environ[text]}")
+        return variables
 
 
 process_options = option_group(

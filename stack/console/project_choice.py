@@ -18,7 +18,9 @@ if TYPE_CHECKING:
 def root_option(name: str) -> Any:
     """Return the value of an option before the command; () if it is not given."""
     ctx = click.get_current_context(silent=True)
-    return (ctx and ctx.find_root().params.get(name)) or ()
+    if ctx is None:
+        return ()
+    return ctx.find_root().params.get(name) or ()
 
 
 def chosen_source(
@@ -55,7 +57,10 @@ def stack_here(advice: str = "name a STACK") -> str:
 
 
 def stack_argument(command: Function) -> Function:
-    """Declare the argument of a command. An empty one stays empty, as of a variable not set."""
+    """Declare the argument STACK, which defaults to the project in this directory.
+
+    An empty argument stays empty, since it may come from a script's variable that is not set.
+    """
 
     @functools.wraps(command)
     def run(*arguments: Any, stack: str | None, **options: Any) -> Any:

@@ -1,7 +1,7 @@
-"""A persistent connection to an Engine API over a unix socket, TCP, TLS or SSH.
+"""Keeps a connection to an Engine API over a unix socket, TCP, TLS or SSH.
 
-Negotiates the API version and turns error responses into the errors of `stack.errors`.  The docker
-SDK is not used because importing it takes a third of a second.
+It negotiates the API version, and raises the errors of `stack.errors` for error responses. The
+docker SDK is not used because importing it takes a third of a second.
 
 This module matches text of Docker Swarm.
 """
@@ -14,6 +14,7 @@ import os
 import re
 import time
 from collections.abc import Iterable, Iterator, Mapping
+from http import HTTPStatus
 from socket import socket
 from threading import RLock
 from typing import TYPE_CHECKING, Any, Self
@@ -38,8 +39,12 @@ if TYPE_CHECKING:
 
 NEWEST_API = (1, 50)
 
-_BAD_REQUEST = 400
 _SHOWN = 300  # characters of a response that is not an API error
+_ERRORS: Mapping[int, type[EngineError]] = {
+    HTTPStatus.NOT_FOUND: NotFound,
+    HTTPStatus.CONFLICT: Conflict,
+    HTTPStatus.SERVICE_UNAVAILABLE: Unavailable,
+}
 _BYTES = "application/octet-stream"
 
 _COMMANDS = {
@@ -52,7 +57,7 @@ _COMMANDS = {
     "node rm": "node rm",
     "node update": "node update",
 }
-"""Our commands for those of Docker's client, which the hints of an engine name."""
+"""The commands of Docker's client that an engine's messages recommend, with ours instead."""
 _ADVICE = rf'"docker ({"|".join(_COMMANDS)})(?![\w-])'
 _GRPC_PREFIX = "(?s)^rpc error: code = .*? desc = "  # of some messages of Docker's managers
 
@@ -84,7 +89,9 @@ class Connection:
     def another(self) -> Self:
         """Return a new connection to the same endpoint."""
         other = copy.copy(self)
-        other._socket, other.default_headers, other.timeout_s = None, {}, TIMEOUT_S  # noqa: SLF001
+        other.default_headers = {}
+        other.timeout_s = TIMEOUT_S
+        other._socket = None  # noqa: SLF001
         other._lock = RLock()  # noqa: SLF001
         return other
 
@@ -179,7 +186,7 @@ class Connection:
                 if self._is_outdated(version, response.status):
                     yield from self.stream(path, query, headers, method=method, timeout_s=timeout_s)
                     return
-                if response.status >= _BAD_REQUEST:
+                if response.status >= HTTPStatus.BAD_REQUEST:
                     raise _error(response.status, response.read())
                 opened.settimeout(timeout_s)
                 yield from response.chunks()
@@ -212,7 +219,7 @@ class Connection:
         try:
             stream = open_stream(self.endpoint)
             response = exchange(stream, method, target, headers, payload, chunks)
-            if response.status >= _BAD_REQUEST:
+            if response.status >= HTTPStatus.BAD_REQUEST:
                 try:
                     raise _error(response.status, b"" if method == "HEAD" else response.read())
                 finally:
@@ -239,7 +246,7 @@ class Connection:
         The server may have been upgraded or downgraded while the command runs.
         """
         current = _common_version(self._offered)
-        if status != _BAD_REQUEST or not current or current == version:
+        if status != HTTPStatus.BAD_REQUEST or not current or current == version:
             return False
         self._prefix = current
         return True
@@ -261,8 +268,9 @@ class Connection:
                 failure.add_note("The request was not repeated, as it may have been carried out.")
             raise failure from None
         self._offered = response.headers.get("api-version")
-        self._date, self._date_at_s = response.headers.get("date", ""), time.monotonic()
-        if response.status >= _BAD_REQUEST:
+        self._date = response.headers.get("date", "")
+        self._date_at_s = time.monotonic()
+        if response.status >= HTTPStatus.BAD_REQUEST:
             raise _error(response.status, data)
         return _decode(response.headers.get("content-type", ""), data)
 
@@ -326,8 +334,8 @@ def _common_version(offered: str | None) -> str:
         major, minor = (int(part) for part in (offered or "").split("."))
     except ValueError:
         return ""
-    version = min((major, minor), NEWEST_API)
-    return f"/v{version[0]}.{version[1]}"
+    major, minor = min((major, minor), NEWEST_API)
+    return f"/v{major}.{minor}"
 
 
 def _decode(content_type: str, data: bytes) -> Any:
@@ -338,7 +346,7 @@ def _decode(content_type: str, data: bytes) -> Any:
     try:
         return json.loads(data)
     except ValueError as error:
-        raise EngineError(200, f"the server sent invalid JSON: {error}") from None
+        raise EngineError(HTTPStatus.OK, f"the server sent invalid JSON: {error}") from None
 
 
 def _error(status: int, data: bytes) -> EngineError:
@@ -353,5 +361,4 @@ def _error(status: int, data: bytes) -> EngineError:
         message += ": not supported by Docker Swarm, nor by older releases of stackd"
     if OUT_OF_SEQUENCE in message:
         return OutOfSequence(status, message)
-    kinds: dict[int, type[EngineError]] = {404: NotFound, 409: Conflict, 503: Unavailable}
-    return kinds.get(status, EngineError)(status, message)
+    return _ERRORS.get(status, EngineError)(status, message)

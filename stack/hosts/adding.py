@@ -127,6 +127,7 @@ class Addition:
         if client:
             self._ports = Ports.of(client.cluster())
         known = {node["ID"]: _peer_of(node) for node in nodes if address_of(node)}
+        # A host without a chosen address takes the one from which it reaches this manager.
         anchor = next((peer.address for peer in known.values() if peer.is_manager), "")
 
         def look(host: Host) -> None:
@@ -146,18 +147,25 @@ class Addition:
             anchor = self._peers[self.hosts[0]].address
         self._fleet.each([host for host in self.hosts if host not in self._peers], look)
         ready = [node for node in nodes if node["Status"]["State"] == "ready"]
-        self._others = [known[n["ID"]] for n in ready if not known[n["ID"]].host]
+        self._others = [known[node["ID"]] for node in ready if not known[node["ID"]].host]
         self._addresses = [peer.address for peer in known.values()]
-        taken = {known[node["ID"]].address: node_name(node) for node in ready}
-        for host in self._newcomers():
-            address = self._peers[host].address
-            if taken.setdefault(address, host.name) is not host.name:
-                self._fleet.fail(host, HostError(f"{address} is the address of {taken[address]}"))
-                del self._peers[host]
+        self._refuse_taken_addresses({known[node["ID"]].address: node_name(node) for node in ready})
         if client and self._newcomers():
             self._connect_others(self._fleet.locate(client, nodes))
 
+    def _refuse_taken_addresses(self, of_nodes: Mapping[str, str]) -> None:
+        """Fail newcomers whose address is taken; `of_nodes` has the nodes' names by address."""
+        owners = dict(of_nodes)
+        for host in self._newcomers():
+            address = self._peers[host].address
+            if address in owners:
+                self._fleet.fail(host, HostError(f"{address} is the address of {owners[address]}"))
+                del self._peers[host]
+            else:
+                owners[address] = host.name
+
     def _connect_others(self, destinations: Mapping[str, Destination]) -> None:
+        """Log in to the nodes that were not named, to open their firewalls and test their ports."""
         reached = [peer for peer in self._others if peer.node_id in destinations]
         hosts = self._fleet.connect(destinations[peer.node_id] for peer in reached)
         for peer, host in zip(reached, hosts, strict=True):
@@ -166,6 +174,7 @@ class Addition:
                 self._peers[host] = peer
 
     def _try_ports(self, *, is_founding: bool) -> None:
+        """Copy the package to the newcomers, open firewalls, and fail hosts with closed ports."""
         fleet = self._fleet
         for host, directory in fleet.each(self._newcomers(), self._packages.bring).items():
             self._peers[host].directory = directory
@@ -204,7 +213,8 @@ class Addition:
     def _open_firewall(self, host: Host) -> None:
         peer = self._peers[host]
         addresses = {self._peers[one].address for one in self._newcomers()}
-        addresses |= {*self._addresses} if host in self.hosts else set()
+        if host in self.hosts:  # the other nodes have their rules for each other already
+            addresses.update(self._addresses)
         ports = " ".join((peer.control, VOLUMES, *self._ports))
         others = sorted(addresses - {peer.address})
         if opened := step(host, "open_firewall", peer.address, ports, *others).split():
@@ -225,6 +235,7 @@ class Addition:
             host.say(warning)
 
     def _found(self, host: Host) -> None:
+        """Initialize a new cluster on its first host."""
         peer = self._peers[host]
         options = _address_options(peer)
         if self._request.encrypt:
@@ -244,8 +255,10 @@ class Addition:
             for host, peer in self._peers.items()
             if not peer.node_id and (host in self._fleet.failures or not has_cluster)
         }
+        if not gone:
+            return
         addresses = {peer.address for peer in gone.values()} - {*self._addresses}
-        for host, peer in self._peers.items() if gone else ():
+        for host, peer in self._peers.items():
             with contextlib.suppress(HostError):  # 'stack node uninstall' does the rest
                 if host in gone and peer.directory:
                     step(host, "withdraw", peer.directory)
@@ -255,7 +268,7 @@ class Addition:
     def _join_all(self, client: EngineClient) -> None:
         tokens = client.cluster()["JoinTokens"]
         before = client.nodes()
-        managers = [n["ManagerStatus"]["Addr"] for n in before if n.get("ManagerStatus")]
+        managers = [node["ManagerStatus"]["Addr"] for node in before if node.get("ManagerStatus")]
 
         def join(host: Host) -> None:
             peer = self._peers[host]
@@ -278,6 +291,7 @@ class Addition:
 
     def _finish(self, client: EngineClient, host: Host, swarm: Json, before: list[Node]) -> None:
         # A host must not pass for an older node: the label decides who gets the unlock key.
+        """Give a joined host's node its label and role, and wait until it is ready."""
         others = {node["ID"] for node in before} - {self._peers[host].node_id}
         node = node_of(host, swarm, [one for one in client.nodes() if one["ID"] not in others])
         if node is None:
@@ -315,6 +329,7 @@ class Addition:
         return [host for host in self._fleet.working(self.hosts) if not self._peers[host].node_id]
 
     def _require(self, first: Host) -> None:
+        """End the command if the host that founds the cluster has failed."""
         if first in self._fleet.failures:
             raise StackError(f"no cluster was made, as its first host {first.name} has failed")
 

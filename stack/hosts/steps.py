@@ -16,32 +16,39 @@ from stack.hosts.destination import THIS_HOST, remembered_destination
 from stack.hosts.host import Host, HostError
 
 _STEPS: Final = Path(__file__).with_suffix(".sh").read_text()
+_STEP_TIMEOUT_S: Final = 600
+"""The longest steps start the daemons, or add up the sizes of volumes."""
+
 _APT_TIMEOUT_S: Final = 3600.0
+"""apt may have to download the Docker Engine over a slow connection."""
+
+_SHOWN_LENGTH: Final = 60
+"""An error quotes so much of what a host has printed in place of an address."""
 
 
-def step(host: Host, name: str, *values: str, timeout_s: float = 600) -> str:
+def step(host: Host, name: str, *values: str, timeout_s: float = _STEP_TIMEOUT_S) -> str:
     """Run a step, and return what it has printed."""
     return host.run(f'{_STEPS}\n"$@"', name, *values, timeout_s=timeout_s).strip()
 
 
 def apt_step(host: Host, name: str, *values: str, patience_s: float) -> str:
-    """Run a step that needs apt, which a new host may use by itself for minutes."""
-    said: list[str] = []
-    locked: list[HostError] = []
+    """Run a step that needs apt, and repeat it while apt is locked, as by a new host's updates."""
+    outputs: list[str] = []
+    lock_errors: list[HostError] = []
 
     def is_done() -> bool:
         try:
-            said.append(step(host, name, *values, timeout_s=_APT_TIMEOUT_S))
+            outputs.append(step(host, name, *values, timeout_s=_APT_TIMEOUT_S))
         except HostError as error:
             if not any(words in str(error) for words in ("not get lock", "by another process")):
                 raise
-            if not locked:
+            if not lock_errors:
                 host.say("waiting for another program that uses apt")
-            locked.append(error)
-        return bool(said)
+            lock_errors.append(error)
+        return bool(outputs)
 
-    Poller().wait_until(is_done, lambda: HostError(f"apt is locked: {locked[-1]}"), patience_s)
-    return said[0]
+    Poller().wait_until(is_done, lambda: HostError(f"apt is locked: {lock_errors[-1]}"), patience_s)
+    return outputs[0]
 
 
 def open_token_port(host: Host, address: str) -> None:
@@ -74,10 +81,15 @@ def node_of(host: Host, swarm: Json, nodes: Sequence[Node]) -> Node | None:
             " or run 'stack cluster leave' there"
         )
     known = remembered_destination(node)
-    if known and host.destination != THIS_HOST and known[::2] != host.destination[::2]:
-        raise HostError(f"it says that it is node {node['ID']}, which is {known}: use that name")
-    for other in () if known else nodes:
-        if (remembered_destination(other) or ())[::2] == host.destination[::2]:
+    if known is not None:
+        if host.destination != THIS_HOST and not known.is_same_host(host.destination):
+            raise HostError(
+                f"it says that it is node {node['ID']}, which is {known}: use that name"
+            )
+        return node
+    for other in nodes:
+        recorded = remembered_destination(other)
+        if recorded is not None and recorded.is_same_host(host.destination):
             raise HostError(
                 f"it says that it is node {node['ID']}, and is recorded as {other['ID']}: if it "
                 f"was reinstalled, run 'stack node rm {other['ID']}'"
@@ -94,4 +106,4 @@ def checked_address(text: str) -> str:
     try:
         return str(ipaddress.ip_address(text.replace("%", " ")))  # a zone may be any text
     except ValueError:
-        raise HostError(f"{text[:60]!r} is not an IP address") from None
+        raise HostError(f"{text[:_SHOWN_LENGTH]!r} is not an IP address") from None

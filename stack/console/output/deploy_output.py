@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime
+from typing import Final
 
 import click
 import msgspec
@@ -33,6 +34,9 @@ from stack.deploy.failure_details import failure_events
 from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient
 from stack.errors import NotConverged, StackError
+
+_MIN_LINE_WIDTH: Final = 20
+"""Lines of the live view are not cut shorter than this, as they would say nothing."""
 
 _RESULTS: dict[int, Result] = {
     2: "wrong",
@@ -111,7 +115,7 @@ class LiveView(Output):
         self._began = self._drawn_at = now()
         super().__init__()
         self._services: dict[str, tuple[ServiceEvent, float]] = {}  # each with its time
-        self._drawn = 0
+        self._drawn = 0  # the number of lines on the screen that the next drawing replaces
 
     def show(self, event: AnyEvent) -> None:
         """Show an event."""
@@ -121,9 +125,10 @@ class LiveView(Output):
                 self._services[event.name] = event, self._now()
                 self._draw()
             case FillEvent() if event.percent < 100:  # before any service has a line
-                say(shortened(terminal.one_line(line_of(event)), max(terminal.size()[0] - 1, 20)))
+                columns, _ = terminal.size()
+                say(shortened(terminal.one_line(line_of(event)), _line_width(columns)))
                 self._drawn = 1
-                self._drawn_at = math.inf
+                self._drawn_at = math.inf  # so that `tick` leaves the line alone
             case AddressEvent() | FailureEvent() | EndEvent():
                 self._draw(is_last=True)
                 self._drawn = 0  # so that it is not erased
@@ -147,7 +152,7 @@ class LiveView(Output):
     def _draw(self, *, is_last: bool = False) -> None:
         width, height = terminal.size()
         now = self._drawn_at = self._now()
-        lines = [self._line(name, now, max(width - 1, 20)) for name in sorted(self._services)]
+        lines = [self._line(name, now, _line_width(width)) for name in sorted(self._services)]
         if not is_last and len(lines) >= height:  # what has left the screen cannot be erased
             lines[height - 2 :] = [f"and {len(lines) - height + 2} more services"]
         for line in lines:
@@ -162,7 +167,8 @@ class LiveView(Output):
         details = [event.reason, _wait_text(event, now - since)]
         phase = "" if is_done else f"{event.phase}, "
         shown = f"{progress} ({phase}{seconds} s)"
-        whole = ": ".join(filter(None, (shown, ", ".join(filter(None, details)))))
+        explanation = ", ".join(filter(None, details))
+        whole = f"{shown}: {explanation}" if explanation else shown
         text = shortened(terminal.one_line(whole), width)  # one line, or it could not be erased
         return terminal.paint(text[: len(progress)], _COLORS[event.phase]) + text[len(progress) :]
 
@@ -172,6 +178,11 @@ _COLORS = {
     **dict.fromkeys(("running", "completed"), GREEN),
     **dict.fromkeys(("rolling back", "stopped", "failed"), RED),
 }
+
+
+def _line_width(columns: int) -> int:
+    """Return how wide a line may be; the last column stays free, or the terminal may wrap it."""
+    return max(columns - 1, _MIN_LINE_WIDTH)
 
 
 def _wait_text(event: ServiceEvent, passed_s: float) -> str:

@@ -11,6 +11,7 @@ from stack.console.service_names import find_service
 from stack.console.terminal import say
 from stack.deploy.schedule_status import is_scheduled, moment, outcome, schedule_line
 from stack.engine.client import EngineClient
+from stack.engine.payloads import Json, Service
 from stack.engine_api.docker_phrases import NON_ZERO_EXIT
 from stack.engine_api.phrases import EXITED_WITH
 from stack.errors import NotFound, StackError
@@ -34,30 +35,49 @@ def run(client: EngineClient, name: str, *, detach: bool) -> None:
     try:
         number = client.request("POST", f"/stackyard/services/{service['ID']}/run")["Number"]
     except NotFound:
-        find_service(client, name)
+        find_service(client, name)  # raises if it is the service that is gone, and not the route
         raise StackError(
             "the leader does not support cron jobs: upgrade stackd on the managers"
         ) from None
     say(f"Started run {number} of {name}")
-    said = {""}
-    while not detach:
+    if not detach:
+        _wait_for_run(client, service["ID"], name, number)
+
+
+def _wait_for_run(client: EngineClient, service_id: str, name: str, number: int) -> None:
+    """Wait until a run has completed, and say once for each reason why its task is pending."""
+    shown_reasons: set[str] = set()
+    while True:
         time.sleep(_POLL_S)
-        found = find_service(client, service["ID"])
-        known = (found.get("Schedule") or {}).get("Runs")
-        ours = next((one for one in known or () if one["Number"] == number), None)
-        if known is None or (ours is None and any(one["Number"] > number for one in known)):
-            raise StackError(f"run {number} of {name} is no longer recorded")
-        if ours is not None and ours["Outcome"] == "completed":
+        if _has_completed(find_service(client, service_id), name, number):
             say(f"Run {number} of {name} completed")
             return
-        if ours is not None and ours["Outcome"] != "running":
-            has_exited = NON_ZERO_EXIT in ours["Reason"] or EXITED_WITH.is_in(ours["Reason"])
-            logs = f"; see 'stack logs {name}'" if has_exited else ""
-            raise StackError(f"run {number} of {name} {outcome(ours)}{logs}")
-        for task in client.tasks({"service": service["ID"]}):
-            if task["Status"]["State"] == "pending" and task["Status"].get("Err", "") not in said:
-                said.add(task["Status"]["Err"])
-                say(f"Waiting: {task['Status']['Err']}")
+        for task in client.tasks({"service": service_id}):
+            reason = task["Status"].get("Err", "")
+            if task["Status"]["State"] == "pending" and reason and reason not in shown_reasons:
+                shown_reasons.add(reason)
+                say(f"Waiting: {reason}")
+
+
+def _has_completed(service: Service, name: str, number: int) -> bool:
+    """Whether the run with this number has completed; false while it runs, or is yet to start.
+
+    Raises:
+        StackError: it has failed, or the service no longer records it.
+    """
+    recorded = (service.get("Schedule") or {}).get("Runs")
+    ours = next((one for one in recorded or () if one["Number"] == number), None)
+    if ours is None:
+        if recorded is None or any(one["Number"] > number for one in recorded):
+            raise StackError(f"run {number} of {name} is no longer recorded")
+        return False
+    if ours["Outcome"] == "completed":
+        return True
+    if ours["Outcome"] == "running":
+        return False
+    has_exited = NON_ZERO_EXIT in ours["Reason"] or EXITED_WITH.is_in(ours["Reason"])
+    logs = f"; see 'stack logs {name}'" if has_exited else ""
+    raise StackError(f"run {number} of {name} {outcome(ours)}{logs}")
 
 
 @click.command()
@@ -72,15 +92,17 @@ def runs(client: EngineClient, name: str, *, listing: Listing) -> None:
         raise StackError(f"service {service['Spec']['Name']} has no runs: {why}")
     rows = service["Schedule"]["Runs"]
     if listing.form == "table":
-        rows = [
-            {
-                **{key: moment(one[key]) for key in ("DueAt", "StartedAt", "EndedAt")},
-                **({"DueAt": "by hand"} if one["IsManual"] else {}),
-                "Number": str(one["Number"] or ""),
-                "Outcome": outcome(one),
-            }
-            for one in rows
-        ]
+        rows = [_row(one) for one in rows]
     listing.show(rows, _COLUMNS)
     if listing.form == "table":
         say(f"\n{schedule_line(service)}")
+
+
+def _row(recorded: Json) -> Json:
+    return {
+        "Number": str(recorded["Number"] or ""),
+        "DueAt": "by hand" if recorded["IsManual"] else moment(recorded["DueAt"]),
+        "StartedAt": moment(recorded["StartedAt"]),
+        "EndedAt": moment(recorded["EndedAt"]),
+        "Outcome": outcome(recorded),
+    }
