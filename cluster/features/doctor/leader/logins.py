@@ -1,6 +1,8 @@
 """Tries the stored registry logins, so that an expired one is found before a task has to move.
 
 The leader's engine does what ``docker login`` does, which does not count against limits on pulls.
+
+This module matches text of registries.
 """
 
 import asyncio
