@@ -7,7 +7,6 @@ This module matches text of the Docker Engine.
 """
 
 from collections.abc import Mapping
-from http import HTTPStatus
 from typing import Any, Final
 
 import msgspec
@@ -23,6 +22,7 @@ _KINDS: Final[Mapping[int, type[errors.ClusterError]]] = {
     501: errors.Unimplemented,
     503: errors.Unavailable,
 }
+_INTERNAL_SERVER_ERROR: Final = 500  # a pure module may not import `http` for its `HTTPStatus`
 _SIGNS_OF_A_RESTART: Final = (  # of the engine or of its containerd: the request is not at fault
     "containerd.sock",
     "transport is closing",
@@ -40,8 +40,7 @@ class EngineFailure(errors.ClusterError):
 def response_error(status: int, body: bytes) -> errors.ClusterError:
     """Return the error for a response with a status of 400 or higher."""
     message = response_message(status, body)
-    is_internal = status == HTTPStatus.INTERNAL_SERVER_ERROR
-    if is_internal and any(sign in message for sign in _SIGNS_OF_A_RESTART):
+    if status == _INTERNAL_SERVER_ERROR and any(sign in message for sign in _SIGNS_OF_A_RESTART):
         return errors.Unavailable(message)
     return _KINDS.get(status, EngineFailure)(message)
 
