@@ -31,6 +31,7 @@ from stack.compose.keys import ROOT as COMPOSE_KEYS
 from stack.compose.keys import Key, Status
 from stack.deploy.deployment_status import DeploymentStatus
 from stack.deploy.events import AnyEvent
+from stack.engine_api import docker_phrases, phrases
 from stack.engine_api.extensions import Extensions
 from tests.compat.api_coverage import FIELDS
 from tests.compat.compose_differences import DIFFERENCES as COMPOSE_DIFFERENCES
@@ -411,6 +412,18 @@ def _texts() -> Iterator[str]:
             for node in ast.walk(ast.parse(path.read_text())):
                 if isinstance(node, ast.Constant) and isinstance(node.value, str):
                     yield node.value
+                elif isinstance(node, ast.JoinedStr):
+                    yield "".join(map(_written_by, node.values))
+
+
+def _written_by(part: ast.expr) -> str:
+    """Return the text of a part of an f-string; of its values, only shared phrases are known."""
+    match part:
+        case ast.Constant(value=str(text)):
+            return text
+        case ast.FormattedValue(value=ast.Name(id=name)):
+            return str(getattr(phrases, name, getattr(docker_phrases, name, "\0")))
+    return "\0"
 
 
 def test_messages_in_troubleshooting_are_those_of_the_programs() -> None:
