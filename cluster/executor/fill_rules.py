@@ -372,25 +372,39 @@ class _Planner:
                 self._plan.removed.append(path)
 
     def _keep_needed_directories(self) -> None:
-        """Leave the directories that still have something in them; a cache goes with its own."""
+        """Cancel the removal or replacement of each directory that would not be empty.
+
+        Python's `CACHE` does not count as content, and is removed together with its directory.
+        A directory at which a container mounts something is not removed either.
+        """
         changes = self._plan.changes
+        # Inner directories come first: one that stays keeps the directories above it.
         for path in sorted(changes, reverse=True):
             wanted = changes[path]
-            if (wanted and wanted.is_directory) or self._volume.kind(path) != "directory":
+            stays_a_directory = wanted is not None and wanted.is_directory
+            if stays_a_directory or self._volume.kind(path) != "directory":
                 continue
-            inner = {f"{path}/{name}" for name, _ in self._volume.names(path)}
+            children = {f"{path}/{name}" for name, _ in self._volume.names(path)}
             cache = f"{path}/{CACHE}"
-            is_emptied = all(one in changes and not changes[one] for one in inner - {cache})
-            if is_emptied and (wanted or not self._before.is_mount_point(path)):
-                if cache in inner:
-                    changes |= dict.fromkeys((cache, *self._before.below(cache)))
-                continue
-            del changes[path]
-            if wanted is not None:
-                self._plan.changed.remove(path)
-                self._plan.withhold(path, self._record.files.get(path))
-            elif path in self._record.files:
-                self._files[path] = self._record.files[path]
+            is_emptied = all(self._is_to_be_removed(child) for child in children - {cache})
+            is_needed_for_mount = wanted is None and self._before.is_mount_point(path)
+            if not is_emptied or is_needed_for_mount:
+                self._cancel_change(path)
+            elif cache in children:
+                for cached in (cache, *self._before.below(cache)):
+                    changes[cached] = None
+
+    def _is_to_be_removed(self, path: str) -> bool:
+        return path in self._plan.changes and self._plan.changes[path] is None
+
+    def _cancel_change(self, path: str) -> None:
+        """Leave a directory as it is. A file that was to replace it counts as withheld."""
+        replacement = self._plan.changes.pop(path)
+        if replacement is not None:
+            self._plan.changed.remove(path)
+            self._plan.withhold(path, self._record.files.get(path))
+        elif path in self._record.files:
+            self._files[path] = self._record.files[path]
 
     def _new_record(self) -> Record:
         is_whole = self._has_files and "" in self._parts and not self._later_parts
