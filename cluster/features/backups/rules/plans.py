@@ -101,7 +101,7 @@ def due_groups(
     now_s: float,
 ) -> Iterator[Group]:
     """Yield the groups whose backup run is to begin; the `busy` volumes are in one already."""
-    for group in (with_data(state, one) for one in groups_of(state)):
+    for group in (with_data(state, whole) for whole in groups_of(state)):
         if group.names and group.backups and busy.isdisjoint(group.names):
             last = last_runs.get(group.names)
             is_early = last is not None and now_s < last.ended_s + _wait_s(state, group, last, now)
@@ -110,7 +110,9 @@ def due_groups(
 
 
 def _wait_s(state: ClusterState, group: Group, last: LastRun, now: Timestamp) -> float:
-    if any(one.policy != last.group.members[name].policy for name, one in group.members.items()):
+    if any(
+        desired.policy != last.group.members[name].policy for name, desired in group.members.items()
+    ):
         return 0  # a user may have fixed what has failed
     every_s = group.every_ns / SECOND_NS
     if next_moment(state, group, now) > now:
@@ -122,7 +124,7 @@ def is_settling(state: ClusterState, group: Group, last: LastRun | None, now_s: 
     """Whether nodes may still be about to report the backups of the last run."""
     if last is None or now_s >= last.ended_s + SETTLE_S:
         return False
-    return sum(one.taken_at >= last.began_at for one in good_sets(state, group)) < group.backups
+    return sum(kept.taken_at >= last.began_at for kept in good_sets(state, group)) < group.backups
 
 
 def group_to_back_up(state: ClusterState, name: str, now: Timestamp) -> Group:
@@ -134,9 +136,9 @@ def group_to_back_up(state: ClusterState, name: str, now: Timestamp) -> Group:
     group = backed_up_group(state, name)
     if not can_use_format(state, _BACKUPS_FORMAT):
         raise FailedPrecondition("a manager has an older stackd", "finish the upgrade first")
-    for one in group.names:
-        check_free(state, one)
-        check_certain(state, one)
+    for volume in group.names:
+        check_free(state, volume)
+        check_certain(state, volume)
     if not targets(state, group, common_source(state, group.names, now)):
         raise FailedPrecondition(lack_of_nodes(state, group, 0))
     return group
@@ -166,7 +168,7 @@ def is_due(state: ClusterState, group: Group, now: Timestamp) -> bool:
         return False
     if any(doubt_about(state, name) for name in group.names):  # this may be an outdated copy
         return False
-    ages = [now - one.taken_at for one in good_sets(state, group)]
+    ages = [now - kept.taken_at for kept in good_sets(state, group)]
     is_overdue = bool(ages) and ages[0] >= _STARTING_INTERVALS * group.every_ns
     if is_starting(state, group, source.id) and not is_overdue:
         return False  # a database that is half set up makes no good backup
@@ -183,14 +185,18 @@ def targets(state: ClusterState, group: Group, source: Node) -> list[Node]:
     except those that name the one node.
     """
     services = storage_map(state).group_of(Storage("volume", group.names[0])).services
-    asking = (one.service for one in group.members.values())
-    placements = filter(None, (one.spec.task_template.placement for one in (*services, *asking)))
+    asking = (desired.service for desired in group.members.values())
+    placements = filter(
+        None, (service.spec.task_template.placement for service in (*services, *asking))
+    )
     written = (text for placement in placements for text in placement.constraints)
     constraints = [text for text in written if not _names_one_node(text)]
-    has_files = any(has_project_files(one.spec.task_template) for one in services)
+    has_files = any(has_project_files(service.spec.task_template) for service in services)
 
     def rank(node: Node) -> tuple[bool, bool, int, int, str]:
-        newest = max((one.taken_at for one in current_on(state, node, group.members)), default=0)
+        newest = max(
+            (backup.taken_at for backup in current_on(state, node, group.members)), default=0
+        )
         kept_bytes = sum(backup.size_bytes for backup in node.backups)
         is_old = has_files and not node.supports(FILES)  # it could not take the services over
         return bool(node.full_disks), is_old, -newest, kept_bytes, node.id
@@ -227,7 +233,7 @@ def check_replaced(state: ClusterState, name: str) -> None:
     Raises:
         FailedPrecondition: they are.
     """
-    is_good = (not one.backups[0].is_damaged for one in backup_sets(state, [name]))
+    is_good = (not kept.backups[0].is_damaged for kept in backup_sets(state, [name]))
     if name in backed_up_names(state) and not any(is_good):
         raise FailedPrecondition(
             f"volume {name} has no newer backup, so the stale ones are its last: run `stack backup"
@@ -257,7 +263,7 @@ def dumping_task(state: ClusterState, group: Group, name: str, source: Node) -> 
     is_outdated = OutdatedCheck(state, service)
     for task in state.tasks_of_service(service.id):
         is_here = task.node_id == source.id and task.status.state == TaskState.RUNNING
-        if is_here and task.is_wanted and any(one.name == name for one in volumes_of(task)):
+        if is_here and task.is_wanted and any(volume.name == name for volume in volumes_of(task)):
             own = dict(policies_of(task)).get(name)
             if (own is not None and own.dump == policy.dump) or not is_outdated(task):
                 return task.id
@@ -289,7 +295,7 @@ def accept(
     home = check_home(tx.state, name, before.node_id, before.generation)
     if home.mark not in ("", frozen.mark):
         home = replace(home, generation=0, origin=None)
-    full = (one for node in tx.state.nodes for one in node.backups if not one.is_empty)
+    full = (kept for node in tx.state.nodes for kept in node.backups if not kept.is_empty)
     is_emptied = frozen.is_empty and any(b.volume == name and is_current(b, home) for b in full)
     # An anonymous volume is often a cache, which must not stop the backups of its group.
     if is_emptied and not is_anonymous(name, backup.labels):

@@ -1,6 +1,6 @@
 """Finds services whose tasks do not run, keep failing, or get poor limits from engines; pure.
 
-`diagnosis` adds these findings to those about nodes. A service is judged by the rules for
+`cluster` adds these findings to those about nodes. A service is judged by the rules for
 deployments (`cluster.orchestrator.rollout_outcome`), as if it had been deployed ten minutes ago.
 """
 

@@ -94,10 +94,12 @@ class ImageStore:
         """Return the images that were pushed under a name, and are kept."""
         if self._indexed is not self._images:
             self._by_name = defaultdict(list)
-            for one in self._images.values():
-                self._by_name[one.name].append(one)
+            for record in self._images.values():
+                self._by_name[record.name].append(record)
             self._indexed = self._images
-        return tuple(one for one in self._by_name.get(tagged_name(image), ()) if one.is_kept)
+        return tuple(
+            record for record in self._by_name.get(tagged_name(image), ()) if record.is_kept
+        )
 
     async def check_room(self, token: str) -> None:
         """Check that a deploy token may push a further image; see `push_quota`."""
@@ -171,9 +173,9 @@ class ImageStore:
         since = self._clock.now() - _QUIET_NS
         needed: set[str] = set()
         for pushes in self._pushes.values():
-            for push in [push for push, one in pushes.items() if one.heard_at <= since]:
+            for push in [push for push, running in pushes.items() if running.heard_at <= since]:
                 del pushes[push]
-            needed.update(*(one.needs for one in pushes.values()))
+            needed.update(*(running.needs for running in pushes.values()))
         return needed
 
     async def _remove_sent(self, token: str, push: str) -> None:
@@ -235,10 +237,10 @@ class ImageStore:
         for sent in images:
             if sent == merged.get(_key(sent)):
                 continue
-            one = sent.cleaned()
-            self._complete.discard(one.digest)  # it may have further platforms now
-            known = merged.get(_key(one))
-            merged[_key(one)] = one if known is None else _merged(known, one)
+            record = sent.cleaned()
+            self._complete.discard(record.digest)  # it may have further platforms now
+            known = merged.get(_key(record))
+            merged[_key(record)] = record if known is None else _merged(known, record)
         self._images = _without_forgotten(merged, self._clock.now())
         await self._save()
 
@@ -272,16 +274,16 @@ class ImageStore:
         know only one push of each image.
         """
         now = self._clock.now()
-        kept = [one for one in self._images.values() if one.is_kept]
-        recent = {one.digest for one in kept if _spared_until(one, unused_for_ns) > now}
+        kept = [record for record in self._images.values() if record.is_kept]
+        recent = {record.digest for record in kept if _spared_until(record, unused_for_ns) > now}
         removed = [
-            msgspec.structs.replace(one, removed_at=now)
-            for one in kept
-            if one.digest not in used and one.digest not in recent
+            msgspec.structs.replace(record, removed_at=now)
+            for record in kept
+            if record.digest not in used and record.digest not in recent
         ]
         if removed:
             await self.merge(removed)
-            log.info("removing unused images", images=[one.name for one in removed])
+            log.info("removing unused images", images=[record.name for record in removed])
         return removed
 
     async def sweep(self, unfinished_for_ns: int = UNFINISHED_FOR_NS) -> int:
@@ -295,7 +297,7 @@ class ImageStore:
         """
         async with self._sweeping:
             now = self._clock.now()
-            removed = {one for one in self._images.values() if not one.is_kept}
+            removed = {record for record in self._images.values() if not record.is_kept}
             is_due = now >= self._next_sweep or unfinished_for_ns < UNFINISHED_FOR_NS
             if removed == self._swept and not is_due:
                 return 0
@@ -350,22 +352,24 @@ def _key(image: PushedImage) -> _Key:
     return image.name, image.digest, image.token
 
 
-def _merged(one: PushedImage, other: PushedImage) -> PushedImage:
-    newer = max(one, other, key=lambda image: (image.pushed_at, image.size_bytes, image.author))
+def _merged(record: PushedImage, other: PushedImage) -> PushedImage:
+    newer = max(record, other, key=lambda image: (image.pushed_at, image.size_bytes, image.author))
     return msgspec.structs.replace(
         newer,
-        removed_at=max(one.removed_at, other.removed_at),
-        stacks=tuple(sorted({*one.stacks, *other.stacks})),
+        removed_at=max(record.removed_at, other.removed_at),
+        stacks=tuple(sorted({*record.stacks, *other.stacks})),
     )
 
 
 def _without_forgotten(images: Mapping[_Key, PushedImage], now: Timestamp) -> _Records:
     """Leave out records of removals that all managers know: old ones, and if many are a day old."""
-    removed = [one.removed_at for one in images.values() if not one.is_kept]
+    removed = [record.removed_at for record in images.values() if not record.is_kept]
     since = now - _FORGOTTEN_AFTER_NS
     if len(removed) > _MOST_REMOVED:
         since = max(since, min(now - _DAY_NS, sorted(removed)[-_MOST_REMOVED]))
-    return {key: one for key, one in images.items() if one.is_kept or one.removed_at > since}
+    return {
+        key: record for key, record in images.items() if record.is_kept or record.removed_at > since
+    }
 
 
 def _read(path: Path) -> tuple[_Records, int]:
@@ -378,14 +382,14 @@ def _read(path: Path) -> tuple[_Records, int]:
     except (OSError, msgspec.DecodeError) as error:  # the other managers have the records too
         log.warning("cannot read the records of images", path=str(path), error=str(error))
         return {}, 0
-    return {_key(one): one for one in (image.cleaned() for image in images)}, len(content)
+    return {_key(record): record for record in (image.cleaned() for image in images)}, len(content)
 
 
 def _write(path: Path, images: _Records) -> int:
     """Write the records; returns their size."""
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     # managers of older releases read the last one of each name and digest
-    images_by_age = sorted(images.values(), key=lambda one: one.pushed_at)
+    images_by_age = sorted(images.values(), key=lambda record: record.pushed_at)
     content = msgspec.json.format(msgspec.json.encode(images_by_age))
     replace_file(path, [content])
     return len(content)

@@ -66,7 +66,9 @@ class PushQuota:
     def name(self, token: str, digests: Collection[str]) -> None:
         """Count blobs as those of an image that a token has pushed, "" for an administrator."""
         sent = self._unnamed.get(token, {})
-        self._named[token] = self._named.get(token, 0) + sum(sent.get(one, 0) for one in digests)
+        self._named[token] = self._named.get(token, 0) + sum(
+            sent.get(digest, 0) for digest in digests
+        )
         self.release(digests)
 
     def release(self, digests: Iterable[str]) -> None:
@@ -80,7 +82,7 @@ class PushQuota:
         self._named = dict(named)
         gone = {digest for unnamed in self._unnamed.values() for digest in unnamed}
         self.release(gone.difference(present))
-        self._unnamed = {token: one for token, one in self._unnamed.items() if one}
+        self._unnamed = {token: blobs for token, blobs in self._unnamed.items() if blobs}
 
 
 def check_images(token: str, images: Collection[PushedImage], record_bytes: int) -> None:
@@ -91,7 +93,7 @@ def check_images(token: str, images: Collection[PushedImage], record_bytes: int)
     Raises:
         PermissionDenied: there are too many.
     """
-    own = sum(one.token == token and one.is_kept for one in images)
+    own = sum(image.token == token and image.is_kept for image in images)
     if own >= MOST_IMAGES:
         problem = f"deploy token {token} has {own} pushed images"
     elif record_bytes >= MOST_RECORD_BYTES:
