@@ -250,13 +250,12 @@ def _running(service: Step, tasks: Iterable[Task], node_names: Mapping[str, str]
 
 
 def _readable(spec: Json, names: Mapping[str, str]) -> Json:
-    """Return a normalized spec, with the extension label decoded."""
-    found = comparable(spec, names)
-    assert isinstance(found, tuple)
-    plain: Json = found[0]
-    if text := (plain.get("Labels") or {}).get(EXTENSION_LABEL):
-        return {**plain, "Labels": {**plain["Labels"], EXTENSION_LABEL: json.loads(text)}}
-    return plain
+    """Return a normalized spec in which our own settings, the JSON in one label, are decoded."""
+    normalized = comparable(spec, names).spec
+    labels = normalized.get("Labels") or {}
+    if text := labels.get(EXTENSION_LABEL):
+        return {**normalized, "Labels": {**labels, EXTENSION_LABEL: json.loads(text)}}
+    return normalized
 
 
 def _fields(before: Any, after: Any, path: str = "") -> Iterator[FieldChange]:

@@ -6,7 +6,7 @@ Equal states give equal plans.  `stack_reader` reads the state, `apply` sends th
 import json
 import re
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -42,6 +42,13 @@ class ObservedStack(msgspec.Struct, frozen=True):
         files = (*self.secrets.values(), *self.configs.values())
         networks = {network_id: name for name, network_id in self.network_ids.items()}
         return {**networks, **{item["ID"]: item["Spec"]["Name"] for item in files}}
+
+
+class Comparable(NamedTuple):
+    """A spec without defaults and empty members, and the names of its mode, which may be empty."""
+
+    spec: Json
+    mode_names: tuple[str, ...]
 
 
 class Step(msgspec.Struct, frozen=True):
@@ -239,7 +246,7 @@ def _service_step(spec: Json, observed: ObservedStack, names: Mapping[str, str])
     return Step("update", "service", name, spec, current)
 
 
-def _task_settings(spec: Json, names: Mapping[str, str]) -> object:
+def _task_settings(spec: Json, names: Mapping[str, str]) -> Comparable:
     """Normalize the task template without its placement, which can change without new tasks."""
     template = spec.get("TaskTemplate") or {}
     return comparable({"TaskTemplate": {**template, "Placement": {}}}, names)
@@ -321,7 +328,7 @@ _MEANINGFUL_ZEROS = {
 }
 
 
-def comparable(spec: Json, names: Mapping[str, str]) -> object:
+def comparable(spec: Json, names: Mapping[str, str]) -> Comparable:
     """Normalize a service spec, so that specs with the same meaning are equal.
 
     Servers add defaults, and store IDs of networks, secrets and configs; both are undone here.
@@ -332,7 +339,7 @@ def comparable(spec: Json, names: Mapping[str, str]) -> object:
     _normalize_task_template(spec, names)
     _fill_in_defaults(spec)
     mode_names = tuple(spec.get("Mode") or {})  # a global mode is empty, and would be dropped
-    return (_without_empty(spec), mode_names)
+    return Comparable(_without_empty(spec), mode_names)
 
 
 def _normalize_task_template(spec: Json, names: Mapping[str, str]) -> None:

@@ -70,7 +70,10 @@ def remove_disk(host: Host) -> None:
 def wait_until_released(host: Host) -> None:
     """Wait until the kernel has let go of the disk of a host that is off."""
     deadline = time.monotonic() + END_LIMIT_S
-    while has_disk(host) and (devices := run("losetup", "-j", str(_image(host))).stdout.strip()):
+    while has_disk(host):
+        devices = run("losetup", "-j", str(_image(host))).stdout.strip()
+        if not devices:
+            return
         if time.monotonic() > deadline:
             raise LabError(f"{host.name}: its disk is still in use: {devices}")
         time.sleep(0.02)
@@ -87,7 +90,10 @@ def fill(host: Host, leave_bytes: int) -> None:
     filler = os.open(_mounted(host) / "filler", os.O_WRONLY | os.O_CREAT)
     try:
         step = 1 << 40
-        while step >= _BLOCK_BYTES and (spare := free_bytes(host) - leave_bytes) > 0:
+        while step >= _BLOCK_BYTES:
+            spare = free_bytes(host) - leave_bytes
+            if spare <= 0:
+                break
             step = min(step, max(spare, _BLOCK_BYTES))
             try:
                 os.posix_fallocate(filler, os.fstat(filler).st_size, step)

@@ -87,7 +87,8 @@ def carry(delay_s: float, names: Sequence[str]) -> None:
             end.bind((device, 0))
             end.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, 16 << 20)
             ends.append(end)
-        other[ends[0]], other[ends[1]] = ends[1], ends[0]
+        other[ends[0]] = ends[1]
+        other[ends[1]] = ends[0]
     print("ready", flush=True)
     waiting: list[tuple[float, int, socket.socket, bytes]] = []
     numbers = itertools.count()

@@ -51,9 +51,8 @@ def call(
     """
     connection = UnixConnection(endpoint, timeout_s)
     with contextlib.closing(connection):
-        content: Any = (
-            None if body is None else body if isinstance(body, BufferedReader) else json.dumps(body)
-        )
+        is_json = body is not None and not isinstance(body, BufferedReader)
+        content: Any = json.dumps(body) if is_json else body
         headers = {"Content-Type": "application/json"}
         if isinstance(body, BufferedReader):
             size = os.fstat(body.fileno()).st_size

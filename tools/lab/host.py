@@ -118,9 +118,10 @@ def cpu_seconds_of_labs(directory: Path) -> float:
     directory = directory.resolve()
     labs = [directory, *(place for place in directory.glob("*") if place.is_dir())]
     places = [CGROUPS / "cpuacct", CGROUPS]
-    groups = [
-        group for lab in labs for place in places for group in place.glob(f"{lab_label(lab)}-h*")
-    ]
+    groups: list[Path] = []
+    for lab in labs:
+        for place in places:
+            groups += place.glob(f"{lab_label(lab)}-h*")
     return sum(map(_cpu_seconds, groups))
 
 

@@ -55,7 +55,8 @@ def give_images(host: Host, release: str) -> None:
             return
     # Engines write to their databases; all else they replace or leave as it is.
     for database in data.glob(f"{_CONTAINERD}*/*.db"):
-        (copy := database.with_suffix(".copy")).write_bytes(database.read_bytes())
+        copy = database.with_suffix(".copy")
+        copy.write_bytes(database.read_bytes())
         copy.replace(database)
     shutil.copy(store / _RECORD, host.directory)
 

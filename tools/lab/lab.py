@@ -289,7 +289,8 @@ class Lab:
         # The kernel ends all processes of process 1's namespace; the rest is for what never joined it.
         deadline = time.monotonic() + 120
         # Process 1 leaves the control group at once and ends when it has seen the others end.
-        while (pids := members(host)) or running(host, "init"):
+        while members(host) or running(host, "init"):
+            pids = members(host)
             for pid in pids:
                 kill(pid, signal.SIGKILL)
             with contextlib.suppress(OSError):  # with cgroup v1, paused containers do not die

@@ -101,7 +101,10 @@ def _read_to_the_end(received: Mapping[int, bytearray], timeout_s: float) -> boo
     left = len(received)
     for reader in received:
         poll.register(reader, select.POLLIN)
-    while left and (left_s := deadline - time.monotonic()) > 0:
+    while left:
+        left_s = deadline - time.monotonic()
+        if left_s <= 0:
+            break
         for reader, _ in poll.poll(left_s * 1000):
             if data := os.read(reader, 1 << 16):
                 received[reader].extend(data)
