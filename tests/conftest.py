@@ -43,7 +43,6 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_configure(config: pytest.Config) -> None:
-    config.addinivalue_line("markers", "random: tries other cases in scripts/check --search")
     if first_seed():
         config.option.hypothesis_seed = str(first_seed())
 

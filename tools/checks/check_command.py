@@ -58,6 +58,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         action="store_true",
         help="try all random cases, not a tenth of them, and run the slow tests too",
     )
+    parser.add_argument("--slow", action="store_true", help="run the tests marked as slow too")
     parser.add_argument(
         "--search",
         type=float,
@@ -79,7 +80,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if options.search is not None:
         return search(options.places, minutes=options.search, jobs=options.jobs or cores)
     workers = options.jobs or min(cores + WAITING_WORKERS, MOST_WORKERS)
-    return check(static_parts(), tests_part(workers, is_all=options.all_cases))
+    return check(static_parts(), tests_part(workers, with_slow=options.slow or options.all_cases))
 
 
 def static_parts() -> list[Part]:
@@ -99,13 +100,13 @@ def static_parts() -> list[Part]:
     ]
 
 
-def tests_part(workers: int, *, is_all: bool) -> Part:
+def tests_part(workers: int, *, with_slow: bool) -> Part:
     """Return the run of the tests that need only Python, shared among so many processes.
 
-    Those with the mark `slow` are left to `scripts/test`, unless all are asked for.
+    Those with the mark `slow` are left to `scripts/test`, unless they are asked for.
     """
     marks = "not e2e and not integration"
-    if not is_all:
+    if not with_slow:
         marks += " and not slow"
     return Part(
         "tests",

@@ -83,6 +83,12 @@ PARTS = (
     ),
     Part("managers", "28", ("tests/e2e/managers",)),
     Part(
+        "slow",
+        NO_ENGINE,
+        selection=("tests/architecture", "tests/scenarios", "tests/simulation", "tests/unit"),
+        marks="slow",
+    ),
+    Part(
         "backups",
         "20.10",
         (
@@ -134,12 +140,6 @@ PARTS = (
             "tests/e2e/test_project_upgrade.py",
             "tests/e2e/test_upgrade.py",
         ),
-    ),
-    Part(
-        "slow",
-        NO_ENGINE,
-        selection=("tests/architecture", "tests/scenarios", "tests/simulation", "tests/unit"),
-        marks="slow",
     ),
     Part(
         "stacks",

@@ -138,6 +138,7 @@ def explains(order: tuple[Operation, ...]) -> bool:
     return True
 
 
+@pytest.mark.slow
 def test_a_long_history_is_checked_quickly() -> None:
     rng = random.Random(1)
     began = time.process_time()

@@ -8,6 +8,8 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+import pytest
+
 from cluster.agent.session import Session
 from cluster.agent.task_dependencies import TaskDependencies
 from cluster.agent.worker import Worker
@@ -83,6 +85,7 @@ async def manager(store: MemoryStore) -> AsyncIterator[str]:
         duty.cancel()
 
 
+@pytest.mark.slow
 async def test_an_agent_keeps_its_session_while_many_tasks_and_large_files_arrive(
     tmp_path: Path,
 ) -> None:

@@ -290,6 +290,7 @@ def test_addresses_come_from_the_ip_range_only() -> None:
     assert world.addresses("t") == ["10.0.1.129/24"]
 
 
+@pytest.mark.slow
 def test_ten_thousand_tasks_leak_and_share_no_address() -> None:
     rng = random.Random(6)
     web = make_service("web", networks=("front",))

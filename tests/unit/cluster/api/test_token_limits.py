@@ -181,6 +181,7 @@ async def test_the_mounts_of_too_many_slots_are_never_worked_out(ci: Holder, way
     assert "may have 20000 mounts" in await ci(endless, way=way)
 
 
+@pytest.mark.slow
 async def test_trials_count_against_the_write_rate(ci: Holder, other: Holder) -> None:
     configs = [{"Data": base64.b64encode(bytes(1_000_000)).decode()}] * 7
     for _ in range(10):

@@ -32,6 +32,7 @@ from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
 from tests.compat.memory_node import counting_ids
 from tests.support.growth import no_garbage_collection
 from tests.support.memory_store import MemoryStore
+from tests.support.random_cases import slow_after
 from tests.unit.cluster.api.test_long_services import INGRESS, NODE
 from tests.unit.cluster.commands.test_token_scope import TOKEN
 
@@ -134,7 +135,7 @@ def calls_of(shape: str, count: int) -> Counter[str]:
     return calls
 
 
-@pytest.mark.parametrize("shape", SHAPES)
+@pytest.mark.parametrize("shape", slow_after(2, SHAPES))
 def test_no_function_is_called_for_each_pair_of_services(shape: str) -> None:
     live_through(SHAPES[shape], 1)  # fills the caches
     small, middle, large = (calls_of(shape, STEP * times) for times in (1, 2, 3))

@@ -132,6 +132,7 @@ def test_small_members_and_specs_of_tasks_count_by_their_memory() -> None:
     change_as_token(ClusterState(), lambda tx: tx.create(with_variables(long, 10)))
 
 
+@pytest.mark.slow
 def test_existing_objects_beyond_the_limits_can_be_deployed_again() -> None:
     tx = Transaction(ClusterState(), seconds(1))
     large = config(1, MOST_BYTES)

@@ -7,6 +7,7 @@ import re
 from pathlib import Path
 
 import aiohttp
+import pytest
 
 from tests.support.free_port import free_port
 from tests.support.token_flood import Flood
@@ -16,6 +17,7 @@ MOST_MIB = 240
 """With the memory of its files, as the kernel counts the most that a process ever had."""
 
 
+@pytest.mark.slow
 async def test_requests_of_a_deploy_token_do_not_fill_the_memory_of_a_manager(
     tmp_path: Path,
 ) -> None:

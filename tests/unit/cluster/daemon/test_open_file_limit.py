@@ -106,6 +106,7 @@ async def keep_open(
     opened.callback((await asyncio.to_thread(begin, port)).close)
 
 
+@pytest.mark.slow
 async def test_unauthenticated_clients_neither_stop_nor_block_a_manager(tmp_path: Path) -> None:
     node_port, api_port = free_port(), free_port()
     url = f"https://{HOST}:{api_port}"

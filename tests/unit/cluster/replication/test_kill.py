@@ -21,6 +21,7 @@ MOST_AWAITED = 101
 """Lines after which a writer is killed, and a little later."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize("writers", [1, 16])
 def test_acknowledged_writes_outlive_kill_9(tmp_path: Path, writers: int, seed: int) -> None:

@@ -28,6 +28,7 @@ def large(name: str):
     return work
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("older", [frozenset(), frozenset({1, 2, 3})], ids=["chunks", "whole"])
 async def test_a_large_entry_does_not_depose_the_leader(
     tmp_path: Path, older: frozenset[int]

@@ -74,6 +74,7 @@ def _crowded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server_module, "FEW_CONNECTIONS", 0)
 
 
+@pytest.mark.slow
 async def test_a_long_queue_loses_no_call_and_delays_catching_up_but_no_manager() -> None:
     async with serving() as manager, asyncio.TaskGroup() as group:
         channel, urgent = await manager.connect(), await manager.connect(RAFT_OPTIONS)

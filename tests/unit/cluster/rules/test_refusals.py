@@ -41,6 +41,7 @@ from tests.support.all_routes import ROUTES
 from tests.support.builders import make_task
 from tests.support.growth import grows_too_fast, seconds_of
 from tests.support.manual_clock import ManualClock
+from tests.support.random_cases import slow_after
 from tests.unit.cluster.api.api_client import HeaderClient, cluster_client
 from tests.unit.cluster.rules.slips import FAILING, NOT_LOADED, REFUSED, Slip, deploy, network, web
 
@@ -121,7 +122,7 @@ def assert_told(err: str, slip: Slip) -> None:
     assert set(re.findall(r"compose\.yaml:(\d+): ", err)) == {str(slip.line)}, err
 
 
-@pytest.mark.parametrize("slip", [*REFUSED, *FAILING], ids=name_of)
+@pytest.mark.parametrize("slip", slow_after(20, [*REFUSED, *FAILING]), ids=name_of)
 async def test_a_slip_is_told_at_its_line_by_all_commands(shop: Shop, slip: Slip) -> None:
     before = shop.state
     status, answer = await shop.send(slip.file)
@@ -476,7 +477,9 @@ async def test_a_single_service_that_cannot_start_is_accepted_with_a_warning(sho
     assert "NET_ADMN" in await shop("service", "update", "--detach", "--replicas", "2", "one")
 
 
-@pytest.mark.parametrize("slip", [one for one in FAILING if "--" not in one.text], ids=name_of)
+@pytest.mark.parametrize(
+    "slip", slow_after(5, [one for one in FAILING if "--" not in one.text]), ids=name_of
+)
 async def test_a_service_that_an_earlier_release_has_stored_can_be_changed(
     shop: Shop, slip: Slip
 ) -> None:
@@ -509,6 +512,7 @@ async def test_slips_are_told_without_a_server(shop: Shop) -> None:
         assert_told(await shop(*command, code=2, file=REFUSED[0].file), REFUSED[0])
 
 
+@pytest.mark.slow
 def test_the_time_grows_evenly_with_the_slips() -> None:
     def seconds(size: int) -> float:
         lines = (f"  s.{n}: {{image: i, ports: ['80:80'], cap_add: [A]}}\n" for n in range(size))

@@ -146,6 +146,7 @@ def test_the_number_of_list_entries_is_limited(wanted: ServiceSpec, message: str
         created(wanted)
 
 
+@pytest.mark.slow
 def test_a_service_may_publish_all_ports() -> None:
     ports = tuple(
         PortConfig(target_port=one, published_port=one, publish_mode="host")

@@ -18,6 +18,7 @@ from tests.support.growth import grows_too_fast, lines_of, seconds_of
 from tests.support.storage_cases import bind, host, mounting, shared, volume
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mount", [volume, bind])
 def test_placing_services_with_storage_takes_linear_time(mount: Callable[[str], Mount]) -> None:
     def placing(count: int) -> float:
@@ -38,6 +39,7 @@ def test_placing_services_with_storage_takes_linear_time(mount: Callable[[str], 
 _TOO_MUCH = 10**15
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "mounts",
     [

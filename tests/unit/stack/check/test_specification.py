@@ -3,6 +3,8 @@
 from pathlib import Path
 from textwrap import dedent
 
+import pytest
+
 from stack.check.check import check
 from stack.check.rule import Severity
 from stack.check.specification import violations
@@ -67,6 +69,7 @@ def test_variables_overrides_and_quoted_numbers_are_valid() -> None:
     assert found(first, second, I="nginx", YES="yes") == []
 
 
+@pytest.mark.slow
 def test_no_accepted_file_violates_the_specification() -> None:
     wrong, accepted = [], 0
     for path in sorted(CORPUS.rglob("*.yml")):

@@ -34,6 +34,7 @@ def services_with_findings(count: int) -> dict[str, str]:
     return {"compose.yaml": f"services:\n{numbered(service, count)}networks:\n{networks}"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("files", [extending_services, services_with_findings])
 @pytest.mark.parametrize("command", ["config", "check"])
 def test_four_times_the_services_need_four_times_the_calls(

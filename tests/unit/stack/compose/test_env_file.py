@@ -101,6 +101,7 @@ def test_raw_lines_are_literal() -> None:
         read_raw_env_text("A B=1", "x.env", {}.get)
 
 
+@pytest.mark.slow
 def test_a_file_with_many_lines_is_read_in_linear_time() -> None:
     assert len(read("A\nB=1\n" * 400_000, {"A": "1"})[0]) == 2
     assert len(read("A=$X\n" * 20_000)[1]) == 20_000

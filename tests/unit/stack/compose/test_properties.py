@@ -17,7 +17,7 @@ from stack.compose.render import as_written, escaped, render
 from stack.compose.resolve import Options, resolve
 from stack.compose.source import MAX_FILE_BYTES, Source, SourceFile
 from stack.errors import StackError
-from tests.support.random_cases import cases
+from tests.support.random_cases import cases, slow_after
 
 CORPUS = sorted((Path(__file__).parents[3] / "compat" / "compose").rglob("*.yml"))
 WORDS = st.sampled_from(["a", "b-1", "x_y", "web", "$$x", "1", "true", "a b", "ü", "/p/q"])
@@ -238,22 +238,25 @@ def bomb(first: str, nest: str, letters: str = "bcdefghij") -> str:
 
 @pytest.mark.parametrize(
     "text",
-    [
-        bomb("[1, 1, 1]", "[*, *, *, *, *, *, *, *, *]"),
-        bomb("{a: 1}", "{a: *, b: *, c: *, d: *, e: *, f: *, g: *, h: *}"),
-        bomb("{a: 1}", "{<<: [*, *, *, *, *, *, *, *], b: 1}"),
-        "services: " + "[" * 100_000,
-        "services: " + "{a: " * 2_000,
-        "services:\n" + "".join(" " * depth + "a:\n" for depth in range(1, 900)),
-        "services: {a: {image: '" + "${A:-" * 5_000 + "}" * 5_000 + "'}}",
-        "services: {a: {image: x, ports: [" + ",".join(["'1-65535'"] * 100) + "]}}",
-        "services: {a: {image: x, deploy: {replicas: " + "9" * 5_000 + "}}}",
-        "services: {a: {image: x, mem_limit: 1e999999999}}",
-        "services: {a: {image: x, stop_grace_period: " + "9" * 5_000 + "h}}",
-        "services:\n" + "".join(f"  s{n}: {{extends: s{n + 1}}}\n" for n in range(2_000)),
-        "a: 1\n" * (MAX_FILE_BYTES // 4),
-        "x-a: [" + "1," * 300_000 + "]",
-    ],
+    slow_after(
+        4,
+        [
+            bomb("[1, 1, 1]", "[*, *, *, *, *, *, *, *, *]"),
+            bomb("{a: 1}", "{a: *, b: *, c: *, d: *, e: *, f: *, g: *, h: *}"),
+            bomb("{a: 1}", "{<<: [*, *, *, *, *, *, *, *], b: 1}"),
+            "services: " + "[" * 100_000,
+            "services: " + "{a: " * 2_000,
+            "services:\n" + "".join(" " * depth + "a:\n" for depth in range(1, 900)),
+            "services: {a: {image: '" + "${A:-" * 5_000 + "}" * 5_000 + "'}}",
+            "services: {a: {image: x, ports: [" + ",".join(["'1-65535'"] * 100) + "]}}",
+            "services: {a: {image: x, deploy: {replicas: " + "9" * 5_000 + "}}}",
+            "services: {a: {image: x, mem_limit: 1e999999999}}",
+            "services: {a: {image: x, stop_grace_period: " + "9" * 5_000 + "h}}",
+            "services:\n" + "".join(f"  s{n}: {{extends: s{n + 1}}}\n" for n in range(2_000)),
+            "a: 1\n" * (MAX_FILE_BYTES // 4),
+            "x-a: [" + "1," * 300_000 + "]",
+        ],
+    ),
     ids=range(14),
 )
 def test_expanding_texts_are_rejected(text: str) -> None:
@@ -291,6 +294,7 @@ def test_exponential_includes_are_rejected() -> None:
         load(with_included_files("include: [1.yml]", files))
 
 
+@pytest.mark.slow
 def test_includes_cannot_make_a_list_longer_than_a_file_can() -> None:
     files = {
         f"{n}.yml": f"services: {{a: {{image: i, ports: ['127.0.0.{n}::1-33000']}}}}"

@@ -84,6 +84,7 @@ def check_reloading(source: Source, form: Form, profiles: tuple[str, ...] = ()) 
     assert wanted == "refused" or deployed(output) == wanted
 
 
+@pytest.mark.slow
 @FORMS
 def test_each_printed_project_loads_to_the_same_project(form: Form) -> None:
     compared = 0

@@ -21,7 +21,7 @@ from stack.compose.structure import check_required, check_structure
 from stack.compose.tree import DATE, RESET, Mapping, Node, Sequence, to_plain
 from stack.compose.yaml_reader import read_yaml
 from stack.errors import ComposeError
-from tests.support.random_cases import cases
+from tests.support.random_cases import cases, slow_after
 
 CORPUS = Path(__file__).parents[3] / "compat" / "compose"
 SCHEMA: dict[str, Any] = json.loads(schema_text())
@@ -152,7 +152,7 @@ def test_every_key_of_the_schema_is_in_the_table() -> None:
     assert set(properties("pre_start_hook")) == set(STEP)
 
 
-@pytest.mark.parametrize("key", sorted(SERVICE))
+@pytest.mark.parametrize("key", slow_after(15, sorted(SERVICE)))
 @settings(max_examples=cases(15), deadline=None, suppress_health_check=list(HealthCheck))
 @given(data=st.data())
 def test_table_and_schema_agree_on_every_value_of_a_service(key: str, data: st.DataObject) -> None:

@@ -146,6 +146,7 @@ def mount(lab: Lab, service: Any, *mounts: Mount) -> Any:
     return service
 
 
+@pytest.mark.slow
 async def test_the_last_backup_of_each_day_stays_and_shares_its_files(lab: Lab, days: Days) -> None:
     lab.ask(backups=1, keep_days=2)
     for day, hour in ((0, 9), (1, 9), (1, 23), (2, 0), (2, 5), (3, 1), (3, 2)):
@@ -167,6 +168,7 @@ async def test_a_volume_that_was_unchanged_for_days_has_a_yesterday(lab: Lab, da
     assert days.kept() == {("b", 9, 1): "daily", ("b", 9, 2): "newest"}
 
 
+@pytest.mark.slow
 @with_two_volumes
 async def test_a_ruin_is_a_warning_and_its_remedy_undoes_it(lab: Lab, days: Days) -> None:
     (lab.a.data() / "tree").mkdir()
@@ -259,6 +261,7 @@ async def test_the_origin_stays_and_what_was_before_it_until_a_test(lab: Lab, da
     assert list(days.kept().values()) == ["restored from", "verified", "newest"]
 
 
+@pytest.mark.slow
 async def test_a_former_node_keeps_the_days_that_its_successor_lacks(lab: Lab, days: Days) -> None:
     lab.ask(backups=1, keep_days=1)
     await days.run(0)
@@ -272,6 +275,7 @@ async def test_a_former_node_keeps_the_days_that_its_successor_lacks(lab: Lab, d
     assert list(days.kept()) == [("c", 1, 3), ("c", 2, 12)]
 
 
+@pytest.mark.slow
 @with_two_volumes
 async def test_a_backup_is_restored_with_the_others_of_its_moment(lab: Lab, days: Days) -> None:
     await days.run(0)
@@ -289,6 +293,7 @@ async def test_a_backup_is_restored_with_the_others_of_its_moment(lab: Lab, days
     assert lab.present() == before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("why", "names"),
     [
@@ -339,6 +344,7 @@ def limit_disk(lab: Lab, most: int, refusal: ClusterError = FULL) -> None:
     lab.c.mark("down")
 
 
+@pytest.mark.slow
 @with_two_volumes
 @pytest.mark.parametrize("refusal", [FULL, FULL_ON_AN_OLDER_NODE])
 async def test_a_full_disk_gives_up_the_oldest_and_says_so(
@@ -408,6 +414,7 @@ async def test_a_full_disk_costs_no_other_stack_its_backups(lab: Lab, days: Days
     assert not expendable(state, groups.group_of(state, "theirs"), state.node(NodeId("b")))
 
 
+@pytest.mark.slow
 @with_two_volumes
 async def test_nobody_is_advised_to_remove_the_last_backup(lab: Lab, days: Days) -> None:
     await days.run(0)
@@ -418,6 +425,7 @@ async def test_nobody_is_advised_to_remove_the_last_backup(lab: Lab, days: Days)
     assert not any(" rm " in one for one in days.findings())
 
 
+@pytest.mark.slow
 @with_two_volumes
 async def test_stale_backups_stay_while_a_volume_has_no_others(lab: Lab, days: Days) -> None:
     await days.run(0)

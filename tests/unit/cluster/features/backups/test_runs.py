@@ -62,6 +62,7 @@ from tests.unit.cluster.features.backups.backup_lab import NAMES, Lab
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
 
 
+@pytest.mark.slow
 async def test_only_changes_travel_and_nothing_for_an_unchanged_volume(lab: Lab) -> None:
     (lab.a.data() / "tree").mkdir()
     fill(lab.a.data() / "tree")
@@ -83,6 +84,7 @@ async def test_only_changes_travel_and_nothing_for_an_unchanged_volume(lab: Lab)
     assert "has only backups that are too old" in lab.findings(later_s=7300)[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", ["same size and time", "link broken", "mode"])
 async def test_changes_that_rsync_passes_over_arrive(lab: Lab, change: str) -> None:
     file, twin = lab.a.data() / "file", lab.a.data() / "twin"
@@ -104,6 +106,7 @@ async def test_changes_that_rsync_passes_over_arrive(lab: Lab, change: str) -> N
     assert lab.newest() == lab.present()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("who", "action", "count"),
     [
@@ -160,6 +163,7 @@ async def test_a_volume_whose_first_backup_fails_is_reported(lab: Lab) -> None:
     assert any("has no backup of its current data yet" in one for one in lab.findings())
 
 
+@pytest.mark.slow
 async def test_the_backup_of_a_volume_that_was_made_anew_stays_beside_the_new_one(lab: Lab) -> None:
     await lab.back_up()
     [(node, old)], before = lab.backups(), digest(lab.a.data())
@@ -177,6 +181,7 @@ async def test_the_backup_of_a_volume_that_was_made_anew_stays_beside_the_new_on
     assert (lab.findings(), lab.newest()) == ([], lab.present())
 
 
+@pytest.mark.slow
 async def test_another_node_takes_over_and_the_surplus_goes(lab: Lab) -> None:
     await lab.back_up()
     lab.b.mark("down")
@@ -201,6 +206,7 @@ async def test_another_node_takes_over_and_the_surplus_goes(lab: Lab) -> None:
     assert not plans.is_due(lab.store.view(), lab.group, SystemClock().now())
 
 
+@pytest.mark.slow
 async def test_a_damaged_backup_is_sent_anew(lab: Lab) -> None:
     await lab.back_up()
     [(node, backup)] = lab.backups()

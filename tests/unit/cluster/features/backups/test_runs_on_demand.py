@@ -86,6 +86,7 @@ async def test_a_run_that_cannot_begin_is_refused_and_is_no_failure(lab: Lab, wh
     assert lab.a.actions == []
 
 
+@pytest.mark.slow
 async def test_a_run_passes_over_drained_nodes_and_reads_a_drained_source(lab: Lab) -> None:
     def drain(name: str) -> None:
         node = lab.store.view().node(NodeId(name))
@@ -106,6 +107,7 @@ async def test_a_run_passes_over_drained_nodes_and_reads_a_drained_source(lab: L
         await lab.run_now()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("action", ["freeze", "publish"])
 @pytest.mark.parametrize("change", [{"node_id": "b"}, {"generation": 1}])
 async def test_a_run_fails_if_a_move_or_a_load_overtakes_it(
@@ -137,6 +139,7 @@ async def test_an_error_without_a_text_ends_a_run(lab: Lab) -> None:
         await lab.run_now()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("node", "step"), [("a", Freeze), ("b", PublishBackup)])
 async def test_a_run_ends_with_the_term_of_its_leader_and_can_be_repeated(
     lab: Lab, node: str, step: type[NodeStep]

@@ -98,6 +98,7 @@ def test_a_mirror_has_all_kinds_of_files_and_attributes(root):
         mirror.update(is_quiet=True)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("trusting")
 @pytest.mark.parametrize("seed", seeds(4))
 async def test_mirror_and_copy_follow_random_changes(root, seed):
@@ -188,6 +189,7 @@ def test_a_disk_that_is_mounted_as_the_volume_is_mirrored(root):
     assert digest(mirror.files) == digest(disk)
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not shutil.which("mkfs.xfs"), reason="needs xfsprogs")
 def test_files_are_cloned_where_the_file_system_can(tmp_path):
     image, disk = tmp_path / "image", tmp_path / "disk"

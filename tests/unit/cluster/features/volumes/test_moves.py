@@ -31,6 +31,7 @@ from cluster.model.volume import (
     VolumeHome,
 )
 from tests.support.builders import make_service, make_task
+from tests.support.random_cases import slow_after
 from tests.support.volume_trees import digest, fill
 from tests.unit.cluster.features.volumes.transfer_lab import Lab, is_left, lab
 
@@ -82,7 +83,7 @@ async def test_a_move_from_or_to_an_outdated_node_is_rejected(lab: Lab) -> None:
     assert not (await lab.finished(lab.control.move("data", lab.node("b")))).error
 
 
-@pytest.mark.parametrize("action", ["create", "patch", "stage", "digest", "place"])
+@pytest.mark.parametrize("action", slow_after(1, ["create", "patch", "stage", "digest", "place"]))
 async def test_a_failed_move_changes_nothing(lab: Lab, action: str) -> None:
     before = digest(lab.a.data())
     lab.b.breaks = action

@@ -106,6 +106,7 @@ async def test_a_new_leader_ends_the_holds_of_its_predecessor(tmp_path: Path) ->
         assert lab.home.hold is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("action", ["stage", "digest"])
 async def test_a_transfer_is_cleaned_up_when_its_leader_stops(tmp_path: Path, action: str) -> None:
     lab = Lab(tmp_path)
@@ -230,6 +231,7 @@ async def test_a_volume_goes_only_where_it_fits(lab: Lab) -> None:
         assert (job.steps, list(lab.b.engine.root.iterdir())) == ((), [])
 
 
+@pytest.mark.slow
 async def test_a_transfer_that_outgrows_the_disk_ends_and_is_removed(lab: Lab) -> None:
     def grow(step: NodeStep) -> None:
         if step.action == "mirror":

@@ -91,6 +91,7 @@ async def test_one_container_cannot_use_up_all_connections() -> None:
         assert await resolver.is_served(GREEDY[0])
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("capped")
 async def test_one_stack_cannot_use_up_all_connections() -> None:
     async with resolving() as resolver:
@@ -114,6 +115,7 @@ async def test_a_client_that_reads_no_responses_loses_its_connection() -> None:
         assert accepted.fileno() == -1
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("capped")
 async def test_unanswered_queries_of_one_stack_do_not_block_those_of_another(
     monkeypatch: pytest.MonkeyPatch,
