@@ -19,6 +19,9 @@
     └── DamagedState         a manager's files lack what it may have acknowledged
 
 `cluster.api.error_response` maps them to HTTP, `cluster.rpc` to gRPC.
+
+A generation is a period in the cluster's history. A new one begins when the cluster is restored or
+forcibly reinitialized.
 """
 
 import errno
@@ -102,7 +105,7 @@ class ClusterError(Exception):
         return self
 
     def within(self, kind: str, name: str) -> None:
-        """Begin the message with the object of a request that has failed, unless it does so."""
+        """Prefix the message with an object's kind and name, unless it begins with them already."""
         if self.subject != (kind, name):
             self.prefix = f"{kind} {name}: {self.prefix}"
             self.args = (f"{kind} {name}: {self}",)
@@ -132,7 +135,7 @@ class Superseded(FailedPrecondition):
 
 
 class Contested(FailedPrecondition):
-    """The caller is a manager of an older generation that has gone on; it must not step down."""
+    """The caller is a manager of an older generation that kept working; it must not step down."""
 
 
 class NotFound(ClusterError):

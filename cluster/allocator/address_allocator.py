@@ -39,13 +39,14 @@ class AddressAllocator:
     def __init__(self, state: ClusterState, cursors: AddressCursors) -> None:
         self._state = state
         self._cursors = cursors
-        self._held: dict[str, set[int]] = {}  # `_is_held` looks up tasks and nodes
+        # By network, the addresses known to be in use. `_is_held` also looks up tasks and nodes.
+        self._held: dict[str, set[int]] = {}
         self._released: set[tuple[str, int]] = set()
         self._requested: dict[str, set[int]] = {}
         self._users6: dict[str, dict[str, str]] = {}
 
     def allocate(self, network: Network, owner: str) -> str:
-        """Return a free address of a network that has a subnet.
+        """Allocate and return a free address of a network that has a subnet.
 
         Raises:
             NoFreeAddress: all are in use; the message names `owner` and a fix.
@@ -125,7 +126,11 @@ class AddressAllocator:
         return len(taken), size - sum(first <= number < first + size for number in taken)
 
     def _requested_in(self, network: Network) -> set[int]:
-        """Return the addresses that services request, which nothing else gets."""
+        """Return the addresses that `allocate` must skip, as users have requested them.
+
+        These are the fixed addresses of services, and the IPv4 addresses from which a requested
+        IPv6 address would be computed.
+        """
         known = self._requested.get(network.id)
         if known is None:
             services = self._state.services.find("network", network.id)

@@ -70,7 +70,7 @@ class Allocator:
 
     def __init__(self) -> None:
         self._cursors = AddressCursors()
-        self._lowest_free = 1  # nodes have all indexes below it
+        self._lowest_free = 1  # all node indexes below it are taken
 
     def keys_of(self, change: Change, state: ClusterState) -> Iterable[str]:
         is_gone = isinstance(change, Deleted)
@@ -79,7 +79,7 @@ class Allocator:
                 keys = [] if is_gone or network.allocation else [_NETWORK + network.id]
                 return [
                     *keys,
-                    *_waiting_tasks(state),
+                    *_keys_of_waiting(state),
                     *([NODES] if _incomplete_nodes(state) else []),
                 ]
             case Node() if is_gone:
@@ -91,7 +91,7 @@ class Allocator:
                 keys = [] if is_gone else [_SERVICE + service.id]
                 waiting = waiting_services(state, stack_of(service.spec.labels))
                 keys += [_SERVICE + one.id for one in waiting]
-                return [*keys, *_waiting_tasks(state)]
+                return [*keys, *_keys_of_waiting(state)]
             case Task() as task:
                 return self._keys_of_task(task, state, is_gone=is_gone)
             case _:
@@ -103,8 +103,12 @@ class Allocator:
         if not task.networks:
             return ()
         service = state.service(task.service_id)
-        keys = () if service is None or not _has_extra(service, state) else (_SERVICE + service.id,)
-        return (*keys, *_waiting_tasks(state))
+        keys = (
+            ()
+            if service is None or not _has_leftover_vip(service, state)
+            else (_SERVICE + service.id,)
+        )
+        return (*keys, *_keys_of_waiting(state))
 
     def all_keys(self, state: ClusterState) -> Iterable[str]:
         return (
@@ -180,7 +184,7 @@ class Allocator:
             if not task.is_wanted:
                 continue
             try:
-                networks = _attachments(state, task, addresses)
+                networks = _allocate_attachments(state, task, addresses)
                 updated.append(_pending(state, task, networks, now))
             except ClusterError as error:
                 if task.status.error != str(error):
@@ -189,9 +193,10 @@ class Allocator:
         return Plan(update=tuple(updated))
 
 
-def _attachments(
+def _allocate_attachments(
     state: ClusterState, task: Task, addresses: AddressAllocator
 ) -> tuple[NetworkAttachment, ...]:
+    """Allocate the task's address in each of its networks; raise if the task has to wait."""
     if task.networks:
         return task.networks
     networks = networks_to_join(state, task.spec, task.endpoint_spec)
@@ -214,23 +219,25 @@ def _attachments(
     return tuple(
         NetworkAttachment(
             network_id=network.id,
-            address=with_prefix_length(network, _address(state, task, service, network, addresses)),
+            address=with_prefix_length(
+                network, _allocate_address(state, task, service, network, addresses)
+            ),
         )
         for network in networks
     )
 
 
-def _address(
+def _allocate_address(
     state: ClusterState,
     task: Task,
     service: Service | None,
     network: Network,
     addresses: AddressAllocator,
 ) -> str:
-    """Return the address that the task's service names for it, or any other.
+    """Allocate the fixed address that the service gives the task, or else any free address.
 
-    A task that is prepared while the one before still runs has the same one: it is not started
-    before that one has ended.
+    A replacement task gets the same fixed address while its predecessor still runs. That is safe,
+    because the replacement does not start before the predecessor has ended.
     """
     named = task.spec.extensions.addresses if task.spec.extensions is not None else {}
     wanted = named.get(network.spec.name)
@@ -271,7 +278,7 @@ def _has_vip(service: Service) -> bool:
 def _networks_with_vip(state: ClusterState, service: Service) -> dict[NetworkId, Network]:
     """Return the networks in which the service has a virtual IP.
 
-    As long as tasks of it are in a network, it keeps its address there.
+    The service keeps its address in a network that it has left until its tasks there have ended.
     """
     if not _has_vip(service):
         return {}
@@ -292,8 +299,11 @@ def _networks_with_vip(state: ClusterState, service: Service) -> dict[NetworkId,
     return wanted
 
 
-def _has_extra(service: Service, state: ClusterState) -> bool:
-    """Whether the service has a virtual IP in a network that it left, or no mode for one."""
+def _has_leftover_vip(service: Service, state: ClusterState) -> bool:
+    """Whether the service has a virtual IP in a network that its spec no longer names.
+
+    The ingress network does not count.
+    """
     targets = {attachment.target for attachment in service.spec.task_template.networks}
     ingress = ingress_network(state)
     return any(
@@ -318,7 +328,7 @@ def _incomplete_nodes(state: ClusterState) -> list[Node]:
     return [node for node in found if _is_incomplete(node, ingress)]
 
 
-def _waiting_tasks(state: ClusterState) -> Iterable[str]:
+def _keys_of_waiting(state: ClusterState) -> Iterable[str]:
     """Return the keys of new tasks and their services, which may be waiting as well."""
     waiting = state.tasks.find("state", TaskState.NEW.name)
     services = dict.fromkeys(task.service_id for task in waiting)

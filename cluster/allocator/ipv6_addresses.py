@@ -16,7 +16,7 @@ from cluster.store.state import ClusterState
 
 
 def blocked_ipv4(state: ClusterState, network: Network) -> Iterator[str]:
-    """Yield the IPv4 addresses whose IPv6 addresses are named, and so are not to be given out."""
+    """Yield the IPv4 addresses that must stay free, as users have chosen their IPv6 addresses."""
     ipv6 = ipv6_subnet(network)
     if ipv6 is None or network.allocation is None:
         return

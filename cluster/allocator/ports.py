@@ -25,9 +25,9 @@ LAST_DYNAMIC_PORT: Final = 32767
 
 
 class Released:
-    """The services whose new spec releases ports, as they are without these ports.
+    """The services whose pending change releases ports, each as it will be after that change.
 
-    So services that change in one transaction can exchange ports, in any order.
+    This lets the services that change in one transaction exchange ports, in any order.
     """
 
     def __init__(self, changes: Iterable[tuple[Service, ServiceSpec]] = ()) -> None:
@@ -42,7 +42,7 @@ class Released:
                 self._keys.update(map(port_key, service.endpoint.ports))
 
     def discard(self, service_id: ServiceId) -> None:
-        """Take a service from the state from now on, as its turn to change has come."""
+        """Read this service from the state again from now on, as its own change is being made."""
         if service_id in self._after:
             self._after = self._after.remove(service_id)
 
@@ -76,8 +76,9 @@ def with_ports(
 
     An allocated port stays the same whatever else of the spec changes.
 
-    An ingress port of a service in `outgoing`, by name, stays with that one: this service waits for
-    it, and goes on waiting in later changes. So a renamed service starts beside the old one.
+    `outgoing` names services that are about to be removed. An ingress port of such a service stays
+    with it, and `service` waits for that port, also through later changes. So a renamed service can
+    start beside the old one.
 
     Raises:
         InvalidArgument: another service has the port, on all nodes or on its tasks' nodes.
@@ -119,7 +120,11 @@ def waiting_services(state: ClusterState, stack: str) -> list[Service]:
 def _held_ports(
     state: ClusterState, service: Service, released: Released, outgoing: Collection[str]
 ) -> set[PortConfig]:
-    """Return the ports of a service's spec that another one of its stack may keep for now."""
+    """Return the ports in a service's spec that it must wait for.
+
+    Another service of the same stack has each of them. That service is `outgoing`, or `service` was
+    waiting for the port already.
+    """
     stored = state.service(service.id)
     spec = service.spec.endpoint_spec
     before = awaited_ports(stored) if stored is not None else ()
@@ -137,7 +142,7 @@ def _held_ports(
 
 
 def _known_ports(service: Service, spec: ServiceSpec) -> list[PortConfig]:
-    """Return the ports of a spec, those that it does not name as they were chosen before."""
+    """Return the ports of a spec; a port without a published port keeps the one chosen before."""
     wanted = spec.endpoint_spec.ports if spec.endpoint_spec else ()
     named = {port_key(port) for port in wanted if port.publish_mode != "host"}
     chosen: defaultdict[PortConfig, list[PortConfig]] = defaultdict(list)

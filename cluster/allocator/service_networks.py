@@ -19,11 +19,14 @@ def has_ingress_ports(endpoint: EndpointSpec | None) -> bool:
 
 
 def joins_ingress(state: ClusterState, template: TaskSpec, endpoint: EndpointSpec | None) -> bool:
-    """Whether tasks are in the ingress network.
+    """Whether the tasks of a service join the ingress network.
 
-    So are those with IPv6 and only ports in mode host, if ``stack-netd`` can publish these: the
-    engine's proxy would hide their IPv6 clients. Tasks with internal networks only stay out, as
-    the ingress network leads to the outside. The reverse proxy reaches services there.
+    They do if the service has ingress ports, or if the reverse proxy serves it, since the proxy
+    reaches services in that network.
+
+    Tasks with IPv6 whose ports are all in mode host join it too, if ``stack-netd`` can publish
+    these ports: the engine's proxy would hide the addresses of IPv6 clients. Such tasks stay out if
+    all their networks are internal, as the ingress network leads to the outside.
     """
     if template.extensions is not None and template.extensions.has_http:
         return True

@@ -56,7 +56,9 @@ def allocated(state: ClusterState, network: Network) -> Network:
             (other.allocation.subnet for other, _ in taken if other.allocation is not None),
             is_ingress=network.spec.ingress,
         )
-        subnet = ipaddress.IPv4Network((subnet[0], max(subnet.prefixlen, _shortest(network))))
+        subnet = ipaddress.IPv4Network(
+            (subnet[0], max(subnet.prefixlen, _shortest_prefix(network)))
+        )
     ip_range = ipaddress.IPv4Network(config.ip_range, strict=False) if config.ip_range else subnet
     network, flag = _with_encryption(state, network)
     vni = _free_vni(network, (other for other, _ in taken))
@@ -73,7 +75,7 @@ def restored(state: ClusterState, network: Network) -> Network:
     """Return a removed network for its re-creation, with its former allocation.
 
     If another network has its VNI or subnet by now it gets new ones, unless its spec names the
-    subnet. It is encrypted if it was, or if a new one would be.
+    subnet. The network is encrypted if it was before, or if a new network would be.
 
     Raises:
         FailedPrecondition: the subnet of its spec overlaps another network, or no subnet is free.
@@ -113,8 +115,8 @@ class AddressPools(ObjectStruct, frozen=True, kw_only=True, gc=False):
 def address_pools(pools: tuple[str, ...], subnet_size: int, data_port: int) -> AddressPools:
     """Return the settings of a new cluster; a number of 0 selects its default.
 
-    Without pools and subnet size the default pool is shown as the cluster's own, with a size no
-    pool is shown, as Docker Swarm does. The default pool is used either way.
+    Without `pools` the default pool is used. As in Docker Swarm, it is listed among the cluster's
+    pools only if no subnet size is given either.
 
     Raises:
         InvalidArgument: a pool is not an IPv4 network or overlaps another one, or a number is out
@@ -144,7 +146,10 @@ def address_pools(pools: tuple[str, ...], subnet_size: int, data_port: int) -> A
 
 
 def _with_encryption(state: ClusterState, network: Network) -> tuple[Network, int]:
-    """Return the network with the cluster's default among its options, and the flag of its VNI."""
+    """Return the network and the flag that marks its VNI as encrypted, 0 if it is not.
+
+    If the cluster encrypts all networks, the returned network has the option for encryption.
+    """
     options = network.spec.options or {}
     if state.cluster is not None and encrypts_all(state.cluster.spec.labels):
         options = {ENCRYPTION_OPTION: "", **options}
@@ -208,7 +213,7 @@ def _check_ipv6_subnet(
             raise _overlap(str(subnet), other, part.subnet)
 
 
-def _shortest(network: Network) -> int:
+def _shortest_prefix(network: Network) -> int:
     """Return the prefix length of the largest IPv4 subnet that the IPv6 range has room for."""
     config = ipv6_config(network.spec)
     if not config.subnet or not _wants_ipv6(network):

@@ -14,7 +14,7 @@ _NUMBER_BYTES: Final = 32  # of a coordinate on the curve P-256, and of each hal
 
 
 class AccountKey:
-    """A P-256 key, with its `public` JSON Web Key and the `thumbprint` of that (RFC 7638)."""
+    """A P-256 key, with its `public` JSON Web Key and that key's `thumbprint` (RFC 7638)."""
 
     def __init__(self, pem: bytes) -> None:
         self._key = cast(

@@ -131,9 +131,9 @@ class Authority:
         self._certificate = x509.load_pem_x509_certificate(root.cert_pem.encode())
 
     def cross_sign(self, root_pem: str) -> str:
-        """Return a certificate of this root for another one, which links the two in a chain.
+        """Sign another root's key with this root, and return the certificate that links the two.
 
-        It expires with the first of both roots.
+        The certificate expires as soon as either root does.
         """
         root = x509.load_pem_x509_certificate(root_pem.encode())
         own = self._certificate

@@ -21,7 +21,7 @@ from cluster.model.spec_struct import ObjectStruct
 class Issued(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """A new certificate with its chain, and the root that the node has to trust.
 
-    It is sent to the node as it is, so its members are a format.
+    It is sent to the node as it is, so its fields are a wire format.
     """
 
     node_id: NodeId

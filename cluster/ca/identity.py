@@ -64,7 +64,7 @@ def expiry_of(certificate_pem: str) -> Timestamp:
 
 
 class SiteCertificate(NamedTuple):
-    """`names` may begin with "*."; `expires_s` is a Unix time."""
+    """A web server's certificate; `names` may begin with "*.", and `expires_s` is a Unix time."""
 
     names: list[str]
     issuer: str
@@ -74,7 +74,7 @@ class SiteCertificate(NamedTuple):
 
 @lru_cache(maxsize=_CACHED_SITE_CERTIFICATES)
 def read_site_certificate(pem: bytes) -> SiteCertificate | None:
-    """Return the first certificate in a file; None if there is none for names."""
+    """Return the first certificate in a file; None if it is unreadable or has no SAN extension."""
     try:
         certificate = x509.load_pem_x509_certificate(pem)
         names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value

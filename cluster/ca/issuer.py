@@ -69,7 +69,7 @@ class CertificateIssuer:
             availability: initial availability of the node.
             manager_addr: address (host:port) of the node as a manager.
             network_addr: its IP address for the traffic of networks, "" if it does not say.
-            newest_format: of the stored state that the node reads.
+            newest_format: the newest format of the stored state that the node can read.
 
         Raises:
             InvalidArgument: the join token or the request is invalid; nothing was changed.
@@ -89,7 +89,7 @@ class CertificateIssuer:
             if role == "manager":
                 if not manager_addr:
                     raise InvalidArgument("manager_addr: a manager must send its address")
-                if not network_addr:  # releases with encryption send it
+                if not network_addr:  # every release that supports encrypted networks sends it
                     refuse_old_manager(tx.state, "this node")
                 refuse_older_reader(tx.state, "this node", newest_format)
                 manager_status = ManagerStatus(raft_id=next_raft_id(tx), addr=manager_addr)
@@ -161,7 +161,7 @@ def certify(cluster: Cluster, node: Node, csr_pem: str, now: Timestamp) -> tuple
 
 
 def next_raft_id(tx: Transaction) -> int:
-    """Return the Raft ID for a new manager; IDs are never reused.
+    """Allocate the Raft ID of a new manager in the transaction; IDs are never reused.
 
     Raises:
         Unavailable: this manager does not know the cluster yet.

@@ -9,8 +9,8 @@ each change takes effect when this one file is replaced:
     rotate    the same, and keep the old node key until all files are wrapped with the new one
     disable   write the node key in plain text; unwrap the other files; remove the node key
 
-After a crash at any point, the unlock key for which the file was written opens everything. The
-change is completed at the next start. `cluster.daemon.autolock` makes these steps.
+After a crash at any point, all files can be read with the unlock key that encrypts ``node-key``.
+The change is completed at the next start. `cluster.daemon.autolock` makes these steps.
 """
 
 import base64

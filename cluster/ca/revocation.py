@@ -2,6 +2,10 @@
 
 `cluster.rpc.authorization` calls the checks for each request. The cluster's state has the removed
 nodes and revoked certificates, and with each node the certificates that it was issued.
+
+A generation is a period in the cluster's history. A new one begins when the cluster is restored or
+forcibly reinitialized. Its fork is the term and index of the last log entry that it took over from
+the generation before.
 """
 
 from typing import Final
@@ -89,7 +93,7 @@ def check_not_revoked(caller: NodeIdentity, chain_pem: str, state: ClusterState)
 
     Raises:
         PermissionDenied: the node was demoted after the certificate was issued.
-        Superseded: a newer generation of the cluster exists without it.
+        Superseded: the node was a manager of an older generation of the cluster.
     """
     cluster = state.cluster
     if cluster is None or not cluster.removed_nodes:
@@ -122,8 +126,8 @@ def not_a_manager(node_id: NodeId) -> PermissionDenied:
 def with_certificate(node: Node, certificate_pem: str, not_after: Timestamp) -> Node:
     """Return the node with a newly issued certificate.
 
-    The previous one is kept, as the node may stop before it has stored the new one. A manager's
-    older ones are kept too, so that they can be revoked.
+    The previous certificate stays listed, as the node may stop before it has stored the new one. A
+    manager's older certificates are kept too, so that they can be revoked.
     """
     issued = IssuedCertificate(digest=digest_of(certificate_pem), not_after=not_after)
     kept = _CERTIFICATES_OF_MANAGER if node.role == "manager" else _CERTIFICATES_OF_WORKER
@@ -150,9 +154,10 @@ def revoke_manager_certificates(
 
 
 def with_fork(cluster: Cluster, fork: tuple[int, int]) -> Cluster:
-    """Return the cluster with term and index of the last entry that its generation took over.
+    """Return the cluster with a record of its generation's fork, as term and index.
 
-    That stands among the revocations, which managers of earlier releases keep as they are.
+    The record is an entry of `removed_nodes`, because managers of earlier releases preserve that
+    list unchanged.
     """
     term, index = fork
     mark = RemovedNode(id=NodeId(f"{_FORK} {cluster.generation}: {term} {index}"), until=_FOR_EVER)
@@ -161,7 +166,10 @@ def with_fork(cluster: Cluster, fork: tuple[int, int]) -> Cluster:
 
 
 def fork_of(cluster: Cluster) -> tuple[int, int] | None:
-    """Return what `with_fork` has noted in this generation; None if it deposes all managers."""
+    """Return the fork that `with_fork` has recorded for the current generation.
+
+    The result is None if no fork was recorded. Then all former managers have to step down.
+    """
     for removed in cluster.removed_nodes:
         if removed.id.startswith(f"{_FORK} {cluster.generation}: "):
             term, index = removed.id.split()[-2:]

@@ -40,8 +40,8 @@ _MAX_CROSS_SIGNED: Final = 8
 def begin(cluster: Cluster, root: RootCa) -> Cluster:
     """Return the cluster with a new rotation to `root`, which replaces one in progress.
 
-    The root of that rotation cross-signs the new one as well, for managers that know only that root
-    and no longer trust the old one alone.
+    If a rotation is in progress, its root cross-signs the new root too, for managers that know only
+    the root of that rotation.
     """
     cross_signed = Authority(cluster.root_ca).cross_sign(root.cert_pem)
     if (before := cluster.root_rotation) is not None:
@@ -115,6 +115,10 @@ class RootRotations:
 
 
 def _next(cluster: Cluster, nodes: tuple[Node, ...], now: Timestamp, new_id: NewId) -> Cluster:
+    """Return the cluster with its rotation finished and unneeded retired roots removed.
+
+    The rotation stays in progress while a manager or a reachable worker has not renewed.
+    """
     if cluster.root_rotation is None and not cluster.retired_roots:
         return cluster
     issuer = issuer_info(cluster.signing_root.cert_pem)
@@ -136,6 +140,10 @@ def _must_renew_first(node: Node) -> bool:
 def _finished(
     cluster: Cluster, rotation: RootRotation, outdated: list[Node], now: Timestamp, new_id: NewId
 ) -> Cluster:
+    """Return the cluster with the new root trusted, the old root retired, and new join tokens.
+
+    The retired root is kept until the last certificate of the `outdated` nodes expires.
+    """
     ends = [issued.not_after for node in outdated for issued in node.certificates]
     retired = RetiredRoot(
         cert_pem=cluster.root_ca.cert_pem,

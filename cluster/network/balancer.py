@@ -4,6 +4,9 @@
 from `balancer_rules`. A change replaces rules in one transaction. Existing connections
 do not depend on the rules, since the kernel remembers their backend: a draining task keeps its
 connections, and those to a removed task are deleted from conntrack.
+
+A view is the manager's description of a network for this node. The `turn` is a text that differs by
+node and with each change, from which a new round-robin gets its starting point.
 """
 
 import socket
@@ -31,7 +34,7 @@ class Balancer:
         self._changes = 0
 
     def apply(self, network: NetworkView, own_index: int) -> None:
-        """Apply a view of `by_family` to the rules, then delete connections to removed tasks."""
+        """Apply one IP version of a network's view, then delete connections to removed tasks."""
         wanted = balancer_rules.plan_balancing(network, own_index)
         added = vips_of(wanted) - vips_of(self._applied or balancer_rules.Balancing())
         self._changes += 1
@@ -48,7 +51,8 @@ class Balancer:
             self._applied = None  # until the change has succeeded
             self._nftables.run(text)
             self._applied = wanted
-        # The counter saves a listing, for which the kernel walks through all namespaces' entries.
+        # Listing connections is slow, as the kernel walks through those of all namespaces. So it is
+        # skipped if the counter shows that no datagram was sent to an unserved address.
         if added and self._nftables.counter(self._family, TABLE, balancer_rules.UNSERVED):
             self._conntrack.delete_if(lambda flow: was_refused(flow, added))
         if self.half_open.follow(network.tasks):

@@ -32,7 +32,8 @@ UNSERVED: Final = "unserved"
 class Chain(msgspec.Struct, frozen=True, kw_only=True):
     """Selects one of the backends, with `port` also a port there.
 
-    `entries` are elements of sets, each with the set's name; the first one leads to the chain.
+    `entries` are pairs of a set's name and an element to add to that set. The first pair is the key
+    in the verdict map that jumps to this chain.
     """
 
     entries: tuple[tuple[str, str], ...]
@@ -127,12 +128,12 @@ def without_table(family: str, name: str = TABLE) -> str:
 def change_chains(have: Chains, wanted: Chains, turn: str, family: str = "ip") -> list[str]:
     """Return the commands that change some chains into others.
 
-    Chains without a change are not touched and continue their round-robin. `turn` must be another
-    text each time.
+    Chains without a change are not touched and continue their round-robin. `turn` decides where a
+    replaced round-robin starts, so it must be a different text each time.
     """
     changed = sorted(n for n in have.keys() | wanted.keys() if have.get(n) != wanted.get(n))
     lines: list[str] = []
-    for name in changed:  # first, as another chain may get the same entry
+    for name in changed:  # deletions come first, as another chain may get the same entry
         before = have.get(name)
         after = wanted.get(name)
         if before and (after is None or after.entries != before.entries):
@@ -147,7 +148,7 @@ def change_chains(have: Chains, wanted: Chains, turn: str, family: str = "ip") -
             continue
         if before is None:
             lines += [f"add {kind} {family} {TABLE} {name}" for kind in ("counter", "chain")]
-        lines += _fill(name, after, turn, family)
+        lines += _chain_rules(name, after, turn, family)
         if before is None or after.entries != before.entries:
             (into, key), *others = after.entries
             lines.append(element("add", into, f"{key} : goto {name}", family))
@@ -175,7 +176,8 @@ def element(verb: str, into: str, text: str, family: str = "ip") -> str:
     return f"{verb} element {family} {TABLE} {into} {{ {text} }}"
 
 
-def _fill(name: str, chain: Chain, turn: str, family: str) -> list[str]:
+def _chain_rules(name: str, chain: Chain, turn: str, family: str) -> list[str]:
+    """Return the commands that replace a chain's rules: round-robin, then the fixed backend."""
     lines = [f"flush chain {family} {TABLE} {name}"]
     if chain.backends:
         choice = round_robin_map(chain.backends, round_robin_offset(name, turn))

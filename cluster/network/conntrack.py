@@ -66,7 +66,7 @@ def keep_half_closed(namespace: str) -> None:
 
 
 class Connection(msgspec.Struct, frozen=True, kw_only=True):
-    """A tracked connection: `destination` is the client's, `reply_source` the address that replies.
+    """A tracked connection: the client called `destination`, and `reply_source` replies.
 
     `state` is the kernel's number of a TCP connection's state, 0 for other protocols. `id`
     distinguishes it from a later one of the same client port, except if that has the same address

@@ -53,7 +53,11 @@ class Listing(msgspec.Struct, frozen=True):
     awaiting: frozenset[str] = frozenset()
 
     def lacks(self, endpoints: Mapping[str, str], networks: frozenset[str]) -> Listing:
-        """Return what is known but not in the engine; `endpoints` have their networks there."""
+        """Return those of the given endpoints and networks that the engine does not list.
+
+        `endpoints` maps an endpoint's ID to the engine's ID of its network. Endpoints in a network
+        of `awaiting` are left out, as their container may still be starting.
+        """
         return Listing(
             endpoints=frozenset(
                 endpoint
@@ -132,7 +136,7 @@ async def read_engine_state(engine_socket: Path) -> StoredState:
 
 
 async def _members(engine_socket: Path, networks: list[_Network]) -> list[_Container]:
-    """Return the containers in those of the networks that have this driver."""
+    """Return the containers that are attached to any of the networks with Stackyard's driver."""
     ours = [key for one in networks if one.Driver == DRIVER_NAME for key in (one.Id, one.Name)]
     if not ours:
         return []

@@ -44,7 +44,8 @@ def bypassed_firewalls(order: DiagnosisOrder) -> tuple[BypassedFirewall, ...]:
         sources = {family: host.source_address_to(one) for family, one in FAR_AWAY.items()}
     found: list[BypassedFirewall] = []
     for family, source in sources.items():
-        # Outside clients come by the default route; without one, by the way of other nodes.
+        # Outside clients arrive at the device of the default route. Without such a route, take the
+        # device at which other nodes arrive.
         device = devices.get(source) or devices.get(order.own_address, "")
         own = [one for one, at in devices.items() if at == device and family_of(one) == family]
         own = [one for one in own if not ipaddress.ip_address(one).is_link_local]
@@ -85,20 +86,26 @@ def bypassed(
         at_hook = (chain for chain in chains if chain.hook == hook)
         return [chain.firewall for chain in at_hook if verdicts(chain, packet) == {DROP}]
 
-    way: Packet = {}
+    outgoing_device: Packet = {}
     if not port.is_routed:
         ends = (v for one in chains if one.hook == "prerouting" for v in verdicts(one, arriving))
         target = next((one.partition(" ")[2] for one in ends if one.startswith(DNAT)), "")
     elif family == "IPv4":
         target = f"{UPLINK_INSIDE_ADDRESS}:{port.port}"
-        way = {"oif": (UPLINK_HOST,)}
+        outgoing_device = {"oif": (UPLINK_HOST,)}
     else:
         target = ""
     host, _, number = target.rpartition(":")
     try:
-        inner = {"daddr": (ipaddress.ip_address(host.strip("[]")),), "dport": (int(number),)}
+        translated = {"daddr": (ipaddress.ip_address(host.strip("[]")),), "dport": (int(number),)}
     except ValueError:  # not translated: a program of the host accepts it, behind the firewall
         return
-    forwarded = {**arriving, **way, **inner, "type": ("unicast",), "state": ("new", "dnat")}
+    forwarded = {
+        **arriving,
+        **outgoing_device,
+        **translated,
+        "type": ("unicast",),
+        "state": ("new", "dnat"),
+    }
     if not dropping("prerouting", arriving) and not dropping("forward", forwarded):
         yield from dropping("input", arriving)

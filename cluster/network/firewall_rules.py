@@ -27,7 +27,7 @@ Packet = Mapping[str, tuple[str | int | Address, ...]]
 
 
 class Condition(NamedTuple):
-    """Holds if a field has one of the values; the field "" is never known."""
+    """Holds if a field has one of the values; the field "" marks a condition not understood."""
 
     field: str = ""
     values: tuple[Value, ...] = ()
@@ -77,6 +77,7 @@ def verdicts(chain: BaseChain, packet: Packet) -> set[str]:
 
 
 def _holds(condition: Condition, packet: Packet) -> bool | None:
+    """Return whether a condition holds for a packet, None if that cannot be known."""
     if condition.field not in packet:
         return None
     pairs = ((own, value) for own in packet[condition.field] for value in condition.values)
@@ -100,7 +101,8 @@ def _condition(field: str, texts: Sequence[str], *, is_negated: bool = False) ->
 
 
 def _value(field: str, text: str) -> Value:
-    if field == "saddr":  # no network has all outside clients but these
+    """Parse one value of a condition; raise `ValueError` if it is not understood."""
+    if field == "saddr":  # only these three networks contain all outside clients
         return "*" if text in {"0.0.0.0/0", "::/0", "2000::/3"} else "some"
     if field == "daddr":
         return ipaddress.ip_network(text, strict=False)
@@ -199,6 +201,7 @@ def nftables_chains(objects: Sequence[Mapping[str, Any]], family: str) -> list[B
 
 
 def _nftables_rules(statements: Sequence[Any], *conditions: Condition) -> Iterator[Rule]:
+    """Yield a rule for each verdict, with `conditions` and the matches that precede it."""
     for statement in statements:
         match statement:
             case {"match": {"op": "==" | "in" | "!=" as operator, "left": left, "right": right}}:

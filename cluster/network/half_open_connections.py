@@ -3,8 +3,10 @@
 `balancer` and `ingress` report which tasks get no new connections, `netd_process` polls for those
 that still have half-open ones. Conntrack has recorded the task for such a connection. If its SYN
 was lost, the client resends it after a second, and the kernel forwards it to the same task, which
-may have closed its port by then. So before the task stops, each is either established, or deleted
-from conntrack, so that the client's next SYN is balanced again.
+may have closed its port by then. So before the task stops, each such connection is either
+established, or deleted from conntrack, so that the client's next SYN is balanced again.
+
+A task is withdrawn from the moment at which it gets no new connections.
 """
 
 import time
@@ -53,14 +55,15 @@ class HalfOpenConnections:
             if task.state == "serving" and address in ids and not self.is_serving(address)
         }
         self.withdraw(paused)
-        return bool(ended or paused) or not before  # after a start they may have ended earlier
+        # With no earlier view, tasks may have ended before this process started.
+        return bool(ended or paused) or not before
 
     def is_serving(self, address: str) -> bool:
         """Whether a task gets new connections."""
         return self.tasks[address].state == "serving"
 
     def has_ended(self, address: str) -> bool:
-        """Whether the task that had an address before the last view is gone."""
+        """Whether an address has no task now, or has got another task with the last view."""
         return address not in self.tasks or address in self._replaced
 
     def withdraw(self, addresses: Iterable[str]) -> None:

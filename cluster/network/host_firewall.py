@@ -171,11 +171,12 @@ def forward_chain() -> ForwardChain | None:
 
 
 def engine_bridges() -> dict[str, bool]:
-    """Return whether devices are bridges of the engine, by name; the first that matches counts.
+    """Return device names and patterns, each with whether it is a bridge of the engine.
 
-    The engine's own names match before it creates the bridge, so the host's devices with similar
-    names are listed. A name that a user has chosen is found in the engine's rules; but a bridge
-    with the default route is the way out, even if the engine uses it.
+    The first entry that matches a device counts. The engine's usual names are patterns, so that
+    they match a bridge that it creates later. Host devices with similar names therefore come first,
+    with False. A bridge that a user has named is found in the engine's iptables rules. A bridge
+    with the default route never counts as the engine's, since outgoing traffic needs it.
     """
     routes = map(str.split, Path("/proc/thread-self/net/route").read_text().splitlines())
     chosen = set(map("".join, _BRIDGE_RULE.findall(saved_rules("IPv4"))))

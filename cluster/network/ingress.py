@@ -3,6 +3,8 @@
 `cluster.network.node_network` has one `Ingress` while the node has an ingress network. The host is
 connected to that network's namespace by the uplink, a veth pair; the rules on both sides come from
 `cluster.network.ingress_rules`. IPv6 clients come through `cluster.network.port_relay`.
+
+A guard is a set of rules that refuses a port to all but its allowed sources (`port_guards`).
 """
 
 import socket
@@ -68,7 +70,8 @@ class Ingress:
         self._host_conntrack = Conntrack()
         self._published: set[tuple[int, int]] | None = None  # protocol and port
         if host.index(UPLINK_HOST) is None and not host_rules.has_table("ip", TABLE):
-            self._published = set()  # no earlier process has any: that saves a slow listing
+            # no earlier process has published ports, so the slow listing is not needed
+            self._published = set()
         self._retired: set[tuple[int, int]] = set()  # not published any more, but possibly in use
         self._applied: ingress_rules.IngressRules | None = None
         self._applied_host: str | None = None
@@ -126,7 +129,8 @@ class Ingress:
         wanted = ingress_rules.plan_rules(
             ingress, view, {key: rule for key, rule in ports.items() if key not in unavailable}
         )
-        # A guard must be there before its port, and must not close that of another program.
+        # A guard must be loaded before its port is published. It must not close an IPv6 port on
+        # which another program listens.
         guarded = {key: rule for key, rule in wanted.ports.items() if rule.allow}
         without_ipv6 = self._listeners.check(guarded)
         self._port_problems += without_ipv6.values()
@@ -150,7 +154,8 @@ class Ingress:
             self._rules.run(ingress_rules.render_ingress(wanted, turn))
             keep_half_closed(self._overlay.name)
             keep_half_closed("")
-            with suppress(RulesError):  # a kernel without the family netdev has the same rule above
+            # Without the family netdev, the same rule in the table above applies.
+            with suppress(RulesError):
                 self._rules.run(ingress_rules.render_uplink())
         elif text := ingress_rules.render_ingress_change(self._applied, wanted, turn):
             self._applied = None  # until the change has succeeded
@@ -210,7 +215,10 @@ class Ingress:
     def _apply_ipv6(
         self, ingress: IngressView, wanted: ingress_rules.IngressRules, taken: Collection[str]
     ) -> None:
-        """Relay the ports that have tasks; nothing listens on the others, so they are refused."""
+        """Relay IPv6 clients to the ports that have tasks, except for the `taken` ports.
+
+        Nothing listens on the other ports, so their clients are refused.
+        """
         network = ingress.network
         text = ingress_rules.render_ingress6(wanted.peers) if network.ipv6 is not None else ""
         if text != self._applied6:
@@ -234,7 +242,7 @@ class Ingress:
         serve()
 
     def _delete_early_flows(self, ports: Mapping[str, ingress_rules.PortRule]) -> None:
-        """Delete UDP flows that are older than their published port, so that it applies."""
+        """Delete UDP flows that began before their port was published, so that they are routed."""
         published = {rule.published_port for rule in ports.values() if rule.protocol == "udp"}
         if published:
             own = self._host.addresses()
@@ -264,7 +272,8 @@ class Ingress:
     ) -> None:
         """Delete the host's entries of connections to ports that are not published any more.
 
-        A connection continues for as long as its task serves it.
+        The entries of a port stay while a task still serves a connection to it. `has_ended` says
+        that a task may have ended, so that such ports are checked again.
         """
         published = {(PROTOCOLS[p.protocol], p.published_port) for p in ports.values()}
         before = self._published
@@ -287,6 +296,7 @@ class Ingress:
 
 
 def _guard(rule: ingress_rules.PortRule, *, has_ipv6: bool) -> PortGuard | None:
+    """Return the guard of a port, None if the port is published on no usable address."""
     addresses = [one or EVERY_ADDRESS[0] for one in rule.addresses(4)]
     addresses += [one or "::" for one in rule.addresses(6) if has_ipv6]
     if not addresses:
@@ -300,6 +310,7 @@ def _guard(rule: ingress_rules.PortRule, *, has_ipv6: bool) -> PortGuard | None:
 
 
 def _target(rule: ingress_rules.PortRule, direct: Mapping[str, str]) -> Target:
+    """Return where the relay sends a port's clients; `direct` maps tasks' IPv4 to IPv6."""
     tasks = tuple(direct.get(address, "") for address in rule.backends) if direct else ()
     tasks = tasks if rule.keeps_source and any(tasks) else ()
     return Target(rule.published_port, rule.target_port, tasks, rule.stack, bool(rule.allow))

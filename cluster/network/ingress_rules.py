@@ -9,6 +9,9 @@ packets by that mark.
 
 A client may use the same source port through several nodes. A conntrack zone for each entry node
 keeps these connections apart.
+
+The uplink is the veth pair between the host and the ingress namespace. The `turn` is a text that
+decides where a new round-robin starts (`balancer_rules`).
 """
 
 import ipaddress
@@ -63,8 +66,8 @@ HIDING_MARK = 0x10000
 class PortRule(msgspec.Struct, frozen=True, kw_only=True):
     """A published port on this node and the tasks behind it.
 
-    `host_ips` are of both IP versions, () for all addresses. `stack` is whose share of the node's
-    limits the port uses.
+    `host_ips` are of both IP versions, () for all addresses. The port counts towards the share that
+    `stack` has of the node's limits.
     """
 
     protocol: str
@@ -91,7 +94,8 @@ class PortRule(msgspec.Struct, frozen=True, kw_only=True):
 class IngressRules(msgspec.Struct, frozen=True, kw_only=True):
     """The input of the rules in the ingress namespace, with ports by key.
 
-    The tasks with the addresses `entry` may use the chains `behind_proxy`, and no others may.
+    `entry` holds the addresses of the reverse proxy's tasks. Only they may use the chains in
+    `behind_proxy`, which lead to the services behind the proxy.
     """
 
     own_address: str
@@ -104,7 +108,7 @@ class IngressRules(msgspec.Struct, frozen=True, kw_only=True):
 def plan_ports(
     ingress: IngressView, host_mode: Mapping[str, PortRule]
 ) -> tuple[dict[str, PortRule], list[str]]:
-    """Return the ports of a view and of `host_mode`, and why any of the view are not among them."""
+    """Return the ports of a view and of `host_mode`, and a reason for each port left out."""
     network = ingress.network
     serving = {key: tuple(sorted(found)) for key, found in serving_addresses(network).items()}
     stacks = {one.service_id: one.stack or one.name for one in network.services}
@@ -135,10 +139,12 @@ def plan_ports(
 def beyond_share(ports: Mapping[str, PortRule], sockets: int) -> dict[str, str]:
     """Return the ports for which `sockets` do not suffice, with the reason.
 
-    They are the last ports of the stacks that need most.
+    `sockets` is the number of sockets that all stacks may use together. The stacks that need the
+    most sockets lose their last ports first.
     """
     needed: Counter[str] = Counter()
-    ranked = []  # each port comes after the sockets that its stack needs up to it, to sort by
+    # Sorted by the number of sockets that a port's stack needs up to and including that port.
+    ranked = []
     for key, rule in ports.items():
         count = len(rule.host_ips or EVERY_ADDRESS)
         needed[rule.stack] += count
@@ -301,7 +307,8 @@ def render_ingress_change(have: IngressRules, wanted: IngressRules, turn: str) -
 def render_host(ports: Mapping[str, PortRule], bridges: Mapping[str, bool]) -> str:
     """Return the commands that replace the host's table for published ports.
 
-    `bridges` tells of devices whether they are the engine's; the first name that matches counts.
+    `bridges` maps device names and patterns to whether the device is a bridge of the engine. The
+    first name that matches counts.
     """
     rules = [ports[key] for key in sorted(ports)]
     on_all_addresses = _elements(
@@ -361,9 +368,9 @@ def render_tunnel_filter(view: NodeView) -> str:
     `forward`. A container can also forge a node's address. Then the reverse path does not lead to
     the device from which the packet came, and it is dropped as well.
 
-    The table also closes two ways that engines before release 28 leave to a neighbour who routes
-    through this host: to the tasks on the engine's bridge, and to ports on a loopback address.
-    The view of a large cluster lacks some nodes, so there the port is closed for all destinations.
+    Engines before release 28 let a neighbour that routes through this host reach the tasks on the
+    engine's bridge, and ports on a loopback address. The table blocks both. The view of a large
+    cluster lacks some nodes, so there the port is closed for all destinations.
     """
     is_partial = len(view.nodes) > 2 * NEIGHBOURS
     addresses = sorted(n.address for n in view.nodes if n.index != view.own_index)

@@ -5,6 +5,10 @@
 `cluster.engine.network_process`. The process needs neither a manager nor the engine to start: it
 restores the stored networks first, and requests that arrive meanwhile wait. It stops without
 changing the data plane.
+
+The view is all that this node must know of the cluster's networks. A guard is a set of rules that
+refuses a published port to all but its allowed sources. All changes of the kernel run in one
+thread, the network thread.
 """
 
 import asyncio
@@ -69,9 +73,10 @@ class NetworkProcess:
         self._thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="network")
         self._name_problems: dict[str, str] = {}
         self._names_lock = asyncio.Lock()  # two updates at once would both listen in a new network
-        self._missing = Listing(frozenset(), frozenset())
-        self._must_adopt = asyncio.Event()  # a call of the engine has shown that something lacks
-        self._has_applied = asyncio.Event()  # so that wireguard-go may have been started
+        self._unlisted_last_sweep = Listing(frozenset(), frozenset())
+        # set when a call of the engine names a network that is unknown here
+        self._must_adopt = asyncio.Event()
+        self._has_applied = asyncio.Event()  # set after changes that may have started wireguard-go
         self._may_expect_keys = asyncio.Event()
 
     async def run(self, stop: asyncio.Event) -> None:
@@ -97,7 +102,7 @@ class NetworkProcess:
 
         control = functools.partial(self._control, network=network, dns=dns)
 
-        async def drive(request: Request) -> Response:
+        async def handle_plugin_call(request: Request) -> Response:
             try:
                 return await plugin.handle(request)
             finally:
@@ -105,7 +110,7 @@ class NetworkProcess:
                     self._must_adopt.set()
 
         async with contextlib.AsyncExitStack() as stack:
-            await stack.enter_async_context(serving(self._plugin_socket, drive))
+            await stack.enter_async_context(serving(self._plugin_socket, handle_plugin_call))
             await stack.enter_async_context(serving(self._control_socket, control))
             stack.callback(dns.close)
             notify_ready()
@@ -216,6 +221,7 @@ class NetworkProcess:
             waiting &= await self._call(network.poll_half_open)
 
     async def _update_names(self, network: NodeNetwork, dns: DnsServer) -> None:
+        """Give the stored view to the DNS server, and wake the two loops that watch WireGuard."""
         self._has_applied.set()
         self._may_expect_keys.set()
         async with self._names_lock:
@@ -223,6 +229,7 @@ class NetworkProcess:
                 self._name_problems = await dns.update(view)
 
     async def _verify(self, network: NodeNetwork, dns: DnsServer) -> None:
+        """Check and repair the networks until cancelled, thoroughly in every second pass."""
         thoroughly = True
         while True:
             firewall = network.firewall
@@ -293,13 +300,13 @@ class NetworkProcess:
         endpoints = {key: known.engine_network for key, known in state.endpoints.items()}
         listed = await engine_listing(self._engine_socket)
         unlisted = listed.lacks(endpoints, frozenset(state.engine_networks))
-        for endpoint_id in sorted(unlisted.endpoints & self._missing.endpoints):
+        for endpoint_id in sorted(unlisted.endpoints & self._unlisted_last_sweep.endpoints):
             log.info("removed an orphaned endpoint", endpoint=endpoint_id[:SHORT_ID])
             await self._call(network.remove_endpoint, endpoint_id)
-        for network_id in sorted(unlisted.networks & self._missing.networks):
+        for network_id in sorted(unlisted.networks & self._unlisted_last_sweep.networks):
             log.info("removed an orphaned engine network", network=network_id[:SHORT_ID])
             await self._call(network.remove_engine_network, network_id)
-        self._missing = unlisted
+        self._unlisted_last_sweep = unlisted
 
     async def _adopt(self, network: NodeNetwork) -> None:
         """Complete the state from the engine whenever something may be missing."""
@@ -312,6 +319,7 @@ class NetworkProcess:
             await self._must_adopt.wait()
 
     async def _call(self, act: Any, *arguments: Any) -> Any:
+        """Run a function in the network thread, and return its result."""
         return await asyncio.get_running_loop().run_in_executor(self._thread, act, *arguments)
 
 

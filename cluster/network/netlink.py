@@ -134,12 +134,12 @@ class Netlink:
     def links(self) -> dict[str, Link]:
         """Return all devices by name."""
         found = {}
-        for (index, flags, _), has in self._dump(RTM_LINK, IFINFOMSG, 0):
-            name = has[IFLA_IFNAME].rstrip(b"\0").decode(errors="replace")
+        for (index, flags, _), attrs in self._dump(RTM_LINK, IFINFOMSG, 0):
+            name = attrs[IFLA_IFNAME].rstrip(b"\0").decode(errors="replace")
             found[name] = Link(
                 name=name,
                 index=index,
-                mtu=_number(has, IFLA_MTU),
+                mtu=_number(attrs, IFLA_MTU),
                 is_up=bool(flags & IFF_UP),
             )
         return found
@@ -166,7 +166,7 @@ class Netlink:
         with (namespaces.NAMESPACES / inside.namespace).open() as target:
             placed = _mac(IFLA_ADDRESS, tunnel.mac) + _u32(IFLA_NET_NS_FD, target.fileno())
             self._add_link(_link(temporary) + placed, b"vxlan", settings)
-        renamed = _link(TUNNEL, inside._known(temporary), IFF_UP) + _u32(IFLA_MTU, tunnel.mtu)
+        renamed = _link(TUNNEL, inside._index_of(temporary), IFF_UP) + _u32(IFLA_MTU, tunnel.mtu)
         inside._socket.request(RTM_LINK + SET, renamed)
 
     def tunnel(self) -> Tunnel | None:
@@ -174,14 +174,14 @@ class Netlink:
         index = self.index(TUNNEL)
         if index is None:
             return None
-        has = self._link_attributes(index)
-        data = attributes(attributes(has[IFLA_LINKINFO])[IFLA_INFO_DATA])
+        attrs = self._link_attributes(index)
+        data = attributes(attributes(attrs[IFLA_LINKINFO])[IFLA_INFO_DATA])
         return Tunnel(
             vni=_number(data, VXLAN_ID),
             own_address=_address(data, VXLAN_LOCAL) or _address(data, VXLAN_LOCAL6),
             port=int.from_bytes(data[VXLAN_PORT], "big"),
-            mac=has[IFLA_ADDRESS].hex(":"),
-            mtu=_number(has, IFLA_MTU),
+            mac=attrs[IFLA_ADDRESS].hex(":"),
+            mtu=_number(attrs, IFLA_MTU),
         )
 
     def add_veth_pair(
@@ -223,13 +223,13 @@ class Netlink:
     def add_address(self, device: str, address: str, prefix: int) -> None:
         """Add an address to a device, unless it has it."""
         with _ignoring(errno.EEXIST):
-            body = _own_address(self._known(device), address, prefix)
+            body = _own_address(self._index_of(device), address, prefix)
             self._socket.request(RTM_ADDR + NEW, body, CREATE | EXCLUSIVE)
 
     def mtu_at(self, address: str) -> int | None:
         """Return the MTU in bytes of the device with an address, None if no device has it."""
-        for (_, _, index), has in self._dump(RTM_ADDR, IFADDRMSG, _family(address)):
-            if address in {_address(has, IFA_LOCAL), _address(has, IFA_ADDRESS)}:
+        for (_, _, index), attrs in self._dump(RTM_ADDR, IFADDRMSG, _family(address)):
+            if address in {_address(attrs, IFA_LOCAL), _address(attrs, IFA_ADDRESS)}:
                 return _number(self._link_attributes(index), IFLA_MTU)
         return None
 
@@ -245,17 +245,19 @@ class Netlink:
     def addresses(self, family: int = AF_INET) -> frozenset[str]:
         """Return the addresses of a family that the devices have."""
         listed = self._dump(RTM_ADDR, IFADDRMSG, family)
-        return frozenset(_local(has) for (found, _, _), has in listed if found == family)
+        return frozenset(_local(attrs) for (found, _, _), attrs in listed if found == family)
 
     def devices_by_address(self) -> dict[str, str]:
         """Return the name of the device that has each address, of both families."""
         names = {link.index: name for name, link in self.links().items()}
         listed = self._dump(RTM_ADDR, IFADDRMSG, 0)
-        return {_local(has): names.get(at, "") for (f, _, at), has in listed if f in _ANY_ADDRESS}
+        return {
+            _local(attrs): names.get(at, "") for (f, _, at), attrs in listed if f in _ANY_ADDRESS
+        }
 
     def add_container_route(self, address: str, device: str, mac: str) -> None:
         """Add the route to a local container."""
-        index = self._known(device)
+        index = self._index_of(device)
         route = RTMSG.pack(
             _family(address), _bits(address), PROTOCOL, RT_SCOPE_LINK, RTN_UNICAST, 0
         )
@@ -266,11 +268,11 @@ class Netlink:
     # ---- plans
 
     def apply(self, add: Iterable[Setting], remove: Iterable[Setting]) -> None:
-        """Make a difference, additions first, so that nothing is missing in between."""
-        indexes = functools.cache(self._known)
+        """Add and remove settings, additions first, so that nothing is missing in between."""
+        indexes = functools.cache(self._index_of)
         for setting in add:
             kind, body = _encoded(setting, indexes)
-            # the others have one value in a place
+            # A route, neighbour or tunnel entry replaces the one with the same key.
             how = EXCLUSIVE if kind in {RTM_ADDR, RTM_RULE} else REPLACE
             with _ignoring(errno.EEXIST):
                 self._socket.request(kind + NEW, body, CREATE | how)
@@ -289,37 +291,37 @@ class Netlink:
         return OverlayPlan(found)
 
     def _read_devices(self, names: dict[int, str], family: int) -> Iterator[Setting]:
-        for (_, _, index), has in self._dump(RTM_ADDR, IFADDRMSG, family):
+        for (_, _, index), attrs in self._dump(RTM_ADDR, IFADDRMSG, family):
             name = names.get(index)
-            address = _local(has)
+            address = _local(attrs)
             if name in {"lo", TUNNEL} and address not in {"127.0.0.1", "::1"}:
                 yield Address(name, address)
-        for (_, index, state, _), has in self._dump(RTM_NEIGH, NDMSG, family):
+        for (_, index, state, _), attrs in self._dump(RTM_NEIGH, NDMSG, family):
             if names.get(index) == TUNNEL and state & NUD_PERMANENT:
-                yield Neighbour(_address(has, NDA_DST), has[NDA_LLADDR].hex(":"))
+                yield Neighbour(_address(attrs, NDA_DST), attrs[NDA_LLADDR].hex(":"))
 
     def _read_tunnel_entries(self, names: dict[int, str]) -> Iterator[TunnelEntry]:
-        for (_, index, _, _), has in self._dump(RTM_NEIGH, NDMSG, AF_BRIDGE):
-            if names.get(index) == TUNNEL and NDA_DST in has:
-                yield TunnelEntry(has[NDA_LLADDR].hex(":"), _address(has, NDA_DST))
+        for (_, index, _, _), attrs in self._dump(RTM_NEIGH, NDMSG, AF_BRIDGE):
+            if names.get(index) == TUNNEL and NDA_DST in attrs:
+                yield TunnelEntry(attrs[NDA_LLADDR].hex(":"), _address(attrs, NDA_DST))
 
     def _read_routes(self, names: dict[int, str], family: int) -> Iterator[Route]:
-        for (_, prefix, protocol, _, kind, _), has in self._dump(RTM_ROUTE, RTMSG, family):
+        for (_, prefix, protocol, _, kind, _), attrs in self._dump(RTM_ROUTE, RTMSG, family):
             if protocol != PROTOCOL:
                 continue
-            destination = f"{_address(has, RTA_DST) or _ANY_ADDRESS[family]}/{prefix}"
-            table = _number(has, RTA_TABLE)
+            destination = f"{_address(attrs, RTA_DST) or _ANY_ADDRESS[family]}/{prefix}"
+            table = _number(attrs, RTA_TABLE)
             if kind == RTN_UNREACHABLE:
                 yield Route(destination, table=table)
             elif kind == RTN_LOCAL:
                 yield Route(destination, device="lo", table=table)
-            elif gateway := _address(has, RTA_GATEWAY):
-                yield Route(destination, gateway, names.get(_number(has, RTA_OIF), ""), table)
+            elif gateway := _address(attrs, RTA_GATEWAY):
+                yield Route(destination, gateway, names.get(_number(attrs, RTA_OIF), ""), table)
 
     def _read_rules(self, family: int) -> Iterator[ReturnRule]:
-        for _, has in self._dump(RTM_RULE, RTMSG, family):
-            mark = _number(has, FRA_FWMARK)
-            table = _number(has, FRA_TABLE)
+        for _, attrs in self._dump(RTM_RULE, RTMSG, family):
+            mark = _number(attrs, FRA_FWMARK)
+            table = _number(attrs, FRA_TABLE)
             if mark and table >= RETURN_TABLE_BASE:
                 yield ReturnRule(mark, table, is_ipv6=family == AF_INET6)
 
@@ -339,7 +341,7 @@ class Netlink:
         body = link + attribute(IFLA_LINKINFO, info)
         self._socket.request(RTM_LINK + NEW, body, CREATE | EXCLUSIVE)
 
-    def _known(self, name: str) -> int:
+    def _index_of(self, name: str) -> int:
         index = self.index(name)
         if index is None:
             raise OSError(errno.ENODEV, f"no device {name} in {self.namespace or 'the host'}")
@@ -444,16 +446,16 @@ def _bits(address: str) -> int:
     return 128 if ":" in address else 32
 
 
-def _local(has: dict[int, bytes]) -> str:
-    return _address(has, IFA_LOCAL) or _address(has, IFA_ADDRESS)
+def _local(attrs: dict[int, bytes]) -> str:
+    return _address(attrs, IFA_LOCAL) or _address(attrs, IFA_ADDRESS)
 
 
-def _number(has: dict[int, bytes], kind: int) -> int:
-    return int.from_bytes(has.get(kind, b""), sys.byteorder)
+def _number(attrs: dict[int, bytes], kind: int) -> int:
+    return int.from_bytes(attrs.get(kind, b""), sys.byteorder)
 
 
-def _address(has: dict[int, bytes], kind: int) -> str:
-    value = has.get(kind)
+def _address(attrs: dict[int, bytes], kind: int) -> str:
+    value = attrs.get(kind)
     return socket.inet_ntop(AF_INET if len(value) == 4 else AF_INET6, value) if value else ""
 
 

@@ -48,7 +48,7 @@ class NetlinkSocket:
         return self._exchange(kind, REQUEST | ACK | flags, body)[0]
 
     def dump(self, kind: int, body: bytes) -> list[bytes]:
-        """List objects; again if the kernel says that a change meanwhile may have hidden some."""
+        """List objects, and retry if the kernel reports that a change has interrupted the list."""
         found: list[bytes] = []
         for _ in range(_DUMP_ATTEMPTS):
             found, is_interrupted = self._exchange(kind, REQUEST | DUMP, body)
@@ -99,7 +99,7 @@ def attributes(data: bytes, position: int = 0) -> dict[int, bytes]:
 
 
 def in_order(data: bytes, position: int = 0) -> Iterator[tuple[int, bytes]]:
-    """Yield kind and value of the attributes from a position on; those of a list have one kind."""
+    """Yield kind and value of each attribute from a position on, also if a kind repeats."""
     while position + _ATTRIBUTE_HEADER_BYTES <= len(data):
         length, kind = struct.unpack_from("=HH", data, position)
         if length < _ATTRIBUTE_HEADER_BYTES:

@@ -111,7 +111,7 @@ class Nftables:
             return has_table(kernel, family, name)
 
     def drop_cache(self) -> None:
-        """Free what the library keeps after a command: half a MiB for each table, others' too."""
+        """Free the library's cache, which takes half a MiB for each table of any program."""
         if self._has_cache and not self._is_namespace_gone():
             self._open()
 

@@ -101,7 +101,9 @@ class NodeNetwork:
         self._probes_encryption = False
         self._problems: dict[str, str] = {}
         self._surroundings: tuple[NodeView, int] | None = None  # the view without networks; the MTU
-        self._settled: dict[str, object] = {}  # what is applied as it is, in these surroundings
+        # By network ID, what was last applied without a problem. An equal network is skipped until
+        # `_surroundings` changes.
+        self._last_applied: dict[str, object] = {}
 
     # ---- calls of the agent
 
@@ -148,7 +150,7 @@ class NodeNetwork:
         surroundings = replace(view, networks=(), ingress=None, revision=0), mtu
         if surroundings != self._surroundings:
             self._surroundings = surroundings
-            self._settled.clear()
+            self._last_applied.clear()
         encrypted: list[str] = [network.id for network in underlay_plan.encrypted_networks(view)]
         needs_underlay = bool(encrypted) or self._probes_encryption
         ends = {False: _TunnelEnd(view, mtu)}  # by whether the tunnels are encrypted
@@ -174,10 +176,10 @@ class NodeNetwork:
         if thoroughly:
             for network_id, overlay in self._overlays.items():
                 if not overlay.verify():
-                    self._settled.pop(network_id, None)
+                    self._last_applied.pop(network_id, None)
         for (network_id, _), balancer in self._balancers.items():
             if not balancer.verify():
-                self._settled.pop(network_id, None)
+                self._last_applied.pop(network_id, None)
         if self._tunnel_filter and not self._host_rules.has_table("inet", TABLE):
             self._tunnel_filter = None
         problems = self.reconcile()
@@ -269,7 +271,10 @@ class NodeNetwork:
         return found
 
     def adopt(self, engine_state: StoredState) -> None:
-        """Add what the engine has; what its calls have set since then takes precedence."""
+        """Add the networks and endpoints that were read from the engine, and apply the view.
+
+        Entries that are stored already take precedence, as the engine's calls may be newer.
+        """
         self._save(
             engine_networks={**engine_state.engine_networks, **self.state.engine_networks},
             endpoints={**engine_state.endpoints, **self.state.endpoints},
@@ -299,7 +304,7 @@ class NodeNetwork:
     def join(self, endpoint_id: str, sandbox: str) -> tuple[str, str, str]:
         """Create a container's link; return its name, the name in the container, and the gateway.
 
-        The latter two may be "". `sandbox` identifies the container.
+        The name in the container and the gateway may be "". `sandbox` identifies the container.
 
         Raises:
             NotFound: the endpoint or its network is unknown.
@@ -390,7 +395,7 @@ class NodeNetwork:
 
     @property
     def _is_complete(self) -> bool:
-        """Whether a link or namespace that is unknown here is orphaned."""
+        """Whether the view and all endpoints are known, so that anything else is orphaned."""
         return self.state.view is not None and not self.state.is_partial
 
     # ---- internal
@@ -398,7 +403,7 @@ class NodeNetwork:
     def _apply_networks(self, view: NodeView, ends: dict[bool, _TunnelEnd]) -> None:
         """Apply the view's changed networks, its ingress and its guards; remove other networks."""
         for network in view.networks:
-            if self._settled.get(network.id) != network:
+            if self._last_applied.get(network.id) != network:
                 end = ends[is_encrypted(network.vni)]
                 self._attempt(network.id, partial(self._apply_network, network, end.view, end.mtu))
         ingress = view.ingress
@@ -415,7 +420,7 @@ class NodeNetwork:
             self._attempt(network_id, partial(self._remove_network, network_id))
 
     def _apply_network(self, network: NetworkView, view: NodeView, mtu: int) -> None:
-        self._settled.pop(network.id, None)
+        self._last_applied.pop(network.id, None)
         overlay = self._ensure_overlay(network)
         tunnel = plan_tunnel(network, view, mtu)
         overlay.apply(plan_overlay(network, view), tunnel, strict=True, ipv6=network.ipv6)
@@ -424,14 +429,14 @@ class NodeNetwork:
             if (network.id, family) not in self._balancers:
                 self._balancers[network.id, family] = Balancer(overlay.name, family)
             self._balancers[network.id, family].apply(of_family, view.own_index)
-        self._settled[network.id] = network
+        self._last_applied[network.id] = network
 
     def _apply_ingress(self, ingress: IngressView, view: NodeView, mtu: int) -> None:
         host_mode = host_mode_ports(self.state.endpoints)
         is_current = self._ingress is not None and not self._ingress.is_outdated
-        if is_current and self._settled.get(ingress.network.id) == (ingress, host_mode):
+        if is_current and self._last_applied.get(ingress.network.id) == (ingress, host_mode):
             return
-        self._settled.pop(ingress.network.id, None)
+        self._last_applied.pop(ingress.network.id, None)
         overlay = self._ensure_overlay(ingress.network)
         if self._ingress is not None and self._ingress.network_id != ingress.network.id:
             self._ingress.remove()  # the network was replaced by a new one
@@ -443,7 +448,7 @@ class NodeNetwork:
         tunnel = plan_tunnel(ingress.network, view, mtu)
         overlay.apply(plan_ingress(ingress, view), tunnel, strict=False, ipv6=ingress.network.ipv6)
         self._ingress.apply(ingress, view, host_mode, self.guards)
-        self._settled[ingress.network.id] = ingress, host_mode
+        self._last_applied[ingress.network.id] = ingress, host_mode
 
     def _ensure_overlay(self, network: NetworkView) -> Overlay:
         found = self._overlays.get(network.id)
@@ -472,7 +477,7 @@ class NodeNetwork:
 
     def _remove_network(self, network_id: str) -> None:
         overlay = self._overlays.pop(network_id)
-        self._settled.pop(network_id, None)
+        self._last_applied.pop(network_id, None)
         for key in self._balancers_of(network_id):
             self._balancers.pop(key).close()
         overlay.remove()
@@ -503,6 +508,7 @@ class NodeNetwork:
             self.reconcile()
 
     def _remove_unused(self) -> None:
+        """Remove the networks that were only kept for containers that have now left."""
         view = self.state.view
         used = self._used_networks()
         unused = set(self.state.retained) - used
@@ -586,7 +592,8 @@ def retain_used_networks(
 ) -> tuple[NodeView, tuple[str, ...]]:
     """Add the networks of the old view that still have containers; return also their IDs.
 
-    They lose all other tasks. A node that has left its cluster keeps its old index for them.
+    The added networks have no services and tasks. A node that has left its cluster keeps its old
+    index and address while it has such networks.
     """
     present = {network.id for network in new.networks}
     kept = [

@@ -20,7 +20,7 @@ from cluster.network.overlay_plan import OverlayPlan, Tunnel, difference, reacha
 
 DEFAULT_MTU_BYTES: Final = 1500
 MERGE_WAIT_NS: Final = 100_000
-"""How long a tunnel holds a TCP segment for the next one, unless its sender has pushed it.
+"""How long a tunnel holds a TCP segment to merge it with the next, unless it has the PSH flag.
 `wireguard-go` hands packets over one by one, so the kernel would merge none."""
 
 ROUTER_SYSCTLS: dict[tuple[str, ...], int] = {
@@ -37,8 +37,9 @@ _LARGEST_PACKET_BYTES: Final = 65535  # of IP; the MTU of a loopback device is l
 def tunnel_end(host: Netlink, address: str, wanted_mtu: int = 0) -> tuple[str, int]:
     """Return the address from which this node's tunnels send, and their MTU in bytes.
 
-    Other nodes send to `address`; with 1:1 NAT it is on another machine. A link of more than 1500
-    bytes counts only as far as `wanted_mtu` needs it: the path to other nodes may carry less.
+    Other nodes send to `address`; with 1:1 NAT it is on another machine. An MTU of the host's link
+    above 1500 bytes is used only as far as `wanted_mtu` needs it, because the path to other nodes
+    may carry less.
     """
     source = address
     size = host.mtu_at(address) if address else None
@@ -95,7 +96,7 @@ class Overlay:
         """
         self._ensure_tunnel(tunnel, strict=strict)
         if self._applied is None or ipv6 != self._ipv6:
-            self._forward(ipv6, strict=strict)
+            self._set_forwarding(ipv6, strict=strict)
             self._applied = self.netlink.read(with_ipv6=bool(ipv6 or self._ipv6))
             self._ipv6 = ipv6
         plan = reachable(plan, tunnel)
@@ -137,7 +138,7 @@ class Overlay:
         self._tunnel = wanted
         self.mtu = wanted.mtu
 
-    def _forward(self, ipv6: Ipv6Subnet | None, *, strict: bool) -> None:
+    def _set_forwarding(self, ipv6: Ipv6Subnet | None, *, strict: bool) -> None:
         """Let the namespace forward the IP versions of the network, and no other."""
         values: dict[tuple[str, ...], int] = {
             ("net", "ipv4", "ip_forward"): int(ipv6 is None or not ipv6.is_alone)

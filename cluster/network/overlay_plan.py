@@ -69,7 +69,7 @@ OverlayPlan = frozenset[Setting]
 """All settings of one network that are made through netlink."""
 
 _ORDER = (Address, Neighbour, TunnelEntry, Route, ReturnRule)
-"""What a setting needs comes before it."""
+"""The order in which to add settings: each kind may depend on the kinds before it."""
 
 
 class Tunnel(msgspec.Struct, frozen=True, kw_only=True):
@@ -85,8 +85,8 @@ class Tunnel(msgspec.Struct, frozen=True, kw_only=True):
 def plan_tunnel(network: NetworkView, view: NodeView, mtu: int) -> Tunnel:
     """Return the tunnel device of a network; `mtu` is the default for networks of its kind.
 
-    An encrypted network gets no larger packets than WireGuard carries. One with IPv6 gets the 1280
-    bytes that this needs even so, if the tunnel uses IPv4 and can be fragmented.
+    An encrypted network gets no larger packets than WireGuard carries. A network with IPv6 gets at
+    least the 1280 bytes that IPv6 needs, provided that the tunnel uses IPv4, which can fragment.
     """
     wanted = network.mtu or mtu
     size = min(wanted, mtu) if is_encrypted(network.vni) else wanted
@@ -145,7 +145,7 @@ def tunnel_ends(own_index: int, peers: Mapping[int, str]) -> OverlayPlan:
 
 
 def reachable(plan: OverlayPlan, tunnel: Tunnel) -> OverlayPlan:
-    """Return a plan without the entries of nodes in the other family, which the kernel refuses."""
+    """Return the plan without tunnel entries of the other IP version, which the kernel refuses."""
     is_ipv6 = ":" in tunnel.own_address
     apart = {s for s in plan if isinstance(s, TunnelEntry) and (":" in s.node_address) != is_ipv6}
     return plan - apart if apart else plan
@@ -156,8 +156,8 @@ def difference(have: OverlayPlan, want: OverlayPlan) -> tuple[list[Setting], lis
 
     What is replaced in place, such as a route with another gateway, is only added.
     """
-    replaced = set(map(_place, want))
-    outdated = (setting for setting in have - want if _place(setting) not in replaced)
+    replaced = set(map(_replacement_key, want))
+    outdated = (setting for setting in have - want if _replacement_key(setting) not in replaced)
     return sorted(want - have, key=_order), sorted(outdated, key=_order, reverse=True)
 
 
@@ -167,8 +167,8 @@ def _to_node(address: str, index: int) -> Route:
     return Route(f"{address}/32", tunnel_address(index), TUNNEL)
 
 
-def _place(setting: Setting) -> tuple[object, ...]:
-    """Return what only one setting can have."""
+def _replacement_key(setting: Setting) -> tuple[object, ...]:
+    """Return a setting's key: adding a setting replaces the one with the same key."""
     match setting:
         case Neighbour(address=address):
             return Neighbour, address

@@ -158,7 +158,10 @@ def _interface(kind: type[_Interface], option: str, text: str, example: str) -> 
 
 
 def _routes(ipv6: Ipv6Subnet) -> list[dict[str, Any]]:
-    """Return routes that lead the subnet to the gateway; its halves outrank the link's route."""
+    """Return the routes that send all traffic for the subnet to the gateway.
+
+    Each half of the subnet gets a route, which is more specific than the link's own route.
+    """
     halves = ipaddress.IPv6Network(ipv6.subnet).subnets()
     return [
         {"Destination": f"{ipv6.gateway}/128", "RouteType": CONNECTED},

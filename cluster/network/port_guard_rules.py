@@ -6,6 +6,8 @@ directions, and not only the first: a source that is no longer allowed loses its
 
 A packet that is evaluated while a transaction commits can find a replaced set empty. So the rules
 compare with literals, and the one set, that of the nodes, is changed element by element.
+
+A guard names a port, the host's addresses on which it is published, and the allowed sources.
 """
 
 import ipaddress
@@ -24,8 +26,8 @@ _BRIDGES: Final = ("docker0", "docker_gwbridge")
 _NODE_SETS: Final = {"ip": "nodes", "ip6": "nodes6"}
 
 
-class _Way(NamedTuple):
-    """The words of one direction: that of the client's packets, or that of the responses."""
+class _Direction(NamedTuple):
+    """The nftables keywords for one direction: the client's packets, or the responses."""
 
     hook: str
     priority: int  # before the destination is translated, after the source is translated back
@@ -35,8 +37,8 @@ class _Way(NamedTuple):
     device: str
 
 
-_IN: Final = _Way("prerouting", -150, "dport", "daddr", "saddr", "iifname")
-_OUT: Final = _Way("postrouting", 150, "sport", "saddr", "daddr", "oifname")
+_IN: Final = _Direction("prerouting", -150, "dport", "daddr", "saddr", "iifname")
+_OUT: Final = _Direction("postrouting", 150, "sport", "saddr", "daddr", "oifname")
 
 
 def render_guards(
@@ -45,7 +47,7 @@ def render_guards(
     """Return the commands that change the table in one transaction.
 
     Args:
-        guards: of several for one port each must allow a client.
+        guards: if a port has several, a client must be allowed by all of them.
         nodes: the addresses of the cluster's nodes.
         listing: the table as it is, "" if there is none.
         can_reject: False for a kernel before 5.9, which can only drop before routing.
@@ -57,15 +59,16 @@ def render_guards(
     chains = {
         "refuse_prerouting": refusal,
         "refuse_postrouting": ["tcp flags & rst != 0 accept", "drop"],  # the refusal itself leaves
-        "forward": list(_past_the_port(guards)),
+        "forward": list(_bypass_rules(guards)),
     }
-    for way in (_IN, _OUT):
-        chains[way.hook] = []
+    for direction in (_IN, _OUT):
+        chains[direction.hook] = []
         for number, ((allow, addresses), members) in enumerate(groups.items()):
-            name = f"{way.hook}_{number}"
-            chains[name] = list(_judge(way, allow, addresses))
-            chains[way.hook] += [
-                f"{protocol} {way.port} {ports} jump {name}" for protocol, ports in _ranges(members)
+            name = f"{direction.hook}_{number}"
+            chains[name] = list(_source_rules(direction, allow, addresses))
+            chains[direction.hook] += [
+                f"{protocol} {direction.port} {ports} jump {name}"
+                for protocol, ports in _ranges(members)
             ]
     table = f"inet {GUARD_TABLE}"
     hooks = {"forward": -1, _IN.hook: _IN.priority, _OUT.hook: _OUT.priority}
@@ -79,28 +82,32 @@ def render_guards(
     return "".join(f"{line}\n" for line in lines)
 
 
-def _judge(way: _Way, allow: Iterable[str], addresses: Iterable[str]) -> Iterator[str]:
-    """Yield the rules that return for allowed packets, and for those of other connections."""
-    yield f"ct direction {'reply' if way is _IN else 'original'} return"
-    yield f'{way.device} "lo" return'
-    yield f"fib {way.own} type unicast return"  # it only passes through this host
+def _source_rules(
+    direction: _Direction, allow: Iterable[str], addresses: Iterable[str]
+) -> Iterator[str]:
+    """Yield the rules that refuse a packet, unless it is allowed or not for a guarded address."""
+    yield f"ct direction {'reply' if direction is _IN else 'original'} return"
+    yield f'{direction.device} "lo" return'
+    yield f"fib {direction.own} type unicast return"  # it only passes through this host
     for source in allow:
         if source == CLUSTER_SOURCE:
-            yield from (f'{way.device} "{name}" return' for name in (*_BRIDGES, UPLINK_HOST))
-            yield from (f"{kind} {way.client} @{name} return" for kind, name in _NODE_SETS.items())
+            yield from (f'{direction.device} "{name}" return' for name in (*_BRIDGES, UPLINK_HOST))
+            yield from (
+                f"{kind} {direction.client} @{name} return" for kind, name in _NODE_SETS.items()
+            )
         else:
-            yield f"{_family(source)} {way.client} {ipaddress.ip_network(source)} return"
-    refuse = f"goto refuse_{way.hook}"
+            yield f"{_family(source)} {direction.client} {ipaddress.ip_network(source)} return"
+    refuse = f"goto refuse_{direction.hook}"
     for address in map(ipaddress.ip_address, addresses):
         if address.is_unspecified:
             yield f"meta nfproto ipv{address.version} {refuse}"
         else:
-            yield f"{_family(str(address))} {way.own} {address} {refuse}"
+            yield f"{_family(str(address))} {direction.own} {address} {refuse}"
     if not addresses:
         yield refuse
 
 
-def _past_the_port(guards: Iterable[PortGuard]) -> Iterator[str]:
+def _bypass_rules(guards: Iterable[PortGuard]) -> Iterator[str]:
     """Yield the rules against neighbours that route to a container's own address.
 
     Engines before release 28 accept that for every port that the container publishes.

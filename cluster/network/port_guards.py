@@ -3,6 +3,9 @@
 `cluster.network.node_network` has one `PortGuards`; the rules come from `port_guard_rules`. The
 guards of ports in mode host are stored in a file of their own, because nobody could send them again
 if they were lost with a damaged view.
+
+A guard names a port and its allowed sources. Guards of ingress ports come with the view, which is
+the manager's description of this node's networks.
 """
 
 from collections.abc import Iterable, Mapping
@@ -43,7 +46,7 @@ class PortGuards:
     def follow(
         self, view: NodeView, guards: Iterable[PortGuard] | None, *, keeps_old: bool = False
     ) -> None:
-        """Take the nodes of a view, and the guards of its ports unless they are None.
+        """Load the rules for the nodes of a view and for `guards`; None keeps the former guards.
 
         With `keeps_old` the former guards stay too, as their ports may still be published.
 
@@ -56,7 +59,7 @@ class PortGuards:
         self._apply()
 
     def guard(self, order: ContainerGuards) -> None:
-        """Guard the ports of a container, or no longer if the order has none.
+        """Store and load the guards of a container; an order without guards removes them.
 
         Raises:
             RulesError: the kernel has refused the rules.
@@ -85,7 +88,8 @@ class PortGuards:
     def _apply(self) -> None:
         guards = frozenset(self._of_view or ()).union(*self.of_containers.values())
         wanted = guards, self._nodes if guards else frozenset[str]()
-        if wanted == self._applied or self._of_view is None:  # the rules may guard a lost view
+        # Without a view the kernel's rules stay, as they may guard the ports of a lost view.
+        if wanted == self._applied or self._of_view is None:
             return
         exists = self._rules.has_table("inet", GUARD_TABLE)
         self._applied = None
@@ -101,6 +105,7 @@ class PortGuards:
 
 
 def _check_free(guards: Iterable[PortGuard]) -> None:
+    """Raise `FailedPrecondition` if a port of the guards cannot be bound on this host."""
     ports = {
         str(guard): PortRule(
             protocol=guard.protocol,

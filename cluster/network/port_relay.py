@@ -7,6 +7,9 @@ from the client's own address instead, unless it refuses that. `port_guards` has
 before it arrives here; while its rules are missing, a guarded port takes no new clients.
 
 The relay holds no bytes of a stream: it takes from one socket only what the other has accepted.
+
+The chain of a port is the nftables chain that selects a task. A guarded port is open only to
+certain sources. A flow is the UDP traffic of one client to one address and port.
 """
 
 from __future__ import annotations
@@ -37,9 +40,9 @@ from cluster.open_files import is_reserved
 
 MAX_CONNECTIONS: Final = 8192
 MAX_CONNECTIONS_OF_CLIENT: Final = 2048
-"""Of one /64, which is what one machine usually has."""
+"""A client is a /64 network, which is what one machine usually has."""
 MAX_FLOWS: Final = 2048
-"""A further UDP client replaces the one that was silent longest, of the stack that has most."""
+"""At this limit, a new flow replaces the longest silent flow of the stack with the most flows."""
 
 FLOW_TIMEOUT_S: Final = 120.0  # as conntrack's for a stream of datagrams
 CONNECT_TIMEOUT_S: Final = 10.0
@@ -50,9 +53,9 @@ REFUSAL_MEMORY_S: Final = 2.0
 ACCEPT_PAUSE_S: Final = 0.1
 KEEPALIVE_S: Final = 120
 CHECK_INTERVAL_S: Final = 30.0
-"""How often a connection is checked for an end that is gone while nothing waits for that end."""
+"""How often a connection is checked for a closed socket that the relay is not reading from."""
 LAST_BYTES_TIMEOUT_S: Final = 60.0
-"""How long one end may accept nothing of what the other has sent before it went."""
+"""After one end has closed, how long the other end may stall in taking the remaining bytes."""
 UNSENT_BYTES: Final = 1 << 17
 """What the kernel queues for a slow reader; it would be megabytes."""
 
@@ -146,7 +149,8 @@ class PortRelay:
         self._targets = targets
         self._tasks = tasks
         for inner in [inner for inner, task in self._direct.items() if task not in tasks]:
-            # It fails within seconds, and what the task has sent can still be read.
+            # The task has ended. These timeouts make its connection fail within seconds, while what
+            # the task has sent can still be read.
             for option in (socket.TCP_KEEPINTVL, socket.TCP_KEEPIDLE, socket.TCP_USER_TIMEOUT):
                 inner.setsockopt(socket.IPPROTO_TCP, option, 1)
         self._turns = Counter({listener: self._turns[listener] for listener in targets})
@@ -167,7 +171,7 @@ class PortRelay:
         return task
 
     def _next_task(self, listener: socket.socket, client: Address) -> str:
-        """Return the IPv6 address of the task whose turn it is, "" for the way over IPv4."""
+        """Advance the round-robin and return the next task's IPv6 address, "" to use IPv4."""
         target = self._targets[listener]
         if not target.tasks:
             return ""
@@ -184,7 +188,7 @@ class PortRelay:
 
     async def _accept(self, listener: socket.socket) -> None:
         while True:
-            await _ready(listener)
+            await _wait_ready(listener)
             try:
                 connection, client = listener.accept()
             except (BlockingIOError, ConnectionError):
@@ -230,6 +234,7 @@ class PortRelay:
                     _reset(end)
 
     async def _connect(self, client: Address, target: Target, task: str) -> socket.socket:
+        """Connect to `task` over IPv6; without a task, or if that fails, connect over IPv4."""
         if task:
             try:
                 return await self._connected(client, target, task, DIRECT_TIMEOUT_S)
@@ -240,7 +245,7 @@ class PortRelay:
     async def _connected(
         self, client: Address, target: Target, task: str, timeout_s: float
     ) -> socket.socket:
-        with _towards(self._host, socket.SOCK_STREAM, client, target, task) as (inner, place):
+        with _task_socket(self._host, socket.SOCK_STREAM, client, target, task) as (inner, place):
             async with asyncio.timeout(timeout_s):
                 await self._loop.sock_connect(inner, place)
             return inner
@@ -276,8 +281,9 @@ class PortRelay:
             await _cancel(set(pumps))
 
     async def _pump(self, source: socket.socket, sink: socket.socket) -> None:
+        """Copy one direction of a connection, and consume only the bytes that `sink` accepts."""
         while True:
-            await _ready(source)
+            await _wait_ready(source)
             try:
                 size = source.recv_into(self._buffer, 0, socket.MSG_PEEK)
             except BlockingIOError:
@@ -295,7 +301,7 @@ class PortRelay:
             if sent:
                 source.recv_into(self._buffer, sent, socket.MSG_TRUNC)
             if sent < size:
-                await _ready(sink, to_write=True)
+                await _wait_ready(sink, to_write=True)
 
     # ---- UDP
 
@@ -339,7 +345,7 @@ class PortRelay:
             self._end_flow(next(flow for flow in self._flows.values() if flow.stack == largest))
         listener, client, _ = key
         target = self._targets[listener]
-        with _towards(self._host, socket.SOCK_DGRAM, client, target, task) as (inner, place):
+        with _task_socket(self._host, socket.SOCK_DGRAM, client, target, task) as (inner, place):
             if is_reserved(inner.fileno()):
                 raise OSError("no descriptor is left")
             inner.connect(place)
@@ -377,7 +383,7 @@ class PortRelay:
                 listener.sendmsg([self._buffer[:size]], source, 0, client)
 
     def _on_refusal(self, flow: _Flow) -> None:
-        """End a flow; if its task has refused IPv6, send over IPv4 what it has not answered."""
+        """End a flow; if it used IPv6, send its unanswered datagrams again over IPv4."""
         self._end_flow(flow)
         if flow.task:
             listener, _, _ = flow.key
@@ -406,12 +412,12 @@ class _Flow(msgspec.Struct, eq=False):
     inner: socket.socket
     stack: str
     task: str
-    unanswered: list[bytes] | None  # the first ones, over IPv6
+    unanswered: list[bytes] | None  # datagrams sent over IPv6, until the task first answers
     used_at: float = msgspec.field(default_factory=time.monotonic)
 
 
 @contextlib.contextmanager
-def _towards(
+def _task_socket(
     host: NetlinkSocket, kind: int, client: Address, target: Target, task: str
 ) -> Iterator[tuple[socket.socket, Address]]:
     """Yield a new socket and where to connect it; it is closed if the context fails."""
@@ -430,7 +436,7 @@ def _towards(
         raise
 
 
-async def _ready(watched: socket.socket, *, to_write: bool = False) -> None:
+async def _wait_ready(watched: socket.socket, *, to_write: bool = False) -> None:
     loop = asyncio.get_running_loop()
     is_ready = asyncio.Event()
     descriptor = watched.fileno()

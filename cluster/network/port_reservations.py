@@ -21,9 +21,9 @@ class _Binding(NamedTuple):
 class PortReservations:
     """Binds a socket of one IP version to each published port on the host.
 
-    The routing mesh does not need those of IPv4. They prevent that a program of the host listens on
-    a port where nothing would reach it, and detect one that does so already, before the port is
-    redirected. Those of IPv6 listen, for the relay.
+    The routing mesh does not need the IPv4 sockets. They keep a program of the host from listening
+    on a port where nothing would reach it, and they detect a program that already listens there
+    before the port is redirected. The IPv6 sockets do listen, for the relay.
     """
 
     def __init__(self, version: int = 4) -> None:
@@ -105,8 +105,9 @@ def _bind(bound: socket.socket, place: tuple[str, int]) -> None:
     except OSError as error:
         if bound.type != socket.SOCK_STREAM or error.errno != errno.EADDRINUSE:
             raise
-        # The connections of a listener that has ended hold the port for another minute. Only
-        # a listener refuses this attempt; without the option, the socket refuses later ones.
+        # The connections of a listener that has ended hold the port for another minute. With
+        # SO_REUSEADDR only a real listener makes this attempt fail. The option is then cleared, so
+        # that other programs cannot bind the port.
         bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         bound.bind(place)
         bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 0)

@@ -34,7 +34,7 @@ LAST_PACKETS_S: Final = 2.0
 address by then, so nothing is accepted from it."""
 
 _WATCH_S: Final = 30.0
-"""How long a next key is polled for closely; its node may fail before it uses the key."""
+"""How long an announced key is polled for rapidly; its node may fail before it uses the key."""
 
 _CLOSE_POLL_S: Final = 0.005  # packets under the next key wait until the poll sees the handshake
 _SLOW_POLL_S: Final = 1.0
@@ -50,12 +50,13 @@ class Underlay:
         self._key = _read_key(self._path)
         self._inside: Netlink | None = None
         self._applied: UnderlayPlan | None = None
-        self._former: dict[bytes, float] = {}  # such keys, with the time of their end
+        # replaced keys of peers, with the time at which each is removed
+        self._former: dict[bytes, float] = {}
         self._in_use: set[bytes] = set()  # next keys of the view from which a handshake came
         self._watched_until_s = 0.0
 
     def key_status(self) -> KeyStatus:
-        """Return the public key, and what would encrypt with it."""
+        """Return the public key, and which implementation of WireGuard this node would use."""
         key = self._key
         info = WireGuardInfo(
             public_key=key.public_key if key else "", implementation=wireguard.implementation()
@@ -103,13 +104,13 @@ class Underlay:
         self._in_use &= plan.next_keys.keys()
         plan = with_keys_in_use(plan, self._in_use)
         link = inside.links().get(wireguard.DEVICE)
-        is_fit = link is not None and link.is_up and link.mtu == plan.mtu
-        has_ended = any(end_s < time.monotonic() for end_s in self._former.values())
-        if is_fit and plan == self._applied and not has_ended:
+        is_link_usable = link is not None and link.is_up and link.mtu == plan.mtu
+        has_expired_key = any(end_s < time.monotonic() for end_s in self._former.values())
+        if is_link_usable and plan == self._applied and not has_expired_key:
             return
         before = self._applied
         self._applied = None  # until the change has succeeded
-        if not is_fit or inside.addresses() != {plan.inner_address}:
+        if not is_link_usable or inside.addresses() != {plan.inner_address}:
             wireguard.create_device(self._host, inside, plan.mtu)
             inside.add_address(wireguard.DEVICE, plan.inner_address, _INNER_PREFIX)
             log.info("started WireGuard", implementation=wireguard.implementation(), port=plan.port)
@@ -149,6 +150,11 @@ class Underlay:
             namespaces.remove(NAMESPACE)
 
     def _configure(self, key: NodeKey, before: UnderlayPlan | None, plan: UnderlayPlan) -> None:
+        """Change the device's key, port and peers from the plan `before` to `plan`.
+
+        With `before` None, the peers are read from the device. A peer whose address has gone to
+        another key stays for `LAST_PACKETS_S`.
+        """
         device = wireguard.open_device(NAMESPACE)
         known = before.peers if before is not None else dict.fromkeys(device.peers())
         now_s = time.monotonic()

@@ -47,10 +47,10 @@ def encrypted_networks(view: NodeView) -> Iterator[NetworkView]:
 
 
 def plan_underlay(view: NodeView, mtu: int) -> UnderlayPlan:
-    """Return the plan of a node whose plain networks have an MTU.
+    """Return the plan of the view's node; `mtu` is that of its unencrypted networks.
 
-    All nodes of the view are peers, so that the doctor can probe them too. Only those that have
-    something to send each other keep the way through firewalls open, from both sides.
+    All nodes of the view are peers, so that the doctor can probe them too. Only nodes that exchange
+    encrypted traffic send each other keepalives, which keep firewalls open in both directions.
     """
     partners = {task.node_index for network in encrypted_networks(view) for task in network.tasks}
     is_entered_by_all = (
@@ -98,7 +98,7 @@ def _announced_keys(others: Mapping[bytes, PeerNode]) -> dict[bytes, bytes]:
 
 
 def with_keys_in_use(plan: UnderlayPlan, in_use: Container[bytes]) -> UnderlayPlan:
-    """Return the plan in which those of the next keys that are in use have replaced the former."""
+    """Return the plan in which each announced key in `in_use` has replaced its peer's old key."""
     peers = dict(plan.peers)
     next_keys = dict(plan.next_keys)
     for key in filter(in_use.__contains__, plan.next_keys):
@@ -113,15 +113,15 @@ def inner_view(view: NodeView) -> NodeView:
 
 
 def inner_order(order: DiagnosisOrder) -> DiagnosisOrder:
-    """Return the same for the order of a diagnosis."""
+    """Return the order of a diagnosis with the addresses that nodes have inside WireGuard."""
     return replace(order, own_address=tunnel_address(order.own_index), peers=_inside(order.peers))
 
 
 def retain_keys(new: NodeView, old: NodeView) -> NodeView:
     """Keep the port, and the keys of nodes that are still members, where a view lacks them.
 
-    A leader of an earlier release sends neither, and the next one has a node's key only when that
-    node has registered again.
+    A leader of an earlier release sends neither, and the leader after it has a node's key only when
+    that node has registered again.
     """
     if not any(encrypted_networks(new)):
         return new

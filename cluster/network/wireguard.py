@@ -105,7 +105,10 @@ class ProgramDevice:
     """The device of `wireguard-go`; methods raise `OSError` if it refuses."""
 
     def wait_up(self) -> None:
-        """Wait up to a second until it notices that; only then it reports a port that is in use."""
+        """Wait until `wireguard-go` notices that its device is up, which takes up to a second.
+
+        Only then does it report a port that is in use.
+        """
         for _ in _attempts(f"{USER_SPACE} did not open a port"):
             if self._values("listen_port"):
                 return
@@ -123,7 +126,7 @@ class ProgramDevice:
         self._request("set=1", f"public_key={key.hex()}", f"preshared_key={unknown.hex()}")
 
     def set_own(self, private_key: bytes, port: int) -> None:
-        """Set this node's key and port; what it has already disturbs no session."""
+        """Set this node's key and port; setting the same values again disturbs no session."""
         self._request("set=1", f"private_key={private_key.hex()}")
         if self._values("listen_port") != [str(port)]:
             self._request("set=1", f"listen_port={port}")

@@ -216,7 +216,7 @@ def _update_send_mode(state: RaftState, peer: int, *, has_advanced: bool) -> Non
     progress = state.progress[peer]
     match progress.mode:
         case SendMode.PROBE:
-            # Without an advance too, the reply to the probe shows that the logs match there.
+            # Even if `match` has not advanced, a reply to the probe shows that the logs match.
             if has_advanced or progress.match + 1 == progress.next:
                 progress.replicate()
         case SendMode.SNAPSHOT:

@@ -23,8 +23,8 @@ One member is one `RaftCore`, created from what its disk holds and called from o
             core.advance()                                              # 5
 
 1. These three need no disk and may run while step 2 does. All committed entries are durable here.
-2. Write the snapshot's place first, then the entries, then the hard state: a hard state must not
-   survive without the entries that it refers to. If `must_sync` is false, only the commit index
+2. Write the snapshot's description first, then the entries, then the hard state: a hard state must
+   not survive without the entries that it refers to. If `must_sync` is false, only the commit index
    has changed; the caller may keep the hard state and write it with the next batch.
 3. A snapshot from the leader replaces the state machine's state.
 4. Votes and acknowledgements are promises. If a crash can undo one, two leaders can be elected
@@ -303,7 +303,8 @@ class RaftCore:
         config = state.config
         longer = math.ceil(ticks) - config.election_ticks
         progress.slack = min(max(0, longer), config.max_slack_ticks)
-        # The leader itself needs replies from the nearest majority of those that send any.
+        # `slack` lengthens an election timeout for a slow link. The leader needs replies only from
+        # a majority, so its own slack is that of the fastest majority of active voters.
         voters = [state.progress[voter] for voter in state.conf.voters if voter != state.id]
         slacks = sorted(voter.slack for voter in voters if voter.recent_active)
         needed = majority(len(state.conf.voters)) - 1
@@ -323,7 +324,7 @@ class RaftCore:
             progress.probe()
 
     def report_refused(self, peer: int) -> None:
-        """Report that `peer` takes no connections; a leader is then replaced sooner."""
+        """Report that `peer` refuses connections; if it is the leader, it is replaced sooner."""
         if peer == self._state.leader:
             election.leader_refuses(self._state)
 
@@ -506,7 +507,9 @@ class RaftCore:
         match message:
             case VoteRequest() if election.is_in_lease(state, message):
                 if message.pre_vote and state.role is Role.FOLLOWER:
-                    state.deferred = message  # the sender may have missed the leader first
+                    # Answered when the lease ends: the sender may just have noticed the leader's
+                    # loss first.
+                    state.deferred = message
                 return False
             case VoteRequest(pre_vote=True):
                 return True  # the sender has not entered that term yet

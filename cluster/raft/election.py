@@ -2,6 +2,9 @@
 
 Sources: Raft paper, sections 5.2 and 5.4.1; for pre-vote, check-quorum and the leader's lease Raft
 thesis, sections 9.6, 6.2 and 4.2.3.
+
+The lease is the minimum election timeout after the leader's last message. During it, a member
+ignores requests for its vote.
 """
 
 from cluster.raft import append
@@ -58,7 +61,7 @@ def handle_vote_request(state: RaftState, message: VoteRequest) -> None:
         )
     )
     if message.pre_vote and message.term > state.term:
-        _leave_it_to_one(state, message, granted=granted)
+        _yield_or_campaign_early(state, message, granted=granted)
 
 
 def handle_vote_reply(state: RaftState, message: VoteReply) -> None:
@@ -110,9 +113,10 @@ def tick_election(state: RaftState) -> None:
 
 
 def leader_refuses(state: RaftState) -> None:
-    """End lease and timeout: the leader is silent and takes no connections, so it has ended.
+    """End the lease and the election timeout, as the leader refuses connections.
 
-    If that holds for this member only, the leases of the others keep the leader in office.
+    A leader that has also missed a heartbeat has probably stopped. If only this member cannot reach
+    it, the leases of the other members keep it in office.
     """
     if state.election_elapsed > state.config.heartbeat_ticks:
         state.election_elapsed = state.election_timeout = state.election_ticks
@@ -143,7 +147,7 @@ def tick_leader(state: RaftState) -> None:
     if state.election_elapsed >= state.election_ticks:
         state.election_elapsed = 0
         state.transferee = 0
-        if state.config.check_quorum and not _is_quorum_active(state):
+        if state.config.check_quorum and not _check_quorum_and_reset(state):
             become_follower(state, state.term, 0)
             return
     if state.heartbeat_elapsed >= state.config.heartbeat_ticks:
@@ -151,11 +155,12 @@ def tick_leader(state: RaftState) -> None:
         append.broadcast_heartbeat(state)
 
 
-def _leave_it_to_one(state: RaftState, message: VoteRequest, *, granted: bool) -> None:
-    """After a pre-vote, let the better of the two members go on, so that no timeout is wasted.
+def _yield_or_campaign_early(state: RaftState, message: VoteRequest, *, granted: bool) -> None:
+    """After answering a pre-vote, let only the better of the two members campaign, and soon.
 
-    Two that campaign within one round trip would split the votes: the shorter log gives way, or the
-    higher ID. A follower that has lost its leader too, and has the longer log, does not wait.
+    Two members that campaign within one round trip would split the votes. So a pre-candidate
+    becomes a follower if the sender has the newer log, or an equal log and the lower ID. A follower
+    that has refused the pre-vote, and whose leader is silent too, campaigns at its next tick.
     """
     if granted and state.role is Role.PRE_CANDIDATE:
         theirs = (message.last_term, message.last_index, -message.sender)
@@ -221,8 +226,8 @@ def _become_leader(state: RaftState) -> None:
     append.append_own(state, [b""])
 
 
-def _is_quorum_active(state: RaftState) -> bool:
-    """Return whether a quorum has replied since the last call (thesis, 6.2)."""
+def _check_quorum_and_reset(state: RaftState) -> bool:
+    """Return whether a quorum has replied, and reset `recent_active` (thesis, 6.2)."""
     active = {
         member: member == state.id or progress.recent_active
         for member, progress in state.progress.items()

@@ -1,6 +1,6 @@
 """The durable values of Raft: log entries, hard state, configurations, snapshot descriptions.
 
-`cluster.replication` stores them and sends them to other members, so their members are formats.
+`cluster.replication` stores them and sends them to other members, so their fields are formats.
 """
 
 import msgspec

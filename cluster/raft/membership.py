@@ -4,9 +4,9 @@ A configuration is a log entry. A member uses the newest one in its log, committ
 returns to the previous one if that entry is replaced. Consecutive configurations differ in one
 voter at most, so their majorities overlap.
 
-Only consecutive ones do. Two leaders of different terms could change the same configuration in two
-directions, to majorities that do not overlap. This error was found after the thesis was published
-("bug in single-server membership changes", raft-dev, 10 July 2015). Therefore
+That holds only for consecutive configurations. Two leaders of different terms could change the same
+configuration in two directions, to majorities that do not overlap. This error was found after the
+thesis was published ("bug in single-server membership changes", raft-dev, 10 July 2015). Therefore
 `RaftCore.propose_conf` changes nothing before an entry of the leader's own term is committed.
 """
 

@@ -118,7 +118,7 @@ class Progress:
             hint_index: the highest index that may match.
         """
         if self.mode is SendMode.REPLICATE:
-            # The follower has acknowledged `match` since it sent a reply that ends below it.
+            # The rejection is outdated: the follower has acknowledged `match` since it sent it.
             if prev_index <= self.match or hint_index < self.match:
                 return False
             self.next = self.match + 1

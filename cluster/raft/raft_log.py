@@ -144,7 +144,8 @@ class RaftLog:
         """Advance the commit index to `index`; return whether it has changed.
 
         Raises:
-            LostEntries: the log ends before it; a leader names only what was acknowledged.
+            LostEntries: the log ends before `index`, although a leader sends a commit index only up
+                to what this member has acknowledged.
         """
         if index <= self.commit:
             return False

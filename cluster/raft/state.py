@@ -87,7 +87,7 @@ class RaftState:
 
         # The speed of the disk, by which a slow leader decides to transfer leadership.
         self.write_ticks = 0  # ticks since the current write began, 0 without one
-        self.late_ticks = 0  # those of them in which a majority had the leader's entries on disk
+        self.late_ticks = 0  # ticks of that write during which a majority already had the entries
         # The longest of the recent writes, each until this member or a majority of the others had
         # completed it.
         self.usual_write_ticks = 0.0
@@ -133,11 +133,11 @@ class RaftState:
         return {peer: progress.match for peer, progress in self.progress.items()}
 
     def send(self, message: Message) -> None:
-        """Queue a message, until after the next write if it depends on state that is not durable.
+        """Queue a message; one that depends on unwritten state is sent after the next write.
 
-        Only a leader's messages do not: its term was durable before it won, and entries count only
-        once a majority has them on disk (Raft thesis, section 10.2.1). The reply to a heartbeat
-        depends on the term alone.
+        A leader's messages need not wait: its term was durable before it won, and entries count
+        only once a majority has them on disk (Raft thesis, section 10.2.1). The reply to a
+        heartbeat need not wait either if the term is durable.
         """
         is_of_leader = isinstance(message, AppendEntries | Heartbeat | InstallSnapshot | TimeoutNow)
         is_safe_reply = isinstance(message, HeartbeatReply) and message.term == self.durable.term

@@ -10,7 +10,7 @@ from cluster.raft.ready import Role
 from cluster.raft.state import RaftState
 
 _FADING = 0.75
-"""What is left of a long write in `RaftState.usual_write_ticks` after each further one."""
+"""The factor by which `RaftState.usual_write_ticks` decays with each write."""
 
 
 def begin(state: RaftState, to: int) -> None:
@@ -25,10 +25,12 @@ def begin(state: RaftState, to: int) -> None:
 
 
 def tick_write(state: RaftState) -> None:
-    """Hand over if a majority has had the entries for an election timeout, and this disk has not.
+    """Count a tick of the current write, and transfer leadership if this disk is too slow.
 
-    A leader responds only after its own write, so its disk sets the pace of all. It also has to be
-    late by twice the usual time of a write: where all disks are slow, another leader is no better.
+    A leader responds only after its own write, so its disk sets the pace of the cluster. The disk
+    is too slow if a majority has had the entries for an election timeout while the write still
+    runs. That delay must also exceed twice the usual time of a write, because another leader is no
+    better where all disks are slow.
     """
     state.write_ticks += 1
     if state.role is not Role.LEADER:
@@ -81,6 +83,6 @@ def _step_down(state: RaftState) -> None:
 
 
 def _successor(state: RaftState) -> int:
-    """Return the voter with the longest log on disk; of several, the nearest."""
+    """Return the voter with the longest log on disk; of several, the one with the fastest link."""
     known = state.progress
     return max(state.conf.voters, key=lambda one: (known[one].match, -known[one].slack, -one))

@@ -77,7 +77,8 @@ def restart_alone(
         directory: of the member, which must not be running.
         clock: gives changes their timestamps.
         new_raft_id: the new Raft ID of this member.
-        work: changes the state at the same time; it gets term and index of the log's last entry.
+        work: changes the state in the same write. It gets a transaction, and the term and index of
+            the last entry of the old log.
         lock: wraps the data keys.
 
     Raises:
@@ -96,7 +97,7 @@ def restart_alone(
             last_term = entry.term
         tx = Transaction(state, clock.now())
         work(tx, (last_term, last_index))
-        # Above all earlier terms, so that no other member has led it.
+        # The new term is above all earlier ones, so that no other member has been its leader.
         term = max(recovered.hard.term, last_term) + 1
         alone = encode_conf(ConfState((new_raft_id,)))
         entries = [Entry(last_index + 1, term, alone, changes_members=True)]

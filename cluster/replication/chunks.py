@@ -13,7 +13,7 @@ MAX_BYTES: Final = 4 << 20
 
 SHORT_S: Final = 0.3
 LONG_S: Final = 0.6
-"""After a chunk that took less the next one is larger, after one that took more it is smaller."""
+"""Chunks grow after one took less than `SHORT_S`, and shrink after one took more than `LONG_S`."""
 
 BASE_TIMEOUT_S: Final = 10.0
 MIN_BYTES_PER_S: Final = 16 << 10

@@ -1,8 +1,8 @@
 """Stores the keys that encrypt the node's Raft log and snapshots.
 
-There are the current one, and older ones that existing files need. They are in one file with mode
-0600, wrapped with the node key if autolock is on (`cluster.ca.node_lock`), otherwise in plain text.
-`wal` and `snapshot_files` use them.
+There is the current key, and there are older keys that existing files still need. They are in one
+file with mode 0600, wrapped with the node key if autolock is on (`cluster.ca.node_lock`), otherwise
+in plain text. `wal` and `snapshot_files` use them.
 """
 
 from __future__ import annotations

@@ -30,8 +30,8 @@ Guarantees:
 - After `read_barrier` the state holds all changes that were acknowledged before the call. It fails
   with `NotLeader` if leadership is lost first.
 - After a disk error nothing is retried: `run` raises `FatalStorageError`, and the process must
-  stop: what is on the disk is unknown until the log is read again. That holds as well if the error
-  meets another caller, such as `receive_snapshot`, and if a message shows that the log is wrong.
+  stop: what is on the disk is unknown until the log is read again. `run` also raises if the error
+  occurs in another method, such as `receive_snapshot`, or if a message shows that the log is wrong.
 
 When `run` ends, it has closed the storage, and further messages and proposals are dropped.
 """
@@ -72,7 +72,7 @@ REPLY_TIMEOUT_S = 1.0
 POLL_INTERVAL_S = 0.02
 
 IDLE_TICKS = 10
-"""A member without others sends nothing on a tick, and only checks the progress of its disk."""
+"""The only member of a group ticks this many times slower, as it only has its disk to check."""
 
 _SHUTTING_DOWN = "this manager is shutting down"
 _NO_LONGER_LEADER = "this manager is no longer the leader"
@@ -134,7 +134,7 @@ class Driver:
         """Create a driver; `core` must come from what `storage` has recovered."""
         self.raft_id = core.id
         self.sync_times = storage.sync_times
-        # What the transport finds out about a member needs no new turn of `run`.
+        # These reports of the transport go straight to the core, as they need not wake `run`.
         self.report_transit = core.report_transit
         self.report_unreachable = core.report_unreachable
         self.report_refused = core.report_refused
@@ -151,7 +151,8 @@ class Driver:
         self._is_saving = False
         self._is_snapshot_due = False
         self._is_stopped = False
-        self._failures = asyncio.Queue[Exception]()  # that callers have met; `run` raises the first
+        # fatal errors outside of `run`, which raises the first of them
+        self._failures = asyncio.Queue[Exception]()
         self._reads: dict[int, asyncio.Future[int]] = {}
         self._waiting_for_apply: deque[_Waiter] = deque()  # confirmed reads, in order
         self._waiting_for_index: list[_Waiter] = []  # the callers of `wait_applied`
@@ -197,7 +198,7 @@ class Driver:
     async def responding(self) -> frozenset[int]:
         """Return the members that respond now and do not lag; it takes a heartbeat or two.
 
-        Other than in `tracker.reachable`, a member that has just died is not among them.
+        Unlike `tracker.reachable`, this leaves out a member that has just died.
         """
         loop = asyncio.get_running_loop()
         began_s = loop.time()
@@ -361,7 +362,9 @@ class Driver:
         if self._is_stopped:
             raise Unavailable(_SHUTTING_DOWN)
         if message.snapshot.index > self._core.hard.commit:
-            await self._use_snapshots(lambda: self._storage.save_snapshot(message.snapshot, data))
+            await self._in_snapshot_thread(
+                lambda: self._storage.save_snapshot(message.snapshot, data)
+            )
         self._step(message)
 
     async def load_snapshot(self, snapshot: Snapshot) -> bytes:
@@ -370,7 +373,7 @@ class Driver:
         Raises:
             Unavailable: this member has stopped, lacks open files, or stops as the file is damaged.
         """
-        return await self._use_snapshots(lambda: self._storage.load_snapshot(snapshot))
+        return await self._in_snapshot_thread(lambda: self._storage.load_snapshot(snapshot))
 
     async def wrap_keys(self, *, with_new: bool) -> None:
         """Save the data keys, wrapped if the node is locked.
@@ -407,7 +410,7 @@ class Driver:
 
     async def _tick(self) -> None:
         while True:
-            await self._tick_due()
+            await self._wait_for_tick()
             before = self._core.transferee
             self._core.tick()
             if self._core.transferee and not before:
@@ -417,7 +420,7 @@ class Driver:
             if self._core.has_ready():
                 self._wake.set()
 
-    async def _tick_due(self) -> None:
+    async def _wait_for_tick(self) -> None:
         core = self._core
         if core.soft.role is not Role.LEADER or core.conf.members != (core.id,):
             await asyncio.sleep(self._options.tick_s)
@@ -491,6 +494,7 @@ class Driver:
                 machine.apply(entry.index, entry.term, entry.data)
 
     def _conf_committed(self, entry: Entry) -> None:
+        """Log the members, and wake the caller of `change_members` that waits for this entry."""
         if self.conf != self._logged_conf:  # a restart applies old changes again
             self._logged_conf = self.conf
             log.info("raft members", voters=self.conf.voters, learners=self.conf.learners)
@@ -591,8 +595,8 @@ class Driver:
             self._handle_while_writing()
             self._wake.set()
 
-    async def _use_snapshots(self, work: Callable[[], T]) -> T:
-        """Run `work` in their thread; a disk error ends `run`, whatever the caller does."""
+    async def _in_snapshot_thread(self, work: Callable[[], T]) -> T:
+        """Run `work` in the snapshot thread; a disk error ends `run`, whatever the caller does."""
         if self._is_stopped:
             raise Unavailable(_SHUTTING_DOWN)
         loop = asyncio.get_running_loop()

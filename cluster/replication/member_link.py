@@ -3,6 +3,9 @@
 Heartbeats, votes and replies are small and never wait for entries. Entries are sent one batch after
 the other, to keep their order; a large batch is sent in `chunks` on a connection of its own. A
 message that cannot be delivered is dropped, and Raft sends it again.
+
+A generation is a period in the cluster's history. A new one begins when the cluster is restored or
+forcibly reinitialized.
 """
 
 import asyncio
@@ -47,14 +50,14 @@ REPLY_DELAY_S: Final = 0.1
 
 QUICK_RETRIES: Final = 20
 RETRY_DELAY_S: Final = 0.2
-"""After that many failed calls in a row, the next ones are this far apart."""
+"""After `QUICK_RETRIES` failed calls in a row, further calls are this far apart."""
 
 KEPT_ROUND_TRIPS: Final = 50
 """The link is judged by this many calls: five seconds of heartbeats."""
 
 SILENT_ROUND_TRIPS: Final = 3
 """A working link may be silent for this many of its fastest round trips, in which TCP repairs a
-loss, and as many of its slowest, which grow when the link fills up."""
+loss, plus as many of its slowest round trips, which grow when the link fills up."""
 
 MAX_BATCH_BYTES: Final = 4 << 20
 MAX_SMALL_BYTES: Final = 64 << 10
@@ -133,7 +136,8 @@ class MemberLink:
             address: returns the other member's address, "" while it is unknown.
             connect: opens a connection with this manager's certificate.
             on_superseded: called if the other member is of a newer generation of the group.
-            on_contested: called instead if this member is to stay.
+            on_contested: called instead if that generation refuses this member, but this member
+                must not step down, since a person has to choose between the two.
         """
         self._own_id = own_id
         self._raft_id = raft_id
@@ -168,7 +172,8 @@ class MemberLink:
     def is_failing(self) -> bool:
         """Whether the last message did not reach the member, or its reply is overdue.
 
-        After slow round trips a call lasts longer than users wait to hear who is missing.
+        An overdue reply counts because on a slow link a call times out later than users would wait
+        to hear which manager is missing.
         """
         return self._failures > 0 or asyncio.get_running_loop().time() > self._overdue_at_s
 
@@ -196,13 +201,17 @@ class MemberLink:
         self._bulk_connection.is_stale = True
 
     def probe(self) -> None:
-        """Make a call, even without messages: it opens the connection, or shows that none opens."""
+        """Make a call even without messages, to open the connection or find that it fails."""
         self._small_wake.set()
 
     # -- queues ------------------------------------------------------------------------------
 
     def send(self, message: Message) -> None:
-        """Queue a message; a reply goes back with a call of the other member that waits for one."""
+        """Queue a message.
+
+        If a call from the other member is waiting in `replies`, a reply to entries or to a
+        heartbeat is returned as the response of that call.
+        """
         if isinstance(message, AppendEntries):
             last = self._entries[-1] if self._entries else None
             if last is not None and not last.entries and not message.entries:
@@ -224,7 +233,7 @@ class MemberLink:
             self._sending.cancel()
 
     async def replies(self) -> tuple[Message, ...]:
-        """Return this member's replies to the other one within `REPLY_DELAY_S`; may be empty."""
+        """Wait up to `REPLY_DELAY_S` for replies to the other member, and return them, if any."""
         self._open_calls += 1
         self._has_replies.clear()
         try:
@@ -238,6 +247,7 @@ class MemberLink:
     # -- small calls -------------------------------------------------------------------------
 
     async def _send_small(self, batch: tuple[Message, ...]) -> None:
+        """Deliver a batch, and update from its round trip how long the link may be silent."""
         timeout_s = SLOW_CALL_TIMEOUT_S if self._failures % 2 else CALL_TIMEOUT_S
         began_s = asyncio.get_running_loop().time()
         is_typical = not self._is_busy

@@ -22,7 +22,7 @@ MAX_LAG_S: Final = 10.0
 
 @dataclass(slots=True)
 class _Target:
-    """A commit index that a member has to reach; once it has, it gets the next one."""
+    """A commit index that a member has to reach, after which the current one replaces it."""
 
     index: int
     set_at_s: float

@@ -1,8 +1,11 @@
 """Carries Raft messages between managers: the driver's `Peers` and the handlers of gRPC calls.
 
-A `member_link` sends to each member. Replies that a member has soon, such as an acknowledgement of
+A `member_link` sends to each member. Replies that are ready soon, such as an acknowledgement of
 entries, return as the response of the call, which saves half of the calls. Snapshots and large
 entries are sent in `chunks` on connections of their own, so that nothing waits for them.
+
+A generation is a period in the cluster's history. A new one begins when the cluster is restored or
+forcibly reinitialized, and each Raft ID belongs to one generation.
 """
 
 import asyncio
@@ -55,7 +58,8 @@ INSTALL_TIMEOUT_S: Final = 30.0
 """Includes the time to write the snapshot to disk after its last chunk."""
 
 SNAPSHOT_PAUSES_S: Final = (0.2, 2.0, 10.0, 30.0)
-"""After the first, second, … snapshot in a row that a member did not take, as with a full disk."""
+"""The pause after the first, second, … snapshot in a row that a member did not take, as with a full
+disk."""
 
 KEEP_OPEN_S: Final = 3.0
 """A follower calls the other voters this often. Between distant sites, opening connections would
@@ -90,7 +94,7 @@ class RaftPeers:
     _on_superseded: Callable[[], None] = lambda: None
     """Called when a newer generation of the group exists, without this member."""
     _on_contested: Callable[[NodeId | None], None] = lambda _: None
-    """Called instead, with a node of that generation, if this member is to stay."""
+    """Called instead, with a node of that generation, if this member must not step down."""
 
     def __post_init__(self) -> None:
         self._member: Driver  # `attach` sets it
@@ -146,7 +150,7 @@ class RaftPeers:
             else:
                 self._link_to(self._group, message.to).send(message)
                 if isinstance(message, HeartbeatReply):
-                    self._follow(self._group, message.to)
+                    self._prepare_for_leader_loss(self._group, message.to)
 
     def address_of(self, raft_id: int) -> str:
         """Return a member's address (host:port), "" if unknown."""
@@ -166,8 +170,8 @@ class RaftPeers:
             for link in self._links.values():
                 link.drop_older(message.term)
 
-    def _follow(self, group: TaskGroup, leader: int) -> None:
-        """After a heartbeat, prepare for the loss of the leader."""
+    def _prepare_for_leader_loss(self, group: TaskGroup, leader: int) -> None:
+        """After a heartbeat, schedule a probe of the leader and keep the voters connected."""
         loop = asyncio.get_running_loop()
         if self._leader_probe is not None:
             self._leader_probe.cancel()
@@ -250,14 +254,14 @@ class RaftPeers:
     # -- incoming ----------------------------------------------------------------------------
 
     async def handle_messages(self, caller: NodeIdentity, request: RaftBatch) -> RaftBatch:
-        """Pass messages to this member, and return the replies that it has soon.
+        """Pass messages to this member, and return the replies that are ready soon.
 
         Raises:
             PermissionDenied: the caller is not their sender.
             FailedPrecondition: they are for another member.
         """
         for message in request.messages:
-            self._check(caller, message.sender, message.to, request.sender_addr)
+            self._admit_sender(caller, message.sender, message.to, request.sender_addr)
             if isinstance(message, InstallSnapshot):
                 raise FailedPrecondition("snapshots must be sent in chunks, with Raft/Snapshot")
             self._member.step(message)
@@ -274,7 +278,7 @@ class RaftPeers:
             FailedPrecondition: it is for another member.
             InvalidArgument: the batch is too large, or cannot be decoded.
         """
-        self._check(caller, request.sender, request.to, request.sender_addr)
+        self._admit_sender(caller, request.sender, request.to, request.sender_addr)
         if request.total > MAX_MESSAGE_BYTES:
             raise InvalidArgument(
                 f"the batch has {request.total >> 20} MiB; the limit is "
@@ -309,7 +313,7 @@ class RaftPeers:
             FailedPrecondition: it is for another member.
         """
         message = request.message
-        self._check(caller, message.sender, message.to, request.sender_addr)
+        self._admit_sender(caller, message.sender, message.to, request.sender_addr)
         buffer = self._buffer_of(message.sender, message, request)
         if buffer.add(request.offset, request.data):
             del self._buffers[message.sender, True]
@@ -326,7 +330,11 @@ class RaftPeers:
             index=await self._member.read_barrier(), lagging=self._member.tracker.lagging()
         )
 
-    def _check(self, caller: NodeIdentity, sender: int, to: int, sender_addr: str) -> None:
+    def _admit_sender(self, caller: NodeIdentity, sender: int, to: int, sender_addr: str) -> None:
+        """Check a message's sender and receiver, and record the address that the sender reports.
+
+        A sender of a newer generation triggers `_on_superseded`.
+        """
         theirs = generation_of(sender)
         mine = generation_of(self._raft_id)
         if theirs < mine:
@@ -338,7 +346,7 @@ class RaftPeers:
         owner = self._book.owner_of(sender)
         if owner is not None and owner != caller.node_id:
             raise PermissionDenied(f"raft member {sender} is node {owner}, not {caller.node_id}")
-        # A lagging member may not know a new one yet, which may even lead. The role in its
-        # certificate is sufficient then.
+        # A sender without a known owner is accepted: if this member lags, it may not know a new
+        # member yet, which may even be the leader. The role in the caller's certificate suffices.
         if sender_addr:
             self._reported_addrs[sender] = sender_addr, self._book.address_of(sender)

@@ -114,6 +114,7 @@ class Feed:
         self.woken.set()
 
     def _catch_up(self) -> tuple[Change, ...]:
+        """Move to the newest entry, and return the changes since the former position."""
         changes: list[Change] = []
         step = self._place.next
         while step is not None:
@@ -137,11 +138,11 @@ class ReplicatedStore:
         self.admission: tuple[Admission, ...] = ()  # for all transactions
         self._proposed: deque[_Proposed] = deque()
         self._proposed_bytes = 0
-        self._watch: asyncio.TimerHandle | None = None
+        self._stall_timer: asyncio.TimerHandle | None = None
         self._leading_term = 0
         self.leader = 0  # the Raft ID of the leader, 0 while unknown
         self.on_leader: Callable[[], None] = lambda: None
-        """Called when another manager leads, or none."""
+        """Called when the leader changes, also when it becomes unknown."""
 
         self._may_write = asyncio.Event()
         self._may_not_write = asyncio.Event()
@@ -184,14 +185,14 @@ class ReplicatedStore:
             if self.driver.is_handing_over:  # it ends within an election timeout
                 await asyncio.sleep(POLL_INTERVAL_S)
             else:
-                await self._settled()
+                await self._wait_committed()
         if not self.is_leader:
             raise NotLeader(self._not_leader_message())
         transaction = Transaction(replace(self._head, admission=self.admission), self._clock.now())
         try:
             result = work(transaction)
         except Exception:
-            await self._settled()
+            await self._wait_committed()
             # A leader that was replaced without knowing it may have raised because of an old state.
             await self.driver.read_barrier()
             raise
@@ -209,7 +210,7 @@ class ReplicatedStore:
             now_s = self._clock.monotonic_s()
             self._proposed.append(_Proposed(index, changes, self._head, len(entry), now_s))
             self._proposed_bytes += len(entry)
-        await self._settled()
+        await self._wait_committed()
         if not changes:
             await self.driver.read_barrier()
         return result
@@ -310,25 +311,25 @@ class ReplicatedStore:
         self._may_not_write.clear()
         self._may_write.set()
 
-    async def _settled(self) -> None:
+    async def _wait_committed(self) -> None:
         """Wait until all changes proposed so far are committed."""
         if not self._proposed:
             return
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._proposed[-1].waiting.append(future)
-        if self._watch is None:
-            self._watch = future.get_loop().call_later(STALL_TIMEOUT_S, self._check_progress)
+        if self._stall_timer is None:
+            self._stall_timer = future.get_loop().call_later(STALL_TIMEOUT_S, self._check_progress)
         await future
 
     def _check_progress(self) -> None:
         """Fail all pending updates if replication has stalled."""
-        self._watch = None
+        self._stall_timer = None
         if not self._proposed:
             return
         stalled_s = self.driver.tracker.stalled_s()
         if stalled_s < STALL_TIMEOUT_S:
             loop = asyncio.get_running_loop()
-            self._watch = loop.call_later(STALL_TIMEOUT_S - stalled_s, self._check_progress)
+            self._stall_timer = loop.call_later(STALL_TIMEOUT_S - stalled_s, self._check_progress)
             return
         lags = "; ".join(
             f"{self._name_of(lag.raft_id)} is {lag}"

@@ -2,8 +2,8 @@
 
 `role_manager` carries the steps out. The role in a node's spec is what the user wants, `role` is
 what the CA certifies, and `manager_status` is the node's membership in the Raft group. A change
-takes several steps. Each is decided from the current state once the one before is done, so a new
-leader continues.
+takes several steps. Each step is decided from the current state once the previous step is done, so
+a new leader can continue the change.
 
     promote   role and raft ID in the store -> learner -> voter once it has caught up
     demote    (transfer of leadership) -> removal from the group -> role in the store
@@ -82,7 +82,7 @@ def next_step(state: ClusterState, group: Group) -> Step | None:
             waiting = waiting or step
         elif step is not None:
             return step
-    return _remove_orphan(state, group) or waiting
+    return _orphan_removal(state, group) or waiting
 
 
 def quorum_refusal(group: Group, raft_id: int) -> str | None:
@@ -136,8 +136,8 @@ def _demotion(node: Node, group: Group) -> Step:
     return ChangeMembers(conf=_without(group.conf, status.raft_id))
 
 
-def _remove_orphan(state: ClusterState, group: Group) -> Step | None:
-    """Remove a member whose node was removed."""
+def _orphan_removal(state: ClusterState, group: Group) -> Step | None:
+    """Return the step that removes a member whose node no longer exists, if there is one."""
     for raft_id in group.conf.members:
         if state.manager(raft_id) is None and raft_id != group.own_id:
             refusal = quorum_refusal(group, raft_id)

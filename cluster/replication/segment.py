@@ -2,6 +2,8 @@
 
 The header names the file's salt and data key. Encrypted records with a checksum follow, each with
 the number of its batch. `wal` writes them and explains what an invalid record means.
+
+A batch is the records that were written and synced together.
 """
 
 import re
@@ -131,8 +133,9 @@ class SegmentReader:
     def _has_wrong_length(self, offset: int) -> bool:
         """Whether a record is intact but for its length, which may reach unwritten sectors."""
         following = self._intact_record_after(offset, 0) or len(self._data.rstrip(b"\0"))
-        about = following - offset - RECORD.size  # but for padding, and zeros at its end
-        lengths = range(max(1, about - ALIGNMENT), about + ALIGNMENT)
+        # The length, give or take the padding and any zeros at the record's end.
+        rough_length = following - offset - RECORD.size
+        lengths = range(max(1, rough_length - ALIGNMENT), rough_length + ALIGNMENT)
         return any(self._record_at(offset, length) for length in lengths)
 
     def _record_at(self, offset: int, length: int = 0) -> tuple[int, Kind, bool, bytes] | None:
@@ -157,7 +160,8 @@ class SegmentReader:
     def _intact_record_after(self, offset: int, batch: int) -> int | None:
         """Return the offset of a valid record of a batch after `batch`."""
         first = offset - offset % ALIGNMENT
-        # An interrupted write may have megabytes, so look at what would be the kinds of records.
+        # An interrupted write may span megabytes, so only those offsets are tried at which the byte
+        # for a record's kind has a valid value.
         for found in _ANY_KIND.finditer(self._data[first + _KIND_AT :: ALIGNMENT]):
             place = first + found.start() * ALIGNMENT
             record = self._record_at(place)

@@ -31,7 +31,8 @@ class SnapshotPolicy:
     def is_due(self, entries: int) -> bool:
         """Return whether a snapshot is due, `entries` after the last one.
 
-        A state is not written again for fewer bytes than it has itself.
+        The limit of bytes is at least the size of the last snapshot, so that a large state is not
+        written again for a small log.
         """
         return entries >= self._max_entries or self._bytes >= max(self._max_bytes, self._last_size)
 

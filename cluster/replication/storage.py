@@ -80,7 +80,7 @@ class RaftStorage:
             raise FailedPrecondition(f"{directory}: holds no cluster state")
         self._directory = directory
         if any(directory.glob(f"*{_RETIRED}")):
-            raise self._retired("this manager has lost entries that it had acknowledged")
+            raise self._retired_error("this manager has lost entries that it had acknowledged")
         self._is_closed = False
         self._key_file = directory / _KEY_FILE
         self._node_lock = lock
@@ -180,12 +180,16 @@ class RaftStorage:
         return self._snapshots.load(snapshot)
 
     def retire(self, why: str) -> FatalStorageError:
-        """Refuse to be opened again, as the log lacks acknowledged entries; return the error."""
-        with contextlib.suppress(FatalStorageError):  # the leader's next heartbeat shows it again
-            write_atomically(self._directory / _RETIRED, [why.encode()])
-        return self._retired(why)
+        """Write a marker file that keeps this storage from opening again, and return the error.
 
-    def _retired(self, why: str) -> FatalStorageError:
+        This is for a log that lacks entries which the member has acknowledged.
+        """
+        # Without the marker, the leader's next heartbeat reveals the loss again.
+        with contextlib.suppress(FatalStorageError):
+            write_atomically(self._directory / _RETIRED, [why.encode()])
+        return self._retired_error(why)
+
+    def _retired_error(self, why: str) -> FatalStorageError:
         return FatalStorageError(
             f"{self._directory}: {why}; its vote could undo changes. Remove this manager ('stack "
             f"node demote' and 'stack node rm --force' on another one), delete "

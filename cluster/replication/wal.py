@@ -27,12 +27,13 @@ means:
 - Without such a sector it was written whole and may have been acknowledged: the log does not open.
 
 After a failed sync, Linux marks pages as clean that never reached the disk, so a restart may read a
-batch that is not durable. Only the last batch can be affected. Opening the log therefore writes it
-again: in its place, and its entries also at the beginning of the new segment, elsewhere on disk.
+batch that is not durable. Only the last batch can be affected. Opening the log therefore rewrites
+that batch in place, and also copies its entries to the beginning of the new segment, which is in
+another place on the disk.
 
 Segments are preallocated, so that a sync writes no metadata. Each begins with the hard state and
-the newest snapshot's place, so that older ones can be removed. An old segment gets no new records,
-hence no nonce is used twice.
+the newest snapshot's description, so that older segments can be removed. An old segment gets no new
+records, hence no nonce is used twice.
 """
 
 import itertools
@@ -156,7 +157,8 @@ class WriteAheadLog:
             raise
         self._end += len(data)
         self._batch_number += 1
-        # Only now, as the next segment begins with these and they must be durable.
+        # Updated only after the sync: the next segment begins with these two values, so they must
+        # be durable.
         self._hard = self._hard if hard is None else hard
         self._snapshot = self._snapshot if snapshot is None else snapshot
         if entries:

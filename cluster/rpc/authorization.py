@@ -81,7 +81,7 @@ def check_membership(
 
 
 def is_manager(caller: NodeIdentity, chain_pem: str, state: ClusterState) -> bool:
-    """Return whether both the state and a certificate that is not revoked name it a manager."""
+    """Return whether the caller is a manager, by the state and by an unrevoked certificate."""
     node = state.node(caller.node_id)
     cluster = state.cluster
     if node is None or cluster is None or not caller.role == node.role == "manager":

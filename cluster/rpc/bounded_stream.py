@@ -19,7 +19,7 @@ class BoundedStream(Generic[T]):
     """An asynchronous iterator over the items that are put into it."""
 
     def __init__(self, limit: int) -> None:
-        """Start empty; who puts an item waits while there are `limit` of them."""
+        """Start empty; `put` waits while the stream holds `limit` items."""
         self._limit = limit
         self._items: deque[T] = deque()
         self._changed = asyncio.Event()
@@ -42,7 +42,10 @@ class BoundedStream(Generic[T]):
             raise self._error
 
     def end(self, error: ClusterError | None = None) -> None:
-        """Add no more items; the reader gets `error` after the last one. The first end counts."""
+        """Add no more items; the reader gets `error` after the last item.
+
+        Only the first call has an effect.
+        """
         if not self._is_ended:
             self._is_ended = True
             self._error = error

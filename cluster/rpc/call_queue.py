@@ -35,7 +35,11 @@ class CallQueue(grpc.GenericRpcHandler):
         own: Callable[[], NodeCredentials],
         options: Options,
     ) -> None:
-        """Serve `methods` by path; the functions return the manager's newest certificates."""
+        """Serve `methods`, which are keyed by path.
+
+        `configuration` returns the manager's newest TLS configuration. `own` returns its newest
+        credentials, with which `catch_up` calls this server.
+        """
         self._methods = methods
         self._configuration = configuration
         self._own = own
@@ -59,7 +63,11 @@ class CallQueue(grpc.GenericRpcHandler):
         return self._methods.get(handler_call_details.method)
 
     async def catch_up(self) -> None:
-        """Wait behind the calls in the queue, with a call that gRPC refuses when its turn comes."""
+        """Return when the calls that are in the queue now have had their turn.
+
+        gRPC does not show its queue. So this calls a method that does not exist, which gRPC refuses
+        once the call has reached the front of the queue.
+        """
         channel = self._own_channel
         if channel is None or channel.credentials is not self._own():
             outdated = channel

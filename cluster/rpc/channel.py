@@ -47,7 +47,8 @@ class NodeChannel:
         """Prepare to call the manager at `addr` (host:port) as the node of `credentials`.
 
         The options set how long a peer may be silent. That is longer with `SESSION_OPTIONS`, where
-        heartbeats detect a failure. Calls tell the time of `clock`, by default the system's.
+        heartbeats detect a failure. Calls report the time of `clock` to the manager, by default the
+        system's time.
         """
         self.addr = addr
         self._clock = clock or SystemClock()
@@ -59,7 +60,7 @@ class NodeChannel:
 
     @property
     def _channel(self) -> grpc.aio.Channel:
-        """Made for the first call: a node that only tries to `reach` a manager needs none."""
+        """The gRPC channel, opened on first use: `reach` alone does not need a channel."""
         if self._is_closed:
             raise Unavailable(f"the connection to {self.addr} was closed meanwhile")
         if self._opened is None:
@@ -101,10 +102,10 @@ class NodeChannel:
         writer.close()
 
     async def beat(self, key: str, *, timeout_s: float) -> int | None:
-        """Send a heartbeat with the key of a session, beside the calls.
+        """Send a heartbeat with the key of a session, over a separate connection without gRPC.
 
         Returns:
-            The nanoseconds until the next, None if it has to be sent as a call.
+            The nanoseconds until the next heartbeat, or None if this one must be sent by gRPC.
 
         Raises:
             DeadlineExceeded: the manager did not respond within `timeout_s`.
@@ -136,7 +137,7 @@ class NodeChannel:
         )
         with self.errors():
             body = await remote(
-                msgspec.msgpack.encode(request), timeout=timeout_s, metadata=self._time()
+                msgspec.msgpack.encode(request), timeout=timeout_s, metadata=self._clock_metadata()
             )
         return self.decoded(method, body)
 
@@ -152,7 +153,7 @@ class NodeChannel:
         remote: grpc.aio.UnaryStreamMultiCallable[bytes, bytes] = self._channel.unary_stream(
             method.path
         )
-        running = remote(msgspec.msgpack.encode(request), metadata=self._time())
+        running = remote(msgspec.msgpack.encode(request), metadata=self._clock_metadata())
         try:
             with self.errors():
                 async for body in running:
@@ -168,14 +169,15 @@ class NodeChannel:
         )
         return DuplexCall(method, remote(), self)
 
-    def _time(self) -> tuple[tuple[str, str]]:
+    def _clock_metadata(self) -> tuple[tuple[str, str]]:
         return ((CLOCK_KEY, str(self._clock.now())),)
 
     @contextmanager
     def errors(self) -> Iterator[None]:
         """Raise errors of calls as `ClusterError`.
 
-        For a channel that was closed, gRPC cancels calls like a cancelled task.
+        gRPC raises `CancelledError` in the calls of a channel that is closed. That error becomes
+        `Unavailable`, unless the current task really is being cancelled.
         """
         try:
             yield

@@ -4,10 +4,13 @@ Every call carries the caller's wall clock (`channel`), and `server` reports it 
 takes the time of all its decisions from `ClusterClock`: expiry of certificates, tokens and leases,
 and all that it stores.
 
-That time is the host's, unless other nodes contradict it. Managers can outvote the host with a time
-of their own. Workers are not trusted with that: they can only confirm a time that a manager has,
-such as the one that this host had before its clock jumped. If that time is behind the host's, their
-confirmation counts only for a while.
+That time is the host's, unless other nodes contradict it. Managers can outvote the host with any
+other time. Workers are not trusted that far: they can only confirm a time that a manager's clock
+shows, or the time that this host had before its clock jumped. If the confirmed time is behind the
+host's, it is used for at most `HOLD_S`.
+
+Clocks are compared by their origin: the time that a clock showed when this host's monotonic time
+was 0.
 """
 
 import math
@@ -20,19 +23,19 @@ from cluster.model.ids import NodeId
 from cluster.model.units import SECOND_NS, Timestamp
 
 TOLERANCE_NS: Final = 60 * SECOND_NS
-"""Clocks that differ by less agree."""
+"""Two clocks agree if they differ by less than this."""
 
 VOTE_S: Final = 3600.0
-"""A node's clock counts for so long after its last call."""
+"""How long after a node's last call its clock still has a vote."""
 
 HOLD_S: Final = 3600.0
-"""So long workers alone can keep the time behind the host's, which delays every expiry."""
+"""How long workers alone can keep the time behind the host's, which delays every expiry."""
 
 SETTING_S: Final = 900.0
 """How long a host may take to set its clock, if a manager starts with an invalid certificate."""
 
 RETURN_S: Final = 30.0
-"""How much of that is left for the other nodes once the first one could connect."""
+"""How much of `SETTING_S` is left for the other nodes once the first node has connected."""
 
 _DECIDE_EVERY_S: Final = 1.0
 
@@ -48,7 +51,8 @@ class ClusterClock:
 
     Attributes:
         own: this manager's certificate.
-        is_doubtful: that was invalid at the start, and no other node has called since.
+        is_doubtful: the certificate was invalid by the host's clock at the start, and no other node
+            has called since.
     """
 
     def __init__(self, host: Clock, own: NodeIdentity) -> None:
@@ -62,7 +66,7 @@ class ClusterClock:
         self._origin_ns = self._host_origin_ns  # of the elected clock
         self._held_until_s = math.inf
         self.is_doubtful = not _is_valid(own, host.now())
-        self._set_by_s = self._decided_s + (SETTING_S if self.is_doubtful else 0.0)
+        self._clock_set_deadline_s = self._decided_s + (SETTING_S if self.is_doubtful else 0.0)
 
     def now(self) -> Timestamp:
         """Return the cluster's time in nanoseconds since 1970 (UTC)."""
@@ -80,11 +84,14 @@ class ClusterClock:
         self._callers[caller.node_id] = _Caller(caller, origin_ns, self.monotonic_s())
         if self.is_doubtful and caller.node_id != self.own.node_id:
             self.is_doubtful = False
-            self._set_by_s = min(self._set_by_s, self.monotonic_s() + RETURN_S)
+            self._clock_set_deadline_s = min(
+                self._clock_set_deadline_s, self.monotonic_s() + RETURN_S
+            )
         if caller.role == "manager":
             self._managers.add(caller.node_id)
             if before is None or not _agree(before.origin_ns, origin_ns):
-                self._decided_s = -_DECIDE_EVERY_S  # at once: this one may just have been elected
+                # Vote again at once: the caller may just have become the leader.
+                self._decided_s = -_DECIDE_EVERY_S
 
     def forget(self, node_id: NodeId, *, as_manager: bool = False) -> None:
         """Stop counting the clock of a removed node; with `as_manager` only a manager's vote."""
@@ -97,7 +104,10 @@ class ClusterClock:
         return self._error_ns(self._host.now()) / SECOND_NS
 
     def ahead_s(self, node_id: NodeId) -> float:
-        """Return the same of a node's clock at its last call; 0 without one."""
+        """Return how far a node's clock was ahead at its last call, negative if behind.
+
+        The result is 0 if the clock agrees with the cluster's, or if the node has not called.
+        """
         caller = self._callers.get(node_id)
         origin_ns = self._origin_of(self.now())
         if caller is None or _agree(caller.origin_ns, origin_ns):
@@ -109,7 +119,7 @@ class ClusterClock:
 
         TLS checks certificates by the host's clock, and cannot be given another time.
         """
-        if self.monotonic_s() < self._set_by_s:
+        if self.monotonic_s() < self._clock_set_deadline_s:
             return True
         caller = self._callers.get(node_id)
         now = self._host.now()
@@ -127,9 +137,10 @@ class ClusterClock:
         return 0 if self._origin_ns == self._host_origin_ns else host_ns - self._origin_ns
 
     def _elect(self, host_ns: int, *, since_s: float) -> int:
-        """Return the clock with most managers, then with most nodes, then the one held so far.
+        """Return the clock that most managers agree with, and update `_held_until_s`.
 
-        Each clock is given by its `_origin_of`. Only nodes that have called since `since_s` vote.
+        A tie goes to the clock that most nodes agree with, and then to the clock elected before.
+        Each clock is given by its origin. Only nodes that have called since `since_s` vote.
         """
 
         def voters(among: Iterable[NodeId]) -> list[_Caller]:
@@ -138,9 +149,9 @@ class ClusterClock:
 
         known = voters(sorted(self._managers))
         managers = [caller.origin_ns for caller in known if caller.identity.role == "manager"]
-        others = [one for one in (self._origin_ns, *managers) if not _agree(one, host_ns)]
+        contradicting = [one for one in (self._origin_ns, *managers) if not _agree(one, host_ns)]
         nodes = []
-        if others:  # counting all nodes is needed only if a clock contradicts the host's
+        if contradicting:  # counting all nodes is needed only if a clock contradicts the host's
             nodes = [host_ns, *(caller.origin_ns for caller in voters(self._callers))]
         if managers:  # the only manager would always outvote its workers
             managers.append(host_ns)
@@ -152,7 +163,7 @@ class ClusterClock:
                 _agree(origin_ns, self._origin_ns),
             )
 
-        elected = max((host_ns, *others), key=support) if others else host_ns
+        elected = max((host_ns, *contradicting), key=support) if contradicting else host_ns
         now_s = self.monotonic_s()
         # A time behind the host's that no manager confirms is held for `HOLD_S` at most.
         is_held = elected < host_ns and not any(_agree(elected, one) for one in managers)

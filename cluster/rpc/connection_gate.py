@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 AT_ONCE: Final = 8
-"""Connections that enter in the time that one call waits."""
+"""How many connections may await `behind_calls` at the same time."""
 
 MAX_WAITING: Final = 512
 """Half of the connections that one address may have; the rest is for heartbeats and managers."""
@@ -28,7 +28,9 @@ class ConnectionGate:
     async def enter(
         self, connection: socket.socket, behind_calls: Callable[[], Awaitable[None]]
     ) -> bool:
-        """Wait for a turn, and then until `behind_calls` says that earlier calls have had theirs.
+        """Wait for this connection's turn, then await `behind_calls`.
+
+        `behind_calls` returns when the server has taken the calls that were queued before.
 
         Return False if the connection is to be closed: its client has hung up, or it was the oldest
         of too many.

@@ -24,7 +24,7 @@ CLIENT_TIMEOUT_S: Final = 10.0
 """How long a client may take to send its next message."""
 
 SERVER_TIMEOUT_S: Final = 20.0
-"""How long the server may take to receive and handle it; nodes time out after that."""
+"""How long the server may take to receive and handle a message; nodes time out after that."""
 
 _SLOW_S: Final = 1.0
 _SLOW_WITH_MESSAGE_S: Final = 5.0
@@ -52,7 +52,8 @@ class ConnectionLimit:
         self._max_clients = max(_MIN_LIMIT, min(_MAX_CLIENTS, file_limit() // _FILES_PER_CLIENT))
         self._max_per_address = max(_MIN_LIMIT, min(_MAX_PER_ADDRESS, self._max_clients // 2))
         self._clients: dict[UnauthenticatedClient, None] = {}  # the oldest first
-        self._searched_at_s: dict[str, float] = {}  # in vain, by the address of `_make_room`
+        # When `_make_room` last found no slow client, by the address that it was given.
+        self._searched_at_s: dict[str, float] = {}
         self._per_address: Counter[str] = Counter()
         self._logged_at_s = -_LOG_INTERVAL_S
 
@@ -64,7 +65,7 @@ class ConnectionLimit:
             disconnect: ends it; called at most once.
         """
         is_full = self._per_address[address] >= self._max_per_address
-        if (is_full and not self._make_room(address)) or not self.has_room():
+        if (is_full and not self._make_room(address)) or not self.ensure_room():
             self.log_refused(address)
             return None
         client = UnauthenticatedClient(self, address, disconnect)
@@ -72,8 +73,8 @@ class ConnectionLimit:
         self._per_address[address] += 1
         return client
 
-    def has_room(self) -> bool:
-        """Whether one more client fits, if need be in place of a slow one."""
+    def ensure_room(self) -> bool:
+        """Return whether one more client fits, after disconnecting a slow client if necessary."""
         return len(self._clients) < self._max_clients or self._make_room("")
 
     def __contains__(self, client: UnauthenticatedClient) -> bool:
@@ -103,7 +104,7 @@ class ConnectionLimit:
             )
 
     def _make_room(self, address: str) -> bool:
-        """Disconnect a slow client of this address, or of any if it is ""."""
+        """Disconnect a slow client of this address ("" for any); return whether there was one."""
         now_s = asyncio.get_running_loop().time()
         if now_s < self._searched_at_s.get(address, -math.inf) + _SEARCH_INTERVAL_S:
             return False
@@ -165,6 +166,10 @@ class UnauthenticatedClient:
         self._disconnect()
 
     def _check_timeout(self) -> None:
+        """Disconnect the client if its time is over, or else set the timer again.
+
+        If this process has stalled, the time starts anew: see `_STALL_S`.
+        """
         timeout_s = SERVER_TIMEOUT_S if self._has_message else CLIENT_TIMEOUT_S
         left_s = self._since_s + timeout_s - self._loop.time()
         if left_s < -_STALL_S:

@@ -40,7 +40,7 @@ _NO_CONNECTION: Final = "failed to connect"  # gRPC has no code of its own for i
 
 
 class LeaderRedirect(errors.NotLeader):
-    """The manager is not the leader; `leader_addr` (host:port) is, "" if it knows none."""
+    """The manager is not the leader; `leader_addr` is the leader's host:port, "" if unknown."""
 
     def __init__(self, message: str, leader_addr: str) -> None:
         """Keep the leader's address."""

@@ -4,11 +4,11 @@
 `cluster.rpc.channel` has a `HeartbeatConnection`. The leader sends each node a key in its session.
 A heartbeat is that key, and the response says when to send the next one. The leader closes the
 connection if it does not know the key. If there is a problem, the node sends the heartbeat through
-gRPC, which names it.
+gRPC, whose error says what is wrong.
 
-A node that sends one every second reads the response just before the next: each time that it wakes
-up costs its host more than the exchange itself. A missing response is noticed at the same time as
-if the node had waited for it.
+A node that sends a heartbeat every second reads the response only just before it sends the next
+heartbeat, because waking up costs its host more than the exchange itself. A missing response is
+noticed at the same time as if the node had waited for it.
 """
 
 import asyncio
@@ -30,8 +30,9 @@ KEY_BYTES: Final = 32
 PERIOD_BYTES: Final = 8
 
 WAIT_FROM_NS: Final = 2 * SECOND_NS
-"""With periods from this on a node waits for each response: should the next heartbeat be due much
-sooner, the manager expects it within four of the new periods, which are at least a second."""
+"""With a period of at least this length, a node waits for each response. The response may shorten
+the period, and the manager then expects the next heartbeat within four of the new periods, which
+are at least a second each."""
 
 SILENCE_S: Final = 60
 PROBE_INTERVAL_S: Final = 10
@@ -85,7 +86,7 @@ class HeartbeatServer:
         client: UnauthenticatedClient,
         ended: asyncio.Event,
     ) -> None:
-        """Respond to the heartbeats in one TLS record; `key` keeps an incomplete one."""
+        """Respond to the heartbeats in one TLS record; `key` buffers a partly read key."""
         try:
             while data := tls.recv(KEY_BYTES - len(key)):
                 key += data
@@ -114,13 +115,14 @@ class HeartbeatConnection:
         self._root_ca_pem = root_ca_pem
         self._tls: ssl.SSLSocket | None = None
         self._period_ns = 0
-        self._respond_by_s: float | None = None  # the response to the last heartbeat, if not read
+        # The deadline for the response to the last heartbeat, None if it has been read.
+        self._respond_by_s: float | None = None
 
     async def beat(self, key: str, *, timeout_s: float) -> int | None:
         """Send a heartbeat, one at a time, and return the nanoseconds until the next.
 
         Returns:
-            None if the manager cannot be reached, or has refused it or the previous one.
+            None if the manager cannot be reached, or has refused this or the last heartbeat.
 
         Raises:
             TimeoutError: there was no response in time; close the connection.
@@ -132,11 +134,11 @@ class HeartbeatConnection:
                     self._tls = await self._connect()
                 self._period_ns = WAIT_FROM_NS  # the manager may refuse the key
             elif self._respond_by_s is not None:
-                self._period_ns = await _response(self._tls, self._respond_by_s)
-            self._tls.send(key.encode().ljust(KEY_BYTES))  # more than that has room on its way
+                self._period_ns = await _read_period_ns(self._tls, self._respond_by_s)
+            self._tls.send(key.encode().ljust(KEY_BYTES))  # so few bytes always fit into the buffer
             self._respond_by_s = deadline_s
             if self._period_ns >= WAIT_FROM_NS:
-                self._period_ns = await _response(self._tls, deadline_s)
+                self._period_ns = await _read_period_ns(self._tls, deadline_s)
                 self._respond_by_s = None
         except TimeoutError:
             raise
@@ -187,8 +189,8 @@ async def _shake_hands(tls: ssl.SSLSocket) -> None:
             await wait_readable(tls)
 
 
-async def _response(tls: ssl.SSLSocket, deadline_s: float) -> int:
-    """Return the nanoseconds of a response.
+async def _read_period_ns(tls: ssl.SSLSocket, deadline_s: float) -> int:
+    """Read a response, and return the nanoseconds until the next heartbeat is due.
 
     Raises:
         OSError: the connection has ended, or there was no response in time.

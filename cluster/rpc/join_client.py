@@ -70,7 +70,7 @@ async def request_certificate(
         csr_pem: certificate signing request; the private key stays on this node.
         availability: whether the new node may get tasks at once.
         manager_addr: host:port on which other nodes reach it if it becomes a manager.
-        network_addr: IP address to which other nodes send what is for networks.
+        network_addr: IP address to which other nodes send the traffic of networks.
 
     Raises:
         InvalidArgument: "invalid join token": it is not one of this cluster.

@@ -8,10 +8,10 @@ session are recognized.
 
 Nodes have no port for requests. A manager that needs another node has the leader order it to open a
 line (`LineOrder`), a stream of orders, to the manager. For each order the node opens a stream in
-both directions, on which it gets one request and returns the response. The request names what is
-meant, and is no text of HTTP: the node checks it, and composes what its engine receives.
+both directions, on which it gets one request and returns the response. The request is structured
+data and not HTTP text: the node checks it, and builds the request to its engine itself.
 
-All of these are formats: nodes of different versions exchange them while an upgrade lasts.
+All of these are wire formats: nodes of different versions exchange them during an upgrade.
 """
 
 from typing import Generic, TypeVar
@@ -73,7 +73,7 @@ class LineOrder(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
 
 class SessionMessage(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """Sent first, and again whenever a member has changed.
+    """Sent at the start of a session, and again whenever one of its fields has changed.
 
     `root_ca_pem` is the root to trust, `issuer_pem` the one that signs certificates: a node with a
     certificate of another issuer renews it at once. `diagnosis` orders the node to run a diagnosis,
@@ -303,7 +303,7 @@ class ResponsePart(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
 
 class AccessRecord(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """Has the leader record who has entered or changed a container, or was refused to."""
+    """Asks the leader to record who has entered or changed a container, or was refused."""
 
     author: Author
     action: str
@@ -451,9 +451,9 @@ class ImagesRequest(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
 
 class ImagesResponse(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """What the other manager knows, and the digests of the images that it has not completely.
+    """The images that the other manager knows, and the digests of those that it lacks parts of.
 
-    `refused` says by digest why it cannot store some of them.
+    `refused` says by digest why that manager cannot store some of the images.
     """
 
     images: tuple[PushedImage, ...] = ()

@@ -33,11 +33,11 @@ the client has authenticated.
 _ACCEPT_RETRY_S: Final = 0.2
 _ACCEPT_BATCH: Final = 16
 _MAX_CONNECTIONS: Final = 16384
-"""Thousands of nodes have two each, and may connect again before their old ones are known to be
-dead."""
+"""Thousands of nodes have two connections each, and may connect again before their old ones are
+known to be dead."""
 
 _SEGMENT_BYTES: Final = 1220
-"""The most in one packet, in both directions: what every path of IPv6 carries. So nodes stay
+"""The largest TCP segment in either direction, which fits every IPv6 path. So nodes stay
 connected, and can be diagnosed, where a path silently drops packets that their links allow."""
 
 _BACKLOG: Final = 4096
@@ -106,8 +106,9 @@ async def _accept(
         for number in itertools.count(1):
             if number % _ACCEPT_BATCH == 0:
                 await asyncio.sleep(0)  # let other tasks run
-            if len(serving) >= _MAX_CONNECTIONS or not limit.has_room():
-                # the others wait in the kernel's queue: all may be nodes
+            if len(serving) >= _MAX_CONNECTIONS or not limit.ensure_room():
+                # New connections wait in the kernel's queue and are not refused, as all may be
+                # nodes.
                 await asyncio.sleep(_ACCEPT_RETRY_S)
                 continue
             try:

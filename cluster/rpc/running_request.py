@@ -71,7 +71,7 @@ class RunningRequest:
         """Iterate over the response's data.
 
         Raises:
-            ClusterError: there is no more, though the response is incomplete; the reason.
+            ClusterError: there is no more, though the response is incomplete.
         """
         async for part in self._received:
             if part.data:
@@ -84,7 +84,7 @@ class RunningRequest:
     # -- for the RPC -------------------------------------------------------------------------
 
     async def fetched(self) -> None:
-        """Wait until the node fetches the request.
+        """Queue the request for the node, and wait until the node has fetched it.
 
         Raises:
             ClusterError: it went away.
@@ -96,7 +96,7 @@ class RunningRequest:
             await self.sending.put(RequestPart(step=step))
 
     async def receive(self, parts: AsyncIterator[ResponsePart]) -> None:
-        """Take the node's parts, no faster than the caller does."""
+        """Pass the node's response on to the caller, no faster than the caller reads it."""
         try:
             async for part in parts:
                 if part.is_end:
@@ -110,7 +110,10 @@ class RunningRequest:
             self.end(error)
 
     def end(self, error: ClusterError) -> None:
-        """End the request; only the first reason counts, and none if the response is complete."""
+        """End the request with an error.
+
+        The caller sees only the first error, and no error if the response was already complete.
+        """
         self._received.end(error)
         self.sending.end(error)
 
@@ -120,6 +123,7 @@ class RunningRequest:
         return Unavailable(f"the connection to node {self.node_name} was lost")
 
     def _refusal(self, part: ResponsePart) -> ClusterError:
+        """Return the error to raise for a part in which the node reports an error."""
         if isinstance(self.request, ContainerRequest):
             return error_of_kind(part.kind, part.error, "") or Unavailable(part.error)
         text = part.error.removesuffix(f": {part.hint}") if part.hint else part.error

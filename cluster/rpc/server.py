@@ -89,11 +89,12 @@ HANDSHAKE_FAILED: Final = (
 )
 
 FEW_CONNECTIONS: Final = 32
-"""Further connections pass the `connection_gate`, and their calls have a queue of their own."""
+"""Connections beyond this number pass the `connection_gate`, and their calls use a second queue."""
 
 _CROWDED_S: Final = 600.0
-"""For how long that holds afterwards. A follower's connections end with their redirect, and each
-would otherwise make room for the next one in Raft's queue."""
+"""How long new connections still use the second queue after there were that many. A follower's
+connections end with their redirect, and each would otherwise make room for another connection in
+the preferred queue, which Raft uses."""
 
 _CACHED_IDENTITIES: Final = 16384  # enough for all nodes, since parsing a certificate is slow
 _CLOCK_DIGITS: Final = 20
@@ -125,8 +126,10 @@ class RpcServer:
             check_member: raises a `ClusterError` if the caller may not call the method according
                 to the cluster's state. It gets the caller's identity, its certificate with the
                 chain (PEM), and the method. Without it the certificate alone decides.
-            on_clock: gets identity, certificate and wall clock of accepted callers that tell it.
-            judge_former: returns the error for Raft messages that are refused as `Superseded`.
+            on_clock: gets the identity, certificate and wall clock of each accepted caller that
+                reports its time.
+            judge_former: chooses the error to send when the Raft messages of a former manager are
+                refused as `Superseded`.
         """
         self.credentials = credentials
         self._clock = clock
@@ -164,7 +167,7 @@ class RpcServer:
                     caller, request = await self._admit(method, body, context)
                     return msgspec.msgpack.encode(await handler(caller, request))
                 except Superseded as error:
-                    raise self._judged(method, body, context, error) from None
+                    raise self._error_for_superseded(method, body, context, error) from None
 
         self._methods[method.path] = grpc.unary_unary_rpc_method_handler(respond)
 
@@ -286,6 +289,7 @@ class RpcServer:
     async def _admit(
         self, method: Method[Request, Response], body: bytes, context: Context
     ) -> tuple[NodeIdentity, Request]:
+        """Check the caller and decode its request; delay a node that writes too much."""
         caller = self._admit_caller(method, context)
         request = _decoded(method, body)
         if method.is_stored:
@@ -296,10 +300,11 @@ class RpcServer:
         return caller, request
 
     def _admit_caller(self, method: Method[Any, Any], context: Context) -> NodeIdentity:
+        """Check the caller and mark its connection as authenticated; log a refusal."""
         if self._without_call:
             self._without_call.discard(context.peer())
         try:
-            caller = self._caller_of(method, context)
+            caller = self._authenticate(method, context)
         except (PermissionDenied, Unauthenticated) as error:
             address = context.peer().partition(_ADDRESS_MARK)[2]
             self._refusals.refused(address, str(error))
@@ -310,7 +315,8 @@ class RpcServer:
                 client.release()
         return caller
 
-    def _caller_of(self, method: Method[Any, Any], context: Context) -> NodeIdentity:
+    def _authenticate(self, method: Method[Any, Any], context: Context) -> NodeIdentity:
+        """Check the caller's certificate, report its clock to `on_clock`, and return who it is."""
         authenticated = context.auth_context()  # each call copies the certificates
         certificates = tuple(authenticated.get("x509_pem_cert", ()))
         if not certificates:
@@ -328,6 +334,7 @@ class RpcServer:
 
     @contextmanager
     def _tracked_stream(self, node_id: NodeId, *, as_manager: bool) -> Iterator[None]:
+        """Register the current task for `end_streams_of`, and raise the reason if that ends it."""
         task = asyncio.current_task()
         assert task is not None, "gRPC runs every call in a task"
         streams = self._streams.setdefault(node_id, {})
@@ -353,9 +360,10 @@ class RpcServer:
             self._accepted_roots.encode(),
         )
 
-    def _judged(
+    def _error_for_superseded(
         self, method: Method[Any, Any], body: bytes, context: Context, error: Superseded
     ) -> ClusterError:
+        """Return the error to send: `judge_former` chooses it for Raft messages, else `error`."""
         if self._judge_former is None or method is not RAFT_MESSAGES:
             return error
         pem = next(iter(context.auth_context()["x509_pem_cert"]))
@@ -387,7 +395,10 @@ class RpcServer:
 
 
 async def _send_all(responses: AsyncGenerator[Any, None], context: Context) -> None:
-    """Send a stream, and keep no message that was sent, as gRPC does with those of a generator."""
+    """Send each response of a stream, and then drop the reference to it.
+
+    If gRPC itself iterated over the generator, it would keep a sent message in memory.
+    """
     async with aclosing(responses):
         async for response in responses:
             try:

@@ -9,7 +9,8 @@ MANAGER_SERVER_NAME: Final = "swarm-manager"
 """The TLS server name of managers, which their certificates contain."""
 
 URGENT_SERVER_NAME: Final = MANAGER_SERVER_NAME.upper()
-"""How managers spell it, to be served before nodes. Certificates match it, as they ignore case."""
+"""The same name in upper case, which managers send to be served before other nodes. It still
+matches the certificates, since that comparison ignores case."""
 
 JOIN_SERVER_NAME: Final = "join.stackyard"
 """The TLS server name that joining nodes use, which have no certificate yet."""
@@ -31,7 +32,7 @@ MAX_MESSAGE_BYTES: Final = 64 * 1024 * 1024
 """A node's full set of tasks is one message, of about 1 kB for each task; so is a log entry."""
 
 WINDOW_BYTES: Final = 2 << 20
-"""What one stream may have on its way: 20 MB/s over a link with 100 ms there and back."""
+"""The bytes that one stream may have in flight: 20 MB/s at a round-trip time of 100 ms."""
 
 MAX_WAITING_CALLS: Final = 32_768
 LONGEST_WAIT_S: Final = 60

@@ -1,8 +1,8 @@
 """Limits how much a node or a deploy token may write over time, as it goes to all managers' logs.
 
 `cluster.rpc.server` checks each request of a method that `is_stored`. A node that reports a little
-too fast is slowed down: what changes meanwhile is in its next report. Only one that is broken, or
-in wrong hands, is refused. `cluster.api.guarded_store` uses the limit for deploy tokens.
+too fast is slowed down: what changes meanwhile is in its next report. Only a broken or compromised
+node is refused. `cluster.api.guarded_store` uses the limit for deploy tokens.
 """
 
 from collections.abc import Hashable
@@ -39,8 +39,8 @@ class WriteLimit:
     def add(self, node_id: NodeId, service: str, size_bytes: int, now_s: float) -> float:
         """Count a node's request, and return the seconds for which it has to wait.
 
-        The methods of each RPC service count for themselves, so that a node with thousands of
-        volumes can always report its tasks.
+        Each RPC service has a separate limit, so that a node with thousands of volumes can always
+        report its tasks.
 
         Raises:
             Unavailable: the node has to wait too long; the message says for how long.

@@ -41,9 +41,9 @@ class Zone(msgspec.Struct, frozen=True, kw_only=True):
 class Client(msgspec.Struct, frozen=True):
     """A local container: its networks, that of the query first, and what it finds there.
 
-    `names` are tables in the order in which they count, each with the suffix of its network. With
-    `has_resolvers` it has resolvers of its own for external names. With `is_mixed` its networks
-    differ in their IP versions.
+    `names` are the tables of names in the order in which they are searched, each with the suffix of
+    its network. With `has_resolvers` the container has its own resolvers for external names. With
+    `is_mixed` its networks differ in their IP versions.
     """
 
     zones: tuple[Zone, ...]
@@ -158,7 +158,10 @@ def _addresses_of(
 
 
 def _with_other_version(asking: Client, name: bytes, found: tuple[bytes, ...]) -> tuple[bytes, ...]:
-    """Add the IP version that a network lacks from the next one, for the same services or tasks."""
+    """Return `found`, and addresses of the missing IP version from the client's other networks.
+
+    Only addresses of the same services or tasks as in `found` are added.
+    """
 
     def owner(address: bytes) -> bytes:
         zone = next(zone for zone in asking.zones if address in zone.reverse)
@@ -253,7 +256,8 @@ def _reverse(zones: tuple[Zone, ...], name: bytes, *, may_forward: bool) -> Look
         return Lookup(may_forward=may_forward)
     for zone in zones:
         whole = zone.reverse.get(address.packed, b"")
-        for pointer in (whole, whole.removesuffix(zone.suffix)):  # both lead back to the address
+        # both names resolve to the address
+        for pointer in (whole, whole.removesuffix(zone.suffix)):
             if can_be_encoded(pointer):
                 return Lookup((), pointer=pointer, exists=True)
     subnets = [zone.view.subnet for zone in zones]

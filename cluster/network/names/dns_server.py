@@ -232,11 +232,12 @@ class DnsServer:
         return response or dns_message.error_response(query, dns_message.SERVFAIL)
 
     def _stack_of(self, network_id: str, client: str) -> str:
-        """Return whose share a client uses; those outside of stacks use that of their network."""
+        """Return the stack whose share of the limits a client uses, or else its network's ID."""
         known = self._directory.clients.get((network_id, client))
         return (known.stack if known else "") or network_id
 
     def _rotated(self, addresses: tuple[bytes, ...]) -> tuple[bytes, ...]:
+        """Return the addresses starting at another one with each call, for round-robin."""
         count = len(addresses)
         if count == 1:
             return addresses

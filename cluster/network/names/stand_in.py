@@ -20,7 +20,7 @@ from cluster.network.names.dns_server import DnsServer
 from cluster.task_group import TaskGroup
 
 RETRY_INTERVAL_S: Final = 0.005
-"""Older releases do not share their addresses, which are taken as soon as they are free."""
+"""Older releases do not share their addresses, so binding is retried until they are free."""
 
 
 async def answer_names_during(restart: Callable[[], None], state_dir: Path) -> None:

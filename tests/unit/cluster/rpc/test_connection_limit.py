@@ -86,7 +86,7 @@ async def test_one_address_cannot_use_up_the_limit() -> None:
     entered = [limit.admit("a", connections.named(str(n))) for n in range(30)]
     assert [one is not None for one in entered] == [True] * 20 + [False] * 10
     assert all(limit.admit("b", connections.named("b")) for _ in range(20))
-    assert not limit.has_room()
+    assert not limit.ensure_room()
     assert limit.admit("c", connections.named("c")) is None
     assert connections.closed == []
 
