@@ -1,6 +1,7 @@
 """Sends messages and heartbeats to the receivers of alerts, as `rules` decides.
 
-What a receiver has been told is stored, so a new leader does not repeat it.
+A *receiver* is a webhook that gets messages, or a heartbeat URL that is called regularly. What a
+receiver has been told is stored, so a new leader does not repeat it.
 """
 
 import asyncio
@@ -76,7 +77,8 @@ class Alerter:
 async def send(receiver: AlertReceiver, message: dict[str, Any]) -> str:
     """Post a message to a webhook, or call a heartbeat URL.
 
-    Return why that failed, or "" if it did not. The reason never contains the URL, a credential.
+    Return why that failed, or "" if it did not. The reason never contains the URL, because the URL
+    is a credential.
     """
     is_heartbeat = receiver.kind == "heartbeat"
     method = "GET" if is_heartbeat else "POST"

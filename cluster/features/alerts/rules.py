@@ -174,7 +174,10 @@ def _due_times(
 
 
 def _due_subjects(due_at_s: Mapping[str, float], now_s: float) -> list[str]:
-    """Return the changes to send. They wait for younger ones, so one failure is one message."""
+    """Return the subjects whose changes are to be sent now.
+
+    A change that is due waits a while for younger ones, so that one failure causes one message.
+    """
     due = [subject for subject, at_s in due_at_s.items() if at_s <= now_s]
     has_younger = len(due) < len(due_at_s)
     if has_younger and now_s < min(due_at_s.values()) + _GROUPING_S:

@@ -1,4 +1,8 @@
-"""Converts the backups of volumes to JSON and to metrics."""
+"""Converts the backups of volumes to JSON and to metrics.
+
+A backup is *stale* if no run renews it: it is of data that was replaced, or its volume asks for no
+backups any more. A *group* is the volumes that are backed up at one moment.
+"""
 
 from collections import defaultdict
 from typing import Any
@@ -58,7 +62,10 @@ def backups_json(state: ClusterState, now: Timestamp) -> list[dict[str, Any]]:
 def _health_json(
     state: ClusterState, health: Health, room_warning: VolumeWarning | None, now: Timestamp
 ) -> dict[str, Any]:
-    """Return what a volume asks for and what is wrong; a warning shows only if nothing else is."""
+    """Return how many backups a volume asks for, and its trouble.
+
+    A warning about shrinking or a full disk is shown only if there is no other trouble.
+    """
     trouble = health.trouble(now)
     error = health.home.backup_error
     warning = shrink_warning(state, health.group, health.name) or room_warning
@@ -124,7 +131,7 @@ def _add_kept(state: ClusterState, reasons: _Reasons, items: _Items) -> None:
 
 
 def _lacks_anonymous(state: ClusterState, node: Node, backup: VolumeBackup) -> bool:
-    """Whether a backup is older than the first one of an anonymous volume that goes with it."""
+    """Whether a backup predates the first backup of some anonymous volume of its group."""
     group = group_of(state, backup.volume)
     anonymous = anonymous_with(state, backup.volume).keys() & set(group.names if group else ())
     begun_by_then = {other.volume for other in node.backups if other.same_since <= backup.taken_at}

@@ -2,6 +2,9 @@
 
 It also reports what the restore of a cluster leaves to the user. `loss_findings` adds what the loss
 of a node would cost.
+
+A backup is *stale* if no run renews it: it is of data that was replaced, or its volume asks for no
+backups any more. A volume is *in doubt* if a restored cluster cannot know where its newest data is.
 """
 
 from collections import defaultdict
@@ -172,7 +175,10 @@ def _stale_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
 
 
 def _are_superseded(state: ClusterState, name: str, stale: Sequence[VolumeBackup]) -> bool:
-    """Whether a volume has passed a restore test, and has a good backup that is not far smaller."""
+    """Whether the `stale` backups of a volume are probably no longer needed.
+
+    That takes a passed restore test, and an undamaged current backup that is not far smaller.
+    """
     home = homes_of(state).get(name)
     test = home.restore_test if home is not None else None
     if test is None or not test.worked_at or test.error or doubt_about(state, name):

@@ -2,6 +2,9 @@
 
 `rules.obstacles` finds what would keep services waiting. That is a warning for a stack that has
 backups, because its user relies on them, and a note for any other stack.
+
+When services go on without a volume, its node *sets it aside*: it keeps the data under another
+name. An *owner* is a stack, or a service outside of stacks.
 """
 
 from collections.abc import Iterator, Sequence, Set
@@ -179,7 +182,7 @@ def _anonymous_places(state: ClusterState) -> dict[str, str]:
 
 
 def _plain_name(state: ClusterState, volume: str) -> str:
-    """Return a volume's name, after the path of a project that it stands for."""
+    """Return a volume's name for users, as in "./data (NAME)" if it is a path of a project."""
     storage = Storage("volume", volume)
     shown = shown_name(state, storage)
     return volume if shown == str(storage) else f"{shown} ({volume})"

@@ -2,6 +2,9 @@
 
 A backup run is a transfer, and also uses `KeepMirror`, `Freeze` and `Push` of
 `cluster.features.volumes.steps`. `node.steps` and `node.restore_tests` carry the steps out.
+
+A *mirror* is a local snapshot beside a volume. A *staging directory* receives a volume's new data
+until that is complete.
 """
 
 from typing import ClassVar

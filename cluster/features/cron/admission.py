@@ -1,4 +1,9 @@
-"""Activates the schedule of a cron job when its service is written, and starts manual runs."""
+"""Activates the schedule of a cron job when its service is written, and starts manual runs.
+
+A service's *timetable* is the leader's record of its runs and of the next time. The cluster
+*follows* a schedule, by starting its runs, only if the service has a timetable. swarm-cronjob is an
+outside tool whose labels also define schedules.
+"""
 
 from msgspec.structs import replace
 
@@ -24,7 +29,7 @@ from stack.engine_api.extensions import schedule_in
 def check_schedule(tx: Writer, spec: ServiceSpec, _: Leaving) -> None:
     """Refuse a schedule that not all managers could store."""
     if schedule_in(spec.labels):
-        use_format(Transaction(tx.state, tx.now), FORMAT, "schedules")  # only as a trial
+        use_format(Transaction(tx.state, tx.now), FORMAT, "schedules")  # on a copy: it only checks
 
 
 def warnings(state: ClusterState, spec: ServiceSpec) -> list[str]:
@@ -48,7 +53,7 @@ def take_over_schedules(tx: Writer) -> None:
 
 
 def run_now(tx: Transaction, text: str) -> int:
-    """Begin a run of a scheduled service, and return its number; the next time stays.
+    """Begin a run of a cron job now, and return its number; the next scheduled run still comes.
 
     Raises:
         NotFound: the service does not exist.

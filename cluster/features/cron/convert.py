@@ -1,4 +1,7 @@
-"""Converts the schedule and the runs of a cron job to the API's JSON, and to metrics."""
+"""Converts the schedule and the runs of a cron job to the API's JSON, and to metrics.
+
+The cluster *follows* a schedule if it starts the runs itself. The service then has a timetable.
+"""
 
 from typing import Any
 

@@ -10,6 +10,9 @@ Unless the restart policy allows a repetition, the run waits for the node until 
 time, or for an hour.
 
 A run that has ended gets no more tasks, whatever happens to the service or the nodes.
+
+A service's *timetable* stores its schedule, its recent runs and the next time. swarm-cronjob is an
+outside tool whose schedules the cluster takes over when the tool does not run.
 """
 
 from collections.abc import Iterable
@@ -89,7 +92,7 @@ class Schedules(ServiceKeys):
             return NOTHING
         schedule = schedule_to_follow(state, stored.spec)
         if schedule is None:
-            return _release(state, stored, now)
+            return _end_schedule(state, stored, now)
         service = replace(stored, timetable=stored.timetable or Timetable(), update_status=None)
         service, plan = _advance(state, service, now, new_id)
         number = service.job_iteration
@@ -101,8 +104,8 @@ class Schedules(ServiceKeys):
         return replace(plan, update=(*plan.update, *changed), wake_at=min(wakes, default=None))
 
 
-def _release(state: ClusterState, service: Service, now: Timestamp) -> Plan:
-    """Make an ordinary service of one that has no schedule to follow any more."""
+def _end_schedule(state: ClusterState, service: Service, now: Timestamp) -> Plan:
+    """Plan to make a service an ordinary one again, as it has no schedule to follow any more."""
     released = replace(service, timetable=None)
     if service.spec.is_job:  # it runs for the changed spec, as every job does
         number = service.job_iteration + (schedule_of(service.spec.labels) is None)
@@ -118,7 +121,7 @@ def _release(state: ClusterState, service: Service, now: Timestamp) -> Plan:
 def _follow_clock(
     state: ClusterState, service: Service, schedule: Schedule, now: Timestamp
 ) -> Service:
-    """Handle the times that have come, and calculate the next one."""
+    """Return the service with the run that is due begun, if any, and with its next time."""
     table = _timetable(service)
     text = schedule.text if schedule.is_own else from_swarm_cronjob(schedule.text)
     text = text if tasks_of_run(service.spec) else ""
@@ -141,10 +144,17 @@ def _follow_clock(
 def _handle_due(
     state: ClusterState, service: Service, schedule: Schedule, now: Timestamp
 ) -> Service:
+    """Return the service with a new run for the time that has come, or with a record why not.
+
+    A time that is too long ago is recorded as missed. If the previous run has not ended, either the
+    new run is skipped or the previous one is stopped, as the schedule says.
+    """
     due_at = _timetable(service).next_at
     if due_at <= now - CATCH_UP_NS:
         reason = f"there was no leader from then until {time_text(now)}, or the clock was set"
-        service = _with(service, Run(due_at=due_at, outcome="missed", ended_at=now, reason=reason))
+        service = _with_run(
+            service, Run(due_at=due_at, outcome="missed", ended_at=now, reason=reason)
+        )
         due_at = next_time(_timetable(service).schedule, Timestamp(now - CATCH_UP_NS))
         if due_at > now:
             return service
@@ -152,7 +162,7 @@ def _handle_due(
     nodes = [state.node(task.node_id) for task in tasks if task.is_active]
     is_lost = bool(nodes) and all(node and node.status.state == "down" for node in nodes)
     if is_lost and _timetable(service).is_running:
-        service = _ended(service, "failed", now, _LOST)
+        service = _with_result(service, "failed", now, _LOST)
     table = _timetable(service)
     if schedule.skips_running and (
         table.is_running or any(_is_inherited(service, t) for t in tasks)
@@ -160,10 +170,12 @@ def _handle_due(
         waiting = (task.status.error for task in tasks if task.is_active and task.status.error)
         detail = next(waiting, "") or " and ".join(unmet_dependencies(state, as_job(service)))
         detail = f"waiting: {detail}" if detail else _failed_attempt(service, tasks)
-        reason = _short(f"the previous run had not ended{detail and f': {detail}'}")
-        return _with(service, Run(due_at=due_at, outcome="skipped", ended_at=now, reason=reason))
+        reason = _shortened(f"the previous run had not ended{detail and f': {detail}'}")
+        return _with_run(
+            service, Run(due_at=due_at, outcome="skipped", ended_at=now, reason=reason)
+        )
     if table.is_running:
-        service = _ended(service, "failed", now, "it was stopped for the next run")
+        service = _with_result(service, "failed", now, "it was stopped for the next run")
     return with_new_run(service, due_at, now, by_hand=False)
 
 
@@ -179,8 +191,8 @@ def _advance(
     tasks = state.tasks_of_service(service.id)
     number = table.last_started.number if table.last_started else None
     if not table.is_running and any(t.is_active and t.job_iteration == number for t in tasks):
-        # its node is back
-        return _advance(state, _ended(service, "running", Timestamp(0)), now, new_id)
+        # The run counted as ended, but a task's node is back. So the run goes on.
+        return _advance(state, _with_result(service, "running", Timestamp(0)), now, new_id)
     run = _ScheduledRun(state, job, now, new_id)
     others = [t for t in tasks if not (table.is_running and t.job_iteration == number)]
     stops = tuple(
@@ -197,16 +209,16 @@ def _advance(
         node.status.state == "unknown" for node in fitting_nodes(state, job)
     )
     if run.is_active or plan.wake_at is not None or is_early:
-        return _ended(service, "running", Timestamp(0), _failed_attempt(service, tasks)), plan
+        return _with_result(service, "running", Timestamp(0), _failed_attempt(service, tasks)), plan
     failure = run.failure()
-    return _ended(service, "failed" if failure else "completed", now, failure), plan
+    return _with_result(service, "failed" if failure else "completed", now, failure), plan
 
 
 def _failed_attempt(service: Service, tasks: Iterable[Task]) -> str:
     """Describe the newest failure of a task in the last run; "" if there is none."""
     failed = (t.status for t in tasks if t.job_iteration == service.job_iteration and is_attempt(t))
     last = max((one for one in failed if one.error), key=lambda one: one.timestamp, default=None)
-    return _short(f"an attempt failed: {last.error}") if last else ""
+    return _shortened(f"an attempt failed: {last.error}") if last else ""
 
 
 def _is_inherited(service: Service, task: Task) -> bool:
@@ -242,12 +254,12 @@ class _ScheduledRun(JobRun):
             reason = task.status.error or "its task was stopped"
             if self._reconciler.is_lost(task) and not task.status.state.is_terminal:
                 reason = _LOST
-            return _short(f"{reason} (on {node.shown_name})" if node else reason)
+            return _shortened(f"{reason} (on {node.shown_name})" if node else reason)
         return "" if any(slot.tasks for slot in self._slots.values()) else "no node suits it"
 
     def _reconcile(self, slot: Slot, *, may_create: bool = True) -> None:
         reconciler = self._reconciler
-        for task in slot.active:  # one that was only prepared is replaced under any policy
+        for task in slot.active:  # a task that was only prepared is replaced under any policy
             if task.desired_state is TaskState.READY and self._is_gone(task):
                 slot.set_desired(task, TaskState.REMOVE, self._now)
                 slot.stored = tuple(slot.tasks)
@@ -279,7 +291,10 @@ class _ScheduledRun(JobRun):
         return self._reconciler.is_lost(task) or self._reconciler.is_on_drained_node(task)
 
     def _awaits_node(self, slot: Slot) -> bool:
-        """Whether only a node that is down knows if a task has run, and it must not run twice."""
+        """Whether the slot must wait for a node that is down; if so, a wake time is added.
+
+        Only that node knows whether the task has run, and its restart policy forbids a second run.
+        """
         for task in slot.active:
             node = self._state.node(task.node_id)
             if node and node.status.state == "down" and policy_of(task).condition == "none":
@@ -296,13 +311,14 @@ class _ScheduledRun(JobRun):
         """Leave earlier runs to `_advance`, which keeps their tasks for their logs."""
 
 
-def _ended(service: Service, outcome: Outcome, at: Timestamp, reason: str = "") -> Service:
+def _with_result(service: Service, outcome: Outcome, at: Timestamp, reason: str = "") -> Service:
+    """Return the service with this outcome of its last run; "running" means it has not ended."""
     run = _timetable(service).last_started
     assert run is not None
-    return _with(service, replace(run, outcome=outcome, ended_at=at, reason=reason))
+    return _with_run(service, replace(run, outcome=outcome, ended_at=at, reason=reason))
 
 
-def _with(service: Service, run: Run) -> Service:
+def _with_run(service: Service, run: Run) -> Service:
     return replace(service, timetable=_timetable(service).with_run(run))
 
 
@@ -311,7 +327,7 @@ def _timetable(service: Service) -> Timetable:
     return service.timetable
 
 
-def _short(reason: str) -> str:
+def _shortened(reason: str) -> str:
     """Shorten a reason in the middle, as the cause and the advice are at its end."""
     text = str(redacted(reason))
     if len(text) <= _MAX_REASON:

@@ -41,7 +41,11 @@ async def run_service(api: RequestContext, request: ApiRequest) -> web.StreamRes
 
 @ROUTES.add("POST", "/stackyard/services/{id}/pull", audit=NOT_AUDITED, tokens="stack")
 async def pull_images(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Have nodes pull a service's next `image`, or else those of a cron job that need its login."""
+    """Have nodes pull a service's next `image`, or else those of a cron job that need its login.
+
+    With `image`, the nodes that are likely to run the service pull that image. Without it, a cron
+    job's nodes pull those of its images that need its registry login.
+    """
     state = api.store.view()  # only the leader reaches all nodes
     service = find_service(api.state, request.parameter("id"))
     template = service.spec.task_template

@@ -23,7 +23,7 @@ _PROXY_FORMAT: Final = 3
 
 
 def check_domains(tx: Writer, spec: ServiceSpec, leaving: Leaving) -> None:
-    """Check the routes of a service that is about to get `spec`, and raise the format they need.
+    """Check the routes of a service that is to get `spec`; move to the stored format they need.
 
     `leaving` names the services of its stack that are about to give up their paths. If it is None,
     only the domains of other stacks are checked.

@@ -58,7 +58,7 @@ class Issuer:
         if not _needs_certificate(state, ca, name, now_s):
             return
         last = storage.last_attempt(state, ca, name)
-        # Domains that have failed queue apart, so that their probes do not delay new domains.
+        # Failed domains have a separate queue, so that their probes do not delay new domains.
         queue = self._probing if last.failures else self._ordering
         async with queue:
             is_here = not ca.url or last.is_here or await self._points_here(name)
@@ -132,7 +132,10 @@ class Issuer:
         return files
 
     async def _publish(self, directory: str, attempt: Attempt, challenge: object) -> None:
-        """Give all replicas a challenge to answer, and count the validation that follows."""
+        """Give all replicas a challenge to answer, and lengthen the pause of `attempt`.
+
+        The authority validates the domain next, and limits how often that may fail.
+        """
         attempt.challenge = encode(challenge).decode()
         await self._save(directory, {"attempt": encode(attempt)})
         await self._delivered()

@@ -35,9 +35,9 @@ class ProxyKeeper:
     def __init__(self, manager: ManagerContext) -> None:
         self._manager = manager
         self._store = manager.store
-        self._issuer = Issuer(manager, self._delivered)
-        self._changed = asyncio.Event()  # replaced at each change of the state
-        self._revisions: dict[str, int] = {}  # of the state whose files each task has
+        self._issuer = Issuer(manager, self._wait_until_delivered)
+        self._state_changed = asyncio.Event()  # replaced at each change of the state
+        self._revisions: dict[str, int] = {}  # by task, the store revision of its files
 
     async def run(self) -> None:
         """Keep one loop running for each task and each domain, until cancelled."""
@@ -56,8 +56,8 @@ class ProxyKeeper:
                     loops[key] = group.create_task(work)
                 if await anext(aiter(feed), None) is None:
                     raise NotLeader("the store is closed")
-                self._changed.set()
-                self._changed = asyncio.Event()
+                self._state_changed.set()
+                self._state_changed = asyncio.Event()
 
     async def _certify(self, name: str) -> None:
         """Keep the certificate of a domain fresh, until cancelled."""
@@ -80,7 +80,7 @@ class ProxyKeeper:
         sent = None
         while True:
             state = self._store.view()
-            changed = self._changed  # taken with the state, so that no later change is missed
+            changed = self._state_changed  # taken with the state, so that no later change is missed
             inputs = (state.services, state.secrets)
             if inputs != last_inputs:
                 files = rules.proxy_files(state, is_older=is_older(task.spec))
@@ -106,7 +106,7 @@ class ProxyKeeper:
             container_id = task.status.container.container_id
             await older_proxy.send(requests, node, container_id, update, self._manager.new_id())
 
-    async def _delivered(self) -> None:
+    async def _wait_until_delivered(self) -> None:
         """Wait until all tasks that get connections have the files of the present state."""
         revision = self._store.view().revision
         too_slow = "the leader cannot reach all replicas of the proxy"

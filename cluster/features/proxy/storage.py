@@ -22,7 +22,7 @@ from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 
 _CROWDED: Final = 1200
-"""From this many directories on, unused ones are removed. It is above the limit on domains, so a
+"""From this many directories on, unused ones are removed. This is above the limit on domains, so a
 domain that is removed and comes back usually finds its certificate."""
 
 _DIGEST_CHARS: Final = 20  # of a directory's path, in the name of its secret

@@ -20,7 +20,7 @@ from cluster.rpc.messages import BlobChunk, BlobRequest
 class BlobSource(msgspec.Struct, frozen=True):
     """The blobs that some `managers` (host:port) have; they are asked in their order.
 
-    With `asks_all` a blob is found even if only one has it, as during a push.
+    With `asks_all` a blob is found even if only one manager has it, as during a push.
     """
 
     managers: Callable[[], Sequence[str]]
@@ -30,8 +30,8 @@ class BlobSource(msgspec.Struct, frozen=True):
     async def chunks(self, digest: str, offset: int = 0) -> AsyncGenerator[BlobChunk, None]:
         """Iterate over a blob from `offset`; the first chunk may be empty, and has the full size.
 
-        A push ends when a majority of the managers has the image. So if a majority has not, it is
-        not there, and the others need not be asked.
+        A push ends when a majority of the managers has the image. So if a majority lacks the blob,
+        no finished push has it, and the other managers need not be asked.
 
         Raises:
             NotFound: no manager has it.

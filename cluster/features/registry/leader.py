@@ -28,7 +28,8 @@ class NodeImages(NamedTuple):
 
         Args:
             used: images that stay.
-            spare: those of them about which nodes say whether they have them for nothing else.
+            spare: the `used` images that are kept only for rollbacks. Each node reports which of
+                these it has and does not use otherwise.
             prune: remove what can be pulled again.
         """
         nodes = tuple(self.store.view().nodes)

@@ -19,8 +19,8 @@ _OCI: Final = "application/vnd.oci.image."
 class Manifest(msgspec.Struct, frozen=True):
     """A manifest: its media type, and the digests of the blobs that it names.
 
-    Those of an index are manifests too. It has the `platforms` of its images, and no `config`,
-    which has that of a single one.
+    The blobs of an index are manifests themselves. An index lists the `platforms` of its images,
+    and has no `config`. A single image has its platform in the blob `config`.
     """
 
     media_type: str
@@ -48,10 +48,10 @@ class _Content(msgspec.Struct, frozen=True, rename="camel"):
 
 
 def read_manifest(content: bytes, only: Collection[Platform] = ()) -> Manifest:
-    """Read a manifest, or the index of an image for several platforms, or `only` for these.
+    """Read a manifest or an index; with `only`, an index is narrowed to these platforms.
 
     Raises:
-        InvalidArgument: it is neither.
+        InvalidArgument: `content` is neither a manifest nor an index.
     """
     with InvalidArgument.wraps("invalid image manifest", msgspec.DecodeError, RecursionError):
         read = msgspec.json.decode(content, type=_Content)
@@ -82,6 +82,6 @@ def read_platform(config: bytes) -> tuple[Platform, ...]:
 
 
 def _known(platforms: Iterable[_Platform | None]) -> tuple[Platform, ...]:
-    """Return those that a node could have; the parts of an index about its build have none."""
+    """Return the real platforms, each once; entries with build attestations have none."""
     real = (p for p in dict.fromkeys(platforms) if p and p.architecture not in {"", "unknown"})
     return tuple(Platform(architecture=one.architecture, os=one.os) for one in real)

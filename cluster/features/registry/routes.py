@@ -3,6 +3,9 @@
 They are an extension of the API (docs/images.md). A client sends each blob in chunks to one
 manager, and then names the image. The manager brings it to the others, so a push is not
 forwarded to the leader. Pruning and the images of nodes need the leader, which reaches all nodes.
+
+*Packs* are the large paths of projects, which are stored like images. A *stored* image is one that
+was copied from its registry, and not pushed under a name of the user's.
 """
 
 import asyncio
@@ -157,7 +160,7 @@ async def push(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
 async def prune(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Remove unused images from managers and engines.
 
-    Managers keep those of revisions. Nodes keep them only if they could not pull them again.
+    Managers keep the images of revisions. Nodes keep those only if they could not pull them again.
     """
     _ = api.store  # only the leader reaches all nodes
     images = api.node.part(ImageReplication)
@@ -214,7 +217,10 @@ async def _can_be_pulled(api: RequestContext, logins: Mapping[str, str]) -> set[
 
 
 async def _record(api: RequestContext, image: PushedImage, *, is_new: bool) -> None:
-    """Record a push; it is valid without, as while the leader is of an older release."""
+    """Record a push in the audit log.
+
+    The push is valid even if that fails, as it does while the leader is of an older release.
+    """
     change = AuditedChange(
         deed="created" if is_new else "updated", kind="image", name=image.name, note=image.digest
     )

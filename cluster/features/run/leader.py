@@ -1,4 +1,7 @@
-"""Ends the one-off tasks whose client has gone, or that `rules.is_due` names for another reason."""
+"""Ends the one-off tasks whose client has gone, or that `rules.is_due` names for another reason.
+
+A client keeps its task alive by repeated requests, each of which renews the task's *lease*.
+"""
 
 import asyncio
 from contextlib import suppress

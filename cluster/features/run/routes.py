@@ -1,4 +1,7 @@
-"""Handles requests for one-off tasks, an extension of the API."""
+"""Handles requests for one-off tasks, an extension of the API.
+
+A task's *lease* is the time for which it lives without a further request of its client.
+"""
 
 from http import HTTPStatus
 from typing import Final

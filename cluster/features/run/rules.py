@@ -1,4 +1,8 @@
-"""Creates, starts and ends one-off tasks; docs/design/task-model.md describes their life."""
+"""Creates, starts and ends one-off tasks; docs/design/task-model.md describes their life.
+
+A one-off task is a *run*. Its *origin* is the deployed service whose settings it has, if there is
+one.
+"""
 
 from collections.abc import Iterable
 from contextlib import suppress
@@ -192,7 +196,11 @@ def _with_service_id(mount: Mount, service_id: str) -> Mount:
 
 
 def _is_sole_writer(spec: ServiceSpec, origin: Service | None, *, has_own_command: bool) -> bool:
-    """Whether a run has the command of a service whose tasks do not write side by side."""
+    """Whether a run must be the only task that writes to its data.
+
+    That is so if it has the command of a service whose tasks never share data: the service has one
+    task, or each of its slots has separate storage.
+    """
     if origin is None:
         return has_own_command
     run = spec.task_template.container
@@ -204,7 +212,10 @@ def _is_sole_writer(spec: ServiceSpec, origin: Service | None, *, has_own_comman
 
 
 def _with_idle_volumes(state: ClusterState, task: Task, origin: Service) -> Task:
-    """Give a task the anonymous volumes of a service without placed tasks, as for a repair."""
+    """Give a task the service's anonymous volumes if no task of the service is on a node.
+
+    So a user can repair the data of a stopped service.
+    """
     if any(replica.is_active and replica.node_id for replica in state.tasks_of_service(origin.id)):
         return task
     slot = storage_map(state).slots_of(origin)[0]
@@ -213,7 +224,7 @@ def _with_idle_volumes(state: ClusterState, task: Task, origin: Service) -> Task
 
 
 def _beside(state: ClusterState, task: Task, origin: Service) -> Task:
-    """Pin a task to the node of a replica, which has all its storage, with or without a home."""
+    """Pin a task to the node and slot of an active replica, which has all the storage it needs."""
     places = []
     for replica in state.tasks_of_service(origin.id):
         node = state.node(replica.node_id)

@@ -58,7 +58,7 @@ class UsageQueries:
         self._clock = clock
         self._new_id = new_id
         self._running = asyncio.Lock()
-        self._silent: dict[NodeId, float] = {}  # until when, monotonic
+        self._silent: dict[NodeId, float] = {}  # until when each gets the short timeout
         self._newest: Reports = ()
         self._collected_s = -SHARED_S  # monotonic
 

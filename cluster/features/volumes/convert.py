@@ -1,4 +1,8 @@
-"""Converts the volumes of all nodes to JSON; the Engine API has them for one engine only."""
+"""Converts the volumes of all nodes to JSON; the Engine API has them for one engine only.
+
+A volume's *home* is the node that has its current data (`cluster.locality.homes`). When a recovery
+replaces a volume, its former data is *set aside*: it is kept in a volume with another name.
+"""
 
 import re
 from collections import Counter
@@ -35,7 +39,7 @@ _ANY_SLOT: Final = 918273645  # stands for a slot's number in the name of a volu
 
 def volumes_json(state: ClusterState, now: Timestamp, sizes: Sizes) -> list[dict[str, Any]]:
     """Return one entry for each volume of each node, and for data on removed nodes."""
-    services = _services(state)
+    services = _services_by_volume(state)
     homes = homes_of(state)
     storages = storage_map(state)
     needed = {name for group in storages.groups for name in group.volumes}
@@ -49,7 +53,7 @@ def volumes_json(state: ClusterState, now: Timestamp, sizes: Sizes) -> list[dict
             use = _use(
                 name, node.id, home, places, is_per_node=name in per_node, is_needed=name in needed
             )
-            entry = _volume(volume, node, use, services.get(name, ()))
+            entry = _volume_json(volume, node, use, services.get(name, ()))
             if home is not None and home.node_id == node.id and use != "data":
                 entry["IsHome"] = True  # a single task would run here again
             if (size := sizes.get(node.id, {}).get(name)) is not None:
@@ -66,7 +70,7 @@ def volumes_json(state: ClusterState, now: Timestamp, sizes: Sizes) -> list[dict
 def paths_json(state: ClusterState) -> Iterator[dict[str, Any]]:
     """Yield one entry for each path and stack whose data is on a node.
 
-    A bind mount that has become a volume is left out, unless a service has it again.
+    A bind mount that has become a volume is left out, unless a service mounts the path again.
     """
     converted = {
         Storage("path", record.directory, stack)
@@ -74,22 +78,22 @@ def paths_json(state: ClusterState) -> Iterator[dict[str, Any]]:
         for record in records
         if record.kind != "bind" and record.directory
     }
-    for one in kept_paths(state):
-        if not one.services and any(map(one.path.overlaps, converted)):
+    for kept in kept_paths(state):
+        if not kept.services and any(map(kept.path.overlaps, converted)):
             continue
-        node = state.node(one.node_id)
+        node = state.node(kept.node_id)
         yield {
-            "Name": one.path.name,
-            "Stack": one.path.stack,
-            "NodeID": one.node_id,
-            "Node": one.node_name,
+            "Name": kept.path.name,
+            "Stack": kept.path.stack,
+            "NodeID": kept.node_id,
+            "Node": kept.node_name,
             "NodeState": node.status.state if node is not None else "removed",
-            "Services": list(one.services),
+            "Services": list(kept.services),
         }
 
 
 def _per_node_volumes(state: ClusterState, storages: StorageMap) -> set[str]:
-    """Return the volumes that several tasks use, each the one on its own node."""
+    """Return the volumes of which each node has a separate one for the tasks that run there."""
     found = set()
     for service in state.services:
         needs = storages.needs_of(service)
@@ -108,7 +112,10 @@ def _use(
     is_per_node: bool,
     is_needed: bool,
 ) -> Use:
-    """Classify the volume of one node; `is_needed` says that it binds some task to its node."""
+    """Classify the volume of one node.
+
+    `is_needed` says that some task must run on the node that has the volume's data.
+    """
     data_nodes = places.nodes_in_use(name) if home is None else {home.node_id}
     binds_tasks = not is_per_node or (home is not None and is_needed)
     if node_id in data_nodes and binds_tasks:
@@ -121,9 +128,9 @@ def _use(
 def _add_remarks(
     state: ClusterState, entries: list[dict[str, Any]], needed: set[str], per_node: set[str]
 ) -> None:
-    """Add the members that only some entries have."""
+    """Add to `entries`, in place, the members that only some of them have."""
     homes = homes_of(state)
-    restorable = _restorable(state)
+    restorable = _stacks_that_can_restore(state)
     left = {(volume.name, node.id) for volume, node in left_volumes(state)}
     names = (entry["Name"] for entry in entries)
     node_counts = Counter(name for name in names if name in homes or name not in per_node)
@@ -132,12 +139,12 @@ def _add_remarks(
         name = entry["Name"]
         home = homes.get(name)
         if home is not None and home.node_id == entry["NodeID"]:
-            entry.update(_of_home(home))
-        entry.update(_aside(entry, left))
+            entry.update(_home_members(home))
+        entry.update(_aside_members(entry, left))
         if entry["Use"] == "data" and entry["Services"] and name not in needed:
             entry["IsIdle"] = True  # its service was scaled, and has no task that needs it
         if entry["Use"] == "data" and name in needed:
-            entry.update(_renewal(state, name))
+            entry.update(_renewal_members(state, name))
         if name in doubted:
             entry["IsInDoubt"] = True
         if not entry["Services"] and name in restorable:
@@ -149,7 +156,7 @@ def _unreported(
 ) -> dict[str, Any]:
     """Return the entry for a volume that its home node does not report."""
     node = state.node(home.node_id)
-    # a task has run with it on a node that reports nothing, as one of the first release
+    # A task has used the volume on a node that reports no volumes, as in the first release.
     is_silent = node is not None and node.volumes is None and not home.may_create
     is_away = node is not None and node.status.state != "ready"  # a task may have made the volume
     entry = {
@@ -167,28 +174,32 @@ def _unreported(
 
 def _in_doubt(state: ClusterState, nodes_with: Mapping[str, int]) -> set[str]:
     """Return the volumes of which a restored cluster does not know the newest data."""
-    is_complete = not unreported_nodes(state)  # then a volume on one node needs no search
+    is_complete = not unreported_nodes(state)  # if so, a volume on one node is certain
     asked = (name for name, nodes in nodes_with.items() if nodes > 1 or not is_complete)
     return {name for name in asked if doubt_about(state, name)}
 
 
-def _of_home(home: VolumeHome) -> dict[str, Any]:
+def _home_members(home: VolumeHome) -> dict[str, Any]:
     shown: dict[str, Any] = {}
     if home.hold is not None:
         shown["Hold"] = home.hold.reason
     if home.restore_test is not None:
-        shown["Proof"] = _restore_test(home.restore_test)
+        shown["Proof"] = _restore_test_json(home.restore_test)
     return shown
 
 
-def _renewal(state: ClusterState, name: str) -> dict[str, bool]:
-    """Say whether the services of a volume would leave its node without it."""
+def _renewal_members(state: ClusterState, name: str) -> dict[str, bool]:
+    """Say whether the services of a volume could move to another node without its data.
+
+    A renewable volume can be made anew there without loss. A dispensable one is an anonymous volume
+    whose data is given up when its node is lost.
+    """
     if is_renewable(state, name):
         return {"IsRenewable": True}
     return {"IsDispensable": True} if is_dispensable(state, name) else {}
 
 
-def _restore_test(test: RestoreTest) -> dict[str, str]:
+def _restore_test_json(test: RestoreTest) -> dict[str, str]:
     shown = {"At": rfc3339(test.at), "Error": test.error}
     if test.worked_at:
         shown |= {"WorkedAt": rfc3339(test.worked_at), "Reached": test.reached}
@@ -196,14 +207,19 @@ def _restore_test(test: RestoreTest) -> dict[str, str]:
     return shown
 
 
-def _aside(entry: Mapping[str, Any], left: set[tuple[str, NodeId]]) -> dict[str, str]:
-    """Say whether other data has replaced a volume; `left` has those that still have its name."""
+def _aside_members(entry: Mapping[str, Any], left: set[tuple[str, NodeId]]) -> dict[str, str]:
+    """Say whether other data has replaced a volume.
+
+    `left` has the replaced volumes that are not renamed yet, each with its node.
+    """
     if (entry["Name"], entry["NodeID"]) in left and entry["Use"] == "own":
         return {"Aside": "to be set aside"}
     return {"Aside": "set aside"} if ASIDE_LABEL in entry.get("Labels", ()) else {}
 
 
-def _volume(volume: NodeVolume, node: Node, use: Use, services: Iterable[str]) -> dict[str, Any]:
+def _volume_json(
+    volume: NodeVolume, node: Node, use: Use, services: Iterable[str]
+) -> dict[str, Any]:
     optional = {"Content": volume.content, "Directory": volume.directory}
     return {
         "Name": volume.name,
@@ -219,15 +235,16 @@ def _volume(volume: NodeVolume, node: Node, use: Use, services: Iterable[str]) -
     } | {member: value for member, value in optional.items() if value}
 
 
-def _services(state: ClusterState) -> Mapping[str, set[str]]:
+def _services_by_volume(state: ClusterState) -> Mapping[str, set[str]]:
     """Return the names of the services that mount each volume.
 
-    Those of slots that a service had before it was scaled down are among them, and so are those
-    that bind no task: scratch volumes, those of other drivers, and those named after a node.
+    The result includes the volumes of slots that a service had before it was scaled down. It also
+    includes volumes that keep no task on a node: scratch volumes, volumes of other drivers, and
+    volumes that are named after a node.
     """
     existing = {volume.name for node in state.nodes for volume in node.volumes or ()}
     existing |= set(homes_of(state))
-    anonymous = _anonymous(state)
+    anonymous = _anonymous_by_service(state)
     found: dict[str, set[str]] = {}
     for service in state.services:
         names = _mounted_names(state, service, existing)
@@ -257,10 +274,10 @@ def _mounted_names(state: ClusterState, service: Service, existing: set[str]) ->
     return names
 
 
-def _restorable(state: ClusterState) -> Mapping[str, set[str]]:
+def _stacks_that_can_restore(state: ClusterState) -> Mapping[str, set[str]]:
     """Return the stacks that a rollback would let use each volume again."""
     found: dict[str, set[str]] = {}
-    anonymous = _anonymous(state)
+    anonymous = _anonymous_by_service(state)
     for revision in state.revisions:
         stack = plain_name(revision.stack)
         for spec in revision.services:
@@ -270,8 +287,11 @@ def _restorable(state: ClusterState) -> Mapping[str, set[str]]:
     return found
 
 
-def _anonymous(state: ClusterState) -> Mapping[tuple[str, str], set[str]]:
-    """Return the anonymous volumes by the names of their stack and service; no spec has them."""
+def _anonymous_by_service(state: ClusterState) -> Mapping[tuple[str, str], set[str]]:
+    """Return the names of the anonymous volumes, by the names of their stack and service.
+
+    They are found in the nodes' reports, because no spec names them.
+    """
     found: dict[tuple[str, str], set[str]] = {}
     for node in state.nodes:
         for volume in node.volumes or ():

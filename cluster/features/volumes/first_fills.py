@@ -2,6 +2,10 @@
 
 The volume is made before its services. So the deployment is tried on a transaction that is thrown
 away, and `rules` judges the nodes for its tasks as it does for a move.
+
+A *large path* is a directory or file of a project that the client uploads separately from the
+deployment. A volume's *home* is the node that has its data, and a *hold* keeps tasks from using it
+(`cluster.locality.homes`).
 """
 
 from typing import NamedTuple
@@ -41,7 +45,7 @@ class FirstFill(NamedTuple):
     stack: str
     deployment: Deployment
     now: Timestamp
-    token: DeployToken | None = None  # that asks for it
+    token: DeployToken | None = None  # the deploy token that asks for the fill, if any
 
 
 class FillPlan(NamedTuple):
@@ -60,7 +64,10 @@ class _Mounting(NamedTuple):
 
 
 def unfinished_on(state: ClusterState, name: str) -> list[Node] | None:
-    """Return the nodes where a fill that has not ended made a volume; None if the volume exists.
+    """Return the nodes that have a volume only as the remains of an unfinished fill.
+
+    The list is empty if no node has the volume. The result is None if the volume really exists, so
+    that no fill is needed.
 
     Raises:
         FailedPrecondition: it is unclear whether the volume exists.
@@ -114,7 +121,7 @@ def plan_first_fill(state: ClusterState, fill: FirstFill, new_id: NewId) -> Fill
     group = storage_map(tx.state).group_of(storage)
     _check_token(fill, [*group.services, *(mounting.service for mounting in mountings)])
     _check_one_node(fill.volume, mountings)
-    tasks = {service.id: _renew_tasks(tx, service, new_id) for service in group.services}
+    tasks = {service.id: _replace_tasks(tx, service, new_id) for service in group.services}
     first = mountings[0]
     place = TaskPlaces(tx.state, fill.now).place_of(tasks[first.service.id])
     if place.refusal:
@@ -134,7 +141,9 @@ def plan_first_fill(state: ClusterState, fill: FirstFill, new_id: NewId) -> Fill
 
 
 def begin_first_fill(tx: Transaction, name: str, node: Node, transfer_id: str) -> None:
-    """Hold a volume that has no data; it has no home afterwards unless the fill succeeds.
+    """Keep tasks from using a volume while it is filled on `node`.
+
+    If the fill fails, the volume has no home afterwards.
 
     Raises:
         Unavailable: a task has begun with the volume since the node was chosen.
@@ -155,6 +164,7 @@ def _after_deployment(state: ClusterState, fill: FirstFill, new_id: NewId) -> Tr
         release_volume(tx, fill.volume, home.hold.id)
     for node in unfinished_on(state, fill.volume) or ():
         forget_home(tx, fill.volume, node.id)
+    # The trial poses as the holder of the stack's lease, which locks out other deployments.
     lease = held_lease(state.stack_by_name(fill.stack), fill.now)
     wanted = replace(fill.deployment, lease=lease.token if lease else "")
     deploy_stack(tx, fill.stack, wanted, new_id)
@@ -179,8 +189,8 @@ def _check_one_node(name: str, mountings: list[_Mounting]) -> None:
             )
 
 
-def _renew_tasks(tx: Transaction, service: Service, new_id: NewId) -> Task:
-    """Replace the tasks of a service by those that it is to get, and return one of them."""
+def _replace_tasks(tx: Transaction, service: Service, new_id: NewId) -> Task:
+    """Replace a service's tasks in `tx` by new, unassigned ones, and return the last of them."""
     for task in tx.state.tasks_of_service(service.id):
         tx.delete(task)
     targets = (NetworkId(one.target) for one in service.spec.task_template.networks)

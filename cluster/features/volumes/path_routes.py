@@ -1,4 +1,7 @@
-"""Handles requests about the paths of projects: their table, and the volumes that hold them."""
+"""Handles requests about the paths of projects: their table, and the volumes that hold them.
+
+A *delivery* writes the project's files into a volume when a task starts.
+"""
 
 from aiohttp import web
 from msgspec.structs import replace
@@ -69,7 +72,7 @@ async def compare_files(api: RequestContext, request: ApiRequest) -> web.StreamR
 async def take_over(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Make a directory of a node the data of a volume; with ``try``, only check that.
 
-    The response names the data that makes way for it.
+    The response names the volumes in which former data is kept ("set aside").
     """
     control = api.node.leading_part(VolumeControl)
     wanted = replace(decode_body(await request.body(), TakeOver), volume=request.parameter("name"))

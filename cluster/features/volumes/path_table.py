@@ -2,7 +2,7 @@
 
 `stack.engine_api.path_records` defines the records, and clients write those of their stack. Only
 the leader knows whether a volume's data is still in the directory that it took over: `followed`
-derives that from the volume's home.
+derives that from the volume's home, which is the node with its current data.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -72,9 +72,9 @@ def check_records(stack: str, records: Sequence[PathRecord]) -> None:
 def allowed_records(
     state: ClusterState, stack: str, records: Iterable[PathRecord], token: DeployToken
 ) -> Iterator[PathRecord]:
-    """Yield the records of a deploy token, without directories that it may not introduce.
+    """Yield the records that a deploy token sends, without directories that it may not add.
 
-    Later deployments believe the table, also those of administrators.
+    The check matters because later deployments trust the table, even those of administrators.
 
     Raises:
         PermissionDenied: a record names another stack's volume, or a new bind mount.
@@ -179,7 +179,7 @@ def _is_on(node: Node | None, volume: str) -> bool:
 
 
 def _forgettable(state: ClusterState) -> list[str]:
-    """Return the removed stacks whose paths have no data, the longest unwritten first."""
+    """Return the removed stacks whose paths have no data, the least recently written first."""
     volumes = {one.name for node in state.nodes for one in node.volumes or ()}
     volumes.update(homes_of(state))
     with_binds = {one.stack for one in path_homes(state)}

@@ -66,8 +66,9 @@ def kept_paths(state: ClusterState, services: Iterable[Service] | None = None) -
 def use_path(tx: Transaction, name: str, node: Node, stack: str | None = None) -> list[str]:
     """Let services use a path as it is on a node, with the directories above and below it.
 
-    Return all those paths. `stack` is needed only if stacks have the path on different nodes.
-    Services that constraints keep apart from all those of the node stay with their own data.
+    The result has all those paths. `stack` is needed only if stacks have the path on different
+    nodes. A service keeps its present node if its constraints never let it run beside any of the
+    services that suit `node`.
 
     Raises:
         ClusterError: no service has the path, the stack is in doubt, or a task writes to it.
@@ -86,7 +87,7 @@ def use_path(tx: Transaction, name: str, node: Node, stack: str | None = None) -
     staying = _kept_apart(state, services, node)
     following = (services[service] for service in services if service not in staying)
     _check_unwritten(state, following, paths, node)
-    # also those of removed services, which a rollback would take back to the older files
+    # The records of removed services change too. Otherwise a rollback would use the older files.
     recorded = {
         (home.service, path_of(home)) for home in path_homes(state) if path_of(home) in paths
     }
@@ -104,7 +105,7 @@ def use_path(tx: Transaction, name: str, node: Node, stack: str | None = None) -
         for service, path in sorted(moved)
     )
     others = (one for one in path_homes(state) if (one.service, path_of(one)) not in moved)
-    _write(tx, (*others, *there))
+    _store_path_homes(tx, (*others, *there))
     return sorted({path.name for path in paths})
 
 
@@ -125,7 +126,9 @@ def forget_path(tx: Transaction, name: str, node_id: str, stack: str) -> None:
             f"{kept.path} on {kept.node_name} has the data of {', '.join(kept.services)}",
             f"name another node with `stack volume use {quote(kept.path.name)} NODE`",
         )
-    _write(tx, tuple(one for one in path_homes(tx.state) if (path_of(one), one.node_id) != key))
+    _store_path_homes(
+        tx, tuple(one for one in path_homes(tx.state) if (path_of(one), one.node_id) != key)
+    )
 
 
 def next_task(service: Service, slot: int, task_id: str = "") -> Task:
@@ -190,7 +193,11 @@ def _accepts_tasks(state: ClusterState, node_id: NodeId) -> bool:
 def _check_unwritten(
     state: ClusterState, services: Iterable[Service], paths: set[Storage], node: Node
 ) -> None:
-    """Refuse to leave files that still change, unless it is a choice among nodes with writers."""
+    """Refuse to switch to `node` while a task writes to the paths on another node.
+
+    If a task of the services also writes to them on `node`, the user only chooses among several
+    copies in use, which is allowed. A one-off task on another node is always a reason to refuse.
+    """
     for run in (one for one in tasks_at_work(state) if one.one_off and one.node_id != node.id):
         written = written_alone(run)
         there = state.node(run.node_id)
@@ -225,6 +232,6 @@ def _writers(
     return found
 
 
-def _write(tx: Transaction, homes: Sequence[PathHome]) -> None:
+def _store_path_homes(tx: Transaction, homes: Sequence[PathHome]) -> None:
     if (cluster := tx.state.cluster) is not None:
         tx.update(replace(cluster, path_homes=tuple(homes)))

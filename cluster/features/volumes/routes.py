@@ -1,6 +1,9 @@
 """Handles requests for the volumes of all nodes, an extension of the API.
 
 ``/volumes`` belongs to the local engine, as with Docker Swarm.
+
+A volume's *home* is the node that has its current data. A *fill* creates a volume from a client's
+archive before a deployment. A *mirror* is a local snapshot that a transfer reads.
 """
 
 from collections.abc import Callable, Iterable
@@ -61,7 +64,7 @@ ROUTES = Routes()
 async def list_volumes(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """List the named volumes of all nodes; with ``sizes`` the nodes add up their files.
 
-    A deploy token gets those of its stacks, without sizes: they cost the nodes much.
+    A deploy token gets those of its stacks, without sizes, which are expensive to measure.
     """
     token = api.caller.token
     if token is not None and api.is_limited:
@@ -154,7 +157,7 @@ async def delete_path(api: RequestContext, request: ApiRequest) -> web.StreamRes
 async def move_volume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Begin to move a volume to another node, with all that its services need there.
 
-    One that has left the node with the ID in ``from`` stays where it is.
+    If ``from`` has the ID of a node, and the volume is no longer there, it stays where it is.
     """
     state = api.store.view()
     name = request.parameter("name")
@@ -174,7 +177,8 @@ async def move_volume(api: RequestContext, request: ApiRequest) -> web.StreamRes
 async def save_volume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Send an archive of a volume; a connection that breaks off means that it is incomplete.
 
-    Archives of the volumes in ``with`` follow. ``job`` is a new ID, under which the job appears.
+    Archives of the volumes in ``with`` follow. ``job`` is an ID that the client has chosen, by
+    which it can ask for the progress.
     """
     when = request.query.get("while", "paused")
     if when not in _STATES:
@@ -297,7 +301,10 @@ async def _check_deployment(api: RequestContext, fill: FirstFill, token: DeployT
 
 
 def _may_remove(token: DeployToken, name: str, labels: Labels | None) -> bool:
-    """Whether a token may remove a volume of its own: an anonymous one, as ``stack up -V`` does."""
+    """Whether a token may remove a volume: only an anonymous one of a stack that it covers.
+
+    ``stack up -V`` needs that.
+    """
     return is_anonymous(name, labels) and token.covers(stack_of(labels))
 
 
@@ -389,6 +396,6 @@ def _answer(
 
 
 def _archive_format(state: ClusterState) -> int:
-    """Return the newest format of a project's archives that all nodes read which are not down."""
+    """Return the newest format of project archives that every node can read, unless it is down."""
     nodes = (one for one in state.nodes if one.status.state != "down")
     return 2 if all(one.supports(FEATURE_2) for one in nodes) else 1

@@ -2,6 +2,9 @@
 
 `cluster.locality.storage` says which volumes and paths form a group that must be on one node. Bind
 mounts are not moved, so a group that has one stays on its node.
+
+A volume's *home* is the node that has its current data, and its *companions* are the other volumes
+of its group. A *mirror* is a local snapshot that a transfer reads instead of the volume.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -61,7 +64,7 @@ class Move(NamedTuple):
 
     @property
     def freed_names(self) -> tuple[str, ...]:
-        """The volumes whose old copy on the target would make room; a directory there stays."""
+        """The volumes whose old copy on the target is deleted; a host's directory never is."""
         return tuple(name for name in self.names if not directory_of(self.target, name))
 
     @property
@@ -123,7 +126,7 @@ def source_of(state: ClusterState, name: str, now: Timestamp) -> Node:
 
 
 def node_to_compare(state: ClusterState, name: str, now: Timestamp) -> Node:
-    """Return the node that says what a delivery would do to a volume; of several, a ready one.
+    """Return the node that compares a project's files with a volume; of several, a ready one.
 
     Raises:
         NotFound: no node has the volume's data.
@@ -160,7 +163,8 @@ def common_source(state: ClusterState, names: Sequence[str], now: Timestamp) -> 
 def companions(state: ClusterState, name: str) -> tuple[str, ...]:
     """Return a volume, and then the others of its group that have data on a node.
 
-    Those that are made anew wherever the rest is are left out.
+    Volumes that any node can make anew without loss are left out, and so are those of other
+    drivers.
     """
     group = storage_map(state).group_of(Storage("volume", name))
     existing = {v.name for node in state.nodes for v in node.volumes or ()} | set(homes_of(state))
@@ -172,7 +176,7 @@ def companions(state: ClusterState, name: str) -> tuple[str, ...]:
 def plan_moves(
     state: ClusterState, name: str, target: Node | None, now: Timestamp
 ) -> tuple[list[Move], list[str]]:
-    """Return the ways to move a volume and its companions, the best first, and why no others.
+    """Return the ways to move a volume and its companions, the best first, and the refusals.
 
     Args:
         state: the cluster's.
@@ -215,11 +219,14 @@ def why_not_on(state: ClusterState, node: Node, names: Sequence[str]) -> str:
     unfit = next((one for one in services if not suits(one.spec.task_template, node)), None)
     if unfit is not None:
         return f"it does not meet the constraints of service {unfit.spec.name}"
-    return _scheduling(state, node, services, names)
+    return _why_not_scheduled(state, node, services, names)
 
 
 def why_held(state: ClusterState, names: Sequence[str], target: Node) -> str:
-    """Return what keeps the services of a group from a node and cannot be moved, "" if nothing."""
+    """Return why the services of a group cannot follow its volumes to `target`, "" if they can.
+
+    They may be kept on another node by a bind mount, or by a volume that is to be created there.
+    """
     kept = kept_paths(state, _services_of(state, names))
     there = {(one.path, name) for one in kept if one.node_id == target.id for name in one.services}
     for one in kept:
@@ -269,7 +276,7 @@ def no_way(name: str, target: Node | None, refusals: Sequence[str]) -> FailedPre
 
 
 def lack_of_room(needed_bytes: int, target: Measures) -> str:
-    """Return why volumes do not fit on a node, "" if they do; their old copies there go first."""
+    """Return why volumes do not fit on a node, "" if they do; old copies there count as room."""
     room_bytes = target.room_bytes + sum(target.sizes.values())
     if needed_bytes <= room_bytes:
         return ""
@@ -282,7 +289,7 @@ def check_mirror(node: Node, source: Measures, otherwise: str) -> None:
     """Check that a node has room for mirrors of its volumes; `otherwise` is what happens without.
 
     Raises:
-        FailedPrecondition: it has not.
+        FailedPrecondition: the node lacks the room.
     """
     needed_bytes = sum(source.sizes.values())
     if not source.can_clone and needed_bytes > source.room_bytes:
@@ -306,9 +313,9 @@ def check_pause(state: ClusterState, name: str, node_id: NodeId) -> None:
     """Check that the services that use a volume on a node continue after a stop.
 
     Raises:
-        FailedPrecondition: one does not.
+        FailedPrecondition: a service would not start again, or a one-off task uses the volume.
     """
-    _check_runs(state, name)
+    _check_no_one_off_task(state, name)
     tasks = state.tasks.find("load", carried_key(node_id))
     users = {t.service_id for t in tasks if any(volume.name == name for volume in volumes_of(t))}
     for service in filter(None, map(state.service, sorted(users))):
@@ -321,10 +328,12 @@ def directory_of(node: Node, name: str) -> str:
 
 
 def check_no_bind_mount(state: ClusterState, name: str, node: Node) -> None:
-    """Check that no service of its stack would stay with the directory that a volume's data leaves.
+    """Check that no service of a volume's stack bind-mounts the directory that has its data.
+
+    Such a service would go on using the directory after the volume's data has left it.
 
     Raises:
-        FailedPrecondition: one has a bind mount of it, as before the conversion to a volume.
+        FailedPrecondition: a service still has the bind mount that the volume was made from.
     """
     volume = next((one for one in node.volumes or () if one.name == name), None)
     if volume is None or not volume.directory:
@@ -355,7 +364,7 @@ def _parts_of(state: ClusterState, asked: str, names: Sequence[str], now: Timest
             continue  # `why_held` looks at it
         source = source_of(state, name, now)
         _check_one_node(state, name)
-        _check_runs(state, name)
+        _check_no_one_off_task(state, name)
         check_no_bind_mount(state, name, source)
         labels = next(volume.labels for volume in source.volumes or () if volume.name == name)
         parts.append(Part(name, source, labels))
@@ -363,6 +372,7 @@ def _parts_of(state: ClusterState, asked: str, names: Sequence[str], now: Timest
 
 
 def _check_adopted(node: Node, name: str) -> None:
+    """Refuse an anonymous volume whose files are still in a container of an earlier release."""
     for volume in node.volumes or ():
         if volume.name == name and UNADOPTED_LABEL in volume.labels:
             service = volume.labels.get(SERVICE_LABEL, "")
@@ -372,7 +382,7 @@ def _check_adopted(node: Node, name: str) -> None:
             )
 
 
-def _check_runs(state: ClusterState, name: str) -> None:
+def _check_no_one_off_task(state: ClusterState, name: str) -> None:
     """Check that no one-off task uses a volume, as it would not start again."""
     for task in state.tasks.find("one-off", ""):
         if task.is_active and task.node_id and any(one.name == name for one in volumes_of(task)):
@@ -412,7 +422,10 @@ def _check_restart(service: Service) -> None:
 
 
 def _services_of(state: ClusterState, names: Sequence[str]) -> list[Service]:
-    """Return the services with some volumes, and the rest of their group if a node suits all."""
+    """Return the services that mount some volumes, and the other services of their groups.
+
+    The other services are left out if no node meets the constraints of all.
+    """
     own = [one for one in state.services if not volumes_of_service(one).isdisjoint(names)]
     groups = (storage_map(state).group_of(Storage("volume", name)) for name in names)
     joined = {service.id: service for service in own}
@@ -453,12 +466,12 @@ def _refusal(state: ClusterState, move: Move, names: Sequence[str]) -> str:
         return "it does not report its volumes: upgrade stackd there"
     if not node.supports(FEATURE):
         return "it has an older release of stackd: finish the upgrade first"
-    other_data = (_other_data(state, node, name) for name in move.names)
+    other_data = (_why_data_is_in_the_way(state, node, name) for name in move.names)
     reason = why_not_on(state, node, names) or next(filter(None, other_data), "")
     return reason or why_held(state, names, node)
 
 
-def _scheduling(
+def _why_not_scheduled(
     state: ClusterState, node: Node, services: Iterable[Service], names: Sequence[str]
 ) -> str:
     """Return why the scheduler would not put all tasks with the volumes on a node."""
@@ -477,7 +490,7 @@ def _scheduling(
     return ""
 
 
-def _other_data(state: ClusterState, node: Node, name: str) -> str:
+def _why_data_is_in_the_way(state: ClusterState, node: Node, name: str) -> str:
     """Return why a move would overwrite data on a node, "" if it has none or an old copy."""
     home = homes_of(state).get(name)
     if home is not None and node.id in home.former_nodes:

@@ -2,6 +2,9 @@
 
 A transfer of a volume's data reads a mirror beside the volume on the source node, and fills a
 staging directory beside the volume on the target node. `node.steps` carries the steps out.
+
+A *mirror* is a local snapshot of a volume. A volume that *takes over* a directory of a node uses
+that directory as its data.
 """
 
 from typing import ClassVar, Final, Literal
@@ -18,8 +21,8 @@ TAKES_OVER: Final = "directories as volumes"
 """What a node reports if it also accepts `TakeDirectory`; one that forbids host-binds does not."""
 
 Holding = Literal["nothing", "same", "spare", "data"]
-"""What a node has under a volume's name: no volume, the directory in question, files that a
-deployment brings back, or data."""
+"""What a node has under a volume's name: no volume ("nothing"), the directory that is to be taken
+over ("same"), only files that a deployment brings back ("spare"), or "data"."""
 
 
 class TransferStep(NodeStep, frozen=True, kw_only=True):
@@ -105,7 +108,11 @@ class LookAtDirectory(DirectoryStep, frozen=True, kw_only=True, tag="look at dir
 
 
 class TakeDirectory(DirectoryStep, frozen=True, kw_only=True, tag="take directory"):
-    """Makes the directory the volume's data. Former data goes to `aside`, or is a refusal."""
+    """Makes the directory the volume's data.
+
+    Former data moves to a new volume with the name `aside`. Without that name, such data is an
+    error.
+    """
 
     labels: Labels = {}
     aside: str = ""

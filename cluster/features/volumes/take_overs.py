@@ -1,6 +1,9 @@
 """Decides whether a volume may take over a directory of a node, and records the result.
 
 `leader.take_overs` carries it out, and `node.directories` touches the files.
+
+To *take over* a directory is to use it in place as the volume's data. The volume's *home* is the
+node that has its data. Former data is *set aside*: it is kept in a volume with another name.
 """
 
 import posixpath
@@ -69,7 +72,7 @@ class TakeOver(SpecStruct, frozen=True, kw_only=True, gc=False):
 
 
 class SetAside(NamedTuple):
-    """Data that makes way, and the name of the volume that gets it."""
+    """The node on which former data is set aside, and the name of the volume that gets the data."""
 
     node_name: str
     name: str
@@ -79,7 +82,7 @@ def check_token(state: ClusterState, wanted: TakeOver, token: DeployToken) -> No
     """Check that a deploy token could also mount the directory.
 
     Raises:
-        PermissionDenied: it could not.
+        PermissionDenied: the token has no right to such a bind mount.
     """
     if not token.covers(wanted.stack):
         raise denied(token, f"use stack {wanted.stack}")
@@ -95,7 +98,7 @@ def checked_node(state: ClusterState, wanted: TakeOver, now: Timestamp) -> Node:
     """Return the node with the directory, if nothing in the cluster's state forbids the request.
 
     Raises:
-        ClusterError: something does.
+        ClusterError: the request is invalid, or cannot be carried out now.
     """
     _check_request(state, wanted)
     node = state.node(wanted.node_id)
@@ -145,7 +148,7 @@ def check_no_data(state: ClusterState, wanted: TakeOver, found: Found) -> None:
     """Refuse to hide data of the volume, unless the user has chosen the directory.
 
     Raises:
-        AlreadyExists: it has some, or had some on a node that is lost.
+        AlreadyExists: the volume has data, or had data on a node that was removed.
     """
     places = [_name_of(state, node_id) for node_id, one in found.items() if one == "data"]
     home = homes_of(state).get(wanted.volume)
@@ -162,7 +165,7 @@ def check_no_data(state: ClusterState, wanted: TakeOver, found: Found) -> None:
 
 
 def data_set_aside(state: ClusterState, found: Found, aside: str) -> list[SetAside]:
-    """Return what makes way for the directory and has data."""
+    """Return an item for each node whose data in the volume would be set aside as `aside`."""
     with_data = (node_id for node_id, one in found.items() if one == "data")
     return [SetAside(_name_of(state, node_id), aside) for node_id in with_data]
 
@@ -179,7 +182,7 @@ def record_take_over(
         node_name = _name_of(tx.state, wanted.node_id)
         set_home(tx, wanted.volume, VolumeHome(node_id=wanted.node_id, node_name=node_name))
     for node in others:
-        _leave(tx, wanted.volume, node, begun_at)
+        _give_up_on_node(tx, wanted.volume, node, begun_at)
     path_table.store_records(tx, wanted.stack, list(_records_with(tx.state, wanted)))
 
 
@@ -216,8 +219,8 @@ def _records_with(state: ClusterState, wanted: TakeOver) -> Iterator[PathRecord]
     )
 
 
-def _leave(tx: Transaction, volume: str, node: Node, begun_at: Timestamp) -> None:
-    """Stop the tasks with a volume on a node, where it is set aside like a recovery's."""
+def _give_up_on_node(tx: Transaction, volume: str, node: Node, begun_at: Timestamp) -> None:
+    """Stop the tasks that use a volume on a node, and record that it is to be set aside there."""
     for task in list(tx.state.tasks.find("load", carried_key(node.id))):
         if task.is_wanted and any(one.name == volume for one in volumes_of(task)):
             tx.update(with_desired_state(task, TaskState.SHUTDOWN, tx.now))

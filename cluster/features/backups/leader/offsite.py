@@ -1,8 +1,12 @@
 """Makes off-site backups of volumes, the cluster's state and its images, and restores them.
 
-The leader alone has the administrator's password. It creates repositories, saves the backup and the
-images, and removes old snapshots. A node gets, with each step, a password for one volume only, and
-a worker reaches the destination through `relay`. `rules.offsite` decides.
+The leader alone has the administrator's password. It creates repositories, saves the cluster's
+state and the images, and removes old snapshots. A node gets, with each step, a password for one
+volume only, and a worker reaches the destination through `relay`. `rules.offsite` decides.
+
+A *line* is the series of snapshots that one cluster writes, and is identified by the time at which
+it began. A restored cluster begins a newer line. `CLUSTER` is the name of the repository for the
+cluster's state and images. A *turn* is a place in one of the queues of `turns`.
 """
 
 import asyncio
@@ -72,7 +76,7 @@ _MOST_NAMED: Final = 3  # nodes in an error, which has a command for each
 async def fetch_cluster(
     source: Destination, snapshot: str, report: Report, state_dir: NodeDirectories
 ) -> ClusterState:
-    """Put the images of a snapshot, "" for the newest, in place; return its state.
+    """Fetch the images of a snapshot ("" for the newest), and return the cluster's state in it.
 
     Raises:
         ClusterError: the destination does not have it, or cannot be read.
@@ -117,13 +121,13 @@ class OffsiteBackups:
         self._turns = runs.turns
         self._busy: set[str] = set()  # names whose repositories are in use
         self._retries: dict[str, rules.Retry] = {}  # by the first name of a job
-        self._saved_places: object = None  # in the last backup of the cluster from here
+        self._saved_places: object = None  # `rules.places_of` the state that was saved last
         self._pruned_s: defaultdict[str, float] = defaultdict(lambda: -PRUNE_EVERY_S)
 
     async def run(self) -> None:
         """Do what is due, until cancelled; run while this manager leads."""
         self._busy.clear()  # of tasks that were cancelled before they began
-        self._saved_places = None  # another leader may have saved others
+        self._saved_places = None  # another leader may have saved the state since
         last_circumstances: object = None
         async with TaskGroup() as tasks:
             while True:
@@ -146,9 +150,10 @@ class OffsiteBackups:
     async def _attempt(
         self, job: rules.Job, report: Report = silent, *, is_ordered: bool = False
     ) -> str:
-        """Do a job whose names are marked as busy, and free them. A user has asked if `is_ordered`.
+        """Do a job whose names the caller has marked as busy, and unmark them at the end.
 
-        If the job fails, the error is stored, and returned with its hint. Otherwise return "".
+        `is_ordered` says that a user has asked for the job. If the job fails, the error is stored,
+        and returned with its hint. Otherwise the result is "".
         """
         setting = rules.offsite_of(self._store.view())
         names = job.names
@@ -156,9 +161,9 @@ class OffsiteBackups:
         try:
             match job:
                 case Group():
-                    await self._save(job, report, is_ordered=is_ordered)
+                    await self._save_group(job, report, is_ordered=is_ordered)
                 case rules.ClusterBackup():
-                    await self._back_up(is_ordered=is_ordered)
+                    await self._save_cluster(is_ordered=is_ordered)
                 case rules.Fetch():
                     await self._bring_back(names)
         except (ClusterError, OSError) as error:
@@ -175,6 +180,7 @@ class OffsiteBackups:
         return ""
 
     async def _note(self, setting: Offsite, names: Sequence[str], **outcome: Any) -> None:
+        """Store the outcome of an off-site backup for each of the names."""
         url = setting.destination.url
         for name in names:
             await self._store.update(partial(rules.note, url=url, name=name, **outcome))
@@ -262,7 +268,7 @@ class OffsiteBackups:
     async def with_anonymous(
         self, chosen: Mapping[str, OffsiteSnapshot]
     ) -> dict[str, OffsiteSnapshot]:
-        """Add the snapshots that the anonymous volumes of their services have of that moment."""
+        """Return `chosen` plus the snapshots of the same moment of related anonymous volumes."""
         state = self._store.view()
         found = dict(chosen)
         for name, snapshot in chosen.items():
@@ -280,11 +286,11 @@ class OffsiteBackups:
 
     # -- saving ------------------------------------------------------------------------------
 
-    async def _back_up(self, *, is_ordered: bool) -> None:
+    async def _save_cluster(self, *, is_ordered: bool) -> None:
         """Save the cluster's state and its images."""
         setting = rules.the_offsite(self._store.view(), writes=True)
         restic = self._restic(setting.destination, CLUSTER)
-        await self._check_line(setting)
+        await self._pause_if_replaced(setting)
         state = self._store.view()
         now = self._clock.now()
         images = self._state_dir.images
@@ -300,7 +306,7 @@ class OffsiteBackups:
             raise FailedPrecondition(f"the leader lacks image {lacking[0]}: see `stack image ls`")
         await self._forget(setting, CLUSTER, setting.line, is_ordered=is_ordered)
 
-    async def _save(self, group: Group, report: Report, *, is_ordered: bool) -> None:
+    async def _save_group(self, group: Group, report: Report, *, is_ordered: bool) -> None:
         """Save the volumes of a group as they are at one moment, and forget old snapshots."""
 
         async def take_turn() -> None:
@@ -313,7 +319,8 @@ class OffsiteBackups:
             for name in group.names:
                 await self._admit_nodes(setting, name)
             lines = {}
-            # Backups on nodes need the lasting mirrors, and must not wait for the destination.
+            # A volume's lasting mirror (its local snapshot) serves one run at a time. If backups
+            # on nodes need it, use a separate one, so that they never wait for the destination.
             is_shared = backed_up_names(self._store.view()).isdisjoint(group.names)
             async with self._runs.frozen(group, take_turn, is_shared=is_shared) as frozen:
                 # Reports of nodes can push `taken_at` into the future, which would upset retention.
@@ -339,7 +346,7 @@ class OffsiteBackups:
         size_bytes = 0 if record.is_empty else max(1, record.size_bytes)  # 0 stands for no files
         await self._note(setting, (name,), at=new.at, size_bytes=size_bytes, error="")
 
-    async def _check_line(self, setting: Offsite) -> None:
+    async def _pause_if_replaced(self, setting: Offsite) -> None:
         """Pause and raise if the destination has a newer line, which a restored cluster writes."""
         found = await self._restic(setting.destination, CLUSTER).snapshots()
         if any(snapshot.line > setting.line for snapshot in found):
@@ -347,7 +354,10 @@ class OffsiteBackups:
             raise FailedPrecondition("a cluster that was restored from here writes there now")
 
     async def _admit_nodes(self, setting: Offsite, name: str) -> None:
-        """Give a volume a repository that the password for nodes opens, unless it had one."""
+        """Make sure that a volume has a repository that the password for nodes opens.
+
+        Nothing is checked if the volume's last backup has succeeded.
+        """
         if name in setting.saved and not setting.saved[name].error:
             return
         try:
@@ -363,12 +373,13 @@ class OffsiteBackups:
     ) -> None:
         """Forget the snapshots that are no longer kept, and prune their data once a day.
 
-        A backup that a user has ordered never prunes, as that could go on under another leader.
+        A backup that a user has ordered never prunes, as the pruning could still run when another
+        manager leads.
         """
         now_s = self._clock.monotonic_s()
         prunes = not is_ordered and now_s - self._pruned_s[name] >= PRUNE_EVERY_S
         if prunes and name != CLUSTER:
-            await self._check_line(setting)
+            await self._pause_if_replaced(setting)
         await self._restic(setting.destination, name).forget(line, setting.keep, prunes=prunes)
         if prunes:
             self._pruned_s[name] = now_s
@@ -381,7 +392,7 @@ class OffsiteBackups:
         async def work(report: Report) -> None:
             try:
                 await self._fetch(chosen, node, report, is_awaited=True)
-            except ClusterError as error:  # a job keeps the hint, and no command has begun this one
+            except ClusterError as error:  # drop the hint, which is for a user's command
                 raise FailedPrecondition(error_text([error])) from error
 
         _node_for(self._store.view(), names)  # raises before the wait for a turn if no node fits

@@ -3,6 +3,10 @@
 One log entry changes the homes, ends the tasks on the old node, and records what was left there.
 When that node is back, its volumes are set aside under other names, or removed if no container has
 written to them. `rules.lost_volumes` chooses the backup, and `rules.failover` the time.
+
+A volume's *home* is the node that has its current data, and its *companions* are the volumes that
+are recovered with it. A *lease* is a node's permission, for a limited time, to run the containers
+of a volume with `failover_after` (`node.fences`).
 """
 
 import asyncio
@@ -69,7 +73,7 @@ class VolumeRecovery:
     async def run(self, start: Start) -> None:
         """Recover what is due, and set aside what has come back; run while this manager leads."""
         try:
-            await run_beside(self._fail_over(start), self._set_aside())
+            await run_beside(self._start_due_failovers(start), self._settle_left_volumes())
         finally:
             self._down_s = {}
             self._tried_s = {}
@@ -165,18 +169,18 @@ class VolumeRecovery:
         log.warning("volume recovered from a backup", volume=name, node=chosen.node.id)
         report(f"recovered on {chosen.node.shown_name}")
 
-    async def _fail_over(self, start: Start) -> None:
+    async def _start_due_failovers(self, start: Start) -> None:
         while True:
             state = self._store.view()
             now_s = self._clock.monotonic_s()
             self._down_s = failover.seen_down(state, self._down_s, now_s)
             for name in failover.due_volumes(state, self._down_s, now_s):
-                if self._may_try(lost_volumes.lost_with(state, name)):
+                if self._claim_attempt(lost_volumes.lost_with(state, name)):
                     with contextlib.suppress(FailedPrecondition):  # it is being recovered
                         start(name)
             await asyncio.sleep(LOOK_S)
 
-    def _may_try(self, work: object) -> bool:
+    def _claim_attempt(self, work: object) -> bool:
         """Return whether `work` was not tried within `RETRY_S`; if so, it counts as tried now."""
         now_s = self._clock.monotonic_s()
         self._tried_s = {key: at_s for key, at_s in self._tried_s.items() if now_s - at_s < RETRY_S}
@@ -185,7 +189,7 @@ class VolumeRecovery:
         self._tried_s[work] = now_s
         return True
 
-    async def _set_aside(self) -> None:
+    async def _settle_left_volumes(self) -> None:
         while True:
             for left, node in left_volumes(self._store.view()):
                 with log.warning_on(
@@ -195,11 +199,11 @@ class VolumeRecovery:
             await asyncio.sleep(LOOK_S)
 
     async def _settle_left(self, left: LeftVolume, node: Node) -> None:
-        """Keep, discard or set aside a volume that was left on a node, and then forget it."""
+        """Keep, discard or set aside a volume that was left on a node, and then drop its record."""
         fate = failover.fate_of(self._store.view(), left, node)
         if fate == "wait":
             return
-        if fate != "keep" and not self._may_try(left):
+        if fate != "keep" and not self._claim_attempt(left):
             return
         if fate == "discard":
             discard = steps.DiscardUnwritten(volume=left.name)
@@ -273,7 +277,10 @@ def expect_data(tx: Transaction, names: Sequence[str], node: Node) -> None:
 
 
 def leave_behind(tx: Transaction, names: Sequence[str], target: Node) -> None:
-    """Record the volumes of the former home, and keep its tasks from going on when it is back."""
+    """Record that the volumes on their former home are to be set aside, and stop its tasks.
+
+    So the tasks do not go on with the old data when that node is back.
+    """
     for name in names:
         home = homes_of(tx.state)[name]
         if home.node_id in ("", target.id):
@@ -289,7 +296,10 @@ def leave_behind(tx: Transaction, names: Sequence[str], target: Node) -> None:
 
 
 def follow_dumps(tx: Transaction, dumps: Sequence[str], target: Node) -> None:
-    """Let the anonymous volumes below these dumps begin empty on the node that restores them."""
+    """Give the anonymous volumes that are mounted below these dumps an empty start on `target`.
+
+    The dumps contain their data.
+    """
     homes = homes_of(tx.state)
     below = below_dumps(tx.state, dumps)
     on_other_nodes = [name for name in below if name in homes and homes[name].node_id != target.id]

@@ -1,8 +1,11 @@
 """Serves one off-site repository to a worker for one step, and lets it add one backup at most.
 
-`node.relay` is the worker's end. The worker has the repository's key, so it is not enough that it
-cannot delete: a false index would hide good data from restores and from pruning, and false
+`node.relay` is the worker's end. The worker has the repository's key, so forbidding it to delete
+files is not enough: a false index would hide good data from restores and from pruning, and false
 snapshots would push the true ones out. Packs need no check, as only an index makes them count.
+
+In restic's format, a *blob* is a piece of data, a *pack* is a file of blobs, and an *index* says
+which pack has which blob.
 """
 
 import asyncio
@@ -82,7 +85,7 @@ class _Relay:
         self._new = new
         self._snapshot: _File | None = None  # stored last, so that a failed step leaves none
         self._old_blobs: bytes | None = None  # the repository's list, read when first needed
-        self._unlisted_blobs = 0  # at most so many were sent and are in no index yet
+        self._unlisted_blobs = 0  # an upper bound for the blobs received but in no index yet
 
     async def run(self) -> None:
         received = self._request.chunks()

@@ -3,6 +3,8 @@
 Every node with a backup reads all its files. Then one of them starts the service on a clone of the
 backup (`node.restore_tests`). The result is stored last, so a new leader repeats a test that the
 previous one has not finished. `turns` limits how many tests run at a time.
+
+A *group* is the volumes that are backed up at one moment, and a *set* is their backups on one node.
 """
 
 import asyncio
@@ -81,7 +83,7 @@ class RestoreTests:
 
     async def run(self) -> None:
         """Run the restore tests that are due, until cancelled."""
-        ended_s: dict[str, float] = {}
+        ended_s: dict[str, float] = {}  # when each volume's last test ended; infinite while it runs
 
         async def test(name: str) -> None:
             try:
@@ -146,7 +148,7 @@ class RestoreTests:
         return test
 
     async def _verify(self, sets: list[BackupSet], report: Report) -> RestoreTest | None:
-        """Return a failure if a file of any backup is damaged."""
+        """Have each node read its backups; return a failed result if a file is damaged."""
         errors = []
         for kept in sets:
             there = kept.node.shown_name
@@ -177,7 +179,7 @@ class RestoreTests:
     async def _start_slot(
         self, group: Group, sets: list[BackupSet], service: Service, slot: int, report: Report
     ) -> RestoreTest:
-        """Start one slot of a service on a clone of the newest backups that it may run beside."""
+        """Start one slot of a service on a clone of the newest backups whose node may run it."""
         name = service.spec.name
         chosen = _first_fitting(sets, service.spec.task_template)
         if chosen is None:  # other nodes must not get its secrets

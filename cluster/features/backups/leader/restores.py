@@ -3,6 +3,8 @@
 The backup is sent to the volume's own node and checked there while the service runs. Only then does
 the service stop for a moment. Later backups become stale ones, so a restore can be undone. For a
 lost volume, `leader.recovery` restores the backup on the node that keeps it.
+
+A *stale* backup is one that no run renews or removes. A volume's *home* is the node with its data.
 """
 
 import asyncio
@@ -34,7 +36,7 @@ from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Transaction
 
 _LOOK_S: Final = 0.2
-_IDLE_LOOKS: Final = 100  # after so many without a task, the user is not kept waiting any longer
+_IDLE_LOOKS: Final = 100  # after so many polls that find no task, the job stops waiting
 _SENDING_FORMAT: Final = 3  # the releases that read this format can send a backup to another node
 
 
@@ -62,7 +64,7 @@ class BackupRestores:
         self._runs = runs
 
     async def restore(self, name: str, backup_id: str, node: Node | None, report: Report) -> None:
-        """Make a backup the data of a volume, and those of that moment the data of its group.
+        """Restore a backup of a volume, and the backups of that moment of the rest of its group.
 
         Raises:
             ClusterError: the volumes are as they were, or the service has failed to read a dump.
@@ -109,7 +111,7 @@ class BackupRestores:
         await self._requests.carry_out(home, step, timeout_s=TRANSFER_TIMEOUT_S)
 
     async def _until_read(self, name: str, home: Node, report: Report) -> None:
-        """Wait for a task with a restored dump: it runs only when the dump was read."""
+        """Wait until a task has read the restored dump, which it shows by running."""
         report(f"waiting until the service has read the dump of {name}")
         users = users_of(self._store.view(), home, [name])
         earlier = {task.id for task in users if not task.is_wanted}

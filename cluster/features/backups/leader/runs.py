@@ -1,10 +1,14 @@
 """Backs up volumes to other nodes, on schedule or at once; runs on the leader.
 
-A backup run freezes the volumes of a group in their mirrors, and sends them to each target, where
-they grow beside the backups before. When all have arrived and their checksums are those of the
-source, they become whole backups. Only then are older ones removed. So whatever dies, a node that
-had a backup of all volumes at one moment still has one. `rules.plans` and `rules.retention` decide,
-and `node.steps` is the nodes' side.
+A *group* is the volumes that are backed up at one moment. A backup run *freezes* them: it brings
+their *mirrors*, local snapshots beside the volumes, to that moment. A *lasting* mirror is kept from
+one run to the next. The run sends the mirrors to each target node, which receives them beside its
+earlier backups. When all have arrived and their checksums are those of the source, they become
+complete backups. Only then are older ones removed. So whatever dies, a node that had a backup of
+all volumes at one moment still has one. `rules.plans` and `rules.retention` decide, and
+`node.steps` is the nodes' side.
+
+A *turn* is a place in one of the queues of `turns`, which limit how much work runs at a time.
 """
 
 import asyncio
@@ -50,7 +54,7 @@ from stack.engine_api.backup_policy import rate_of
 
 LOOK_EVERY_S: Final = 1.0
 _REPORT_POLL_S: Final = 0.1  # a user waits for the nodes' reports
-_BURST_S: Final = 0.1  # of unused rate that a transfer may make up for
+_BURST_S: Final = 0.1  # a transfer may catch up on so much time in which nothing was sent
 _MIRROR_INTERVALS: Final = 2  # a lasting mirror outlives a missed run
 
 SPARE_TARGETS: Final = 2
@@ -71,7 +75,10 @@ class Frozen(NamedTuple):
 
 
 async def watch_command(store: ClusterStore, name: str, command: tuple[str, ...]) -> None:
-    """Raise `Unavailable` once a volume has lost this `dump` or `restore`, which may hang."""
+    """Raise `Unavailable` once `command` is no longer a volume's `dump` or `restore`.
+
+    It runs beside the command, so that deploying another one ends a command that hangs.
+    """
     while True:
         await asyncio.sleep(LOOK_EVERY_S)
         group = group_of(store.view(), name)
@@ -94,7 +101,7 @@ class BackupRuns:
         self._locks = defaultdict[str, asyncio.Lock](asyncio.Lock)  # by volume
         self._last: dict[tuple[str, ...], plans.LastRun] = {}  # by group
         self._mirrored: dict[str, NodeId] = {}  # where volumes have a lasting mirror
-        self._sent_until_s = 0.0  # when the rate will have paid for all bytes sent so far
+        self._rate_used_until_s = 0.0  # when the bytes sent so far are within the rate limit
         self.under_test: list[BackupSet] = []  # a restore test reads them, so they stay
 
     async def run(self) -> None:
@@ -109,7 +116,7 @@ class BackupRuns:
                 for group in plans.due_groups(state, self._last, busy, now, now_s):
                     tasks.create_task(self._run_due(group), name="backup run")
                 for name in plans.unused_mirrors(state, self._mirrored):
-                    tasks.create_task(self._unmirror(name, self._mirrored.pop(name)))
+                    tasks.create_task(self._remove_mirror(name, self._mirrored.pop(name)))
                 await asyncio.sleep(LOOK_EVERY_S)
 
     async def run_now(self, name: str, report: Report) -> None:
@@ -274,7 +281,7 @@ class BackupRuns:
         """Renew the backups of a group; return what has gone wrong."""
         errors: list[ClusterError] = []
         kept: dict[NodeId, list[VolumeBackup]] = {}
-        held = AsyncExitStack()  # has the turn for transfers, from when `frozen` takes it
+        held = AsyncExitStack()  # keeps the turn for transfers once `frozen` has taken it
         turn = self.turns.transfers.turn(group.names, report)
         try:
             state = self._store.view()
@@ -289,19 +296,20 @@ class BackupRuns:
                     if len(kept) >= group.backups:
                         break
                     try:
-                        kept[node.id] = await self._fit_in(group, frozen, node, report)
+                        kept[node.id] = await self._deliver_making_room(group, frozen, node, report)
                         report(f"backed up {', '.join(group.names)} on {node.shown_name}")
                     except ClusterError as error:
                         log.warning("a node got no backup", node=node.shown_name, error=str(error))
                         errors.append(error)
-            for name, record in frozen.records.items():  # a move may have led to the backup's node
+            # Remove nothing if a volume was moved meanwhile, perhaps to a node with its backup.
+            for name, record in frozen.records.items():
                 plans.check_home(self._store.view(), name, frozen.source.id, record.generation)
             if len(kept) >= group.backups:
                 errors.clear()  # spare nodes have stood in for those that failed
             for node, backup in retention.surplus(self._store.view(), group, kept):
                 if backup.taken_at < frozen.taken_at and not self._is_under_test(node, backup):
                     await self._drop(node, backup)
-            await self._relieve(group, report)
+            await self._free_full_disks(group, report)
         except ClusterError as error:
             errors.append(error)
         finally:
@@ -310,10 +318,10 @@ class BackupRuns:
             log.warning("a backup run failed", volumes=",".join(group.names), error=text)
         return text
 
-    async def _fit_in(
+    async def _deliver_making_room(
         self, group: Group, frozen: Frozen, node: Node, report: Report
     ) -> list[VolumeBackup]:
-        """Deliver backups to a node; while its disk is full, remove its oldest and try again."""
+        """Send backups to a node; while its disk is full, remove its oldest ones and retry."""
         state = self._store.view()
         older = retention.expendable(state, group, node)
         bases = (plans.basis_on(state, node, name) for name in group.names)
@@ -328,16 +336,16 @@ class BackupRuns:
                 expendable_bytes = sum(backup.size_bytes for run in older for backup in run)
                 if await self._room_on(node) + expendable_bytes < growth_bytes:
                     raise  # even without all of them, the new backups would not fit
-            await self._give_up(node, older.pop(0), report)
+            await self._drop_for_room(node, older.pop(0), report)
 
-    async def _relieve(self, group: Group, report: Report) -> None:
+    async def _free_full_disks(self, group: Group, report: Report) -> None:
         """Remove the oldest backups on full nodes, as their tasks and other stacks need room."""
         for node in self._store.view().nodes:
             if node.full_disks and node.status.state == "ready":
                 older = retention.expendable(self._store.view(), group, node)
                 with contextlib.suppress(ClusterError):  # the run itself has not failed
                     if older and not await self._room_on(node):
-                        await self._give_up(node, older[0], report)
+                        await self._drop_for_room(node, older[0], report)
 
     async def _room_on(self, node: Node) -> int:
         found = await self._requests.ask(
@@ -345,7 +353,9 @@ class BackupRuns:
         )
         return found.room_bytes
 
-    async def _give_up(self, node: Node, backups: Sequence[VolumeBackup], report: Report) -> None:
+    async def _drop_for_room(
+        self, node: Node, backups: Sequence[VolumeBackup], report: Report
+    ) -> None:
         """Remove backups from a full disk, and record that in the audit log."""
         there = node.shown_name
         for backup in backups:
@@ -396,7 +406,10 @@ class BackupRuns:
     async def _send(
         self, source: Node, node: Node, record: VolumeBackup, basis: tuple[str, ...]
     ) -> VolumeBackup:
-        """Send a backup until its checksum is right; `basis` has the ID of one to build on."""
+        """Send a backup until its checksum is right, and return its record.
+
+        `basis` is empty, or has the ID of an earlier backup on `node` to build on.
+        """
         name = record.volume
         run_id = record.id
         for attempt in range(ATTEMPTS if basis else 1):
@@ -421,16 +434,16 @@ class BackupRuns:
         cluster = self._store.view().cluster
         now_s = self._clock.monotonic_s()
         rate = rate_of(cluster.spec.labels if cluster is not None else {})
-        self._sent_until_s = max(self._sent_until_s, now_s - _BURST_S) + size_bytes / rate
-        await asyncio.sleep(max(0.0, self._sent_until_s - now_s))
+        self._rate_used_until_s = max(self._rate_used_until_s, now_s - _BURST_S) + size_bytes / rate
+        await asyncio.sleep(max(0.0, self._rate_used_until_s - now_s))
 
     async def _drop(self, node: Node, backup: VolumeBackup) -> None:
         step = steps.DropBackup(volume=backup.volume, transfer_id=backup.id, record=backup)
         await self._requests.carry_out(node, step, timeout_s=NODE_TIMEOUT_S)
 
-    async def _unmirror(self, name: str, node_id: NodeId) -> None:
+    async def _remove_mirror(self, name: str, node_id: NodeId) -> None:
         if node := self._store.view().node(node_id):
-            with contextlib.suppress(ClusterError):  # it goes by itself, later
+            with contextlib.suppress(ClusterError):  # the node removes it by itself later
                 step = steps.RemoveMirror(volume=name)
                 async with self.turns.transfers.turn((name,)):
                     await self._requests.carry_out(node, step, timeout_s=NODE_TIMEOUT_S)

@@ -1,9 +1,9 @@
 """Queues the leader's work on backups, so that each owner of stacks gets a share of it.
 
-An owner is a stack, or all stacks of a deploy token. A free turn goes to the owner that holds the
-fewest turns, and among those in rotation. Work that runs users' commands may never end, so the
-cluster limits only how fast such work starts. The queues are in memory, and their entries end with
-the leader's term.
+A *turn* is the permission to run one piece of work. An owner is a stack, or all stacks of a deploy
+token. A free turn goes to the owner that holds the fewest turns, and among those in rotation. Work
+that runs users' commands may never end, so the cluster limits only how fast such work starts. The
+queues are in memory, and their entries end with the leader's term.
 """
 
 import asyncio
@@ -144,7 +144,7 @@ class Queue:
         return ""
 
     def _uncount(self, entry: _Entry) -> None:
-        """Free an entry's place in the total, and move its owner to the end of the rotation."""
+        """Free an entry's place in the total, move its owner to the back, and grant free turns."""
         if entry in self._counted:
             self._counted.remove(entry)
         if others := self._waiting.pop(entry.owner, None):

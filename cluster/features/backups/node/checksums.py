@@ -19,7 +19,7 @@ from cluster.features.volumes.node.confinement import closed_directory, path_of
 from cluster.features.volumes.node.files import next_data, walk
 
 Known = Mapping[bytes, bytes]
-"""The checksums of files, by what tells that a file is still the same."""
+"""The checksums of files' contents, by a key of inode, size and times that changes with a file."""
 
 _BLOCK_BYTES: Final = 512
 _CHUNK_BYTES: Final = 1024 * 1024
@@ -40,11 +40,11 @@ class Listing(NamedTuple):
 
 
 def list_files(root: Path, known: Known, *, is_written: bool = False) -> Listing:
-    """Return the list of a directory that stands still; files are read unless they are `known`.
+    """List a directory that nothing writes to now; files are read unless they are `known`.
 
-    With `is_written`, files are changed in place, as in a mirror, so a new change time means that
-    a file must be read. In backups the change time is ignored: a new content is a new file there,
-    and each new hard link sets that time.
+    With `is_written`, files are changed in place, as in the local snapshot of a volume, so a new
+    change time means that a file must be read. In backups the change time is ignored: a new content
+    is a new file there, and each new hard link sets that time.
     """
     files = {}
     sums = dict[bytes, bytes]()

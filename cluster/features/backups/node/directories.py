@@ -35,7 +35,8 @@ class BackupDirectories:
     """The backups on one node.
 
     A step that reads or changes a volume's backups holds its lock in `locks`, and does so briefly:
-    the next backup waits for it. `on_change` has them reported to the leader.
+    the next backup waits for it. `on_change` is called after each change, to report it to the
+    leader.
     """
 
     def __init__(self, engine: Engine) -> None:

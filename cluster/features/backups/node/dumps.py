@@ -64,14 +64,17 @@ def stage_dump(staged: Path, service: str) -> None:
 
 
 async def prepare_restore(engine: Engine, task: Task) -> None:
-    """Check that a task may have a container, and undo a restore that has failed.
+    """Check that a task may have a container, and empty the volumes that its dumps will fill.
+
+    A volume is emptied if an earlier restore into it has failed. The anonymous volumes below its
+    mount are always emptied.
 
     Raises:
         Unavailable: it must wait.
         FailedPrecondition: it cannot restore the dump.
     """
     commands = {name: policy.restore for name, policy in policies_of(task)}
-    async for name, root, directory in _waiting(engine, task):
+    async for name, root, directory in _pending_dumps(engine, task):
         if task.one_off:
             raise FailedPrecondition(f"volume {name} is still a dump: start its service first")
         if (service := (directory / _SERVICE).read_text()) not in ("", task.service_name):
@@ -84,13 +87,13 @@ async def prepare_restore(engine: Engine, task: Task) -> None:
             )
         if (directory / _BEGUN).exists():
             await _check_unused(engine, name)
-            await files.in_thread(_undo, root, directory)
+            await files.in_thread(_undo_restore, root, directory)
         await _empty_below(engine, task, name)
 
 
 async def has_dump(engine: Engine, task: Task) -> bool:
     """Whether a volume of a task is still to be restored."""
-    return bool([dump async for dump in _waiting(engine, task)])
+    return bool([dump async for dump in _pending_dumps(engine, task)])
 
 
 async def restore(engine: Engine, task: Task, container_id: str) -> HookResult:
@@ -100,7 +103,7 @@ async def restore(engine: Engine, task: Task, container_id: str) -> HookResult:
         FailedPrecondition: a restore was interrupted.
     """
     commands = {name: policy.restore for name, policy in policies_of(task)}
-    async for name, root, directory in _waiting(engine, task):
+    async for name, root, directory in _pending_dumps(engine, task):
         if (directory / _BEGUN).exists():
             raise FailedPrecondition("it was interrupted, and the next task starts over")
         (directory / _BEGUN).touch()
@@ -109,7 +112,7 @@ async def restore(engine: Engine, task: Task, container_id: str) -> HookResult:
             code, shown = await read_dump(engine, container_id, commands[name], dump)
         if code:
             return code, shown
-        await files.in_thread(_finish, root, directory)
+        await files.in_thread(_finish_restore, root, directory)
     return 0, ""
 
 
@@ -126,7 +129,8 @@ async def read_dump(
 def why_failed(command: Sequence[str], code: int, output: bytes) -> str:
     """Return what a `dump` or `restore` command has printed, or that it could not be started.
 
-    The engine writes that to the standard output, which is the dump.
+    The engine reports a failed start on the standard output. For a `dump` that goes into the dump
+    file, so it is missing from `output`.
     """
     shown = shown_lines(output)
     if code in _NOT_STARTED and not shown:
@@ -134,7 +138,7 @@ def why_failed(command: Sequence[str], code: int, output: bytes) -> str:
     return shown
 
 
-async def _waiting(engine: Engine, task: Task) -> AsyncIterator[_PendingDump]:
+async def _pending_dumps(engine: Engine, task: Task) -> AsyncIterator[_PendingDump]:
     """Yield the volumes of a task that are still dumps."""
     for volume in volumes_of(task):
         try:
@@ -150,7 +154,7 @@ async def _waiting(engine: Engine, task: Task) -> AsyncIterator[_PendingDump]:
 
 
 async def _empty_below(engine: Engine, task: Task, name: str) -> None:
-    """Empty the anonymous volumes of a task that lie in a volume: its dump has their data."""
+    """Empty a task's anonymous volumes below the mount of `name`, whose dump has their data."""
     for volume in await engine.list_volumes():
         labels = volume.get("Labels") or {}
         target = labels.get(TARGET_LABEL, "")
@@ -175,13 +179,14 @@ async def _check_unused(engine: Engine, name: str) -> None:
         raise Unavailable(f"waiting: a container uses volume {name}, which is to be emptied")
 
 
-def _undo(root: Path, directory: Path) -> None:
+def _undo_restore(root: Path, directory: Path) -> None:
     files.empty_directory(root)
     files.write_out(root)
     (directory / _BEGUN).unlink()
 
 
-def _finish(root: Path, directory: Path) -> None:
+def _finish_restore(root: Path, directory: Path) -> None:
+    """Remove a dump that was restored, but only after the restored data is on the disk."""
     files.write_out(root)
     (directory / DUMP_FILE).unlink()
     remove_tree(directory)

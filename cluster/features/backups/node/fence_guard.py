@@ -1,9 +1,11 @@
 """Kills a container whose lease has run out, whatever has become of ``stackd`` and the engine.
 
-`fences` runs this file as a program, with the file of the lease. That has the container's
-ID, and the end of the lease on the clock that counts from the boot: nobody can set that, and it
-goes on while the host sleeps. The program returns at once, and its child guards as long as the file
-exists. Processes are found by their control groups, which are named after the container.
+A *lease* is the leader's permission to run the container for a limited time. `fences` runs this
+file as a program, with the path of the lease's file. The file has the container's ID and the time
+at which the lease ends. That time counts from the boot, because nobody can set this clock, and it
+goes on while the host sleeps. The program forks and returns at once, and its child watches the
+lease as long as the file exists. Processes are found by their control groups, which are named after
+the container.
 """
 
 import contextlib
@@ -19,8 +21,8 @@ _LOOK_S = 0.5
 
 def main(lease: str) -> None:
     """Guard the container of a lease."""
-    told: list[int] = []
-    signal.signal(signal.SIGTERM, lambda number, _: told.append(number))
+    stop_signals: list[int] = []
+    signal.signal(signal.SIGTERM, lambda number, _: stop_signals.append(number))
     with contextlib.suppress(OSError), open("/proc/self/oom_score_adj", "w") as file:
         file.write("-1000")
     if os.fork():
@@ -33,7 +35,8 @@ def main(lease: str) -> None:
             return
         if time.clock_gettime(time.CLOCK_BOOTTIME) >= float(until_s):
             _kill(_processes(container), f"{lease}~killed")
-        if told and not _processes(container):  # a host that shuts down stops its containers
+        # After SIGTERM, wait for the container: a host that shuts down stops its containers.
+        if stop_signals and not _processes(container):
             return
         time.sleep(_LOOK_S)
 
@@ -48,6 +51,7 @@ def _processes(container: str) -> list[int]:
 
 
 def _kill(processes: list[int], note: str) -> None:
+    """Kill processes, after creating the file `note`, which tells stackd why they ended."""
     if processes:
         with contextlib.suppress(OSError):
             open(note, "w").close()

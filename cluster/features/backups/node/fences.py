@@ -1,10 +1,11 @@
 """Fences volumes with `failover_after`: their containers run only while the node holds a lease.
 
-A lease lasts for that time from the moment at which this node has *asked* for it, so it ends before
-the leader thinks that it does (`rules.failover`). No such container starts without a lease. Each
-has a `fence_guard`, a process that kills it when the lease ends, even if ``stackd`` has died. A
-guard that dies is replaced. Leases are files in memory, so they outlast ``stackd``, and a reboot
-ends them together with the containers.
+A *lease* is the leader's permission to run them. It lasts for `failover_after` from the moment at
+which this node has *asked* for it, so it ends before the leader thinks that it does
+(`rules.failover`). No such container starts without a lease. Each has a `fence_guard`, a process
+that kills it when the lease ends, even if ``stackd`` has died. A guard that dies is replaced.
+Leases are files in memory, so they outlast ``stackd``, and a reboot ends them together with the
+containers.
 """
 
 import asyncio
@@ -57,7 +58,7 @@ class VolumeFences:
 
     async def run(self) -> None:
         """Renew the leases and keep their guards running, until cancelled."""
-        await run_beside(self._each(RENEW_S, self._renew), self._each(LOOK_S, self._guard_all))
+        await run_beside(self._repeat(RENEW_S, self._renew), self._repeat(LOOK_S, self._guard_all))
 
     async def arm(self, task: Task, container_id: str) -> None:
         """Get a lease and a guard for a container that is to start, if its task needs them.
@@ -72,13 +73,16 @@ class VolumeFences:
         try:
             if refused := volumes - (await self._ask(Lease(volumes=volumes))).volumes:
                 raise Unavailable(f"volume {min(refused)} is not on this node any more")
-            self._write(task.id, self._add(task, container_id), asked_s)
+            self._write_lease(task.id, self._add(task, container_id), asked_s)
             await asyncio.to_thread(self._guard, task.id)
         except (ClusterError, OSError, subprocess.SubprocessError) as error:
             raise Unavailable(f"waiting for a lease, as failover_after is set: {error}") from error
 
     def follow(self, task: Task, container: ObservedContainer | None) -> None:
-        """Keep a lease while a container runs; an earlier release may have started it without."""
+        """Track a container's state: renew its lease while it runs, and end the lease with it.
+
+        A running container that has no lease gets one, as an earlier release may have started it.
+        """
         if container is None or not limits_of(task):
             return
         if container.phase in {"ended", "removed"}:
@@ -87,7 +91,7 @@ class VolumeFences:
             fenced = self._add(task, container.container_id)
             if not (self._directory / task.id).exists():
                 with contextlib.suppress(OSError):  # the next renewal writes it
-                    self._write(task.id, fenced, _since_boot_s())
+                    self._write_lease(task.id, fenced, _since_boot_s())
 
     def why_ended(self, task: Task) -> str:
         """Return the reason if the guard has killed a task's container, else ""."""
@@ -115,10 +119,10 @@ class VolumeFences:
         self._has_any.set()
         return self._fenced[task.id]
 
-    async def _each(self, pause_s: float, work: Callable[[], Awaitable[None]]) -> None:
+    async def _repeat(self, pause_s: float, work: Callable[[], Awaitable[None]]) -> None:
         """Repeat `work` with pauses, and rest while no container has a lease."""
         while await self._has_any.wait():
-            with contextlib.suppress(ClusterError, OSError):  # the session logs why there is none
+            with contextlib.suppress(ClusterError, OSError):  # the session logs a lost leader
                 await work()
             await asyncio.sleep(pause_s)
             if not self._fenced:
@@ -133,7 +137,7 @@ class VolumeFences:
             granted |= (await self._ask(Lease(volumes=part))).volumes
         for task_id, fenced in self._fenced.items():
             if fenced.volumes <= granted:
-                self._write(task_id, fenced, asked_s)
+                self._write_lease(task_id, fenced, asked_s)
 
     async def _guard_all(self) -> None:
         for task_id in tuple(self._fenced):
@@ -141,14 +145,14 @@ class VolumeFences:
             with log.warning_on(*failures, event="cannot start the guard of a lease", task=task_id):
                 await asyncio.to_thread(self._guard, task_id)
 
-    def _write(self, task_id: TaskId, fenced: _Fenced, asked_s: float) -> None:
+    def _write_lease(self, task_id: TaskId, fenced: _Fenced, asked_s: float) -> None:
         self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         new = self._directory / f"{task_id}~new"
         new.write_text(f"{fenced.container_id} {asked_s + fenced.limit_s}")
         new.replace(self._directory / task_id)
 
     def _guard(self, task_id: TaskId) -> None:
-        """Start a guard unless one runs: it holds a lock."""
+        """Start a guard for a task, unless its lock file shows that one runs."""
         path = self._directory / f"{task_id}~lock"
         with path.open("w") as lock, contextlib.suppress(BlockingIOError):
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -1,6 +1,8 @@
 """Restores a volume from a backup on this node, and sets aside the outdated data of a lost node.
 
 `steps` calls these functions when `cluster.features.backups.leader.recovery` orders it.
+
+To *set aside* a volume is to move its data to a volume with another name.
 """
 
 import contextlib
@@ -66,7 +68,9 @@ async def take_backup(directories: BackupDirectories, step: RestoreBackup, stage
 async def set_aside(
     engine: Engine, name: str, aside: str, remove: Callable[[str], Awaitable[None]]
 ) -> None:
-    """Give the data of an unused volume to a new one, and `remove` the old; it may be repeated.
+    """Move the data of the unused volume `name` to a new volume `aside`, and `remove` the old.
+
+    It may be repeated after a failure.
 
     Raises:
         OSError: the volume has a disk of its own.
@@ -86,7 +90,8 @@ async def set_aside(
     try:
         await remove(name)
     except FailedPrecondition:
-        if users == of_tasks:  # else a container of the user keeps the name, without the data
+        # If a user's own container blocks the removal, the emptied volume may stay.
+        if users == of_tasks:
             raise
 
 

@@ -4,6 +4,8 @@ restic runs in a mount namespace that hides the host (`closed_host`), because an
 to a repository decides which paths are restored. It gets its secrets through the environment, and
 through files of that namespace, which exist only in memory.
 
+A *line* is the series of snapshots that one cluster writes. Its tag has the time at which it began.
+
 This module matches text of restic.
 """
 
@@ -153,7 +155,7 @@ class Restic:
         files: Mapping[str, bytes] = {},
         but: Sequence[str] = (),
     ) -> None:
-        """Add a snapshot with a directory, `but` for some patterns, and with further `files`."""
+        """Add a snapshot of a directory and further `files`; `but` are patterns to exclude."""
         check_mounts(directory)
         if not self._relay:
             await self.unlock()
@@ -223,7 +225,7 @@ class Restic:
             errors = stack.enter_context(os.fdopen(os.memfd_create("messages"), "r+b", 0))
             self._cache.mkdir(mode=0o700, parents=True, exist_ok=True)
             namespace = await in_thread(stack.enter_context, host)  # a share may hang
-            # it must not outlive stackd, and save a directory that is being removed
+            # The program is killed with stackd, lest it save a directory that is being removed.
             entering = ("setpriv", "--pdeathsig=KILL", "nsenter", f"--mount={path_of(namespace)}")
             process = ChildProcess(
                 (*entering, *command), errors, pass_fds=(namespace,), env=variables
@@ -357,7 +359,10 @@ class Restic:
 
 
 def is_snapshot(shown: bytes, new: OffsiteSnapshot) -> bool:
-    """Whether `cat snapshot` shows what `save` makes of `new`, in all that `forget` goes by."""
+    """Whether the output of `restic cat snapshot` describes the snapshot `new`.
+
+    It compares all the members by which `restic forget` groups and keeps snapshots.
+    """
     found = msgspec.json.decode(shown, type=dict)
     expected = {
         "time": f"{_time_of(new):%FT%TZ}",

@@ -71,7 +71,7 @@ class RestoreTests:
         directories = self._directories
         async with directories.locks[step.volume]:
             generations = {step.volume: step.record.generation}
-            [backup] = (await _tested(directories, generations, step.record.taken_at)).values()
+            [backup] = (await _backups_at(directories, generations, step.record.taken_at)).values()
             directory = await directories.directory(backup.volume, backup.id)
             try:
                 names = await in_thread(damaged_files, directory / FILES, directory / CHECKSUMS)
@@ -98,7 +98,7 @@ class RestoreTests:
         try:
             await controller.examine()
             await controller.prepare()
-            return await self._try(order, controller)
+            return await self._start_and_restore(order, controller)
         except Unavailable:
             raise
         except ClusterError as error:
@@ -107,11 +107,11 @@ class RestoreTests:
             return RestoreTestResult(error=text)
         finally:
             self.running.discard(task.id)
-            with contextlib.suppress(ClusterError):  # then it is a leftover
+            with contextlib.suppress(ClusterError):  # the agent removes it later, as a leftover
                 await controller.remove()
             controller.close()
 
-    async def _try(
+    async def _start_and_restore(
         self, order: RestoreTestOrder, controller: ContainerController
     ) -> RestoreTestResult:
         """Start a prepared container on the backups, and give it the dumps among them."""
@@ -149,7 +149,7 @@ class RestoreTests:
         async with contextlib.AsyncExitStack() as locked:
             for volume in sorted(order.generations):
                 await locked.enter_async_context(directories.locks[volume])
-            tested = await _tested(directories, order.generations, order.taken_at)
+            tested = await _backups_at(directories, order.generations, order.taken_at)
             for volume, backup in tested.items():
                 files = await directories.directory(volume, backup.id) / FILES
                 if backup.is_dump:
@@ -238,7 +238,7 @@ def _isolated(task: Task) -> Task:
         labels=None,  # proxies and other tools would act on them
         hostname=hostname,
         hosts=(f"127.0.0.1 {' '.join(sorted(own_names))}", *container.hosts),
-        mounts=tuple(filter(None, (_harmless(mount, filled) for mount in container.mounts))),
+        mounts=tuple(filter(None, (_mount_for_test(mount, filled) for mount in container.mounts))),
     )
     kept = {name: getattr(extensions.container, name) for name in _KEPT_SETTINGS}
     spec = replace(
@@ -267,7 +267,7 @@ _KEPT_SETTINGS: Final = (
 )
 
 
-def _harmless(mount: Mount, filled: Container[str]) -> Mount | None:
+def _mount_for_test(mount: Mount, filled: Container[str]) -> Mount | None:
     """Return the mount that a test gets in place of a service's, or None if it gets none.
 
     A volume becomes an anonymous one. Of the node's paths only single files stay, read-only.
@@ -284,10 +284,13 @@ def _harmless(mount: Mount, filled: Container[str]) -> Mount | None:
     return mount
 
 
-async def _tested(
+async def _backups_at(
     directories: BackupDirectories, generations: Mapping[str, int], at: Timestamp
 ) -> dict[str, VolumeBackup]:
-    """Return the backups that show all these volumes `at` a moment; for 0, the newest ones."""
+    """Return a backup of each volume that shows it at the moment `at`; for 0, the newest moment.
+
+    `generations` identifies the data of each volume, so that backups of replaced data are ignored.
+    """
     listed = await directories.list()
     kept = [backup for backup in listed if generations.get(backup.volume) == backup.generation]
     moments = [at] if at else sorted({backup.taken_at for backup in kept}, reverse=True)
@@ -299,7 +302,10 @@ async def _tested(
 
 
 def _within(files: Path, name: str) -> Path:
-    """Return a path in a backup; its links were made by a container, and may lead anywhere."""
+    """Return a path in a backup, and refuse one that is missing or leads out of the backup.
+
+    The links in a backup were made by a container, and may lead anywhere.
+    """
     path = Path(os.path.realpath(files / name.replace("\0", "")))  # `resolve` raises in a loop
     if not path.is_relative_to(files.resolve()) or not path.exists():
         raise FailedPrecondition(f"the backup does not have {name}")

@@ -21,6 +21,6 @@ async def wait_for_server(engine: Engine, container: str) -> None:
         is_starting = True
         while is_starting:
             is_starting = await in_thread(is_not_listening, await engine.inspect(container))
-            await asyncio.sleep(LOOK_S)  # also at last: servers listen before they accept clients
+            await asyncio.sleep(LOOK_S)  # even after success: servers listen before they are ready
 
     await wait_at_most(LONGEST_S, wait())

@@ -2,6 +2,9 @@
 
 `cluster.features.backups.steps` defines the steps. Their handlers are registered with the node's
 `VolumeSteps`, whose mirrors and staging directories they use.
+
+A *mirror* is a local snapshot beside a volume. A *lasting* mirror is kept between backup runs, so
+that it is quickly updated, and is *lent* to one run at a time.
 """
 
 import asyncio
@@ -57,21 +60,21 @@ class BackupSteps:
         self._state_dir = state_dir
         self._forbidden = forbidden
         self.directories = BackupDirectories(engine)
-        self._lasting: dict[str, Mirror] = {}  # by volume, as are the next three
-        self._known: dict[str, Known] = {}
-        self._until_s: dict[str, float] = {}
-        self._lent: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._lasting_mirrors: dict[str, Mirror] = {}  # by volume, as are the next three
+        self._known_checksums: dict[str, Known] = {}
+        self._mirror_expiry_s: dict[str, float] = {}
+        self._mirror_locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         volumes.cleanups.append(self.directories.tidy)
         volumes.handle(
             streaming(steps.LendMirror, self._lend),
-            plain(steps.RemoveMirror, lambda step: self._unmirror(step.volume)),
+            plain(steps.RemoveMirror, lambda step: self._remove_mirror_when_free(step.volume)),
             plain(steps.Dump, self._dump),
             plain(steps.Describe, self._describe),
             streaming(steps.SaveOffsite, self._save_offsite),
             plain(steps.CheckRestic, lambda _: in_thread(check_restic)),
             streaming(steps.ExpectBackups, self._expect),
             streaming(steps.ReceiveBackup, self._receive),
-            plain(steps.SumBackup, self._sums),
+            plain(steps.SumBackup, self._write_checksums),
             plain(steps.PublishBackup, self._publish),
             plain(steps.RenewBackup, self._renew),
             plain(steps.DropBackup, self._drop),
@@ -87,44 +90,47 @@ class BackupSteps:
         """Remove the mirrors that no leader has asked for in time, until cancelled."""
         while True:
             await asyncio.sleep(_EXPIRE_MIRRORS_EVERY_S)
-            for name, until_s in list(self._until_s.items()):
-                if until_s < asyncio.get_running_loop().time() and not self._lent[name].locked():
-                    await self._unmirror(name)
+            for name, until_s in list(self._mirror_expiry_s.items()):
+                if (
+                    until_s < asyncio.get_running_loop().time()
+                    and not self._mirror_locks[name].locked()
+                ):
+                    await self._remove_mirror_when_free(name)
 
     # -- at the source -----------------------------------------------------------------------
 
     async def _lend(self, step: steps.LendMirror, _: Received, send: Send) -> None:
         """Lend a volume's lasting mirror to a backup run, until the leader ends the step."""
         name = step.volume
-        async with self._lent[name]:
+        async with self._mirror_locks[name]:
             root = await self._volumes.root(name)
             check_restored(root, name)
-            if name in self._lasting and self._lasting[name].mark != mark_of(root):
+            if name in self._lasting_mirrors and self._lasting_mirrors[name].mark != mark_of(root):
                 await self._remove_mirror(name)
-            if name not in self._lasting:
+            if name not in self._lasting_mirrors:
                 if not await in_thread(can_clone, root):
                     _check_room(f"a mirror of {name}", await in_thread(disk_usage, root), root)
                 directory = root.with_name(f"{MIRROR_PREFIX}lasting")
-                self._lasting[name] = Mirror(root, directory, notes_changes=False)
-            self._volumes.mirrors[step.transfer_id, name] = self._lasting[name]
+                self._lasting_mirrors[name] = Mirror(root, directory, notes_changes=False)
+            self._volumes.mirrors[step.transfer_id, name] = self._lasting_mirrors[name]
             try:
                 await stay(send)
             finally:
                 del self._volumes.mirrors[step.transfer_id, name]
-                self._until_s[name] = asyncio.get_running_loop().time() + step.keep_s
+                self._mirror_expiry_s[name] = asyncio.get_running_loop().time() + step.keep_s
                 with contextlib.suppress(OSError):  # the volume is gone
                     if not room_at(root):  # the service needs the disk more
                         await self._remove_mirror(name)
 
-    async def _unmirror(self, name: str) -> None:
-        async with self._lent[name]:
+    async def _remove_mirror_when_free(self, name: str) -> None:
+        async with self._mirror_locks[name]:
             await self._remove_mirror(name)
 
     async def _remove_mirror(self, name: str) -> None:
-        self._known.pop(name, None)
-        self._until_s.pop(name, None)
-        if name in self._lasting:
-            await clean_up(self._lasting.pop(name).remove)
+        self._known_checksums.pop(name, None)
+        self._mirror_expiry_s.pop(name, None)
+        if name in self._lasting_mirrors:
+            await clean_up(self._lasting_mirrors.pop(name).remove)
 
     async def _dump(self, step: steps.Dump) -> int:
         """Run the dump command in a task's container, into the run's mirror; return the size."""
@@ -160,14 +166,15 @@ class BackupSteps:
         return size
 
     async def _describe(self, step: steps.Describe) -> FrozenVolume:
+        """Return the digest and size of a run's mirror; a lasting one's checksums are cached."""
         mirror = self._volumes.mirror(step.transfer_id, step.volume)
         name = step.volume
-        is_lasting = mirror is self._lasting.get(name)
-        known = self._known.get(name, {}) if is_lasting else {}
+        is_lasting = mirror is self._lasting_mirrors.get(name)
+        known = self._known_checksums.get(name, {}) if is_lasting else {}
         await in_thread(mirror.tidy)
         listing = await in_thread(list_files, mirror.files, known, is_written=True)
         if is_lasting:
-            self._known[name] = listing.known
+            self._known_checksums[name] = listing.known
         if mirror.mark != mark_of(await self._volumes.root(name)):
             raise Unavailable(f"volume {name} was replaced meanwhile")
         return FrozenVolume(
@@ -214,7 +221,7 @@ class BackupSteps:
         )
         await run_beside(work, watch_room(incoming, step.volume))
 
-    async def _sums(self, step: steps.SumBackup) -> str:
+    async def _write_checksums(self, step: steps.SumBackup) -> str:
         """Store the checksums of a backup that has arrived, and return their digest."""
         incoming = await self._incoming(step.volume, step.transfer_id)
         known = dict[bytes, bytes]()
@@ -285,6 +292,7 @@ class BackupSteps:
         await set_aside(self._engine, step.volume, step.new_name, self._volumes.remove)
 
     async def _discard(self, step: steps.DiscardUnwritten) -> bool:
+        """Remove a volume unless a container has written to it; return whether it is gone."""
         await self._volumes.pauses.check_unused([step.volume])
         try:
             volume = await self._engine.volume(step.volume)

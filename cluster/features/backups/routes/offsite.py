@@ -138,8 +138,8 @@ async def restore(api: RequestContext, request: ApiRequest) -> web.StreamRespons
 async def restore_cluster(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Restore the cluster and its images from a destination; its volumes follow.
 
-    With ``job`` the response is the ID of a job. A client that asks again gets the same one, until
-    a client has seen its end.
+    With ``job`` the response is the ID of a job. A client that repeats the request gets the same
+    job, until some client has seen that the job has ended.
     """
     wanted = replace(decode_restore_from(await request.body()), author=api.author)
     assert wanted.source is not None

@@ -89,7 +89,10 @@ def reported_anonymous(
 
 @functools.lru_cache(maxsize=2)
 def unadopted_volumes(nodes: Table[Node]) -> frozenset[str]:
-    """Return the anonymous volumes whose data no backup can read before their task is replaced."""
+    """Return the anonymous volumes that are still part of a container of an earlier release.
+
+    No backup can read their data before their task is replaced.
+    """
     reported = (volume for found in _reported(nodes).values() for _, volume in found)
     return frozenset(volume.name for volume in reported if UNADOPTED_LABEL in volume.labels)
 

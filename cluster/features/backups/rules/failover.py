@@ -6,6 +6,9 @@ majority confirms after the request, and not to a node that is down. Every lease
 requested before the log entry that marked the node down. A leader that has seen this log entry
 waits on its own monotonic clock for longer than a lease lasts, and a new leader begins that wait
 anew. No wall clock counts. `leader.recovery` acts on these decisions.
+
+A *lease* is the leader's permission to run those containers for a limited time. A volume is *set
+aside* by moving its data to a volume with another name.
 """
 
 from collections.abc import Mapping
@@ -70,7 +73,7 @@ def check_target(state: ClusterState, chosen: BackupSet) -> None:
     """Check that the services of some volumes can start on the node with their backups.
 
     Raises:
-        FailedPrecondition: they cannot, so a failover would give up the data for nothing.
+        FailedPrecondition: they cannot start, so a failover would give up the data for nothing.
     """
     target = chosen.node
     reasons = [why_not_on(state, target, chosen.names)]
@@ -93,7 +96,7 @@ def mounted_paths(state: ClusterState, name: str) -> tuple[str, ...]:
 
 
 def fate_of(state: ClusterState, left: LeftVolume, node: Node) -> Fate:
-    """Return what happens now to a volume that a recovery or a renewal has left on a node."""
+    """Return what happens now to a volume on a node that its services have left."""
     home = homes_of(state).get(left.name)
     if node.status.state != "ready" or (home is not None and home.hold is not None):
         return "wait"

@@ -3,6 +3,9 @@
 `leader.runs` makes the backups. Each belongs to a generation of its volume's data, which the
 volume's home names. Loading, recovering or emptying a volume ends a generation, and moving it does
 not. Backups of former generations are never replaced, and `retention` chooses among the others.
+
+A volume's *home* is the record of the node that has its data. Its *policy* is the backup settings
+of its mount. A *renewable* volume is one that any node can make anew without loss.
 """
 
 import functools
@@ -121,8 +124,9 @@ def check_backups(tx: Writer, spec: ServiceSpec) -> None:
 def desired_backups(state: ClusterState) -> dict[str, DesiredBackup]:
     """Return the volumes with a policy by name.
 
-    Of several services the first by name counts, but a job only if there is no other: dumps need a
-    task that runs, and restore tests one that serves the data.
+    If several services give a volume a policy, the first by name counts. A job counts only if there
+    is no other service, because dumps need a task that runs, and restore tests need one that serves
+    the data.
     """
     return {name: desired for group in groups_of(state) for name, desired in group.members.items()}
 
@@ -145,7 +149,11 @@ class _Groups(NamedTuple):
 
 @functools.lru_cache(maxsize=1)  # the leader's loops ask each second
 def _groups(services: Table[Service], storage: StorageMap, unadopted: frozenset[str]) -> _Groups:
-    """Group the volumes with a policy as their tasks need them, leaving out `unadopted` ones."""
+    """Group the volumes with a policy as their tasks need them.
+
+    The `unadopted` volumes are left out, as their data is still in containers of an earlier
+    release.
+    """
     members: dict[str, DesiredBackup] = {}
     asking = (service for service in services if _has_label(service.spec, BACKUPS_LABEL))
     for service in sorted(asking, key=lambda service: (_is_job(service), service.spec.name)):
@@ -176,10 +184,10 @@ def below_dumps(state: ClusterState, dumps: Collection[str]) -> dict[str, Anonym
 
 
 def owner_of(state: ClusterState, name: str) -> str:
-    """Return whose share the work on a volume uses, as users are told it.
+    """Return the owner whose share of the leader's queues the work on a volume uses, in words.
 
     Stacks that the same deploy tokens cover have one owner. So a token gains no share by making
-    stacks, and cannot use that of a stack which it may not deploy.
+    stacks, and cannot use the share of a stack which it may not deploy.
     """
     group = group_of(state, name)
     stack = group.stack if group else ""
@@ -362,11 +370,13 @@ def with_backups(state: ClusterState, node: Node, reported: Sequence[VolumeBacku
     dropped, because users are shown commands with them.
     """
     homes = homes_of(state)
-    had = {(backup.volume, backup.generation) for backup in node.backups}
+    reported_before = {(backup.volume, backup.generation) for backup in node.backups}
 
     def is_sent(backup: VolumeBackup) -> bool:
         home = homes.get(backup.volume)
-        return (backup.volume, backup.generation) in had or bool(home and node.id in home.keepers)
+        return (backup.volume, backup.generation) in reported_before or bool(
+            home and node.id in home.keepers
+        )
 
     accepted = []  # the newest first
     ranks = []  # of each accepted backup among those of its volume; 1 is the newest

@@ -1,4 +1,9 @@
-"""Judges the health of backups, on nodes and off-site, for listings, the diagnosis and metrics."""
+"""Judges the health of backups, on nodes and off-site, for listings, the diagnosis and metrics.
+
+A *group* is the volumes that are backed up at one moment, and a *set* is their backups on one node.
+A volume's *home* records the node with its data. The `line` of the off-site setting is the time at
+which this cluster began to write there, and is 0 after a restore until it resumes.
+"""
 
 from collections.abc import Iterator
 from typing import Final, NamedTuple
@@ -73,7 +78,7 @@ def healths(state: ClusterState) -> Iterator[Health]:
 
 
 def is_untested(state: ClusterState, health: Health) -> bool:
-    """Whether a volume's restore test has passed without an anonymous volume that has data now."""
+    """Whether the passed restore test of a volume has missed one of its anonymous volumes."""
     if health.home.restore_test is None or health.home.restore_test.error:
         return False
     dumped = below_dumps(state, health.group.dumps)

@@ -2,6 +2,9 @@
 
 `leader.recovery` carries the decision out, and the scheduler shows the offer in the tasks that
 wait. Only the newest backup is restored, unless a user names a node or a backup.
+
+The *offer* is the text that tells a user which backup exists and how to restore it. A volume's
+*home* is the node that has its data, and a *set* is the backups of its group on one node.
 """
 
 from collections.abc import Iterator, Sequence
@@ -60,7 +63,7 @@ def check_lost(state: ClusterState, name: str, names: Sequence[str], target: Nod
     """Check that a volume's data is out of reach, and that no task at work has one of `names`.
 
     Raises:
-        FailedPrecondition: its own data can be used.
+        FailedPrecondition: the volume is not lost, or a task still uses one of `names`.
     """
     home = homes_of(state).get(name)
     for node in state.nodes:
@@ -134,8 +137,8 @@ def stops_after_s(state: ClusterState, name: str) -> int:
     `failover_after` than the present one makes the time longer.
 
     Raises:
-        FailedPrecondition: its policy asks for that, but it is not safe, the node was switched off
-            on purpose, or the service could not start on the backup.
+        FailedPrecondition: the policy asks for a failover, but that is not safe, the node was
+            switched off on purpose, or the service could not start on the backup.
     """
     group = groups.group_of(state, name)
     node = home_node(state, name)
@@ -175,7 +178,7 @@ def offer_for(state: ClusterState, name: str, now: Timestamp) -> Offer | None:
 
 
 def age_of(moment: Timestamp, now: Timestamp) -> Offer:
-    """Return the time since a moment in words, and when they change."""
+    """Return the time since a moment in words, and the time at which those words change."""
     age_s = max(0, now - moment) // SECOND_NS
     fitting = (unit for unit, unit_s in _UNITS_S.items() if age_s >= _FEWEST_UNITS * unit_s)
     unit = next(fitting, "minute")

@@ -3,6 +3,9 @@
 `stranded` yields the storage that backups do not bring along. While a node is alive, the doctor and
 the listing of backups show it through `obstacles`. After the node's loss, restores and failovers
 use the same function, so they miss only storage that the user was warned about.
+
+A *group* is storage that services need together on one node. A volume's *policy* is the backup
+settings of its mount.
 """
 
 from collections import defaultdict

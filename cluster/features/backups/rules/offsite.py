@@ -166,7 +166,10 @@ def write_offsite(tx: Transaction, setting: Offsite | None) -> None:
 
 
 def with_destination(setting: Offsite, destination: Destination) -> Offsite:
-    """Return the setting for a destination; no worker ever gets new credentials."""
+    """Return the setting with another destination.
+
+    If the credentials change, `older_nodes` is emptied, so that no worker gets the new ones.
+    """
     is_same = destination.credentials == setting.destination.credentials
     return replace(
         setting, destination=destination, older_nodes=setting.older_nodes if is_same else ()
@@ -243,7 +246,10 @@ def note(tx: Transaction, url: str, name: str, **outcome: Any) -> None:
 
 
 def _of_removed_stacks(state: ClusterState) -> set[str]:
-    """Return the volumes that a rollback may start empty; it then names their snapshots."""
+    """Return the volumes of removed stacks that a rollback can bring back.
+
+    Their records are kept, because a rollback that starts a volume empty names its snapshots.
+    """
     archived = (revision for revision in state.revisions if is_archived(revision.stack))
     specs = (spec for revision in archived for spec in revision.services)
     return {mount.source for spec in specs for mount in mounts_of(spec.task_template)}
@@ -259,7 +265,8 @@ def due_jobs(
 ) -> list[Job]:
     """Return the jobs that are to begin; no two have the same name, and none a `busy` one.
 
-    `saved_places` are the `places_of` the state that was saved last, if the leader knows them.
+    `saved_places` is the result of `places_of` for the state that was saved last, if the leader
+    knows it.
     """
     jobs: list[Job] = [*due_groups(state, now)]
     expected = (node.status for node in unreported_nodes(state) if not node.status.has_left)
@@ -288,7 +295,11 @@ def places_of(state: ClusterState) -> object:
 
 
 def is_backup_due(state: ClusterState, now: Timestamp, saved_places: object = None) -> bool:
-    """Whether the cluster's backup there is old, or lacks a user's change or the place of data."""
+    """Whether the off-site backup of the cluster's state must be renewed.
+
+    That is so if it has failed or is old, or if a user has changed something or data has moved
+    since.
+    """
     setting = offsite_of(state)
     if setting is None or setting.is_paused:
         return False

@@ -2,6 +2,10 @@
 
 `leader.runs` carries it out. Times that end in `_s` are of the leader's monotonic clock.
 
+A *group* is the volumes that are backed up at one moment. A volume's *home* records the node with
+its data. A *generation* of the data lasts until it is replaced, as by a restore. A *mirror* is the
+local snapshot that a run reads.
+
 This module matches text of older nodes, tar and rsync.
 """
 
@@ -181,8 +185,8 @@ def is_due(state: ClusterState, group: Group, now: Timestamp) -> bool:
 def targets(state: ClusterState, group: Group, source: Node) -> list[Node]:
     """Return the nodes that may keep backups, the best first.
 
-    The constraints of all services that need the volumes keep data off a node as they do tasks,
-    except those that name the one node.
+    A node must meet the constraints of all services that need the volumes. Constraints that name a
+    single node are ignored, as no other node could meet them.
     """
     services = storage_map(state).group_of(Storage("volume", group.names[0])).services
     asking = (desired.service for desired in group.members.values())
@@ -231,7 +235,7 @@ def check_replaced(state: ClusterState, name: str) -> None:
     """Check that the stale backups of a volume that asks for backups are not its only ones.
 
     Raises:
-        FailedPrecondition: they are.
+        FailedPrecondition: the volume has no undamaged backup of its present data.
     """
     is_good = (not kept.backups[0].is_damaged for kept in backup_sets(state, [name]))
     if name in backed_up_names(state) and not any(is_good):
@@ -253,8 +257,9 @@ def is_lack_of_room(error: ClusterError) -> bool:
 def dumping_task(state: ClusterState, group: Group, name: str, source: Node) -> str:
     """Return the task in whose container the dump of a volume is written.
 
-    A command runs only with the settings beside which it was accepted: a token may have replaced
-    settings that it has no right to, while their task still runs.
+    The task must have been started with this dump command, or be up to date. Otherwise a deploy
+    token could replace settings that it has no right to, and have its command run in the old task
+    that still has them.
 
     Raises:
         Unavailable: none runs.
@@ -283,9 +288,10 @@ def next_moment(state: ClusterState, group: Group, now: Timestamp) -> Timestamp:
 def accept(
     tx: Transaction, before: VolumeHome, frozen: FrozenVolume, backup: VolumeBackup
 ) -> VolumeBackup:
-    """Return the record of a volume that was frozen when it had the home `before`.
+    """Complete the record of a backup, and store the generation of its data in the home.
 
-    Data that was never backed up begins a generation, and so does a directory that was made anew.
+    `before` is the volume's home at the time when its snapshot was taken. Data that was never
+    backed up begins a generation, and so does a directory that was made anew.
 
     Raises:
         ClusterError: the data must not replace the backups.

@@ -62,7 +62,7 @@ def _is_due(state: ClusterState, group: groups.Group, name: str, now: Timestamp)
 def next_restore_test(
     state: ClusterState, name: str, desired: groups.DesiredBackup, now: Timestamp
 ) -> Timestamp:
-    """Return when the backups of a volume are or were to be verified; 0 if it has had none."""
+    """Return when the backups of a volume are or were to be verified; 0 if it has no backups."""
     home = homes_of(state).get(name)
     if home is None or not home.generation or not desired.policy.backups:
         return Timestamp(0)

@@ -1,7 +1,7 @@
 """Decides which older backups a node keeps, and which it gives up when its disk is full.
 
-What is kept are moments, so the volumes of a group can always be restored together. A backup stays
-while it shows its volume at one of these:
+The rules keep moments rather than single backups, so the volumes of a group can always be restored
+together. A backup stays while it shows its volume at one of these:
 
 | reason | moment |
 |---|---|
@@ -69,9 +69,9 @@ def surplus(
 ) -> Iterator[tuple[Node, VolumeBackup]]:
     """Yield the backups to remove after a run, each with its node.
 
-    `made` has what the run has made or renewed on each node, which may not be reported yet. A node
-    that has got nothing keeps only the moments that those nodes lack, provided that the run has
-    made all the backups that the group asks for.
+    `made` has what the run has made or renewed on each node, which may not be reported yet. If the
+    run has made all the backups that the group asks for, a node outside `made` keeps only the
+    moments that the nodes in `made` lack.
     """
     kept = {}
     for node in state.nodes:
@@ -104,7 +104,7 @@ def _unneeded(
 def expendable(state: ClusterState, group: Group, node: Node) -> list[list[VolumeBackup]]:
     """Return the backups that a full disk gives up for a group, run by run, the oldest first.
 
-    They are all of the group's own stack, as a stack must not cost others their backups.
+    They all belong to the group's own stack, so that no stack can push out the backups of another.
     """
     found: list[VolumeBackup] = []
     for other in groups_of(state):
@@ -177,7 +177,8 @@ def has_shrunk(before: VolumeBackup, after: VolumeBackup) -> bool:
 def shrink_warning(state: ClusterState, group: Group, name: str) -> VolumeWarning | None:
     """Return a warning if a volume has shrunk.
 
-    The warning ends when the backup from before is older than all daily ones. That backup stays.
+    The warning ends when the last large backup is older than all daily ones. That backup is still
+    kept.
     """
     kept = (backup for node in _keepers(state, group) for backup in current_on(state, node, [name]))
     backups = [backup for backup in kept if not backup.is_damaged]

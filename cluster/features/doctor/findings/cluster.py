@@ -2,6 +2,9 @@
 
 It adds the problems that show in the cluster's state. `leader.queries` sends the orders. All nodes
 run their checks at the same time, because they answer each other's packets.
+
+To test the networks, each node sends probe packets to its *neighbours*, a few other nodes that are
+chosen by their place in the *ring*, the sorted list of the nodes' network indexes.
 """
 
 import re
@@ -140,7 +143,7 @@ def findings(
 
     Args:
         state: the cluster's.
-        responses: those that arrived in time; None if the nodes were not asked.
+        responses: the reports that arrived in time; None if the nodes were not asked.
         now: the leader's time.
         lagging: managers that lag behind the leader.
         hosts: for nodes that are down, whether their hosts respond.
@@ -165,7 +168,8 @@ def findings(
         if response.content.network is not None
     }
     found += exposure.firewall_findings(state, bypassed)
-    found += dict.fromkeys(_between(state, responses))  # plain and encrypted networks may agree
+    # Plain and encrypted networks may give the same finding, which is shown once.
+    found += dict.fromkeys(_path_findings(state, responses))
     return tuple(sorted(found, key=_rank))
 
 
@@ -390,7 +394,7 @@ def _certificate(node: Node, state: ClusterState, now: Timestamp) -> Iterator[Fi
         yield finding("warning", "certificates", node, text, remedy, "end")
 
 
-def _between(state: ClusterState, responses: Responses) -> Iterator[Finding]:
+def _path_findings(state: ClusterState, responses: Responses) -> Iterator[Finding]:
     """Yield the problems of the paths between nodes, for plain and for encrypted networks."""
     plain = []
     encrypted = []
@@ -411,7 +415,10 @@ def _between(state: ClusterState, responses: Responses) -> Iterator[Finding]:
 def _of_pairs(
     pairs: Iterable[tuple[_Tested, _Tested]], port: int, encryption_bytes: int
 ) -> Iterator[Finding]:
-    """Yield the problems of plain networks, or of encrypted ones, whose packets are smaller."""
+    """Yield the problems between pairs of nodes that have probed each other.
+
+    `encryption_bytes` is 0 for plain networks, and else what encryption adds to each packet.
+    """
     networks = "encrypted networks" if encryption_bytes else "networks"
     for (node, own), (other, others) in pairs:
         reach = _reach(own, other.network_index)

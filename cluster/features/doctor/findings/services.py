@@ -1,6 +1,6 @@
 """Finds services whose tasks do not run, keep failing, or get poor limits from engines; pure.
 
-`cluster` adds these findings to those about nodes. A service is judged by the rules for
+The module `cluster` adds these findings to those about nodes. A service is judged by the rules for
 deployments (`cluster.orchestrator.rollout_outcome`), as if it had been deployed ten minutes ago.
 """
 
@@ -29,7 +29,7 @@ from stack.engine_api.rollout_rules import (
 from stack.engine_api.well_known import FREE_SPACE
 
 MINUTES: Final = 10
-"""Failures of tasks that run again count for so long."""
+"""For so many minutes a task's failure counts, even if its replacement runs."""
 
 _ENDS: Final = frozenset({TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED})
 
@@ -149,7 +149,7 @@ def _not_running(state: ClusterState, facts: ServiceFacts) -> Iterator[Finding]:
 
 
 def _names_held_volume(state: ClusterState, error: str) -> bool:
-    """Whether an error names a volume and the reason for its hold, such as a move in a drain."""
+    """Whether an error says that a task only waits for a transfer of its volume, such as a move."""
     words = error.split()
     homes = homes_of(state).items()
     return any(home.hold and name in words and home.hold.reason in error for name, home in homes)
@@ -193,7 +193,7 @@ def _finding(
     remedy: str,
     culprits: Sequence[TaskFacts],
 ) -> Finding:
-    """Return a finding on the node of the last culprit."""
+    """Return a finding about a service, on the node of the last task in `culprits`."""
     task = state.task(TaskId(culprits[-1].id)) if culprits else None
     node_id = task.node_id if task is not None else NodeId("")
     node = state.node(node_id)

@@ -3,6 +3,9 @@
 `cluster.locality.storage` says which services need which storage on one node. The scheduler keeps
 new tasks together, but it moves no running task. So the tasks of an earlier release, and the
 replicas of one service, may be apart.
+
+*Storage* is a volume or the path of a bind mount. A mount is *binding* if its task must run on the
+node with the data.
 """
 
 from collections import defaultdict
@@ -58,7 +61,7 @@ def mount_findings(state: ClusterState) -> Iterator[Finding]:
 
 
 def _users(state: ClusterState) -> dict[Storage, list[_User]]:
-    """Return the running tasks of all storage; not of jobs, or of global services."""
+    """Return the running tasks that use each storage, except those of jobs and global services."""
     found: defaultdict[Storage, list[_User]] = defaultdict(list)
     storages = storage_map(state)
     for service in state.services:
@@ -76,7 +79,7 @@ def _users(state: ClusterState) -> dict[Storage, list[_User]]:
 
 
 def _split(state: ClusterState, storage: Storage, users: Sequence[_User]) -> Iterator[Finding]:
-    """Yield a finding if tasks on several nodes each have storage that should be one."""
+    """Yield a finding if tasks that should share some storage use it on different nodes."""
     if len({user.node.id for user in users}) <= 1:
         return
     node = _node_with_data(state, storage, users)
@@ -103,7 +106,7 @@ def _split(state: ClusterState, storage: Storage, users: Sequence[_User]) -> Ite
 
 
 def _beside_volume(state: ClusterState, path: Storage, user: _User) -> Iterator[Finding]:
-    """Yield a finding if a service runs on a directory whose path has a volume with data too."""
+    """Yield a finding if a project's path has data both in a bind mount and in a volume."""
     for node in state.nodes:
         for volume in node.volumes or ():
             relative = volume.labels.get(PATH_LABEL)
@@ -130,7 +133,10 @@ def _beside_volume(state: ClusterState, path: Storage, user: _User) -> Iterator[
 
 
 def _stands_for(state: ClusterState, path: Storage, relative: str) -> bool:
-    """Whether a bind mount is of a relative path; stacks of earlier releases have no record."""
+    """Whether a bind mount is the one that the project's path `relative` has become.
+
+    Stacks of earlier releases have no record of that, so the end of the path is compared.
+    """
     records = state.cluster.project_paths.get(path.stack) if state.cluster else None
     if records is None:
         return path.name.endswith(f"/{relative}")
@@ -139,7 +145,7 @@ def _stands_for(state: ClusterState, path: Storage, relative: str) -> bool:
 
 
 def _node_with_data(state: ClusterState, storage: Storage, users: Sequence[_User]) -> Node | None:
-    """Return the node that counts for some storage; None if each node is meant to have its own."""
+    """Return the node whose copy of some storage is the real one; None if each may have its own."""
     if storage.kind == "volume":
         if not VolumePlaces(state, Timestamp(0)).nodes_with_data(storage.name):
             return None  # the engines know it as a network file system, or as scratch

@@ -37,7 +37,7 @@ class _Login(NamedTuple):
 
 
 class LoginChecks:
-    """Knows which logins were refused; a registry that does not respond changes nothing."""
+    """Remembers refused logins; if a registry does not respond, the last result stays."""
 
     def __init__(self, manager: ManagerContext) -> None:
         self._manager = manager
@@ -50,7 +50,7 @@ class LoginChecks:
         self._refused &= logins
         async with EngineClient(self._manager.engine_socket) as engine, TaskGroup() as group:
             for login in logins:
-                group.create_task(self._try(engine, login))
+                group.create_task(self._try_login(engine, login))
 
     def findings(self, state: ClusterState, _: Timestamp) -> Iterator[Finding]:
         """Yield the services that still have a refused login."""
@@ -77,7 +77,7 @@ class LoginChecks:
                 if (host := registry_host(container.image)) in needed:
                     yield service.spec.name, _Login(host, auth.encoded)
 
-    async def _try(self, engine: EngineClient, login: _Login) -> None:
+    async def _try_login(self, engine: EngineClient, login: _Login) -> None:
         with suppress(ClusterError, TimeoutError):
             auth = {
                 key.lower(): value for key, value in decode_registry_auth(login.encoded).items()
@@ -85,9 +85,8 @@ class LoginChecks:
             auth["serveraddress"] = login.host
             async with asyncio.timeout(TIMEOUT_S), self._slots:
                 response = await engine.request("POST", "/auth", content=auth)
-            if response.status == HTTPStatus.OK or auth.get(
-                "registrytoken"
-            ):  # which only pulls use
+            # A registry token is used only for pulls, so a failed login says nothing about it.
+            if response.status == HTTPStatus.OK or auth.get("registrytoken"):
                 self._refused.discard(login)
             elif _REFUSAL.search(response.body):
                 self._refused.add(login)

@@ -57,7 +57,11 @@ class Doctor:
             return await self._ask_nodes()
 
     def monitor(self) -> Monitor:
-        """Return a function that finds problems in the state, and seldom asks the nodes too."""
+        """Return the function by which alerts get the current problems.
+
+        Each call examines the state. The nodes are asked only now and then, and what they have
+        reported last is included until the next time.
+        """
         of_nodes: dict[str, Finding] = {}  # by subject, what only the last query of nodes found
         ask_at_s = self._clock.monotonic_s()
 

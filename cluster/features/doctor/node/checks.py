@@ -30,7 +30,7 @@ COUNTERS_TIMEOUT_S: Final = 8.0
 
 ENGINE_TIMEOUT_S: Final = 5.0
 NETWORKS_TIMEOUT_S: Final = 15.0
-"""Less than the leader waits: stack-netd hangs with the engine, and the report says why."""
+"""Less than the leader waits, so that it gets a report if a hung engine makes stack-netd hang."""
 LIMITS_TIMEOUT_S: Final = 4.0
 """The other checks take as long; a node with very many tasks reports on some of them."""
 
@@ -126,7 +126,7 @@ async def read_counters(
 async def task_limits(engine: Engine) -> dict[str, TaskLimits]:
     """Return by the ID of a service the limits of its running task with the largest log."""
     found: dict[str, TaskLimits] = {}
-    with contextlib.suppress(ClusterError, TimeoutError):  # another check names the engine
+    with contextlib.suppress(ClusterError, TimeoutError):  # `check_engine` reports a failing engine
         async with asyncio.timeout(LIMITS_TIMEOUT_S):
             filters = {"label": [SERVICE_ID_LABEL], "status": ["running"]}
             for container in await engine.list_containers(filters):

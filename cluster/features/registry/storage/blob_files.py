@@ -1,8 +1,8 @@
 """Keeps the blobs of images as files named by their digest, and receives them in chunks.
 
 A blob that is not complete has the suffix ``.part``. It stays when a transfer breaks off, so that
-the next one continues there. Each deploy token has parts of its own, so that it cannot spoil what
-others send with a wrong byte. All methods block, and `image_store` calls them in threads.
+the next one continues there. Each deploy token has its own ``.part`` files, so that its wrong bytes
+cannot spoil what others send. All methods block, and `image_store` calls them in threads.
 """
 
 import contextlib
@@ -33,7 +33,7 @@ class BlobFiles:
         self._directory = directory
 
     def state(self, digest: str, token: str = "") -> BlobState:
-        """Return how much of a blob is here, of an unfinished one what a token has sent."""
+        """Return how much of a blob is here; if it is unfinished, how much `token` has sent."""
         path = self._path(digest)
         try:
             return BlobState(received_bytes=path.stat().st_size, is_complete=True)
@@ -97,7 +97,9 @@ class BlobFiles:
             raise NotFound(f"no blob {digest}") from None
 
     def sweep(self, kept: Collection[str], removed: Collection[str], before_s: float) -> int:
-        """Remove the blobs in `removed`, and those that are unknown and older than a Unix time.
+        """Remove the blobs in `removed`, and old files that are unfinished or not in `kept`.
+
+        A file is old if it was last written before the Unix time `before_s`.
 
         Returns:
             How many bytes that has freed.

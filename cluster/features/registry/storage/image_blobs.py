@@ -14,7 +14,7 @@ from cluster.model.placement import Platform
 from cluster.model.pushed_image import PushedImage
 
 MOST_BLOBS: Final = 5000
-"""Of one image, in all its platforms."""
+"""The most blobs that one image may have, in all its platforms."""
 
 _MOST_BYTES: Final = 16 << 20  # of its manifests
 
@@ -30,7 +30,7 @@ class Blobs(NamedTuple):
 
 
 class Survey(NamedTuple):
-    """The blobs of the images that are kept, those of removed ones only, and what tokens take."""
+    """The blobs of kept images, the blobs that only removed images have, and each token's bytes."""
 
     kept: set[str]
     removed: set[str]
@@ -41,7 +41,7 @@ def blobs_of(files: BlobFiles, digest: str, only: Collection[Platform] = ()) -> 
     """Find the blobs of an image, in all its platforms or `only` in these.
 
     Raises:
-        InvalidArgument: a manifest is none, or the image has too many parts.
+        InvalidArgument: a manifest is invalid, or the image has too many parts.
     """
     found: dict[str, int] = {}
     missing: list[str] = []
@@ -67,7 +67,7 @@ def blobs_of(files: BlobFiles, digest: str, only: Collection[Platform] = ()) -> 
                 f"{_MOST_BYTES >> 20} MiB together"
             )
         manifest = read_manifest(files.read(one, 0, MAX_MANIFEST_BYTES)[0], only)
-        only = ()  # a part is kept whole
+        only = ()  # the platforms narrow only the top manifest
         waiting += [(below, manifest.is_index) for below in manifest.references]
         if len(found) + len(waiting) > MOST_BLOBS:
             raise InvalidArgument(f"image {digest}: it has more than {MOST_BLOBS} layers")

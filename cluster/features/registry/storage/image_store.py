@@ -2,6 +2,10 @@
 
 The blobs are files (`blob_files`), the names are records in one file beside them. `replication`
 brings both to the other managers.
+
+A blob is *named* once a recorded image has it, and a *sweep* deletes the blobs that are not needed.
+The record of a removed image stays for a while, so that the other managers learn of the removal.
+*Packs* are the large paths of projects, which are stored like images.
 """
 
 import asyncio
@@ -46,7 +50,7 @@ _THREADS: Final = 4
 T = TypeVar("T")
 
 _Key = tuple[str, str, str]
-"""Name, digest, and the token that has pushed it: its push must not replace an administrator's."""
+"""An image's name, digest and deploy token. So a token's push never replaces an administrator's."""
 
 Only = tuple[Platform, ...]
 """The platforms for which an image from a registry is stored; empty for all."""
@@ -108,11 +112,11 @@ class ImageStore:
         self._quota.check(token, "", 1, limit_bytes)
 
     async def blob(self, digest: str, token: str = "", push: str = "") -> BlobState:
-        """Return how much of a blob is here, which then stays for `push`; see `BlobFiles.state`."""
+        """Return how much of a blob is here, and keep that from sweeps while `push` runs."""
         loop = asyncio.get_running_loop()
         state = await loop.run_in_executor(self._threads, self._files.state, digest, token)
         if state.received_bytes:
-            self._heard(token, push).needs.add(digest)
+            self._touch_push(token, push).needs.add(digest)
         return state
 
     async def write(
@@ -123,7 +127,7 @@ class ImageStore:
         `push` is the ID that a client has given its push. Managers and older clients give none.
 
         Raises:
-            NoSpace: the disk does not take it. Blobs that only the push of this ID needs go.
+            NoSpace: the disk has no room. The blobs that only this push needs are then removed.
             PermissionDenied: the deploy token that sends it has no room left.
         """
         try:
@@ -144,14 +148,16 @@ class ImageStore:
             if token:
                 state = await self.blob(digest, token, push)
                 if state.is_complete:
-                    return state  # another one has sent it: it is not this token's to lose
+                    return (
+                        state  # sent by another push, so a failure of this one must not remove it
+                    )
             try:
                 state = await self._in_thread(self._files.write, digest, offset, size, data, token)
             except (InvalidArgument, NoSpace):  # it was removed
                 self._quota.release((digest,))
                 raise
             if state.received_bytes:
-                running = self._heard(token, push)
+                running = self._touch_push(token, push)
                 running.needs.add(digest)
                 if state.received_bytes > offset:
                     running.sent.add(digest)
@@ -159,7 +165,7 @@ class ImageStore:
             self._writing.pop((digest, token), None)
         return state
 
-    def _heard(self, token: str, push: str) -> _Push:
+    def _touch_push(self, token: str, push: str) -> _Push:
         """Note that a push still runs, and return it."""
         pushes = self._pushes[token]
         running = pushes[push] = pushes.pop(push, _Push())
@@ -168,7 +174,7 @@ class ImageStore:
             del pushes[next(iter(pushes))]
         return running
 
-    def _needed(self) -> set[str]:
+    def _blobs_of_running_pushes(self) -> set[str]:
         """Return the blobs of the pushes that still run, and forget the other pushes."""
         since = self._clock.now() - _QUIET_NS
         needed: set[str] = set()
@@ -183,7 +189,7 @@ class ImageStore:
         async with self._sweeping:
             if sent := self._pushes[token].pop(push, _Push()).sent:
                 kept = (await self._in_thread(image_blobs.survey, self._files, self.images)).kept
-                sent -= self._needed()
+                sent -= self._blobs_of_running_pushes()
                 await self._in_thread(self._files.sweep, kept, sent - kept, 0.0)
                 self._quota.release(sent)
 
@@ -268,10 +274,10 @@ class ImageStore:
     async def remove_unused(
         self, used: Collection[str], *, unused_for_ns: int
     ) -> list[PushedImage]:
-        """Remove images that are not `used` (digests) and were pushed longer ago than that.
+        """Mark images as removed that are not `used` and were pushed over `unused_for_ns` ago.
 
-        One that another user has pushed again stays with all its names: managers of older releases
-        know only one push of each image.
+        `used` has digests. A digest that anyone has pushed recently stays with all its names,
+        because managers of older releases know only one push of each image.
         """
         now = self._clock.now()
         kept = [record for record in self._images.values() if record.is_kept]
@@ -289,8 +295,9 @@ class ImageStore:
     async def sweep(self, unfinished_for_ns: int = UNFINISHED_FOR_NS) -> int:
         """Remove the blobs of removed images, and what is left of pushes that never ended.
 
-        To look at all images takes a while, so this does it once an hour if none was removed.
-        A push that broke off can go on for `unfinished_for_ns`; with less than a day it looks now.
+        Looking at all images takes a while, so it is done only once an hour, unless an image was
+        removed. The remains of a push are kept for `unfinished_for_ns`. If that is less than the
+        default, the sweep runs at once.
 
         Returns:
             How many bytes that has freed.
@@ -308,7 +315,7 @@ class ImageStore:
 
     async def _remove_unnamed(self, before_s: float) -> int:
         found = await self._in_thread(image_blobs.survey, self._files, self.images)
-        kept = self._needed().union(found.kept)
+        kept = self._blobs_of_running_pushes().union(found.kept)
         freed = await self._in_thread(self._files.sweep, kept, found.removed, before_s)
         present = await self._in_thread(self._files.digests)
         self._quota.count(found.bytes_by_token, present - found.kept)
@@ -362,7 +369,10 @@ def _merged(record: PushedImage, other: PushedImage) -> PushedImage:
 
 
 def _without_forgotten(images: Mapping[_Key, PushedImage], now: Timestamp) -> _Records:
-    """Leave out records of removals that all managers know: old ones, and if many are a day old."""
+    """Leave out the records of removals that are so old that all managers should know them.
+
+    If there are very many such records, the oldest ones go early, but never within a day.
+    """
     removed = [record.removed_at for record in images.values() if not record.is_kept]
     since = now - _FORGOTTEN_AFTER_NS
     if len(removed) > _MOST_REMOVED:

@@ -1,7 +1,8 @@
 """Limits how many images and bytes a deploy token may push, so that others find room.
 
 `image_store` asks before it takes a blob or a name. Each manager counts for itself what was sent to
-it since its start. A blob is "unnamed" until an image has it, or else is removed after a day.
+it since its start. A blob is "unnamed" until an image has it. If none does, it is removed after a
+day.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -11,13 +12,14 @@ from cluster.errors import PermissionDenied
 from cluster.model.pushed_image import PushedImage
 
 MOST_IMAGES: Final = 10_000
-"""Of one token: each name with each content that it has had."""
+"""The most images of one token. A name counts once for each content that it has had."""
 
 MOST_RECORD_BYTES: Final = 16 << 20
-"""Of all images, with removed ones: managers send them in one message, which has at most 64 MiB."""
+"""The largest size of all records, those of removed images included. Managers send them in one
+message, which has at most 64 MiB."""
 
 MOST_BLOBS: Final = 2000
-"""Unnamed ones of one token. An image has about ten, and a push names it at its end."""
+"""The most unnamed blobs of one token. An image has about ten, unnamed until its push ends."""
 
 _TOKEN_PERCENT: Final = 75
 """One token may take so much of the room for images, so that an administrator can still push."""
@@ -78,7 +80,10 @@ class PushQuota:
                 unnamed.pop(digest, None)
 
     def count(self, named: Mapping[str, int], present: Collection[str]) -> None:
-        """Take over what is on the disk: each token's bytes, and the blobs that no image has."""
+        """Replace the counts by what a scan of the disk has found.
+
+        `named` has the bytes of each token's images, and `present` the blobs that no image has.
+        """
         self._named = dict(named)
         gone = {digest for unnamed in self._unnamed.values() for digest in unnamed}
         self.release(gone.difference(present))

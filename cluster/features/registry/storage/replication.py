@@ -114,7 +114,7 @@ class ImageReplication:
         return tuple(_with_stacks(image, tokens) for image in self.files.images if image.is_kept)
 
     def named(self, image: str) -> tuple[PushedImage, ...]:
-        """Return those that were pushed under a name."""
+        """Return the images that were pushed under a name."""
         tokens = self._store.view().tokens
         return tuple(_with_stacks(pushed, tokens) for pushed in self.files.named(image))
 
@@ -157,7 +157,7 @@ class ImageReplication:
             if digest in response.refused
         )
         if len(refusals) * 2 > len(others) and digest not in used_digests(state):
-            # nodes look for an image on a majority, so its name must not lead to it
+            # Nodes give up once a majority lacks an image, so withdraw its name.
             await self.files.merge((replace(pushed, removed_at=pushed.pushed_at),))
             await self._exchange_with_all()
             await self.files.sweep()
@@ -198,7 +198,7 @@ class ImageReplication:
                     return
 
     async def exchange(self, _: NodeIdentity, request: ImagesRequest) -> ImagesResponse:
-        """Merge the records of another manager, and fetch what that one has more."""
+        """Merge the records of another manager, and fetch the blobs that are missing here."""
         await self.files.merge(request.images)
         await self.files.sweep()
         await wait_at_most(FETCH_WAIT_S, self._fetch_missing())
@@ -260,7 +260,10 @@ class ImageReplication:
                 lacking -= await self._fetch_blob(blob, lacking)
 
     async def _fetch_blob(self, digest: str, lacking_bytes: int) -> int:
-        """Fetch a blob, and return the bytes received. A large one needs `lacking_bytes` free."""
+        """Fetch a blob, and return the bytes received.
+
+        Before a large blob, it checks that `lacking_bytes`, the rest of the image, fit on the disk.
+        """
         first = offset = (await self.files.blob(digest)).received_bytes
         async with aclosing(self._source.chunks(digest, offset)) as chunks:
             async for chunk in chunks:
@@ -274,7 +277,7 @@ class ImageReplication:
 
 
 def _with_stacks(image: PushedImage, tokens: Table[DeployToken]) -> PushedImage:
-    """Add the stacks of a token's push that a manager of an older release has recorded."""
+    """Return an image with its token's stacks, which managers of older releases do not record."""
     if image.stacks or not image.token:
         return image
     stacks = {stack for token in tokens.find("name", image.token) for stack in token.stacks}

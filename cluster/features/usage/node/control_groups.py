@@ -91,7 +91,7 @@ def read_group(directories: Mapping[str, str]) -> Counters:
 def read_file(path: str) -> bytes:
     """Return the content of a file of the kernel.
 
-    Of lists, such as network devices and mounts, it returns at most 4 KiB at a time.
+    It reads to the end, as the kernel returns lists such as mounts in parts of at most 4 KiB.
     """
     with io.FileIO(path) as file:
         return file.readall()
@@ -114,7 +114,7 @@ def _read_version_1(directories: Mapping[str, str]) -> Counters:
         "cpu_user_s": int(times.get(b"user", 0)) / _TICKS_PER_S,
         "cpu_system_s": int(times.get(b"system", 0)) / _TICKS_PER_S,
         "memory_usage_bytes": used,
-        "memory_bytes": _without(used, int(stat.get(b"total_inactive_file", 0))),
+        "memory_bytes": _without_inactive(used, int(stat.get(b"total_inactive_file", 0))),
         "memory_rss_bytes": int(stat.get(b"total_rss", 0)),
         "memory_cache_bytes": int(stat.get(b"total_cache", 0)),
         "memory_limit_bytes": limit if limit < _UNLIMITED_BYTES else 0,
@@ -134,14 +134,15 @@ def _read_version_2(directory: str) -> Counters:
     stat = _pairs(_optional(f"{directory}/memory.stat"))
     disk = _device_counters(_optional(f"{directory}/io.stat"))
     processes = _number(f"{directory}/pids.current")
-    # every group has this file: if it is still there, none of the others was missing for its end
+    # Read this last, as every group has it. If it still exists, no file above was missing merely
+    # because the group had ended.
     times = _pairs(read_file(f"{directory}/cpu.stat"))
     return {
         "cpu_s": int(times.get(b"usage_usec", 0)) / 1e6,
         "cpu_user_s": int(times.get(b"user_usec", 0)) / 1e6,
         "cpu_system_s": int(times.get(b"system_usec", 0)) / 1e6,
         "memory_usage_bytes": used,
-        "memory_bytes": _without(used, int(stat.get(b"inactive_file", 0))),
+        "memory_bytes": _without_inactive(used, int(stat.get(b"inactive_file", 0))),
         "memory_rss_bytes": int(stat.get(b"anon", 0)),
         "memory_cache_bytes": int(stat.get(b"file", 0)),
         "memory_limit_bytes": limit,
@@ -155,7 +156,7 @@ def _read_version_2(directory: str) -> Counters:
     }
 
 
-def _without(used: int, inactive: int) -> int:
+def _without_inactive(used: int, inactive: int) -> int:
     """Return memory without inactive file cache, as ``docker stats`` does."""
     return used - inactive if inactive < used else used
 

@@ -3,6 +3,8 @@
 There is a series for the node, for each task, and for the tasks of each service together. It takes
 15 KB: a value for every 15 s of the last hour and one for every 2 minutes of the last day. All
 nodes begin a step at a multiple of its length since 1970, so the leader can add up their series.
+
+A *place* is the number of a step since 1970. Values are kept in ring buffers, by place.
 """
 
 import heapq
@@ -124,7 +126,7 @@ class _Values:
         self._numbers[begin : begin + _WIDTH] = array("f", values)
 
     def mean(self, places: Sequence[int]) -> Values:
-        """Return the mean of places; one without a value counts as 0 unless all are so.
+        """Return the mean over places; a missing value counts as 0, unless all are missing.
 
         So a task that moves within a long step does not count twice in the sum of two nodes.
         """

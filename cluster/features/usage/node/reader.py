@@ -117,7 +117,7 @@ class UsageReader:
         )
 
     def _read_task(self, container: RunningContainer, place: _Place) -> TaskCounters:
-        # the network first: if the group still exists after that, the process ID was not reused
+        # Read the network first. If the group still exists afterwards, the PID was not reused.
         devices = f"{self._proc}/{container.pid}/net/dev"
         interfaces = device_traffic(read_file(devices)) if place.has_network else {}
         interfaces.pop("lo", None)
@@ -136,7 +136,7 @@ class UsageReader:
         )
 
     def _read_host(self, disk: str) -> HostCounters:
-        """Read all; `disk` is a directory on the disk to report, "" for none.
+        """Read the host's counters; `disk` is a directory on the disk to report, "" for none.
 
         Raises:
             OSError: ``/proc`` cannot be read.
@@ -168,8 +168,9 @@ class UsageReader:
     def _interfaces(self) -> dict[str, Traffic]:
         """Read the host's hardware, so that bridges, VLANs and tunnels do not count twice.
 
-        A device of Azure counts what its faster part has passed on, which is hardware too. A host
-        in a container has no hardware: then all devices that lead out of it count.
+        A device below another hardware device is left out: on Azure, the upper one also counts the
+        traffic of the faster device below it. A host in a container has no hardware: then all
+        devices that lead out of it count.
         """
         devices = device_traffic(read_file(f"{self._proc}/self/net/dev"))
         known = self._is_hardware

@@ -1,7 +1,10 @@
 """Carries out the API's operations on the volumes of all nodes: sizes, removal, archives and moves.
 
 It runs on the leader. Transfers take long, so they run as jobs, whose progress clients poll. Jobs
-end with the term: `transfers` says what that means for the data.
+end when this manager stops leading. `transfers` says what that means for the data.
+
+A *fill* creates a new volume from a client's archive before a deployment. A volume's *companions*
+are the other volumes that its services need on the same node.
 """
 
 from __future__ import annotations
@@ -90,8 +93,8 @@ class VolumeControl:
     async def run(self) -> None:
         """Run jobs until cancelled; run while this manager leads.
 
-        Transfers that an earlier leader has begun have ended with it: their services continue where
-        the data was.
+        It first releases the volumes of transfers that an earlier leader left unfinished, so that
+        their services continue where the data was.
         """
         await self._store.update(release_all)
         try:
@@ -143,7 +146,10 @@ class VolumeControl:
     async def save(
         self, names: tuple[str, ...], options: SaveOptions, write: Write, job_id: str = ""
     ) -> None:
-        """Pass archives of volumes to `write`, all of one moment; an error means incomplete."""
+        """Pass archives of volumes to `write`, all of one moment.
+
+        If this raises an error, the archives are incomplete.
+        """
         self.leading()
         job = self._add(_Job(job_id or self._new_id(), volumes=(), purpose=""))
         try:
@@ -155,7 +161,10 @@ class VolumeControl:
             job.state = replace(job.state, is_done=True)
 
     def move(self, name: str, target: Node | None, *, is_mirrored: bool = True) -> str:
-        """Begin to move a volume and its companions; return the job, or one that does the same."""
+        """Begin to move a volume and its companions, and return the ID of the job.
+
+        If a job already moves the volume to the same target, its ID is returned instead.
+        """
         names = companions(self._store.view(), name)
         purpose = f"move to {target.id if target is not None else ''}"
         work = partial(self.transfers.move, name, target, is_mirrored=is_mirrored)
@@ -169,11 +178,12 @@ class VolumeControl:
     async def first_fill(self, fill: FirstFill, *, is_trial: bool) -> BegunFill | None:
         """Begin to make a volume of a client's archive.
 
-        The caller holds the stack's lease, so an earlier job for the volume has lost its client.
-        A trial changes nothing and has no job. Returns None if the cluster has the volume.
+        The caller holds the stack's lease, which only one deployment has at a time. So an earlier
+        fill of the volume has lost its client, and is ended. A trial changes nothing and has no
+        job. Returns None if the cluster has the volume.
 
         Raises:
-            ClusterError: no node can take it, or one that is away may have it.
+            ClusterError: no node can take the volume, or a node that is away may have it.
         """
         name = fill.volume
         unfinished = unfinished_on(self._store.view(), name) or []
@@ -236,9 +246,10 @@ class VolumeControl:
         is_end: bool,
         token: DeployToken | None = None,
     ) -> None:
-        """Pass data to a job that loads a volume; what has arrived before is ignored.
+        """Pass a chunk to a job that loads a volume; a chunk that is sent again is ignored.
 
-        A deploy `token` reaches only its own jobs, and a job ends when that exceeds its quota.
+        A deploy `token` reaches only the jobs that it has begun. If the token exceeds its quota,
+        the job fails.
         """
         job = self._find(job_id, token)
         if job.data is None:
@@ -258,7 +269,10 @@ class VolumeControl:
             job.data.end()
 
     def job(self, job_id: str, token: DeployToken | None = None) -> VolumeJob:
-        """Return how far a job is; `NotFound` for an earlier leader's, and another `token`'s."""
+        """Return the progress of a job.
+
+        Raises `NotFound` for a job of an earlier leader, and for one that `token` has not begun.
+        """
         return self._find(job_id, token).state
 
     def start(
@@ -297,6 +311,7 @@ class VolumeControl:
         return job
 
     def _add(self, job: _Job) -> _Job:
+        """Register a job, and forget the ended jobs that are not among the last `KEPT_JOBS`."""
         if job.id in self._jobs:
             raise FailedPrecondition(f"job {job.id} exists: choose another ID")
         self._jobs[job.id] = job
@@ -318,9 +333,9 @@ class _Job:
 
     id: str
     volumes: tuple[str, ...]  # those that it changes
-    purpose: str  # jobs with the same one are the same; "" for none
+    purpose: str  # a request with the same purpose joins this job; "" for none
     data: BoundedStream[bytes] | None = None  # the archive of a client, if it sends one
-    received: int = 0  # bytes of that
+    received: int = 0  # the bytes of that archive that have arrived
     token_id: TokenId | None = None  # of the deploy token that has begun it
     task: asyncio.Task[None] | None = None
     state: VolumeJob = field(default_factory=VolumeJob)

@@ -53,7 +53,7 @@ class FillQuotas:
             )
 
     def charge(self, token: DeployToken, size_bytes: int) -> None:
-        """Count a chunk that has arrived.
+        """Count a chunk that has arrived against the token's quota.
 
         Raises:
             InvalidArgument: it is too large for one request.
@@ -68,6 +68,7 @@ class FillQuotas:
         self._sent.setdefault(token.id, _Sent(self._clock.monotonic_s())).size_bytes += size_bytes
 
     def _check_size(self, token: DeployToken, size_bytes: int) -> None:
+        """Forget expired periods, and check that a token may send `size_bytes` more."""
         oldest_s = self._clock.monotonic_s() - PERIOD_S
         self._sent = {key: sent for key, sent in self._sent.items() if sent.since_s > oldest_s}
         sent_bytes = self._sent[token.id].size_bytes if token.id in self._sent else 0

@@ -1,7 +1,8 @@
 """Stops the tasks that use a volume while its data is transferred.
 
-`cluster.locality.homes` records these holds. The reconcilers of services replace the tasks as
-those on a drained node, and the scheduler keeps the replacements waiting until the hold ends.
+Such a stop is called a *hold*, and `cluster.locality.homes` records it. The reconcilers of services
+replace the tasks as those on a drained node, and the scheduler keeps the replacements waiting until
+the hold ends.
 """
 
 from collections.abc import Iterable
@@ -40,7 +41,7 @@ class VolumeHolds:
     def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:
         stopped: dict[str, Task] = {}
         for name, home in homes_of(state).items():
-            if home.hold is None or home.hold.is_open:
+            if home.hold is None or home.hold.is_open:  # an open hold lets tasks go on running
                 continue
             for task in state.tasks.find("load", carried_key(home.hold.node_id)):
                 if task.is_wanted and any(volume.name == name for volume in volumes_of(task)):

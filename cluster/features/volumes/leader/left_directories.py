@@ -3,6 +3,9 @@
 A move, a load, a restore, a failover and a removal all change a volume's home or a node's report.
 This reconciler follows those changes, so none of them has to update the table. The rule is in
 `path_table.followed`.
+
+A volume that has *taken over* a directory of a node uses that directory as its data. Its *home* is
+the node that has its data.
 """
 # ruff: noqa: D102, ARG002 - the methods are those of `Reconciler`
 

@@ -2,6 +2,8 @@
 
 The data goes from node to node (`cluster.features.volumes.node.direct_links`). If a firewall or an
 older release is in the way, it passes through this manager.
+
+A *step* is one action that the leader asks a node to carry out (`cluster.features.volumes.steps`).
 """
 
 import asyncio
@@ -23,7 +25,7 @@ TRANSFER_TIMEOUT_S: Final = 24 * 3600.0
 """A limit for one pass over a volume; a node that goes away is noticed at once."""
 
 NODE_TIMEOUT_S: Final = 1800.0
-"""How long a node may read files without finding a change; that it is gone is noticed sooner."""
+"""How long a node may send nothing while it reads files. A lost node is noticed sooner."""
 
 _MOST_ASKED_BYTES: Final = 32 * 1024 * 1024
 _MOST_ASKED_DIGITS: Final = 9
@@ -47,10 +49,10 @@ class Piped(NamedTuple):
 
 
 async def pipe(requests: NodeRequests, source: End, target: End, pace: Pace | None = None) -> Piped:
-    """Carry out both steps.
+    """Carry out both steps, each with the output of the other as its input.
 
     Raises:
-        ClusterError: one has failed.
+        ClusterError: a step has failed.
     """
     size = 0
 
@@ -75,7 +77,7 @@ async def pipe(requests: NodeRequests, source: End, target: End, pace: Pace | No
 
 
 async def _directly(requests: NodeRequests, source: End, target: End, count: Pace) -> str:
-    """Return why the nodes cannot reach each other; "" if they have carried out their steps.
+    """Carry out both steps over a direct link; return "", or why no link could be made.
 
     The target listens, and offers the digest of its certificate and a ticket. The source connects
     with these. It then reports each amount that it sends, and waits for the answer to go on.
@@ -129,7 +131,7 @@ async def _relayed(requests: NodeRequests, source: End, target: End, count: Pace
             has_all.set()
 
         async def forth() -> None:
-            # without a mirror, rsync may be silent while it reads all files
+            # If rsync reads the volume and not a snapshot of it, it reads all files in silence.
             may_be_silent = isinstance(source_step, Push) and not source_step.is_mirrored
             idle_s = TRANSFER_TIMEOUT_S if may_be_silent else NODE_TIMEOUT_S
             await relay(counted(), sink, idle_s)

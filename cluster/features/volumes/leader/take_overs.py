@@ -3,6 +3,9 @@
 `cluster.features.volumes.take_overs` has the rules. The node changes the volume in one step, and
 one log entry then records the volume's home and its path. If the work is interrupted between the
 two, repeating the request finishes it, as the node then finds nothing left to do.
+
+The volume's *home* is the node that has its data. Data that the volume had before is *set aside*:
+it is kept in a volume with another name.
 """
 
 from typing import Final
@@ -33,15 +36,15 @@ class TakeOvers:
         self._transfers = transfers
 
     async def try_out(self, wanted: TakeOver) -> list[SetAside]:
-        """Return what `carry_out` would set aside, and raise what it would; nothing changes."""
+        """Do a dry run of `carry_out`, with the same result and errors; nothing changes."""
         node = take_overs.checked_node(self._store.view(), wanted, self._clock.now())
         others = take_overs.other_places(self._store.view(), wanted)
-        found = await self._look(node, others, wanted)
+        found = await self._inspect_and_check(node, others, wanted)
         aside = aside_name(wanted.volume, self._clock.now())
         return take_overs.data_set_aside(self._store.view(), found, aside)
 
     async def carry_out(self, wanted: TakeOver) -> list[SetAside]:
-        """Take the directory over, and return the data that has made way.
+        """Take the directory over, and return the former data that was set aside.
 
         Raises:
             AlreadyExists: the volume has data, and the request does not replace it.
@@ -52,7 +55,7 @@ class TakeOvers:
         aside = aside_name(name, now)
         node = take_overs.checked_node(self._store.view(), wanted, now)
         others = take_overs.other_places(self._store.view(), wanted)
-        found = await self._look(node, others, wanted)
+        found = await self._inspect_and_check(node, others, wanted)
         home = homes_of(self._store.view()).get(name)
         is_done = found == {node.id: "same"} and (home is None or home.node_id == node.id)
         if is_done:  # no task has to stop
@@ -65,7 +68,8 @@ class TakeOvers:
             await self._store.update(confirm)
             return []
         async with self._transfers.held([name], node, "takes over a directory") as hold_id:
-            found = await self._look(node, others, wanted)  # tasks may have written meanwhile
+            # Look again, as tasks may have written to the volume meanwhile.
+            found = await self._inspect_and_check(node, others, wanted)
             await self._take(node, wanted, aside)
 
             def end(tx: Transaction) -> None:
@@ -75,8 +79,10 @@ class TakeOvers:
             await self._store.update(end)
         return take_overs.data_set_aside(self._store.view(), found, aside)
 
-    async def _look(self, node: Node, others: list[Node], wanted: TakeOver) -> take_overs.Found:
-        """Ask the nodes what they have in the volume, and refuse if that is in the way."""
+    async def _inspect_and_check(
+        self, node: Node, others: list[Node], wanted: TakeOver
+    ) -> take_overs.Found:
+        """Return what each node has in the volume; raise if data there forbids the take-over."""
         look = steps.LookAtDirectory(
             volume=wanted.volume, directory=wanted.directory, file_name=wanted.file_name
         )

@@ -7,6 +7,10 @@ log entry make the target the home of all volumes of a move. Until then they are
 use them are stopped for the last pass, and others do not start. A new leader ends all holds, and
 nodes clean up when the requests of a transfer end. So whatever dies during a transfer, services
 continue with one complete side, and the command can be run again.
+
+A *mirror* is a local snapshot beside a volume, and to *freeze* is to bring it up to date. A
+volume's *home* is the node that has its current data. Its *companions* are the other volumes that
+its services need on the same node.
 """
 
 import asyncio
@@ -53,7 +57,7 @@ REPORTING_S: Final = 5.0
 """How long a transfer waits for a node to report its new volume."""
 
 SMALL_BYTES: Final = 32 * 1024 * 1024
-"""So little data is left to the pass while the service is stopped."""
+"""Once a pass sends no more than this, the services are stopped for the last pass."""
 
 LIVE_PASSES: Final = 4
 """The most passes while the services run: data that changes as fast as it is copied never ends."""
@@ -91,7 +95,7 @@ class VolumeTransfers:
             FailedPrecondition: the volumes cannot be moved there, or the received data differs.
             Unavailable: a node or the leader went away; the data stayed where it was.
         """
-        move = await self._choose(name, target, is_mirrored=is_mirrored)
+        move = await self._choose_move(name, target, is_mirrored=is_mirrored)
         if not move.parts:
             report("is there already")
             return
@@ -122,7 +126,7 @@ class VolumeTransfers:
     ) -> None:
         """Pass archives of volumes of one node to `write`, one after the other, all of one moment.
 
-        Before the first one it gets b"" once: nothing has refused them.
+        Before the first archive, `write` gets b"" once, as a sign that the request is accepted.
 
         Raises:
             ClusterError: the archives are incomplete.
@@ -136,7 +140,7 @@ class VolumeTransfers:
         held = self.held(names, node, "is being saved")
         async with AsyncExitStack() as stack:
             if is_stopped:
-                self._check_hold(names, node)
+                self._check_can_hold(names, node)
             if is_mirrored:
                 otherwise = f"the containers are {options.when} until all data is read"
                 rules.check_mirror(node, await self.measure(node, names), otherwise)
@@ -182,7 +186,7 @@ class VolumeTransfers:
         """Make a volume of an archive. It is held all the while, so no task finds it empty.
 
         Raises:
-            ClusterError: the volume has no home, and no files unless it has all.
+            ClusterError: the volume has no home, and has either all of its files or none.
         """
         transfer_id = self._new_id()
         create = steps.Create(volume=name, transfer_id=transfer_id, labels=labels)
@@ -224,17 +228,17 @@ class VolumeTransfers:
         Args:
             volumes: their names, each with its labels in case it is created.
             node: where their data is to be from now on.
-            fill: gets the step that has made the staging directory of each, and fills that.
+            fill: fills the staging directory of one volume; it gets the step that has made it.
             report: gets a text for each step.
             settle: runs in the last transaction, before the homes change; it may refuse.
-            settled: runs there after they have changed.
+            settled: runs in the same transaction, after the homes have changed.
 
         Raises:
             ClusterError: the homes are as they were.
         """
         names = tuple(volumes)
         check_release(node)
-        self._check_hold(names, node)
+        self._check_can_hold(names, node)
         for name in names:
             rules.check_no_bind_mount(self._store.view(), name, node)
         for name in names:
@@ -263,7 +267,9 @@ class VolumeTransfers:
 
     # -- parts of a move ---------------------------------------------------------------------
 
-    async def _choose(self, name: str, target: Node | None, *, is_mirrored: bool) -> rules.Move:
+    async def _choose_move(
+        self, name: str, target: Node | None, *, is_mirrored: bool
+    ) -> rules.Move:
         """Return the best move for which the nodes have room."""
         await self._until_nodes_are_known()
         moves, refusals = rules.plan_moves(self._store.view(), name, target, self._clock.now())
@@ -318,7 +324,7 @@ class VolumeTransfers:
         """Copy in several passes, so that little is left for the time when the services stop."""
         previous_bytes = None
         for _ in range(LIVE_PASSES):
-            sent_bytes = await self._pass(
+            sent_bytes = await self._copy_changes(
                 move, transfer_id, is_mirrored=is_mirrored, is_final=False
             )
             if not _is_worth_another_pass(sent_bytes, previous_bytes):
@@ -340,7 +346,7 @@ class VolumeTransfers:
         for part in move.parts:
             await self._until_unused(part.name, part.source)
         report("copying the rest")
-        await self._pass(move, transfer_id, is_mirrored=is_mirrored, is_final=True)
+        await self._copy_changes(move, transfer_id, is_mirrored=is_mirrored, is_final=True)
         report("comparing")
         for part in move.parts:
             if not await self._is_equal(part, move.target, transfer_id):
@@ -355,7 +361,7 @@ class VolumeTransfers:
             await self._carry_out(move.target, place)
         await self._store.update(lambda tx: _end_move(tx, move, transfer_id))
 
-    async def _pass(
+    async def _copy_changes(
         self, move: rules.Move, transfer_id: str, *, is_mirrored: bool, is_final: bool
     ) -> int:
         """Copy what has changed since the last pass; return the number of bytes."""
@@ -389,6 +395,7 @@ class VolumeTransfers:
         return (await pipe(self._requests, (part.source, push), (target, stage))).size_bytes
 
     async def _is_equal(self, part: rules.Part, target: Node, transfer_id: str) -> bool:
+        """Whether the staged files on `target` have the names and metadata of the source's."""
         of_staged = steps.Digest(volume=part.name, transfer_id=transfer_id)
         async with (
             time_limit(target, TRANSFER_TIMEOUT_S),
@@ -416,12 +423,14 @@ class VolumeTransfers:
             await asyncio.sleep(_POLL_S)
 
     async def _freeze(self, node: Node, step: steps.Freeze) -> float:
+        """Have a node update its mirrors; return for how many seconds it paused containers."""
         return await self._requests.ask(node, step, float, timeout_s=TRANSFER_TIMEOUT_S)
 
     async def _carry_out(self, node: Node, step: NodeStep) -> bytes:
         return await self._requests.carry_out(node, step, timeout_s=TRANSFER_TIMEOUT_S)
 
-    def _check_hold(self, names: Sequence[str], node: Node) -> None:
+    def _check_can_hold(self, names: Sequence[str], node: Node) -> None:
+        """Check that no transfer holds the volumes, and that their tasks may be stopped."""
         for name in names:
             check_free(self._store.view(), name)
             rules.check_pause(self._store.view(), name, node.id)
@@ -429,7 +438,7 @@ class VolumeTransfers:
     @asynccontextmanager
     async def held(self, names: Sequence[str], node: Node, reason: str) -> AsyncIterator[str]:
         """Stop the tasks that use volumes on `node` until the end; yield the ID of the hold."""
-        self._check_hold(names, node)
+        self._check_can_hold(names, node)
         hold = VolumeHold(id=self._new_id(), reason=reason)
 
         def begin(tx: Transaction) -> None:
@@ -453,9 +462,10 @@ class VolumeTransfers:
             await asyncio.sleep(_POLL_S)
 
     async def _release(self, names: Sequence[str], hold_id: str) -> None:
-        """End a hold, however busy the store is; a new leader has ended it already.
+        """End a hold, and retry while the store is unavailable.
 
-        There may be one even if it could not be confirmed, or its client went away.
+        A hold may exist even if its write was not confirmed, or its client went away. If this
+        manager no longer leads, nothing is left to do, because a new leader ends all holds.
         """
         while True:
             try:
@@ -475,7 +485,7 @@ def _is_worth_another_pass(sent_bytes: int, previous_bytes: int | None) -> bool:
 
 
 def _report_directory(name: str, before: Node, report: Report) -> None:
-    """Say that a volume's data has left the directory that a node had reported for it."""
+    """Tell the user that a directory of the node `before` is no longer the volume's data."""
     if directory := rules.directory_of(before, name):
         report(f"{directory} on {before.shown_name} stays as it is, and is no longer used")
 
@@ -483,7 +493,8 @@ def _report_directory(name: str, before: Node, report: Report) -> None:
 def _begin_move(tx: Transaction, name: str, move: rules.Move, transfer_id: str) -> None:
     """Check a move again, and hold its volumes.
 
-    In one transaction, as a service that starts in between could stop the move at its end.
+    Both happen in one transaction. Otherwise a service could start in between, and make the move
+    fail at its end.
     """
     moves, refusals = rules.plan_moves(tx.state, name, move.target, tx.now)
     if not moves:

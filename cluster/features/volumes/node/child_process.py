@@ -46,7 +46,7 @@ class ChildProcess:
         return self._process.poll() is not None
 
     def moved_bytes(self) -> int | None:
-        """Return the bytes that the program has read and written, None if the kernel is silent."""
+        """Return the bytes that the program has read and written, None if /proc does not say."""
         try:
             words = Path(f"/proc/{self._process.pid}/io").read_text().split()
         except OSError:

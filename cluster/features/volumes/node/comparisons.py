@@ -48,7 +48,7 @@ class Comparisons:
             work = asyncio.ensure_future(in_thread(_compared, root, body, step.path))
             try:
                 return await asyncio.shield(work)
-            finally:  # a client that hangs up does not end the thread, so the turn lasts
+            finally:  # the thread runs on if the client hangs up, so keep the semaphore until then
                 await asyncio.wait({work})
 
 

@@ -48,9 +48,10 @@ _libc.mount.argtypes = (_text, _text, _text, ctypes.c_ulong, _text)
 
 
 class Extras(NamedTuple):
-    """What else a program has in a `closed_host`, by its path there; `files` are in memory.
+    """Further files that a program sees in a `closed_host`, by their path in there.
 
-    Of the host's paths, those to be `read` may be missing.
+    `read` are read-only paths of the host, which are skipped if they are missing. `written` are
+    writable directories of the host. `files` are contents that exist only in memory.
     """
 
     read: Mapping[str, Path] = {}
@@ -60,7 +61,7 @@ class Extras(NamedTuple):
 
 @contextlib.contextmanager
 def closed_directory(directory: Path) -> Iterator[int]:
-    """Open `directory`, and yield its descriptor.
+    """Yield a descriptor of `directory`, below which no link is followed and no device opened.
 
     Raises:
         FailedPrecondition: the kernel is too old, or this process may not mount.
@@ -96,13 +97,13 @@ def closed_host(
 ) -> Iterator[int]:
     """Yield a mount namespace whose only data is that of `directory`, at `DIRECTORY`.
 
-    The other end of a transfer decides which paths tar and rsync open.
+    tar and rsync need this, because the other end of a transfer decides which paths they open.
 
     Raises:
         FailedPrecondition: as for `closed_directory`.
     """
     change = partial(_change_root, directory, extras or Extras(), is_writable=is_writable)
-    # the first checks Linux
+    # `closed_directory` is entered only for its check that the kernel is new enough.
     with closed_directory(directory), _in_own_namespace(change) as namespace:
         yield namespace
 
@@ -122,14 +123,15 @@ def _in_own_namespace(make: Callable[[], int]) -> contextlib.AbstractContextMana
         _mount(None, Path("/"), _MS_REC | _MS_SLAVE)  # the host does not see what follows
         return make()
 
-    with ThreadPoolExecutor(1) as thread:  # which leaves the namespace by its end
+    with ThreadPoolExecutor(1) as thread:  # only this short-lived thread enters the namespace
         return closing_descriptor(thread.submit(work).result())
 
 
 def _open_closed(directory: Path) -> int:
     _bind(directory, directory, _CLOSED)
     descriptor = os.open(directory, os.O_PATH | os.O_DIRECTORY)
-    # The namespace outlives the join of its thread for a moment, and with it the way up.
+    # Detach the mount now. The namespace outlives the join of its thread for a moment, and until
+    # then ".." would lead out of the directory.
     if failed := _libc.umount2(os.fsencode(directory), _MNT_DETACH):
         os.close(descriptor)
     check_result(failed, directory)
@@ -137,6 +139,7 @@ def _open_closed(directory: Path) -> int:
 
 
 def _change_root(directory: Path, extras: Extras, *, is_writable: bool) -> int:
+    """Build the root directory of a `closed_host` and enter it; return the namespace, opened."""
     with open("/proc/thread-self/ns/mnt", "rb") as namespace:  # noqa: PTH123
         top = Path("/proc")  # exists everywhere, and hides nothing that is needed below
         _mount("tmpfs", top, 0, b"tmpfs")
@@ -167,7 +170,7 @@ def _change_root(directory: Path, extras: Extras, *, is_writable: bool) -> int:
 
 
 def _mounts() -> list[bytes]:
-    """Return all places with a mount, those with several mounts on each other several times."""
+    """Return all mount points; a path with stacked mounts appears once for each."""
     lines = Path("/proc/thread-self/mountinfo").read_bytes().splitlines()
     escaped = (line.split()[_MOUNT_POINT_FIELD] for line in lines)
     return [_ESCAPED.sub(lambda octal: bytes([int(octal[1], 8)]), path) for path in escaped]

@@ -1,7 +1,8 @@
 """Finds the containers that use volumes, and pauses them while a snapshot is taken.
 
-A process of its own, `pause_guard`, ends each pause.  In case that dies with ``stackd``, a file
-names the containers for the next start.
+For each pause a separate process, the *guard* (`pause_guard`), pauses the containers and lets them
+continue. In case the guard dies together with ``stackd``, a file lists the paused containers, so
+that the next start can unpause them.
 """
 
 import asyncio
@@ -46,7 +47,8 @@ class ContainerPauses:
             Unavailable: the engine does not respond; retry.
         """
         if self._file.exists():
-            with contextlib.suppress(ValueError):  # cut off by a power failure, which ended them
+            # A power failure may have cut the file off, but it has ended the containers too.
+            with contextlib.suppress(ValueError):
                 await self._unpause(json.loads(self._file.read_text()))
             self._file.unlink()
 
@@ -54,14 +56,14 @@ class ContainerPauses:
         """Check that no container can write to the volumes.
 
         Raises:
-            FailedPrecondition: one runs.
+            FailedPrecondition: such a container runs.
         """
         for volume in volumes:
-            await _check_none(volume, self._users)
+            await _wait_until_unused(volume, self._users)
 
     async def check_unmounted(self, volume: str) -> None:
         """Check as `check_unused` does, but allow bind mounts of the volume's directory."""
-        await _check_none(volume, self._mounting)
+        await _wait_until_unused(volume, self._with_volume_mount)
 
     async def run_paused(
         self, volumes: Collection[str], limit_s: float, work: Callable[[], Awaitable[None]]
@@ -76,7 +78,7 @@ class ContainerPauses:
             f"the pause has reached its limit of {limit_s:g} s, and the containers continue",
             MAX_PAUSE_HINT,
         )
-        guard, users = await self._begin(volumes, limit_s)
+        guard, users = await self._start_guard(volumes, limit_s)
         try:
             async with asyncio.timeout(limit_s):
                 if (output := await guard.read()) != b"paused\n":
@@ -98,12 +100,15 @@ class ContainerPauses:
         log.info("containers paused", volumes=",".join(volumes), seconds=round(pause_s, 3))
         return pause_s if users else 0.0
 
-    async def _begin(
+    async def _start_guard(
         self,
         volumes: Collection[str],
         limit_s: float,
     ) -> tuple[ChildProcess, set[str]]:
-        """Start a guard when no other one has these containers; return it and all of them."""
+        """Start a guard for the containers that use the volumes; return it and their IDs.
+
+        It first waits until no other guard has one of them paused.
+        """
         while True:
             async with self._beginning:
                 taken = self._guarded_containers()
@@ -131,16 +136,16 @@ class ContainerPauses:
 
     async def _users(self, volumes: Collection[str]) -> list[dict[str, Any]]:
         """Return the containers that can write to the volumes, as the engine lists them."""
-        found = [*await self._mounting(volumes), *await self._binding(volumes)]
+        found = [*await self._with_volume_mount(volumes), *await self._with_bind_mount(volumes)]
         return list({one["Id"]: one for one in found}.values())
 
-    async def _mounting(self, volumes: Collection[str]) -> list[dict[str, Any]]:
+    async def _with_volume_mount(self, volumes: Collection[str]) -> list[dict[str, Any]]:
         listed = await self._engine.list_containers({"volume": list(volumes), "status": _LIVE})
-        # the filter also finds paths in containers
-        return await self._live(listed, lambda mount: mount.get("Name") in volumes)
+        # The engine's filter also matches the targets of mounts, so the names are checked again.
+        return await self._live_with_mount(listed, lambda mount: mount.get("Name") in volumes)
 
-    async def _binding(self, volumes: Collection[str]) -> list[dict[str, Any]]:
-        """Return the containers with a writable bind mount in a directory that a volume has."""
+    async def _with_bind_mount(self, volumes: Collection[str]) -> list[dict[str, Any]]:
+        """Return the containers with a writable bind mount in a directory that is a volume's."""
         directories = []
         for name in volumes:
             with contextlib.suppress(NotFound):
@@ -154,18 +159,21 @@ class ContainerPauses:
             source = normal_path(mount.get("Source") or "")
             return is_written and any(one and is_within(source, one) for one in directories)
 
-        return await self._live(await self._engine.list_containers({"status": _LIVE}), writes)
+        return await self._live_with_mount(
+            await self._engine.list_containers({"status": _LIVE}), writes
+        )
 
-    async def _live(
-        self, listed: Iterable[dict[str, Any]], counts: Callable[[dict[str, Any]], bool]
+    async def _live_with_mount(
+        self, listed: Iterable[dict[str, Any]], is_relevant: Callable[[dict[str, Any]], bool]
     ) -> list[dict[str, Any]]:
-        """Return the listed containers that have a mount which `counts`, and have not ended.
+        """Return the listed containers that have not ended and have a relevant mount.
 
-        Their state is inspected: the list keeps the one that it had when the disk was full.
+        Each container is inspected for its state. On a full disk the engine cannot store a
+        container's state, so its list may be out of date.
         """
         users = []
         for one in listed:
-            if any(map(counts, one.get("Mounts") or ())):
+            if any(map(is_relevant, one.get("Mounts") or ())):
                 with contextlib.suppress(NotFound):
                     state = (await self._engine.inspect(one["Id"]))["State"]["Status"]
                     if state in _LIVE:
@@ -176,7 +184,7 @@ class ContainerPauses:
         """Record the containers of all running guards, and those whose pause is `beginning`."""
         self._guards = {one: ids for one, ids in self._guards.items() if not one.has_ended}
         paused = [*beginning, *(one for ids in self._guards.values() for one in ids)]
-        with contextlib.suppress(OSError):  # a full disk is a time for backups
+        with contextlib.suppress(OSError):  # backups must also work on a full disk
             if paused:
                 self._file.write_text(json.dumps(paused))
             else:
@@ -192,9 +200,10 @@ class ContainerPauses:
                 log.info("container not continued", container=container_id, error=str(error))
 
 
-async def _check_none(
+async def _wait_until_unused(
     volume: str, find: Callable[[Collection[str]], Awaitable[list[dict[str, Any]]]]
 ) -> None:
+    """Wait briefly until `find` returns no container for a volume, or else raise."""
     for tries_left in range(UNUSED_TRIES, -1, -1):  # the list lags behind the events
         users = await find([volume])
         if not users:

@@ -3,7 +3,7 @@
 `cluster.features.volumes.leader.pipes` is the leader's side. The target listens only until its
 source has connected. It passes the digest of its certificate and a ticket through the leader: the
 source accepts no other certificate, and the target no other ticket. The source asks the leader
-before it sends more, which so limits the rate of the whole cluster.
+before it sends more, so the leader can limit the rate of the whole cluster.
 """
 
 import asyncio
@@ -71,7 +71,10 @@ class DirectLinks:
         self._listening = asyncio.Lock()
 
     async def carry_out(self, step: NodeStep, received: AsyncIterator[bytes], send: Send) -> None:
-        """Carry out a step; one with a link first tells the leader `LINKED`, or why not."""
+        """Carry out a step, over a direct link if the step asks for one.
+
+        In that case the leader first gets `LINKED`, or the reason why no link could be made.
+        """
         if not isinstance(step, PipedStep) or not step.link:
             await self._carry_out(step, received, send)
             return
@@ -93,7 +96,7 @@ class DirectLinks:
         try:
             if step.link != LISTEN:
                 await send(LINKED)
-            await self._over(link, step, ask)
+            await self._carry_out_over(link, step, ask)
             await ask(0, is_last=True)
             if not link.writer.is_closing():  # Python 3.11.2 cannot abort what was closed twice
                 link.writer.close()
@@ -131,7 +134,7 @@ class DirectLinks:
                             writer = asyncio.StreamWriter(transport, protocol, reader, loop)
                             return _Link(reader, writer)
 
-    async def _over(
+    async def _carry_out_over(
         self, link: _Link, step: PipedStep, ask: Callable[[int], Awaitable[None]]
     ) -> None:
         """Carry out a step with the other node; data comes in frames, and an empty one ends it."""
@@ -143,7 +146,7 @@ class DirectLinks:
         frames: BoundedStream[bytes] = BoundedStream(_WAITING_FRAMES)
 
         async def receive() -> None:
-            async with _watched():
+            async with _reporting_lost_link():
                 while size := int.from_bytes(await reader.readexactly(_LENGTH_BYTES)):
                     if size > _LARGEST_FRAME_BYTES:
                         raise FailedPrecondition("the other node sends too much at once")
@@ -151,7 +154,7 @@ class DirectLinks:
             frames.end()
 
         async def write(data: bytes) -> None:
-            async with _watched():
+            async with _reporting_lost_link():
                 writer.write(len(data).to_bytes(_LENGTH_BYTES) + data)
                 await writer.drain()
 
@@ -187,7 +190,7 @@ async def _connect(order: str) -> _Link:
 
 
 @contextlib.asynccontextmanager
-async def _watched() -> AsyncIterator[None]:
+async def _reporting_lost_link() -> AsyncIterator[None]:
     try:
         yield
     except (OSError, EOFError) as error:

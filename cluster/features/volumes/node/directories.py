@@ -2,6 +2,10 @@
 
 `cluster.engine.volume_directory` says how a volume refers to it. The volume itself is never removed
 and made anew: a task could start in between, and would find it empty.
+
+A volume's `top` is the place of its data in the engine's directory. After a take-over, a link to
+the host's directory is there. Data that the volume had before is *set aside*: it moves to a volume
+with another name. `steps.Holding` names what a volume may contain.
 """
 
 import asyncio
@@ -28,7 +32,7 @@ from stack.engine_api.host_paths import DIRECTORY_LABEL, may_hold_data, overlap
 from stack.engine_api.well_known import NAMESPACE_LABEL
 
 _REPLACED: Final = f"{STAGED_PREFIX}directory"
-"""Beside the data; what is left under this name is removed like the remains of a transfer."""
+"""A temporary name beside the data. Its prefix has leftovers removed like those of a transfer."""
 
 
 class Directories:
@@ -68,6 +72,7 @@ class Directories:
         return steps.Seen(holding=await in_thread(_holding_for, top, step.directory))
 
     async def _take(self, step: steps.TakeDirectory) -> None:
+        """Make the directory or file the volume's data, and set former data aside or drop it."""
         async with self._taking:
             holding = (await self._look(step)).holding
             if holding == "data" and not step.aside:
@@ -91,7 +96,7 @@ class Directories:
         for one in await self._engine.list_volumes():
             is_aside = (one.get("Labels") or {}).get(ASIDE_LABEL) == step.volume
             if is_aside and await in_thread(source_of, data_directory(one)) == step.directory:
-                with contextlib.suppress(FailedPrecondition):  # a container of the user has it
+                with contextlib.suppress(FailedPrecondition):  # a container of the user mounts it
                     await self._volumes.remove(one["Name"])
 
     async def _make_aside(self, step: steps.TakeDirectory) -> Path:
@@ -105,7 +110,10 @@ def _check_source(
     own_directories: list[str],
     volumes: list[dict[str, Any]],
 ) -> None:
-    """Check that the directory or file exists, and belongs to no one else, whatever its links."""
+    """Check that the directory or file exists, and that a volume may take it over.
+
+    With its links resolved, it must not overlap files of the host, the daemons or another volume.
+    """
     source = Path(step.directory)
     real = os.path.realpath(step.directory)
     if not (source.is_file() if step.file_name else source.is_dir()):
@@ -129,7 +137,10 @@ def _check_source(
 
 
 def _has_part_of(volume: Mapping[str, Any], directory: str) -> bool:
-    """Whether a volume has a directory's files: its containers could redirect a link into it."""
+    """Whether a volume has taken over a directory that overlaps `directory`.
+
+    That is refused because the volume's containers could redirect a link in there.
+    """
     if ASIDE_LABEL in (volume.get("Labels") or ()):
         return False
     if not is_own(str(volume.get("Driver")), volume.get("Options")):
@@ -139,7 +150,7 @@ def _has_part_of(volume: Mapping[str, Any], directory: str) -> bool:
 
 
 def _holding_for(top: Path, directory: str) -> steps.Holding:
-    """Return what a volume has that a directory of this node is to replace."""
+    """Return what a volume contains, given that `directory` of this node is to replace it."""
     if source_of(top) == directory:
         return "same"
     if top.is_symlink():

@@ -1,6 +1,8 @@
 """Measures, compares and writes out the directories of volumes and of their mirrors.
 
 Everything here reads through `closed_directory`, as links in a volume may lead anywhere.
+
+A *mirror* is a local snapshot beside a volume (`mirror`).
 """
 
 import asyncio
@@ -38,7 +40,7 @@ P = ParamSpec("P")
 
 
 async def in_thread(work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
-    """Do slow work on volumes, for which nothing else has to wait; it cannot be cancelled."""
+    """Do slow work in the volumes' own thread pool; cancelling the caller does not stop it."""
     return await asyncio.shield(asyncio.wrap_future(_threads.submit(work, *args, **kwargs)))
 
 
@@ -121,7 +123,7 @@ def disk_usage(root: Path) -> int:
     """Return the bytes that the files below `root` take on the disk; hard links count once."""
     used = 0
     linked = set()
-    for entry in _files(root, is_quiet=False):
+    for entry in _files(root, raises_errors=False):
         try:
             status = entry.stat(follow_symlinks=False)
         except OSError:  # changed meanwhile
@@ -136,7 +138,7 @@ def disk_usage(root: Path) -> int:
 
 def remove_devices(root: Path) -> None:
     """Remove devices that other nodes must not place on this one; directories keep their times."""
-    for entry in _files(root, is_quiet=True):
+    for entry in _files(root, raises_errors=True):
         if entry.is_file(follow_symlinks=False) or entry.is_dir(follow_symlinks=False):
             continue  # known without asking for the status
         if is_left_out(entry.stat(follow_symlinks=False)):
@@ -147,14 +149,14 @@ def remove_devices(root: Path) -> None:
 
 
 def is_left_out(status: os.stat_result) -> bool:
-    """Whether a file is a socket, or a device that containers open only if they may."""
+    """Whether transfers skip a file: a socket, or a device that is not a common one."""
     is_device = stat.S_ISBLK(status.st_mode) or stat.S_ISCHR(status.st_mode)
     is_common = stat.S_ISCHR(status.st_mode) and status.st_rdev in _COMMON_DEVICES
     return stat.S_ISSOCK(status.st_mode) or (is_device and not is_common)
 
 
-def _files(root: Path, *, is_quiet: bool) -> Iterator[os.DirEntry[str]]:
-    """Yield everything below `root`; unless it `is_quiet`, pass over what cannot be read."""
+def _files(root: Path, *, raises_errors: bool) -> Iterator[os.DirEntry[str]]:
+    """Yield everything below `root`; without `raises_errors`, skip what cannot be read."""
     with closed_directory(root) as directory:
         waiting = [path_of(directory)]
         while waiting:
@@ -165,5 +167,5 @@ def _files(root: Path, *, is_quiet: bool) -> Iterator[os.DirEntry[str]]:
                         if entry.is_dir(follow_symlinks=False):
                             waiting.append(entry.path)
             except OSError:
-                if is_quiet:
+                if raises_errors:
                     raise

@@ -1,8 +1,9 @@
 """Keeps a mirror of a volume, a local snapshot on the same disk, and updates it quickly.
 
-`steps` updates it while containers run, and once more while they are paused or stopped: then
-it is consistent.  Files are cloned where the file system can.  Otherwise an update reads the
-files that may have changed, and writes the blocks that differ.
+`steps` updates the mirror while containers run, and once more while they are paused or stopped. In
+that last update the volume is *quiet* (nothing writes to it), so the mirror is consistent. Files
+are cloned where the file system can. Otherwise an update reads the files that may have changed, and
+writes the blocks that differ.
 
 For a move the mirror notes those blocks, and `apply_patches` writes them into the data on the
 target node.  rsync does all the rest, but would read each such file three times more to find them.
@@ -47,7 +48,7 @@ Times of files are coarse, and a write sets them before its data is there.
 
 _CHANGED_MEANWHILE: Final = frozenset(
     {errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.EINVAL, errno.ENODATA, errno.ENXIO}
-    | {errno.EACCES, errno.EAGAIN, errno.ESTALE}  # a device, a lease, a removed directory
+    | {errno.EACCES, errno.EAGAIN, errno.ESTALE}  # a device, a file lease, a removed directory
     | {errno.EPERM, errno.EOPNOTSUPP}  # attributes of a file of another kind
 )
 _SHARED_MAPPING: Final = re.compile(rb"^\S+ .w.s \S+ \S+ (\d+) ", re.MULTILINE)
@@ -60,7 +61,8 @@ Blocks = list[tuple[int, int]]
 class Patch(msgspec.Struct, array_like=True, frozen=True):
     """New data for a file by offset, with its new size and time.
 
-    Without a size the file is removed, or with `former` is the one that had that name.
+    A patch with `former` renames the file of that name to `name`. Any other patch without a size
+    removes the file.
     """
 
     name: bytes
@@ -87,7 +89,9 @@ class Mirror:
         self._is_removed = Event()
 
     def update(self, *, is_quiet: bool) -> None:
-        """Make the mirror equal to the volume; unless that `is_quiet`, as far as it stands still.
+        """Make the mirror equal to the volume.
+
+        Unless the volume `is_quiet`, files that change during the update may be skipped.
 
         Raises:
             FailedPrecondition: the disk has no room, or something is mounted in the volume.
@@ -95,16 +99,16 @@ class Mirror:
             OSError: a file cannot be read or written.
         """
         with self._busy:
-            _check_wanted(self._is_removed)
+            _check_not_removed(self._is_removed)
             check_mounts(self._root)
             self._directory.mkdir(mode=0o700, exist_ok=True)
             if not self.files.exists():
                 self._unchanged = set()
                 self.files.mkdir()
             before = self._root.stat()
-            with _both(self._root, self._directory) as (volume, directory):
+            with _closed_paths(self._root, self._directory) as (volume, directory):
                 update = _Update(volume, directory, self._unchanged, self._is_removed)
-                self._unchanged = set()  # if it fails, the mirror may lack any of them
+                self._unchanged = set()  # after a failed update, no file may be trusted
                 update.run(
                     is_quiet=is_quiet,
                     notes_changes=self._notes_changes,
@@ -117,7 +121,7 @@ class Mirror:
             self._renames = update.renames
 
     def tidy(self) -> None:
-        """Free the room of the directories that updates have taken out."""
+        """Delete the directories that updates have only moved out of the mirror, to save time."""
         with self._busy:
             remove_tree(self._directory / "removed")
 
@@ -215,7 +219,7 @@ class _Update:
         self._is_removed = is_removed
         self._linked: dict[int, bytes] = {}
         self._buffers = bytearray(_CHUNK_BYTES), bytearray(_CHUNK_BYTES)
-        os.utime(directory)  # by the clock that the files have
+        os.utime(directory)  # reads the time from the file system's clock
         self._recent_ns = self._directory.stat().st_mtime_ns - RECENT_NS
         self._mapped: set[int] = set()
         self._is_quiet = False
@@ -235,9 +239,10 @@ class _Update:
             try:
                 self._update_directory(waiting.pop(), waiting)
             except OSError as error:
-                self._pass_over(error)
+                self._raise_unless_concurrent_change(error)
 
-    def _pass_over(self, error: OSError) -> None:
+    def _raise_unless_concurrent_change(self, error: OSError) -> None:
+        """Ignore an error that a running container may have caused, and raise any other."""
         if error.errno == errno.ENAMETOOLONG:
             raise FailedPrecondition(
                 "a path in the volume is longer than 4,096 bytes: remove it, or save the volume"
@@ -247,19 +252,19 @@ class _Update:
             raise error
 
     def _update_directory(self, name: bytes, waiting: list[bytes]) -> None:
-        """Update what is in a directory; those below it are `waiting`."""
-        _check_wanted(self._is_removed)
+        """Update the entries of a directory, and append its subdirectories to `waiting`."""
+        _check_not_removed(self._is_removed)
         names = os.listdir(self._volume + name)  # noqa: PTH208 - names are bytes
-        had = set(os.listdir(self._mirror + name))  # noqa: PTH208
-        if gone := [name + b"/" + one for one in had.difference(names)]:
-            self._follow_renames(gone, (name + b"/" + one for one in names if one not in had))
+        mirrored = set(os.listdir(self._mirror + name))  # noqa: PTH208
+        if gone := [name + b"/" + one for one in mirrored.difference(names)]:
+            self._follow_renames(gone, (name + b"/" + one for one in names if one not in mirrored))
             for one in gone:
                 self._remove(one)
         for one in names:
             try:
-                self._entry(name + b"/" + one, waiting)
+                self._update_entry(name + b"/" + one, waiting)
             except OSError as error:
-                self._pass_over(error)
+                self._raise_unless_concurrent_change(error)
         status = os.lstat(self._volume + name)
         if stat.S_ISDIR(status.st_mode):
             self._set_attributes(name, status)
@@ -271,9 +276,9 @@ class _Update:
         """
         large: dict[tuple[int, int], list[bytes]] = {}
         for name in gone:
-            had = os.lstat(self._mirror + name)
-            if stat.S_ISREG(had.st_mode) and had.st_size >= _CHUNK_BYTES:
-                large.setdefault((had.st_size, had.st_mtime_ns), []).append(name)
+            mirrored = os.lstat(self._mirror + name)
+            if stat.S_ISREG(mirrored.st_mode) and mirrored.st_size >= _CHUNK_BYTES:
+                large.setdefault((mirrored.st_size, mirrored.st_mtime_ns), []).append(name)
         for name in new if large else ():
             try:
                 status = os.lstat(self._volume + name)
@@ -284,11 +289,12 @@ class _Update:
                 os.rename(self._mirror + former, self._mirror + name)  # noqa: PTH104
                 self.renames.append(Patch(name, former=former))
 
-    def _entry(self, name: bytes, waiting: list[bytes]) -> None:
+    def _update_entry(self, name: bytes, waiting: list[bytes]) -> None:
+        """Update one entry of the mirror; a directory is created and appended to `waiting`."""
         status = os.lstat(self._volume + name)
         if stat.S_ISDIR(status.st_mode):
-            had = self._status(name)
-            if had is None or not stat.S_ISDIR(had.st_mode):
+            mirrored = self._status(name)
+            if mirrored is None or not stat.S_ISDIR(mirrored.st_mode):
                 self._remove(name)
                 os.mkdir(self._mirror + name, 0o700)  # noqa: PTH102
             waiting.append(name)
@@ -298,8 +304,8 @@ class _Update:
             return
         if status.st_nlink > 1 and status.st_ino in self._linked:
             first = self._mirror + self._linked[status.st_ino]
-            had = self._status(name)
-            if had is None or not os.path.samestat(had, os.lstat(first)):
+            mirrored = self._status(name)
+            if mirrored is None or not os.path.samestat(mirrored, os.lstat(first)):
                 self._remove(name, is_replaced=True)
                 os.link(first, self._mirror + name, follow_symlinks=False)
             return
@@ -313,13 +319,16 @@ class _Update:
             self._linked[status.st_ino] = name
 
     def _copy(self, name: bytes, status: os.stat_result) -> None:
-        _check_wanted(self._is_removed)
+        """Make the mirror's file, link or device equal to the volume's, with its attributes."""
+        _check_not_removed(self._is_removed)
         source = self._volume + name
         target = self._mirror + name
-        had = self._status(name)
+        mirrored = self._status(name)
         is_file = stat.S_ISREG(status.st_mode)
-        is_new = had is None or not (is_file and stat.S_ISREG(had.st_mode) and had.st_nlink == 1)
-        if is_new and had is not None:
+        is_new = mirrored is None or not (
+            is_file and stat.S_ISREG(mirrored.st_mode) and mirrored.st_nlink == 1
+        )
+        if is_new and mirrored is not None:
             self._remove(name, is_replaced=True)
         if stat.S_ISLNK(status.st_mode):
             os.symlink(os.readlink(source), target)  # noqa: PTH115, PTH211
@@ -330,7 +339,7 @@ class _Update:
                 _opened(source, os.O_RDONLY | os.O_NOATIME) as original,
                 _opened(target, os.O_RDWR | os.O_CREAT) as copy,
             ):
-                opened = os.fstat(original)  # ext4 gives the number of an inode away at once
+                opened = os.fstat(original)  # ext4 reuses the number of an inode at once
                 if not (os.path.samestat(status, opened) and stat.S_ISREG(opened.st_mode)):
                     raise FileNotFoundError(errno.ENOENT, "replaced meanwhile", source)
                 blocks: Blocks | None = None
@@ -347,11 +356,12 @@ class _Update:
     def _write_differences(
         self, original: int, copy: int, size: int, blocks: Blocks | None, *, is_new: bool
     ) -> None:
+        """Write the blocks of `copy` that differ from `original`, and append them to `blocks`."""
         new, old = self._buffers
         offset = 0
         compared = (original,) if is_new else (original, copy)
         while (offset := files.next_data(compared, offset)) < size:
-            _check_wanted(self._is_removed)
+            _check_not_removed(self._is_removed)
             data = memoryview(new)[: min(_CHUNK_BYTES, size - offset)]
             data = data[: os.preadv(original, [data], offset)]
             if not data:  # it has shrunk meanwhile
@@ -377,8 +387,8 @@ class _Update:
     def _set_attributes(self, name: bytes, status: os.stat_result) -> None:
         source = self._volume + name
         target = self._mirror + name
-        had = os.lstat(target)
-        is_owned = (had.st_uid, had.st_gid) == (status.st_uid, status.st_gid)
+        mirrored = os.lstat(target)
+        is_owned = (mirrored.st_uid, mirrored.st_gid) == (status.st_uid, status.st_gid)
         if not is_owned:  # first, as it removes capabilities and the set-user-ID bit
             os.lchown(target, status.st_uid, status.st_gid)
         wanted = _extended_attributes(source)
@@ -387,10 +397,10 @@ class _Update:
             os.removexattr(target, key, follow_symlinks=False)
         for key, value in wanted.items() - present.items():
             os.setxattr(target, key, value, follow_symlinks=False)
-        is_same = is_owned and wanted == present and had.st_mode == status.st_mode
+        is_same = is_owned and wanted == present and mirrored.st_mode == status.st_mode
         if not (is_same or stat.S_ISLNK(status.st_mode)):
             os.chmod(target, stat.S_IMODE(status.st_mode))  # noqa: PTH101
-        if had.st_mtime_ns != status.st_mtime_ns:
+        if mirrored.st_mtime_ns != status.st_mtime_ns:
             os.utime(target, ns=(status.st_atime_ns, status.st_mtime_ns), follow_symlinks=False)
 
     def _status(self, name: bytes) -> os.stat_result | None:
@@ -401,12 +411,12 @@ class _Update:
             return None
 
     def _remove(self, name: bytes, *, is_replaced: bool = False) -> None:
-        had = self._status(name)
-        if had is None:
+        mirrored = self._status(name)
+        if mirrored is None:
             return
-        if stat.S_ISDIR(had.st_mode):  # `Mirror.tidy` takes the time, after the pause
+        if stat.S_ISDIR(mirrored.st_mode):  # `Mirror.tidy` deletes it after the pause
             (self._directory / "removed").mkdir(exist_ok=True)
-            os.rename(self._mirror + name, self._directory / f"removed/{had.st_ino}")  # noqa: PTH104
+            os.rename(self._mirror + name, self._directory / f"removed/{mirrored.st_ino}")  # noqa: PTH104
             return
         os.unlink(self._mirror + name)  # noqa: PTH108
         if is_replaced and self._notes_changes:  # rsync might take the new file for the old one
@@ -414,7 +424,7 @@ class _Update:
 
 
 @contextlib.contextmanager
-def _both(root: Path, directory: Path) -> Iterator[tuple[bytes, bytes]]:
+def _closed_paths(root: Path, directory: Path) -> Iterator[tuple[bytes, bytes]]:
     """Yield closed paths of a volume and of a directory beside it.
 
     They are on one mount if possible, as Linux before 5.18 clones only within one.
@@ -426,7 +436,7 @@ def _both(root: Path, directory: Path) -> Iterator[tuple[bytes, bytes]]:
         yield os.fsencode(volume), os.fsencode(f"{path_of(parent)}/{directory.name}")
 
 
-def _check_wanted(is_removed: Event) -> None:
+def _check_not_removed(is_removed: Event) -> None:
     if is_removed.is_set():
         raise Unavailable("the transfer has ended")
 

@@ -1,8 +1,9 @@
 """Pauses containers, and lets them continue after a limit, whatever becomes of ``stackd``.
 
 `container_pauses` runs this file as a program, with the engine's socket, the limit in seconds and
-the IDs of the containers.  It prints "paused" or why they are not, and waits for the end of its
-input.  Then they continue, and it prints for how many seconds they were paused.
+the IDs of the containers. The program prints "paused", or why it could not pause them, and waits
+for the end of its input or the limit. Then it unpauses the containers, and prints for how many
+seconds they were paused.
 """
 
 import contextlib
@@ -74,7 +75,7 @@ def _let_commands_start(
 ) -> None:
     """Thaw a paused container for a moment if a command, such as a health check, was starting.
 
-    Until that has started, Docker 20.10 neither inspects the container nor lets it continue.
+    Until the command has started, Docker 20.10 neither inspects the container nor lets it continue.
     """
     inspecting = _send(engine, f"GET /containers/{container}/json")
     if select.select([inspecting], [], [], _STUCK_S)[0]:

@@ -11,12 +11,12 @@ from cluster.model.volume import DUMP_FILE, PENDING_DUMP
 
 
 def staged_dump(staged: Path) -> Path:
-    """Return where the dump of a received directory is until that becomes the volume's data."""
+    """Return where a received dump is kept while the directory `staged` is not in use yet."""
     return staged.with_name(f"{staged.name}.dump")
 
 
 def place_dump(staged: Path) -> None:
-    """Let the dump of a directory that has become the volume's data wait, and no earlier one."""
+    """Make the dump that came with `staged`, if any, the pending one; remove an earlier dump."""
     remove_tree(staged.with_name(PENDING_DUMP))
     if staged_dump(staged).exists():
         staged_dump(staged).rename(staged.with_name(PENDING_DUMP))
@@ -26,7 +26,7 @@ def check_restored(root: Path, name: str) -> None:
     """Refuse to transfer a volume whose data is still in a dump.
 
     Raises:
-        FailedPrecondition: it is.
+        FailedPrecondition: the dump has not been restored yet.
     """
     if (root.with_name(PENDING_DUMP) / DUMP_FILE).exists():
         raise FailedPrecondition(

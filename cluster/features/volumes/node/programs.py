@@ -4,6 +4,8 @@ Both keep owners, modes, times, links, extended attributes, ACLs and holes, and 
 `closed_host`.  Archives are as `stack.engine_api.volume_archive` describes.  The two ends of rsync
 talk over a link that the leader orders; each node fixes the options of its own end.
 
+A `closed_host` is a mount namespace that shows no data of the host but the volume (`confinement`).
+
 This module matches text of tar and rsync.
 """
 
@@ -43,7 +45,7 @@ _REPLACED_MEANWHILE: Final = re.compile(
 _RSYNC: Final = ("--delete", "--ignore-errors", "--numeric-ids", "--modify-window=-1")
 _RSYNC_FLAGS: Final = "-rlptgoDHAXS"
 _RSYNC_ABILITIES: Final = "e.LsfxCv"
-"""What rsync 3.2 announces to a server, which agrees on no more with a later one."""
+"""The abilities that rsync 3.2 announces to a server. A later client is granted no more."""
 
 _RSYNC_PARTIAL: Final = (23, 24)
 """The exit status of rsync when some files could not be copied, or had vanished."""
@@ -98,7 +100,7 @@ async def unpack(root: Path, chunks: AsyncIterator[bytes]) -> None:
     """Unpack an archive into `root`, and write it to the disk.
 
     Raises:
-        FailedPrecondition: the data is damaged or does not fit; `root` has a part of it.
+        FailedPrecondition: the data is damaged or does not fit; `root` may have a part of it.
         ClusterError: from `chunks`.
     """
     archive = ArchiveReader()
@@ -116,7 +118,7 @@ async def unpack(root: Path, chunks: AsyncIterator[bytes]) -> None:
         raise FailedPrecondition(str(error)) from None
     if end.status:
         raise FailedPrecondition(f"tar cannot write the volume: {end}")
-    await _finish(root)
+    await _remove_devices_and_sync(root)
 
 
 def check_rsync() -> None:
@@ -164,9 +166,10 @@ async def take(
     by_content: bool,
     basis: Path | None = None,
 ) -> None:
-    """Be the other end of `push`, which judges the result, and write it to the disk.
+    """Receive into `root` what `push` sends, and write it to the disk.
 
     Files that are the same in `basis` become hard links, and of others only the changes travel.
+    Whether missing files are an error is left to `push`.
 
     Raises:
         Unavailable: rsync failed.
@@ -177,7 +180,7 @@ async def take(
     target = f"{DIRECTORY / root.relative_to(top)}/"
     command = ("rsync", "--server", flags, *_RSYNC, *links, ".", target)
     _check_rsync_end(await _run(command, top, received, send, is_writable=True), _RSYNC_PARTIAL)
-    await _finish(root)
+    await _remove_devices_and_sync(root)
 
 
 def _rsync_flags(*, by_content: bool) -> str:
@@ -189,7 +192,7 @@ def _check_rsync_end(end: _End, harmless: Collection[int]) -> None:
         raise Unavailable(f"rsync cannot copy the volume: {end}")
 
 
-async def _finish(root: Path) -> None:
+async def _remove_devices_and_sync(root: Path) -> None:
     await in_thread(remove_devices, root)
     await in_thread(write_out, root)
 
@@ -204,7 +207,7 @@ async def _run(
 ) -> _End:
     """Run a program on `root`, with `received` as its input; its output is sent.
 
-    One without output has not ended before its input has.
+    Without `send`, all input is fed to the program before its end is awaited.
     """
     with open(os.memfd_create("messages"), "rb") as errors:  # noqa: PTH123, ASYNC230 - in memory
         with closed_host(root, is_writable=is_writable) as namespace:

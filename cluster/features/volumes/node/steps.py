@@ -3,6 +3,10 @@
 `cluster.features.volumes.steps` defines the steps, and `cluster.agent.node_lines` receives them
 from the leader. What a transfer needs beside a volume lasts as long as the request that began it,
 so nothing is left of a transfer whose leader is gone. Other features register steps of their own.
+
+A transfer reads a *mirror*, a local snapshot beside the volume on the source node. It writes to a
+*staging directory* beside the volume on the target node, which replaces the volume's data at the
+end. A volume that has *taken over* a directory of the host has a link to it in place of its data.
 """
 
 import asyncio
@@ -86,7 +90,8 @@ class VolumeSteps:
         self._newest: dict[str, str] = {}  # by volume, the ID of the last transfer into it
         self._creating = asyncio.Lock()
         self._is_recovered = asyncio.Event()
-        # of threads, which finish what was begun for a lost leader, before others touch the files
+        # Threads hold these locks. A thread outlives the step of a lost leader, and must finish
+        # before another one touches the files.
         self._changing: dict[str, Lock] = {}  # by volume
         self.handle(
             plain(steps.GetSizes, lambda step: self._sizes(step.volume)),
@@ -177,13 +182,13 @@ class VolumeSteps:
         )
 
     async def _remove_if_there(self, step: steps.Remove) -> None:
-        with contextlib.suppress(NotFound):  # the executor removes unwritten ones of slots itself
+        with contextlib.suppress(NotFound):  # the executor removes a slot's unwritten volumes
             await self.remove(step.volume)
 
     async def remove(self, volume: str) -> None:
-        """Remove a volume, and the containers of tasks that had it: ended, or never started.
+        """Remove a volume, and the containers of tasks that mount it and do not run.
 
-        A directory that it has taken over stays as it is.
+        A directory that the volume has taken over stays as it is.
         """
         filters = {"volume": [volume], "label": [TASK_ID_LABEL]}
         for container in await self._engine.list_containers(filters):
@@ -232,7 +237,11 @@ class VolumeSteps:
             await clean_up(mirror.remove)
 
     async def _freeze(self, step: steps.Freeze) -> float:
-        """Bring the mirrors of all volumes to one moment, or near to the present one."""
+        """Update the mirrors of the volumes, and return for how many seconds containers paused.
+
+        The mirrors show one moment only if the step is final or allows a pause. Otherwise they
+        merely come close to the present state.
+        """
         mirrors = [self.mirror(step.transfer_id, name) for name in step.volumes]
 
         async def update(*, is_quiet: bool) -> None:
@@ -278,7 +287,7 @@ class VolumeSteps:
             await self.pauses.run_paused(step.volumes, step.pause_s, send_all)
         else:
             await send_all()
-        for name in step.volumes:  # nothing of it was removed meanwhile
+        for name in step.volumes:  # raises if a volume or mirror was removed meanwhile
             await self._source(step, name)
         await send(last_block)
 
@@ -302,7 +311,11 @@ class VolumeSteps:
         return await self._current_data(name)
 
     async def _current_data(self, name: str) -> Path:
-        """Return the directory of a volume that a transfer reads, with all of its data."""
+        """Return the directory of a volume that a transfer is to read.
+
+        It refuses a volume that is still to be restored from a dump. If the volume has taken over a
+        single file that may still change, its copy of the file is renewed first.
+        """
         root = await self.root(name)
         check_restored(root, name)
         await in_thread(volume_directory.renew_copy, root)
@@ -321,6 +334,10 @@ class VolumeSteps:
     # -- at the target -----------------------------------------------------------------------
 
     async def _create(self, step: steps.Create, _: Received, send: Send) -> None:
+        """Create the volume, and keep a staging directory until the request ends.
+
+        A volume that was created for a load and has got no data is then removed again.
+        """
         async with self._creating:
             is_new = all(one["Name"] != step.volume for one in await self._engine.list_volumes())
             labels = {key: text for key, text in step.labels.items() if key != DIRECTORY_LABEL}
@@ -344,6 +361,7 @@ class VolumeSteps:
                 await self._engine.remove_volume(volume)  # fails if a container has it by now
 
     async def _keep_staged(self, root: Path, step: steps.Create, send: Send) -> None:
+        """End an earlier transfer into the volume, and keep a staging directory for this one."""
         if await in_thread(os.path.ismount, root):  # false for a link
             raise FailedPrecondition(
                 f"a disk is mounted at {root}, which a transfer cannot replace: mount it at"
@@ -394,13 +412,16 @@ class VolumeSteps:
         self.report_change()
 
     def _make_staged(self, root: Path, step: steps.Create | steps.Clean) -> None:
-        """Make an empty directory beside a volume, in place of what was left there."""
+        """Make an empty staging directory, and remove those of earlier transfers.
+
+        For a move, it also deletes the old copy of the data in the volume itself.
+        """
         staged = _beside(root, STAGED_PREFIX, step)
         with self._changing.setdefault(step.volume, Lock()):
             _remove_left(root, STAGED_PREFIX)
             if step.is_move:
                 volume_directory.forget_source(root)
-                _empty(root, staged)
+                _delete_old_copy(root, staged)
             staged.mkdir(mode=0o700)
 
     def _replace_data(self, root: Path, step: steps.Place) -> None:
@@ -432,7 +453,7 @@ class VolumeSteps:
         """Return the directory with a volume's files, to read them.
 
         Raises:
-            FailedPrecondition: as for `top`, or they were in a directory of the host that is gone.
+            FailedPrecondition: as for `top`, or the directory that it has taken over is gone.
         """
         top = await self.top(name)
         await in_thread(volume_directory.check_directory, top)
@@ -455,7 +476,7 @@ class VolumeSteps:
 
 async def _patch(staged: Path, batches: Received) -> None:
     def apply(directory: int, batch: bytes) -> None:
-        with closing_descriptor(directory):  # its own, as the thread may outlive the step
+        with closing_descriptor(directory):  # a duplicate, as the thread may outlive the step
             apply_patches(directory, batch)
 
     with closed_directory(staged) as directory:
@@ -489,10 +510,10 @@ def _remove_left(root: Path, prefix: str) -> None:
         remove_tree(left)
 
 
-def _empty(root: Path, staged: Path) -> None:
-    """Take an old copy out of the volume and remove it: there may be no room for two.
+def _delete_old_copy(root: Path, staged: Path) -> None:
+    """Delete the data in a move's target volume, as there may be no room for two copies.
 
-    If that is a directory of the host, only the link to it goes.
+    If the data is in a directory of the host, only the link to it is removed.
     """
     staged.mkdir()
     if root.is_symlink():
@@ -507,4 +528,5 @@ def _is_empty(root: Path) -> bool:
 
 
 def _has_files(volume: dict[str, Any]) -> bool:
+    """Whether a volume's data is in the engine's directory, not behind a driver or device."""
     return is_own(str(volume.get("Driver")), volume.get("Options"))
