@@ -1,7 +1,8 @@
 """Tells the owners and modes that someone has chosen from those that a checkout happens to have.
 
-The compose file shows what the checkout's user and umask give. Only what differs from that in a
-way that containers notice goes into an entry, so that all usual checkouts give the same bytes.
+The owner and mode of the compose file show what the checkout's user and umask give to any file. An
+`Entry`, which stands for a file in an archive, gets an owner or mode only if that differs in a way
+that containers notice. So all usual checkouts give the same archive.
 """
 
 import os
@@ -29,11 +30,16 @@ class Checkout(msgspec.Struct, frozen=True):
 
     @property
     def is_strict(self) -> bool:
-        """Whether its umask hides every file from others, which then says nothing about one."""
+        """Whether the umask hides all files from others, so that a hidden one shows no intent."""
         return not self.mode & stat.S_IROTH
 
     def hides(self, place: str, found: os.stat_result, origin: Origin) -> bool:
-        """Whether a file or directory is kept from others on purpose."""
+        """Whether a file or directory is kept from others on purpose.
+
+        In a strict checkout the mode alone does not tell. Then a file counts as hidden if it has
+        another owner or git does not track it. Outside a repository it counts if its mode is
+        stricter than the compose file's, or if it is named ``.env``.
+        """
         if found.st_mode & stat.S_IROTH:
             return False
         if not self.is_strict or (found.st_uid, found.st_gid) != (self.user, self.group):
@@ -50,7 +56,10 @@ class Checkout(msgspec.Struct, frozen=True):
         return found.st_uid != self.user or is_for_group or is_for_all
 
     def with_access(self, entry: Entry, found: os.stat_result) -> Entry:
-        """Return an entry with its mode, and with its owner unless all may do the same."""
+        """Return an entry with its mode, and usually with its owner.
+
+        The owner is left out if it is the checkout's user and everybody may read and write.
+        """
         is_file = entry.kind == "file"
         mode = found.st_mode & (_BITS_OF_FILES if is_file else _BITS_OF_DIRECTORIES)
         is_deployers = found.st_uid == self.user

@@ -1,6 +1,8 @@
 """Defines what the decision about a project's paths asks the cluster while it is being made.
 
 `stack.cli.project_paths` asks the managers. Without a cluster, `NoCluster` answers.
+
+A delivery brings the project's files into the volume that holds a writable path.
 """
 
 from collections.abc import Sequence
@@ -12,7 +14,7 @@ from stack.project_files.facts import Node
 
 
 class CannotCompare(Exception):
-    """The node of a volume has a release that would mix the project's files with its data."""
+    """The node of a volume runs a release that would mix the project's files with the data."""
 
 
 class NodeAway(Exception):
@@ -38,7 +40,9 @@ class Cluster(Protocol):
         ...
 
     def compare(self, volume: str, path: str, archive: Archive, /) -> Comparison | None:
-        """Return what a delivery would do; None if the volume is nowhere, or a token may not ask.
+        """Return what delivering an archive would change in a volume.
+
+        Returns None if no node has the volume, or if the deploy token may not ask.
 
         Raises:
             CannotCompare: its node or the leader is too old.
@@ -51,7 +55,7 @@ class NoCluster:
     """Answers as an empty cluster does to a machine that is none of its nodes."""
 
     def now_ns(self) -> int:
-        """Return no time, as nothing is deployed."""
+        """Return 0, as nothing is deployed."""
         return 0
 
     def own_node(self, _path: str, /) -> Node | str:
@@ -63,5 +67,5 @@ class NoCluster:
         return ""
 
     def compare(self, _volume: str, _path: str, _archive: Archive, /) -> Comparison | None:
-        """Return that the volume is nowhere."""
+        """Return None, as no node has the volume."""
         return None

@@ -1,4 +1,7 @@
-"""Describes what a mounted path has on this machine; `stack.project_files.disk` reads it."""
+"""Describes the files of a mounted path on this machine; `stack.project_files.disk` reads them.
+
+A path that is too large for a secret is cut into encrypted blobs, which the managers store.
+"""
 
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final, Literal, Protocol
@@ -17,8 +20,9 @@ PLACEHOLDERS: Final = frozenset({".gitkeep", ".gitignore", ".keep"})
 class Limits(msgspec.Struct, frozen=True):
     """How much of a path is read, and for what.
 
-    Entries `for_volume` have an `origin` and say who else may write, and Python's caches are left
-    out. With `is_stored`, files have `stored` in place of their content.
+    With `for_volume`, entries say whether git tracks them (`origin`) and who else may write to
+    them, and Python's caches are left out. With `is_stored`, the entry of a file has a digest and a
+    size (`stored`) in place of its content.
     """
 
     size_bytes: int
@@ -41,7 +45,8 @@ LARGE_READ_ONLY: Final = msgspec.structs.replace(LARGE, for_volume=False)
 class Content(msgspec.Struct, frozen=True, kw_only=True):
     """The files of a path. With a `problem`, or if it `is_large`, there are no `entries`.
 
-    `problem` continues the path's name; `left_out` are sentences about what does not travel.
+    `problem` says why the path cannot be sent, in words that follow its name: "cannot be read".
+    `left_out` has a sentence for each link or special file that is not sent.
     """
 
     entries: tuple[Entry, ...] = ()
@@ -52,7 +57,7 @@ class Content(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_empty(self) -> bool:
-        """Whether it is missing, or has nothing but what keeps a directory in git."""
+        """Whether the path is missing, or has no files other than `PLACEHOLDERS`."""
         files = (one.path for one in self.entries if one.kind != "directory")
         only_kept = all(path.rpartition("/")[2] in PLACEHOLDERS for path in files)
         return only_kept and not (self.is_large or self.problem)
@@ -67,7 +72,11 @@ class Piece(msgspec.Struct, frozen=True, gc=False):
 
 
 class Blob(msgspec.Struct, frozen=True):
-    """A blob for the managers: its `content`, or the `pieces` that `key` encrypts to that."""
+    """A blob that the managers store.
+
+    It holds either its `content`, or the `pieces` of files that give the content when they are
+    encrypted with `key`.
+    """
 
     digest: str
     size_bytes: int
@@ -100,7 +109,7 @@ class Disk(Protocol):
     """The user and group that own the compose file."""
 
     def kind(self, path: str) -> Kind:
-        """Return what a path is, or the link at it leads to."""
+        """Return what kind of file a path is, following symbolic links."""
         ...
 
     def read(self, path: str, without: Collection[str], limits: Limits) -> Content:
@@ -119,9 +128,9 @@ class Disk(Protocol):
         ...
 
     def has_untracked(self, path: str, without: Collection[str], since_ns: int = 0) -> bool:
-        """Whether a path has a file that git lacks or has otherwise, modified after a time.
+        """Whether a path has a file newer than `since_ns` that is untracked or differs from git.
 
-        Without git every file counts, and so does a directory that cannot be read. Placeholders
-        and Python's caches do not.
+        Without git every file counts, and so does a directory that cannot be read. Placeholders and
+        Python's caches do not count.
         """
         ...

@@ -1,14 +1,19 @@
 """Decides what each mounted path of a project becomes: files that travel, a volume or a bind mount.
 
-``stack check``, ``diff`` and ``deploy`` all decide here. The first that applies counts:
+``stack check``, ``diff`` and ``deploy`` all decide here. The first rule that applies counts:
 
-1. The file says that the path is on the hosts: a bind mount.
-2. The cluster has recorded data for it. That goes on being used (`recorded`).
-3. A service of any profile may write to it: a volume. It takes over the data that the node has on
-   which ``stack`` runs (`own_node`), and gets the project's files otherwise (`deliveries`).
-4. It is only read: it travels in memory, or in a volume of each node if it is too large for that.
+1. The compose file says that the path is on the hosts: a bind mount.
+2. The cluster has recorded data for the path: that data stays in use (`recorded`).
+3. A service of any profile may write to the path: a volume. If ``stack`` runs on a node that has
+   data at the path, the volume takes that directory over in place (`own_node`). Otherwise it gets
+   the project's files (`deliveries`).
+4. The path is only read: its files travel, which means that they are sent to the nodes in a secret
+   and kept in memory. If they are too large for that, each node keeps them in a volume.
 
-A path within one with data is part of that, unless the two have different owners.
+A path within a volume or bind mount is part of that mount. The exception is a path that belongs to
+the cluster (it is empty or has containers' data) within a directory with the project's files.
+
+A `Use` is one mount of a path, and `local` is always an absolute path on this machine.
 `stack.project_files.mounting` applies the decision.
 """
 
@@ -44,9 +49,9 @@ def decide(layout: Layout) -> None:
         if layout.holder_of(use.local) or not _is_needed(layout, use):
             continue
         if use.is_data:
-            _place(layout, use)
+            _place_writable(layout, use)
         elif use.local not in layout.sent and not layout.keeps_bind(use):
-            _send(layout, use)
+            _place_read_only(layout, use)
     _drop_unneeded(layout)
     _check_choices(layout)
     for local, held in layout.volumes():
@@ -61,7 +66,11 @@ def decide(layout: Layout) -> None:
 
 
 def _is_of_project(layout: Layout, use: Use) -> bool:
-    """Whether a mount stands for a path of the project; some spellings do so by what exists."""
+    """Whether a mount stands for a path of the project.
+
+    For a volume whose device is the path, and for an absolute path, that depends on what the
+    cluster has already.
+    """
     facts = layout.facts
     compose = layout.compose
     if use.mount.type == "volume":  # with the path as its device
@@ -80,7 +89,7 @@ def _is_of_project(layout: Layout, use: Use) -> bool:
 
 
 def _is_needed(layout: Layout, use: Use) -> bool:
-    """Whether a mount is deployed, or decides about one that is."""
+    """Whether a mount is deployed, or makes a volume of a path that a deployed service mounts."""
     if use.is_enabled or not use.is_data:
         return use.is_enabled
     return any(one.is_enabled for one in layout.uses_of(use.local))
@@ -93,20 +102,26 @@ def _drop_unneeded(layout: Layout) -> None:
             del layout.data[local]
 
 
-def _place(layout: Layout, use: Use) -> None:
-    """Place a path that may be written and has no data yet, with the cluster's paths in it."""
+def _place_writable(layout: Layout, use: Use) -> None:
+    """Add to `layout.data` a path that may be written and has no data yet.
+
+    Paths within it that belong to the cluster are placed first, in volumes of their own.
+    """
     local = use.local
-    _check_lack(layout, use, had_files=layout.had_files(local))
-    if _needs_bind(layout, use):
+    _report_missing_files(layout, use, had_files=layout.had_files(local))
+    if _bind_or_refuse_if_special(layout, use):
         return
     for inner in _with_another_owner(layout, local):
-        _place(layout, inner)
+        _place_writable(layout, inner)
     held = layout.volume_for(layout.relative(local), is_file=layout.disk.kind(local) == "file")
-    layout.data[local] = own_node.without_data(layout, local, held)
+    layout.data[local] = own_node.place_new_volume(layout, local, held)
 
 
-def _needs_bind(layout: Layout, use: Use) -> bool:
-    """Make a bind mount of a path that no volume can stand for, or refuse it."""
+def _bind_or_refuse_if_special(layout: Layout, use: Use) -> bool:
+    """Settle a path that no volume can stand for, and return whether this is such a path.
+
+    It becomes a bind mount in the layout if this node can provide it, and gets an error otherwise.
+    """
     if use.is_propagated:
         problem = f"is mounted with propagation {use.mount.propagation}"
     elif layout.disk.kind(use.local) == "special":
@@ -119,15 +134,17 @@ def _needs_bind(layout: Layout, use: Use) -> bool:
 
 
 def _with_another_owner(layout: Layout, local: str) -> list[Use]:
-    """Return the mounts of the cluster's paths in a directory of the project, as in ``.:/app``.
+    """Return the mounts of paths within `local` that need volumes of their own.
 
-    Where both have one owner they share a volume, so that files can be renamed between them.
+    Such a path belongs to the cluster while `local` belongs to the project, as a database's
+    directory does below ``.:/app``. If `local` belongs to the cluster too, they share a volume, so
+    that files can be renamed between them.
     """
     inner: dict[str, Use] = {}
     for use in sorted(layout.uses_of(local), key=lambda one: len(one.local)):
         is_new = not any(is_within(use.local, one) for one in inner)
         is_below = use.local != local and is_within(use.local, local)
-        if is_new and is_below and use.is_data and _is_the_clusters(layout, use.local):
+        if is_new and is_below and use.is_data and _belongs_to_cluster(layout, use.local):
             inner[use.local] = use
     without = [*inner, *layout.below(local)]
     if not inner or own_node.node_with_data(layout, local, without):
@@ -135,7 +152,8 @@ def _with_another_owner(layout: Layout, local: str) -> list[Use]:
     return [] if layout.disk.read(local, without, WRITABLE).is_empty else list(inner.values())
 
 
-def _is_the_clusters(layout: Layout, local: str) -> bool:
+def _belongs_to_cluster(layout: Layout, local: str) -> bool:
+    """Whether a directory is empty, holds a database, or may have containers' data on this node."""
     if layout.disk.kind(local) == "file":
         return False
     content = layout.read(local, WRITABLE)
@@ -144,8 +162,11 @@ def _is_the_clusters(layout: Layout, local: str) -> bool:
     return own_node.node_with_data(layout, local, ()) is not None
 
 
-def _check_lack(layout: Layout, use: Use, *, had_files: bool) -> None:
-    """Refuse a missing path that has to exist; warn of an empty one that takes files away."""
+def _report_missing_files(layout: Layout, use: Use, *, had_files: bool) -> None:
+    """Add an error for a missing path that has to exist, or a warning for an empty one.
+
+    `had_files` says that a running service has files there, which it would lose.
+    """
     local = use.local
     shown = layout.shown(use.local)
     must_exist = any(one.path.must_exist and is_within(one.local, local) for one in layout.uses)
@@ -158,10 +179,13 @@ def _check_lack(layout: Layout, use: Use, *, had_files: bool) -> None:
         layout.say("warning", use, text, "deploy from a directory that has them")
 
 
-def _send(layout: Layout, use: Use) -> None:
-    """Let a path that is only read travel."""
+def _place_read_only(layout: Layout, use: Use) -> None:
+    """Add the files of a path that is only read to `layout.sent`; they are sent later.
+
+    A large path becomes a volume instead. An unreadable one becomes a bind mount or is refused.
+    """
     local = use.local
-    if _needs_bind(layout, use):
+    if _bind_or_refuse_if_special(layout, use):
         return
     content = layout.read(local, READ_ONLY)
     if content.problem:
@@ -169,11 +193,11 @@ def _send(layout: Layout, use: Use) -> None:
             layout.refuse(use, local, content.problem)
         return
     if content.is_large:
-        _send_large(layout, local)
+        _place_large(layout, local)
         return
     was_bound = any(one.place == use.place for one in layout.facts.binds)
     if content.is_empty:
-        _check_lack(layout, use, had_files=layout.had_files(local) or was_bound)
+        _report_missing_files(layout, use, had_files=layout.had_files(local) or was_bound)
     if not content.entries:
         text = f"{layout.shown(local)} does not exist, so containers get an empty directory"
         layout.say("warning", use, text, f"create it; {IF_ON_HOSTS}")
@@ -184,19 +208,22 @@ def _send(layout: Layout, use: Use) -> None:
     layout.sent[local] = entries
 
 
-def _send_large(layout: Layout, local: str) -> None:
-    """Let each node have a copy of a large path; one that is too large for that is one volume."""
+def _place_large(layout: Layout, local: str) -> None:
+    """Give a large read-only path a volume on each node, or a single volume if it is huge.
+
+    It also gets a single volume if some nodes cannot read archives of format 2.
+    """
     path = layout.relative(local)
     is_file = layout.disk.kind(local) == "file"
     if layout.facts.archive_format >= 2 and not layout.read(local, LARGE_READ_ONLY).is_large:
         layout.data[local] = layout.copy_for(path, is_file=is_file)
     else:
         held = layout.volume_for(path, is_file=is_file)
-        layout.data[local] = own_node.without_data(layout, local, held)
+        layout.data[local] = own_node.place_new_volume(layout, local, held)
 
 
 def _check_choices(layout: Layout) -> None:
-    """Refuse the paths of options that would have no effect."""
+    """Raise `UsageError` if an option such as ``--overwrite`` names a path it cannot affect."""
     choices = layout.choices
     volumes = {local: held for local, held in layout.volumes() if not held.is_copy}
     known = some(map(layout.shown, volumes)) or "none"
@@ -222,7 +249,10 @@ def _check_choices(layout: Layout) -> None:
 
 
 def _check_bind(layout: Layout, use: Use, held: OnHost) -> None:
-    """Refuse keys that a bind mount cannot follow, and have a new directory in it created."""
+    """Add an error for keys of a mount that a bind mount cannot honor.
+
+    If the mount is new and its directory is missing on this node, add it to `layout.created`.
+    """
     local = use.local
     holder = layout.holder_of(use.local)
     text = f"{layout.shown(holder)} is a bind mount of {layout.place_of(held.name)}"
@@ -238,6 +268,7 @@ def _check_bind(layout: Layout, use: Use, held: OnHost) -> None:
 
 
 def _say_what_travels(layout: Layout) -> None:
+    """Add notes on each service's read-only paths, and on new ones from outside the project."""
     for service in layout.compose.services:
         sent = [one for one in layout.uses if one.service is service and one.local in layout.sent]
         if sent:

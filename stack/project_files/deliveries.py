@@ -1,8 +1,13 @@
 """Plans what a deployment brings to the volume of a path, and says what will arrive there.
 
-The volume's node has the rule that protects data (`cluster.executor.fill_rules`), and is asked what
-it would do. Each service gets an archive of the part that it sees. It keeps the archive that it
-runs with if the new one would make no difference, so only a visible change restarts it.
+A delivery is an archive of the project's files, which a service carries as a secret. The volume's
+node unpacks it by rules that protect what containers have written (`cluster.executor.fill_rules`),
+so this module asks the node what it would do. A change that the node would not apply is withheld.
+
+Each service gets an archive of the parts of the volume that it mounts. It keeps its running archive
+(a `Fill`) if the new one would make no difference, so only a visible change restarts it. "Source"
+means the files that are not known to be untracked by git: only these may arrive once containers
+have written to the volume.
 """
 
 import hashlib
@@ -36,13 +41,13 @@ from stack.translate.stack_spec import FirstFill
 
 FILES_LABEL: Final = "com.stackyard.files-digest"
 SOURCE_LABEL: Final = "com.stackyard.source-digest"
-"""On an archive: a digest of all its files, and of those that may arrive beside data."""
+"""Labels of an archive: the digest of all its files, and the digest of its source files."""
 
 _OVERWRITE_NS: Final = 3600 * 10**9
 """A task that starts later than this no longer obeys ``--overwrite``."""
 
 _MOST_OPTIONS: Final = 5
-"""Advice for more files than these names their directory."""
+"""If more files than this are withheld, the advice names their common directory instead."""
 
 _Parts = tuple[str, ...]
 
@@ -56,7 +61,7 @@ def plan_deliveries(layout: Layout, local: str, held: InVolume) -> None:
 
 
 def _services_by_parts(layout: Layout, local: str) -> dict[_Parts, list[str]]:
-    """Return the services that see the same paths in a volume; () stands for all of it."""
+    """Group the services by the paths in a volume that they mount; () stands for all of it."""
     seen: dict[str, set[str]] = {}
     for use in (one for one in layout.uses_of(local) if one.is_enabled):
         inner = max(local, use.local, key=len)
@@ -68,7 +73,7 @@ def _services_by_parts(layout: Layout, local: str) -> dict[_Parts, list[str]]:
 
 
 class _Plan:
-    """The deliveries to one volume."""
+    """The deliveries to one volume. Creating a plan reads the files, and may add to the layout."""
 
     def __init__(self, layout: Layout, local: str, held: InVolume) -> None:
         self._layout = layout
@@ -82,24 +87,28 @@ class _Plan:
         self._overwrite = self._overwrite_order()
         self._comparisons: list[Comparison] = []
         self._is_node_away = False
-        self._is_beside_data = self._has_foreign_data()
+        self._is_beside_data = self._is_data_directory()
         self._entries = self._read()
 
     # -- what the project has ------------------------------------------------------------------
 
     def _read(self) -> tuple[Entry, ...]:
-        """Return the entries that may be delivered; have those copied once that cannot be."""
+        """Return the entries that may be delivered, and plan a first fill for the others."""
         layout = self._layout
         if self._held.has_node_data:
-            self._copy_once()
+            self._plan_first_fill()
         content = self._only_source() if self._is_beside_data else self._deliverable()
         entries = layout.with_mount_points(self._local, content.entries)
         if layout.facts.archive_format < 2:
             return tuple(in_format_1(one) for one in entries)
         return entries
 
-    def _has_foreign_data(self) -> bool:
-        """Whether the files here are data that the volume has or had, or that was rejected."""
+    def _is_data_directory(self) -> bool:
+        """Whether the path on this machine holds containers' data beside the project's files.
+
+        That is so if the volume takes it over, was made from it, or was chosen instead of it with
+        ``--use-volume``. In the last case this adds a note to the layout.
+        """
         layout = self._layout
         held = self._held
         if held.taken is not None:
@@ -127,6 +136,11 @@ class _Plan:
         return True
 
     def _deliverable(self) -> Content:
+        """Return all files of the path if they can be delivered, and else those that git tracks.
+
+        A database, a huge path or an unreadable one cannot. Then this plans a first fill or adds a
+        note to the layout.
+        """
         layout = self._layout
         content = self._whole()
         is_copied_once = content.is_large or content.is_database
@@ -138,7 +152,7 @@ class _Plan:
         if self._held.taken is not None:
             return Content()
         if is_copied_once:
-            self._copy_once()
+            self._plan_first_fill()
         if self._known is not None:
             self._say_only_source(content, has_data=self._known.has_data)
         elif not is_copied_once:
@@ -151,7 +165,11 @@ class _Plan:
         return self._read_with(WRITABLE, LARGE)
 
     def _only_source(self) -> Content:
-        """Read what git tracks. On a node, containers may have changed that too."""
+        """Read the files that git tracks.
+
+        In a directory with containers' data, a changed file counts as untracked, because a
+        container may have changed it.
+        """
         small = replace(WRITABLE, only_tracked=True, doubts_changes=self._is_beside_data)
         large = replace(LARGE, only_tracked=True, doubts_changes=self._is_beside_data)
         content = self._read_with(small, large)
@@ -160,6 +178,7 @@ class _Plan:
         return replace(content, entries=_with_doubted_neighbours(content.entries))
 
     def _read_with(self, small: Limits, large: Limits) -> Content:
+        """Read the path within the `small` limits, and again within the `large` ones if needed."""
         content = self._layout.read(self._local, small)
         if (
             content.is_large
@@ -169,8 +188,8 @@ class _Plan:
             return self._layout.read(self._local, large)
         return content
 
-    def _copy_once(self) -> None:
-        """Have a database, or what is too large for the managers, copied if the volume is new."""
+    def _plan_first_fill(self) -> None:
+        """Add a first fill to the layout: a plain copy of the path, made if the volume is new."""
         layout = self._layout
         use = self._use
         without = tuple(posixpath.relpath(one, self._local) for one in layout.below(self._local))
@@ -185,6 +204,7 @@ class _Plan:
         layout.first_fills.append(fill)
 
     def _overwrite_order(self) -> Overwrite | None:
+        """Return what ``--overwrite`` asks for in this volume; None if it names no path here."""
         layout = self._layout
         typed = map(layout.local, layout.choices.overwrite)
         paths = [
@@ -198,7 +218,7 @@ class _Plan:
     # -- what a service brings -----------------------------------------------------------------
 
     def deliver(self, parts: _Parts, services: Sequence[str]) -> None:
-        """Decide on the archive of the services that see these parts."""
+        """Record in the layout which archive the services that mount these parts get, if any."""
         if self._layout.facts.archive_format < 2:
             parts = ()
         entries = tuple(one for one in self._entries if _is_seen(one.path, parts))
@@ -233,10 +253,10 @@ class _Plan:
     def _kept_or_new(
         self, key: str, archive: Archive, running: list[Fill]
     ) -> tuple[list[Fill], Delivery | None]:
-        """Return the running archives that are as good as the new one, or else the new one.
+        """Return the running archives if they are as good as the new one, or else the new one.
 
-        The new one has the untracked files too: the node would take them for deleted otherwise, if
-        the containers' files are gone when the task starts, as a lock file is.
+        The new archive includes the untracked files. Otherwise the node would take them for deleted
+        if the containers' files are gone when the task starts, as happens with a lock file.
         """
         is_same = bool(running) and all(self._has_same_bytes(one, archive) for one in running)
         if is_same and not (self._known and self._known.has_data):
@@ -270,7 +290,7 @@ class _Plan:
         return (is_of_0_4_0 or bool(comparison.withheld)) and _changes_nothing(comparison)
 
     def _is_needless(self, archive: Archive, comparison: Comparison) -> bool:
-        """Whether services without an archive can stay so, as it would bring nothing to data."""
+        """Whether services need no archive, as it would add nothing to a written volume."""
         if comparison.content != "written":
             return False
         source = tuple(one for one in archive.entries if one.origin != "untracked")
@@ -278,12 +298,16 @@ class _Plan:
         return Content(entries=source).is_empty or (is_running and _changes_nothing(comparison))
 
     def _compare(self, archive: Archive) -> Comparison:
+        """Ask the volume's node what an archive would change, and keep the answer for `say`.
+
+        Returns an empty comparison if there is nobody to ask or no answer.
+        """
         if self._known is None or self._held.is_copy:
             return Comparison()
         listed = replace(archive, entries=tuple(map(without_content, archive.entries)))
         try:
             found = self._layout.cluster.compare(self._held.name, self._path, listed)
-        except NodeAway:  # it applies its rule all the same
+        except NodeAway:  # the node protects the data on delivery, even if it was not asked
             self._is_node_away = True
             return Comparison()
         if found is None:
@@ -292,6 +316,7 @@ class _Plan:
         return found
 
     def _packed(self, key: str, archive: Archive, labels: dict[str, str]) -> Delivery:
+        """Return the delivery of an archive; the blobs of a large one are added to the layout."""
         if not any(one.stored for one in archive.entries):
             return Delivery(key, pack_archive(archive), labels)
         layout = self._layout
@@ -314,7 +339,10 @@ class _Plan:
         return {FILES_LABEL: self._digest(entries), SOURCE_LABEL: self._digest(source)}
 
     def _digest(self, entries: Iterable[Entry]) -> str:
-        """Return a digest of what containers see of some entries; a guess is slow to check."""
+        """Return a digest of what containers see of some entries.
+
+        It is slow to compute on purpose, so that guessing a file's content from it is slow too.
+        """
         seen = (replace(without_content(one), origin="") for one in entries)
         listed = hashlib.sha256(msgspec.msgpack.encode(sorted(seen, key=lambda one: one.path)))
         return content_digest(listed.digest(), f"{self._held.name} files", "")
@@ -326,7 +354,12 @@ class _Plan:
         layout = self._layout
         use = self._use
         if self._held.taken is None:
-            layout.say("note", use, self._what(), news=self._held.name not in layout.facts.mounted)
+            layout.say(
+                "note",
+                use,
+                self._describe_volume(),
+                news=self._held.name not in layout.facts.mounted,
+            )
         found = self._comparisons
         if self._known and self._known.has_data and not found:
             self._say_unanswered()
@@ -357,7 +390,7 @@ class _Plan:
             instead = "deploy again when it is back, to see which files are withheld"
             layout.say("warning", self._use, text, instead, harmless=True)
 
-    def _what(self) -> str:
+    def _describe_volume(self) -> str:
         shown = self._layout.shown(self._local)
         name = self._held.name
         if self._held.is_copy:
@@ -419,7 +452,7 @@ def _is_seen(path: str, parts: _Parts) -> bool:
 
 
 def _with_doubted_neighbours(entries: tuple[Entry, ...]) -> tuple[Entry, ...]:
-    """Count as untracked the files beside one that has changed: they may belong together."""
+    """Mark as untracked all files in a directory with a changed file: they may belong together."""
     files = [one for one in entries if one.kind == "file"]
     changed_in = {posixpath.dirname(one.path) for one in files if one.origin == "untracked"}
     doubted = {one.path for one in files if posixpath.dirname(one.path) in changed_in}
@@ -429,7 +462,10 @@ def _with_doubted_neighbours(entries: tuple[Entry, ...]) -> tuple[Entry, ...]:
 
 
 def _bound_to(archive: Archive, comparison: Comparison) -> Archive:
-    """Let an order to overwrite hold only for the data whose files were listed to the user."""
+    """Limit ``--overwrite`` to the data that was compared, and drop it if none was.
+
+    So it discards only files that were listed to the user.
+    """
     if archive.overwrite is None or not comparison.place:
         return replace(archive, overwrite=None)
     return replace(archive, overwrite=replace(archive.overwrite, place=comparison.place))

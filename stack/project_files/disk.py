@@ -1,7 +1,9 @@
 """Reads the files of a mounted path, so that every checkout of a project gives the same entries.
 
-A link that stays within the path is kept. One that leads elsewhere in the project is replaced by
-what it leads to. Reading stops at the limits, so a huge directory takes no longer than a full one.
+A link that stays within the path is kept. A link to another part of the project is replaced by its
+target. Reading stops at the limits, so a huge directory takes no longer than one that just fits.
+
+A `place` is an absolute path on this machine in which links are resolved.
 """
 
 import functools
@@ -61,7 +63,7 @@ class ProjectDisk:
         project = self._real(os.path.normpath(os.path.join(self._directory, *above)))
         if "\0" in path:
             return Content(problem="has a null character in its name")
-        real = self._place_of(path)
+        real = self._real_path(path)
         if not is_within(real, project):
             return Content(problem=f"is a link to {real}, which is outside the project")
         if (kind := self.kind(path)) in {"missing", "special"}:
@@ -74,10 +76,10 @@ class ProjectDisk:
         return _Walk(top, real, project, left, limits, self._checkout, tracked).content()
 
     def has_untracked(self, path: str, without: Collection[str], since_ns: int = 0) -> bool:
-        """Whether a path has a file that git lacks or has otherwise, modified after a time."""
+        """Whether a path has a file newer than `since_ns` that is untracked or differs from git."""
         if self.kind(path) == "missing":
             return False
-        real = self._place_of(path)
+        real = self._real_path(path)
         tracked = self._tracked_at(real)
         left = {os.path.join(real, os.path.relpath(one, path)) for one in without}
         files = _files_at(real, left)
@@ -87,7 +89,7 @@ class ProjectDisk:
         except OSError:
             return True
 
-    def _place_of(self, path: str) -> str:
+    def _real_path(self, path: str) -> str:
         parent, name = os.path.split(path)
         return self._real(path) if os.path.islink(path) else os.path.join(self._real(parent), name)
 
@@ -96,6 +98,7 @@ class ProjectDisk:
 
 
 def _checkout(beside: str) -> Checkout:
+    """Take the usual owner and mode from the file `beside`, or else from this process."""
     try:
         found = os.stat(beside)
     except OSError:
@@ -104,7 +107,7 @@ def _checkout(beside: str) -> Checkout:
 
 
 def _files_at(real: str, without: Collection[str]) -> Iterator[str]:
-    """Yield the files and links that could be data, without listing more than is asked for."""
+    """Lazily yield the files and links at a path that could be containers' data."""
     if os.path.isfile(real):
         yield real
         return
@@ -120,11 +123,17 @@ def _files_at(real: str, without: Collection[str]) -> Iterator[str]:
                     yield one.path
 
 
-class _TooMuch(Exception):
+class _TooMuch(Exception):  # ends the walk of a path that exceeds the limits
     pass
 
 
 class _Walk(msgspec.Struct):
+    """One reading of a mounted path.
+
+    `top` is the path relative to the project, and `real` the same path with links resolved.
+    `project` is the directory that links must not leave.
+    """
+
     top: str
     real: str
     project: str
@@ -174,13 +183,17 @@ class _Walk(msgspec.Struct):
         elif stat.S_ISREG(found.st_mode):
             self._add_file(path, place, found)
         elif stat.S_ISDIR(found.st_mode):
-            self._keep(Entry(self.top, path, "directory"), place, found)
+            self._add_entry(Entry(self.top, path, "directory"), place, found)
             for name in self._names_in(path, place):
                 self._add(os.path.join(path, name), os.path.join(place, name), (*parents, place))
         else:
             self._leave_out(path, "is a socket, device or pipe")
 
     def _names_in(self, path: str, place: str) -> list[str]:
+        """Return the names to read in a directory, and note whether it holds a database.
+
+        At most one name more than the limit is listed, which is enough to exceed it.
+        """
         never = {".git", _CACHE} if self.limits.for_volume else {".git"}
         with os.scandir(place) as listing:
             wanted = (one.name for one in listing if self._is_wanted(one.path))
@@ -196,9 +209,9 @@ class _Walk(msgspec.Struct):
             raise _TooMuch
         self._places[path] = place
         is_executable = bool(found.st_mode & stat.S_IXUSR)
-        self._keep(Entry(self.top, path, "file", is_executable=is_executable), place, found)
+        self._add_entry(Entry(self.top, path, "file", is_executable=is_executable), place, found)
 
-    def _keep(self, entry: Entry, place: str, found: os.stat_result) -> None:
+    def _add_entry(self, entry: Entry, place: str, found: os.stat_result) -> None:
         """Add a file or directory, with its owner and mode if they are unusual."""
         # The project's own directory is often private, as a home or a temporary directory is.
         is_hidden = place != self.project and self.checkout.hides(
@@ -225,6 +238,7 @@ class _Walk(msgspec.Struct):
             return replace(entry, stored=Stored(digest, file.tell()))
 
     def _add_link(self, path: str, place: str, parents: tuple[str, ...]) -> None:
+        """Add a link within the mounted path as a link, and another as its target or not at all."""
         real = os.path.realpath(place)
         written = os.readlink(place)
         here = os.path.dirname(os.path.join(self.real, path))

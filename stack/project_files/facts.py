@@ -1,4 +1,9 @@
-"""Reads from the API's responses what the cluster knows of a stack and the paths of its project."""
+"""Reads from the API's responses what the cluster knows of a stack and the paths of its project.
+
+The table of paths is the cluster's record of what each mounted path has become. A path that travels
+is sent read-only in a secret, and a volume that stands for a path holds its writable files. The
+home of a volume or directory is the node with its current data.
+"""
 
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
@@ -24,7 +29,11 @@ class Node(NamedTuple):
 
 
 class Bind(NamedTuple):
-    """A bind mount of a running service; `held_on` is the node that its label names for it."""
+    """A bind mount of a running service.
+
+    `held_on` is the ID of the node to which the service's label of held paths ties the source, so
+    that all tasks run there. It is "" if the label names none.
+    """
 
     service: str
     target: str
@@ -42,7 +51,8 @@ class Bind(NamedTuple):
 class Fill(NamedTuple):
     """A running service's mount of a volume that stands for a path.
 
-    `archive` is the key of the files that it is filled with, and `secret` their version's name.
+    `archive` is the key of the archive that fills the volume, and `secret` the name of the secret
+    with the running version of that archive. Both are "" if there is none.
     """
 
     service: str
@@ -54,12 +64,15 @@ class Fill(NamedTuple):
 
 
 class KnownVolume(msgspec.Struct, frozen=True, kw_only=True):
-    """A volume that the cluster has; `directory` is the one that it has taken over in place."""
+    """A volume that the cluster has.
+
+    `directory` is the directory of a node that the volume has taken over, and uses without a copy.
+    """
 
     path: str = ""  # of the project, if a label or a service says so
     content: Content = ""
     directory: str = ""
-    is_shared: bool = False  # it was made with that role
+    is_shared: bool = False  # it was created for replicas to share
 
     @property
     def has_data(self) -> bool:
@@ -85,7 +98,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     homes: Mapping[str, Node] = {}  # of volumes by name, and of the stack's paths on hosts
     node_names: Mapping[str, str] = {}  # by ID, of the nodes that have data
     secrets: Mapping[str, Named] = {}  # by name; only if a service fills a volume
-    without_packs: frozenset[str] = frozenset()  # those whose large files the managers have lost
+    without_packs: frozenset[str] = frozenset()  # secrets whose blobs the managers have lost
 
 
 def facts_of(
@@ -93,9 +106,10 @@ def facts_of(
 ) -> Facts:
     """Read a stack's services and the list of volumes.
 
-    A bind mount that `tasks` were rejected with counts if another has it, or could write to it.
+    A bind mount is left out if `tasks` were rejected because its source is missing, and no task can
+    have used that source.
     """
-    never_had = _never_had(tasks)
+    never_had = _missing_sources(tasks)
     binds: list[Bind] = []
     fills: list[Fill] = []
     sent: dict[str, bool] = {}
@@ -134,10 +148,10 @@ def recorded_paths(stack: str, listing: Json) -> tuple[PathRecord, ...] | None:
 
 
 def _volumes(stack: str, listed: Iterable[Json], fills: Iterable[Fill]) -> dict[str, KnownVolume]:
-    """Return the volumes by name; of several with one name, that with the data counts."""
+    """Return the volumes by name. If several nodes list a name, the one with the data counts."""
     paths = {one.volume: one.path for one in fills if not one.volume.startswith(f"{stack}_{COPY}")}
     found: dict[str, KnownVolume] = {}
-    for one in sorted(listed, key=_importance):
+    for one in sorted(listed, key=_rank):
         labels = one.get("Labels") or {}
         label = labels.get(PATH_LABEL, "") if labels.get(NAMESPACE_LABEL) == stack else ""
         is_chosen_only = "Labels" not in one and not (one.get("IsMissing") or one.get("NodeState"))
@@ -150,13 +164,18 @@ def _volumes(stack: str, listed: Iterable[Json], fills: Iterable[Fill]) -> dict[
     return {name: KnownVolume(path=path, content="empty") for name, path in paths.items()} | found
 
 
-def _importance(volume: Json) -> tuple[bool, bool, bool]:
+def _rank(volume: Json) -> tuple[bool, bool, bool]:
+    """Return a sort key that puts the volume with the current data last."""
     is_home = volume["Use"] == "data" or "IsHome" in volume
     return is_home, volume["Use"] != "copy", volume.get("Content", "") in {"", "written"}
 
 
-def _never_had(tasks: Iterable[Task]) -> set[tuple[str, str]]:
-    """Return the services' IDs with those sources that every task was rejected with."""
+def _missing_sources(tasks: Iterable[Task]) -> set[tuple[str, str]]:
+    """Return pairs of a service's ID and a bind source that its tasks have never had.
+
+    A task was rejected because the source is missing, and no other got past starting with it. The
+    read-only mounts of tasks that were shut down do not count.
+    """
     rejected = set()
     had = set()
     for task in (one for one in tasks if one["Status"]["State"] not in _STARTING):

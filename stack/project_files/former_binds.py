@@ -1,9 +1,12 @@
-"""Migrates a stack that is not in the table of paths: tells which paths its bind mounts stand for.
+"""Works out which paths of the project the bind mounts of an older stack stand for.
 
 Releases up to 0.4.0 made bind mounts of relative paths and kept only the absolute sources. The
 project may be at another place now, so the end of a source has to tell its path, and what comes
 before that is the project's former directory. This is the only guess from absolute paths. It is
 made once, as `records` stores the result, and the deployment is refused where it is in doubt.
+
+The table of paths is the cluster's record of what each mounted path has become. This module is used
+only for a stack that is not in that table yet. `local` is an absolute path on this machine.
 """
 
 import posixpath
@@ -17,7 +20,10 @@ from stack.project_files.uses import Use, containers_of
 
 
 def former_binds(layout: Layout) -> Iterator[PathRecord]:
-    """Yield a record for each path that has its data in a directory of a node."""
+    """Yield a record for each path that has its data in a directory of a node.
+
+    Adds an error to the layout where the match is in doubt.
+    """
     sources = _sources(layout)
     matched = _matched(layout, sources)
     for local in sorted(set(matched.values())):
@@ -41,7 +47,10 @@ def bind_record(layout: Layout, local: str, source: str) -> PathRecord:
 
 
 def _sources(layout: Layout) -> list[str]:
-    """Return the absolute paths with data of the stack, except those that the file spells so."""
+    """Return the absolute paths on nodes at which the stack may have data.
+
+    Paths that the compose file itself mounts by their absolute names are left out.
+    """
     facts = layout.facts
     own = {one.local for one in layout.uses}
     written = {one.local for one in layout.uses if one.is_written}
@@ -61,7 +70,11 @@ def _sources(layout: Layout) -> list[str]:
 
 
 def _matched(layout: Layout, sources: list[str]) -> dict[str, str]:
-    """Return the local path for each source that has one, by the best evidence first."""
+    """Return the local path that each source stands for, if one is found.
+
+    The best evidence comes first: the same absolute path, then the same service and target with a
+    matching end of the path, then a place within a known project directory, then the end alone.
+    """
     paths = {one.local: layout.relative(one.local) for one in layout.uses}
     matched = {one: one for one in sources if one in paths}
     mounted_at = {one.place: one.local for one in layout.uses}
@@ -90,21 +103,22 @@ def _matched(layout: Layout, sources: list[str]) -> dict[str, str]:
 
 
 def _may_belong_to(layout: Layout, source: str, use: Use) -> bool:
-    """Whether a source may be a directory above or below a path, in another project directory."""
-    if use.path.is_on_hosts is not None or _runs_without(layout, use):
+    """Whether an unmatched source may lie above or below a path, in a former project directory."""
+    if use.path.is_on_hosts is not None or _runs_without_bind(layout, use):
         return False
     end = _end(layout.relative(use.local))
     above = tuple(end[:length] for length, sign in enumerate(end) if sign == "/" and length)
     return f"{end}/" in f"{source}/" or source.endswith(above)
 
 
-def _runs_without(layout: Layout, use: Use) -> bool:
+def _runs_without_bind(layout: Layout, use: Use) -> bool:
     """Whether running services have a path already, in a volume or as files that travel."""
     paths = (*layout.facts.sent, *(one.path for one in layout.facts.fills))
     return any(is_within(use.local, layout.local(one)) for one in paths)
 
 
 def _refuse_two(layout: Layout, local: str, source: str, other: str) -> None:
+    """Add an error that two directories have data for one path."""
     use = next((one for one in layout.uses if overlap(one.local, local)), None)
     if use is not None:
         places = f"{layout.place_of(source)} and {layout.place_of(other)}"
@@ -118,6 +132,7 @@ def _refuse_two(layout: Layout, local: str, source: str, other: str) -> None:
 
 
 def _refuse_doubt(layout: Layout, use: Use, source: str) -> None:
+    """Add an error that the data at `source` may or may not belong to a mount."""
     text = f"the stack has data in {layout.place_of(source)}, which may belong to"
     instead = "if it does, mount it by that absolute path; if not, "
     if source in layout.facts.mounted:

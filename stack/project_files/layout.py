@@ -1,6 +1,10 @@
 """Holds what has been decided about the paths of a project, and what is to be said of them.
 
 `stack.project_files.decision` fills it in, and `stack.project_files.mounting` applies it.
+
+A path either travels (its files are sent read-only in a secret) or has data (it is a volume or a
+bind mount). A delivery is an archive of the project's files for such a volume. A `Use` is one mount
+of a path. `local` is an absolute path on this machine, and `path` is relative to the project.
 """
 
 import hashlib
@@ -34,9 +38,10 @@ Level = Literal["error", "warning", "note"]
 
 
 class Note(NamedTuple):
-    """Something to say at a mount.
+    """An error, warning or note about a mount; `instead` tells the user what to do.
 
-    A deployment says only what `is_news`, and ``--strict`` lets a warning pass that `is_harmless`.
+    A deployment prints it only if it `is_news`. ``--strict`` lets a warning pass if it
+    `is_harmless`.
     """
 
     level: Level
@@ -52,9 +57,10 @@ class Note(NamedTuple):
 
 
 class OnHost(msgspec.Struct, frozen=True):
-    """A path that is a bind mount of `name`; with a `node_id` its services are held there.
+    """A path that is a bind mount of the directory or file `name`.
 
-    It `is_declared` if the compose file asks for that, or for something that no volume can do.
+    With a `node_id`, its services are kept on that node. `is_declared` means that the compose file
+    asks for a bind mount, or for something that no volume can do.
     """
 
     name: str
@@ -63,9 +69,9 @@ class OnHost(msgspec.Struct, frozen=True):
 
 
 class Taken(msgspec.Struct, frozen=True):
-    """A directory or file on a node that this deployment takes over as a volume.
+    """A directory or file on a node that this deployment turns into a volume.
 
-    With `replaces`, the data that the volume has now is set aside.
+    With `replaces`, the data that the volume has now is set aside: it is kept under another name.
     """
 
     node_id: str
@@ -74,9 +80,11 @@ class Taken(msgspec.Struct, frozen=True):
 
 
 class InVolume(msgspec.Struct, frozen=True):
-    """A path that is the volume `name`; each node has its own of one that `is_copy`.
+    """A path that is the volume `name`.
 
-    One that `has_node_data` gets a copy of a node's directory once, as that cannot be taken over.
+    With `is_copy` the path is large and only read, and each node has a volume of its own. With
+    `has_node_data` a node's directory has data but cannot be taken over, so it is copied into the
+    volume once.
     """
 
     name: str
@@ -88,7 +96,10 @@ class InVolume(msgspec.Struct, frozen=True):
 
 
 class Delivery(msgspec.Struct, frozen=True):
-    """The archive `key` that a service brings to a volume: new `content`, or a stored `secret`."""
+    """The archive `key` that a service brings to a volume.
+
+    It has either new `content`, or the name of the existing `secret` that holds it.
+    """
 
     key: str
     content: bytes = b""
@@ -102,12 +113,13 @@ class Layout:
     Attributes:
         uses: their mounts, by the services of all profiles.
         records: what the cluster has recorded of them.
-        data: those that stay on a node, with all that is below them.
-        sent: the files of those that travel read-only.
-        deliveries: what each service brings to a volume, by the names of both.
+        data: the paths that are volumes or bind mounts, each with all that is below it.
+        sent: the files of the paths that travel read-only.
+        deliveries: what each service brings to a volume, by service name and volume name.
         packs: the files of large deliveries, which go to the managers' storage.
         first_fills: the volumes that are filled once, before the services are created.
-        passed_over: the new members of `PathRecord.passed_over`, by path.
+        passed_over: by path, the directories on nodes that have files for it and are not used from
+            now on. They are added to `PathRecord.passed_over`.
         undecided: the paths for which the user has to choose between two places.
         created: the directories of bind mounts that are to be created on this node.
         notes: what is to be said; with an error among them the rest must not be deployed.
@@ -146,13 +158,13 @@ class Layout:
     # -- names ---------------------------------------------------------------------------------
 
     def relative(self, local: str) -> str:
-        """Return a path as the cluster knows it."""
+        """Return a path as the cluster knows it: relative to the project, or to ``~``."""
         if any(is_within(local, one) for one in self._in_home):
             return f"~/{relative_path(local, self._home)}"
         return relative_path(local, self.directory)
 
     def local(self, path: str) -> str:
-        """Return where this machine has a path that the cluster knows, or a user has typed."""
+        """Return the absolute form of a path that the cluster knows, or that a user has typed."""
         if path.startswith("~/") and self._home:
             return normal_path(posixpath.join(self._home, path.removeprefix("~/")))
         return normal_path(posixpath.join(self.directory, path))
@@ -189,7 +201,10 @@ class Layout:
         return sorted(one for one in self.data if one != local and is_within(one, local))
 
     def uses_of(self, local: str) -> list[Use]:
-        """Return the mounts that show some of a path, those of the path itself first."""
+        """Return the mounts through which containers see a path or a part of it.
+
+        Mounts of the path itself come first. Those of inner paths with their own data are left out.
+        """
         inner = self.below(local)
         uses = (one for one in self.uses if overlap(one.local, local))
         own = (one for one in uses if not any(is_within(one.local, path) for path in inner))
@@ -212,7 +227,7 @@ class Layout:
         return self._contents[key]
 
     def with_mount_points(self, local: str, entries: Iterable[Entry]) -> tuple[Entry, ...]:
-        """Return the entries of a path, with an empty one for each path with data in it."""
+        """Return the entries of a path, plus a mount point for each inner path with data."""
         found = {one.path: one for one in entries}
         for inner in self.below(local) if found else ():
             held = self.data[inner]
@@ -233,7 +248,7 @@ class Layout:
         return self.facts.volumes.get(held.name)
 
     def keeps_bind(self, use: Use) -> bool:
-        """Whether a running service goes on reading a path by a bind mount of an early release."""
+        """Whether a running service keeps a read-only bind mount from an early release."""
         if use.path.is_on_hosts is not None or self.choices.take_over:
             return False
         binds = (one for one in self.facts.binds if one.service == use.service.name)
@@ -259,7 +274,7 @@ class Layout:
         """Add a note at the line of a mount."""
         self.notes.append(Note(level, use.path.mark, use.path.key, text, instead, news, harmless))
 
-    def leave(self, use: Use, name: str) -> None:
+    def say_data_left(self, use: Use, name: str) -> None:
         """Warn that a mount no longer shows the data of a path on a host, or of a volume."""
         text = f"{self.shown(use.local)} no longer shows what containers have written to"
         instead = f"`stack volume save {quote(name)} -o FILE` gets those files"
@@ -268,7 +283,7 @@ class Layout:
         self.say("warning", use, f"{text} {self.place_of(name)}", instead)
 
     def refuse(self, use: Use, local: str, problem: str) -> None:
-        """Say that a path cannot be sent; `problem` continues its name."""
+        """Add an error that a path cannot be sent; `problem` follows "as it" in the message."""
         self.say("error", use, f"{self.shown(local)} cannot be sent, as it {problem}", IF_ON_HOSTS)
 
     def say_left_out(self, use: Use, content: Content) -> None:

@@ -1,7 +1,11 @@
 """Applies a `Layout`: returns the project with volumes, secrets and settings for its paths.
 
-`stack.engine_api.project_files` describes the archives. Each directory has one, and so have the
-single files of a service together, so an edit replaces only the tasks that mount the edited path.
+Files reach the nodes as archives in secrets, which `stack.engine_api.project_files` describes. Each
+read-only directory has an archive of its own, and the single files of a service share one. So an
+edit replaces only the tasks that mount the edited path.
+
+A `Use` is one mount of a path. A path is "sent" if it is only read, and "has data" if it is a
+volume or a bind mount. A delivery is the archive that a service brings to such a volume.
 """
 
 import posixpath
@@ -41,7 +45,7 @@ def mounted(layout: Layout) -> Compose:
 
 
 class _Archives:
-    """The secrets with the project's files by key, and the first mount that needs each."""
+    """Collects, by key, the secrets with the project's files and the first mount of each."""
 
     def __init__(self, layout: Layout) -> None:
         self._layout = layout
@@ -49,7 +53,7 @@ class _Archives:
         self.uses: dict[str, Use] = {}
 
     def of_sent(self, use: Use, paths: Sequence[str]) -> FileReference:
-        """Add the archive of some read-only paths."""
+        """Add the archive of some read-only paths, and return a service's reference to it."""
         layout = self._layout
         is_empty = all(Content(entries=layout.sent[one]).is_empty for one in paths)
         names = tuple(map(layout.relative, paths))
@@ -78,7 +82,7 @@ class _Archives:
 
 
 class _Mounts:
-    """The mounts of one service and of its steps, which share its secrets."""
+    """Rewrites the mounts of a service and its ``pre_start`` steps, which share its secrets."""
 
     def __init__(self, layout: Layout, archives: _Archives, service: Service) -> None:
         self._layout = layout
@@ -86,7 +90,7 @@ class _Mounts:
         self._service = service
         self._uses = {id(one.mount): one for one in layout.uses if one.service is service}
         self._secrets: dict[str, FileReference] = {}  # by target
-        self._held: dict[str, str] = {}
+        self._held: dict[str, str] = {}  # node IDs by the bind sources that tie the service there
         sent = {one.local for one in self._uses.values() if self._is_sent(one)}
         self._files = sorted(one for one in sent if layout.sent[one][0].kind == "file")
 
@@ -104,6 +108,7 @@ class _Mounts:
         )
 
     def _container(self, container: Service) -> Service:
+        """Return a container with archives, volumes or bind mounts for the project's paths."""
         layout = self._layout
         mounts: list[Mount] = []
         files: list[ProjectFile] = []
@@ -114,7 +119,7 @@ class _Mounts:
             if use is not None and self._is_sent(use):
                 paths = self._files if use.local in self._files else [use.local]
                 if paths[0] not in archives:
-                    archives[paths[0]] = self._target(self._archives.of_sent(use, paths))
+                    archives[paths[0]] = self._attach_secret(self._archives.of_sent(use, paths))
                 archive = archives[paths[0]]
                 path = layout.relative(use.local)
                 files.append(ProjectFile(archive=archive, path=path, target=mount.target))
@@ -129,7 +134,7 @@ class _Mounts:
                     mounts.append(self._bind(use, held, below, target))
                     continue
                 path = layout.relative(holder)
-                archive = self._delivered(use, held, path)
+                archive = self._attach_delivery(use, held, path)
                 fills[VolumeFill(volume=held.name, path=path, archive=archive)] = None
                 made = Mount(
                     type="volume",
@@ -148,17 +153,24 @@ class _Mounts:
     def _is_sent(self, use: Use) -> bool:
         return use.local in self._layout.sent and not self._layout.keeps_bind(use)
 
-    def _delivered(self, use: Use, held: InVolume, path: str) -> str:
-        """Return the target of the archive that this service brings to a volume; "" for none."""
+    def _attach_delivery(self, use: Use, held: InVolume, path: str) -> str:
+        """Give the service the archive that it brings to a volume; return its target, or ""."""
         delivery = self._layout.deliveries.get((self._service.name, held.name))
-        return self._target(self._archives.of_delivery(use, delivery, path)) if delivery else ""
+        return (
+            self._attach_secret(self._archives.of_delivery(use, delivery, path)) if delivery else ""
+        )
 
-    def _target(self, secret: FileReference) -> str:
+    def _attach_secret(self, secret: FileReference) -> str:
+        """Add a secret to the service, and return its target."""
         self._secrets[secret.target] = secret
         return secret.target
 
     def _data_in(self, use: Use, container: Service) -> Iterator[tuple[str, str]]:
-        """Yield the paths with data that a mount shows, each with its target."""
+        """Yield the paths with data that a mount shows, each with its target in the container.
+
+        An inner path is left out if the bind mount around it shows the same directory already, or
+        if another mount of the container covers its target.
+        """
         layout = self._layout
         outer = normal_path(use.mount.target)
         if layout.holder_of(use.local):
@@ -177,7 +189,11 @@ class _Mounts:
                 yield inner, target
 
     def _bind(self, use: Use, held: OnHost, below: str, target: str) -> Mount:
-        """Return a bind mount, and hold the service on its node unless it runs so already."""
+        """Return a bind mount, and note in `_held` the node on which the service must stay.
+
+        A service that already runs with the same mount and is tied to no node is not tied to one
+        now.
+        """
         source = posixpath.join(held.name, below) if below else held.name
         binds = (one for one in self._layout.facts.binds if one.service == self._service.name)
         running = [one for one in binds if one.source == source]

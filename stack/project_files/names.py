@@ -27,7 +27,10 @@ def relative_path(path: str, directory: str) -> str:
 
 
 def volume_key(path: str, *, is_file: bool) -> str:
-    """Return ``dir-data--db`` for ``data/db``; a digest ends the key of a path with other signs."""
+    """Return the key of a path's volume, such as ``dir-data--db`` for ``data/db``.
+
+    If the path is long or has unusual characters, the key ends with a digest.
+    """
     parts = path.split("/")
     is_plain = len(path) <= _LONGEST_PATH and all(map(_PLAIN.fullmatch, parts))
     name = "--".join(parts) if is_plain else f"{_readable(path)}---{_digest(path)}"
@@ -35,12 +38,12 @@ def volume_key(path: str, *, is_file: bool) -> str:
 
 
 def archive_key(kind: str, paths: tuple[str, ...]) -> str:
-    """Return the key of the archive of some paths, among those whose keys begin with `kind`."""
+    """Return the key of the archive of some paths; `kind` is its prefix, such as ``files-``."""
     return f"{kind}{_readable(paths[0])[:_READABLE_IN_ARCHIVE_KEY]}-{_digest(repr(paths))}"
 
 
 def secret_name(stack: str, key: str) -> str:
-    """Return the name of an archive's secret; "" if it can be made of the key as usual."""
+    """Return a shortened name for an archive's secret; "" if ``STACK_KEY`` is short enough."""
     name = f"{stack}_{key}"
     if len(name) <= _LONGEST_SECRET:
         return ""

@@ -1,8 +1,10 @@
 """Decides about the files that a path has on the node on which ``stack`` runs.
 
-Nobody saw who wrote them. What git has is the project's, and anything else may be the data of
-containers that Compose ran. A directory with such files is taken over in place, and so is a single
-file unless it is text.
+The cluster does not know who wrote these files. Those that git tracks are the project's, and any
+other may be the data of containers that Compose ran. A directory with such data is taken over: it
+becomes the volume in place. A single file is taken over by a copy, unless it is text.
+
+`local` is an absolute path on this machine, and `held` is the volume that stands for it.
 """
 
 from collections.abc import Collection
@@ -21,9 +23,10 @@ from stack.translate.object_names import full_name
 
 
 def node_with_data(layout: Layout, local: str, without: Collection[str]) -> Node | None:
-    """Return the node on which ``stack`` runs, if a path may have data there that is not used.
+    """Return the node on which ``stack`` runs, if a path may hold containers' data there.
 
-    With ``host_path: false``, the files there are the project's, as on any other machine.
+    Files do not count if the cluster's record of the path accounts for them already. With
+    ``host_path: false``, all files are the project's, as on any other machine.
     """
     if layout.disk.kind(local) == "missing":
         return None
@@ -38,8 +41,12 @@ def node_with_data(layout: Layout, local: str, without: Collection[str]) -> Node
     return node if layout.disk.has_untracked(local, without, since_ns) else None
 
 
-def without_data(layout: Layout, local: str, held: InVolume) -> InVolume:
-    """Return the volume of a path that has no data yet; it takes over what this node has."""
+def place_new_volume(layout: Layout, local: str, held: InVolume) -> InVolume:
+    """Return the volume of a path that has no data in the cluster yet.
+
+    If this node has data at the path, the volume takes it over or gets a copy. Either is noted in
+    the layout.
+    """
     node = node_with_data(layout, local, layout.below(local))
     if node is None:
         _say_if_refused(layout, local, held)
@@ -47,16 +54,18 @@ def without_data(layout: Layout, local: str, held: InVolume) -> InVolume:
     choices = layout.choices
     is_chosen = two_places.is_named(layout, local, (*choices.use_directory, *choices.use_volume))
     if is_chosen and layout.known(held) is not None:  # its node may have seen a write meanwhile
-        return two_places.chosen(layout, local, held, node, local)
+        return two_places.choose_place(layout, local, held, node, local)
     use = layout.uses_of(local)[0]
     shown = layout.shown(local)
     if held.is_file and _is_text(layout.read(local, WRITABLE)):
-        return _copied(layout, local, held, node)
+        return _mark_copied(layout, local, held, node)
     if why_not := _why_not_here(layout, local, held, node):
         _say_copied(layout, local, held, why_not)
         is_one_volume = all(fits_one_node(one.service) for one in layout.uses_of(local))
         is_new = layout.known(held) is None
-        return _copied(layout, local, replace(held, has_node_data=is_one_volume and is_new), node)
+        return _mark_copied(
+            layout, local, replace(held, has_node_data=is_one_volume and is_new), node
+        )
     how = "copied" if held.is_file else "taken over in place"
     text = (
         f"{shown} may have data that containers have written, so it is {how} on {node.name}, as"
@@ -65,11 +74,14 @@ def without_data(layout: Layout, local: str, held: InVolume) -> InVolume:
     instead = "if it has only files of the project, add :ro, or x-stack: {host_path: false}"
     layout.say("note", use, text, instead)
     taken = replace(held, taken=Taken(node.id, local))
-    return _copied(layout, local, taken, node) if held.is_file else taken
+    return _mark_copied(layout, local, taken, node) if held.is_file else taken
 
 
 def is_as_given(layout: Layout, local: str, held: InVolume) -> bool:
-    """Whether a volume of the project already has all files here that git does not vouch for."""
+    """Whether the volume has only delivered files, and differs from here only in tracked ones.
+
+    Then the untracked files on this node are in the volume already.
+    """
     entries = layout.read(local, LARGE).entries
     archive = Archive(entries=entries)
     try:
@@ -82,14 +94,21 @@ def is_as_given(layout: Layout, local: str, held: InVolume) -> bool:
     return tracked.issuperset(found.changed)
 
 
-def _copied(layout: Layout, local: str, held: InVolume, node: Node) -> InVolume:
-    """Return a volume that gets a copy of this node's files, which are then no second place."""
+def _mark_copied(layout: Layout, local: str, held: InVolume, node: Node) -> InVolume:
+    """Record that this node's present files are copied into the volume, and return `held`.
+
+    A later deployment then does not take them for a second place with data.
+    """
     two_places.pass_over(layout, local, node, local, layout.cluster.now_ns())
     return held
 
 
 def keep_as_bind(layout: Layout, local: str) -> bool:
-    """Make a bind mount of what no volume can stand for, such as a socket, if this node has it."""
+    """Make a bind mount of a path that no volume can stand for, such as a socket.
+
+    Returns False and changes nothing unless ``stack`` runs on a node that can run the path's
+    services.
+    """
     node = layout.cluster.own_node(local)
     if isinstance(node, str) or _why_not_here(layout, local, None, node):
         return False

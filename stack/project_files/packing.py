@@ -1,8 +1,11 @@
 """Cuts the files of a large path into the packs that `stack.engine_api.packs` describes.
 
-Where a pack ends depends on the names of files, and a large file has packs of its own. So a small
-edit changes one pack and the listing. No more than one pack is in memory, and none is kept: those
-that the managers lack are made again when they are sent.
+A pack is an encrypted blob with the contents of some files, and the listing names all files and
+packs. Where a pack ends depends on the names of files, and a large file has packs of its own. So a
+small edit changes only one pack and the listing.
+
+At most one pack is in memory at a time. The packs that the managers lack are made again from the
+files when they are sent.
 """
 
 import hashlib
@@ -79,7 +82,7 @@ def packed(
 
 
 def content_of(blob: Blob, shown: str) -> bytes:
-    """Return the bytes of a blob of the path that is `shown` so.
+    """Return the bytes of a blob; `shown` names its path in an error.
 
     Raises:
         StackError: its files have changed since they were packed.
@@ -88,7 +91,7 @@ def content_of(blob: Blob, shown: str) -> bytes:
         return blob.content
     content = _encrypted(blob.key, _read(blob.pieces, shown))
     if _digest(content) != blob.digest:  # no second content under this key may leave the machine
-        raise _changed(shown)
+        raise _changed_error(shown)
     return content
 
 
@@ -125,9 +128,9 @@ def _read(pieces: Iterable[Piece], shown: str) -> bytes:
                 file.seek(piece.start)
                 contents.append(file.read(piece.size_bytes))
         except OSError as error:
-            raise _changed(shown) from error
+            raise _changed_error(shown) from error
         if len(contents[-1]) != piece.size_bytes:
-            raise _changed(shown)
+            raise _changed_error(shown)
     return b"".join(contents)
 
 
@@ -141,6 +144,7 @@ class _Check:
         self._read_bytes = 0
 
     def add(self, content: bytes) -> None:
+        """Take the content of the next pack, and raise if a file that ends in it has changed."""
         rest = memoryview(content)
         while rest:
             file = self._files[-1]
@@ -152,21 +156,24 @@ class _Check:
             if self._read_bytes < file.stored.size_bytes:
                 return
             if self._digest.digest() != file.stored.sha256:
-                raise _changed(posixpath.join(self._shown, file.path).rstrip("/"))
+                raise _changed_error(posixpath.join(self._shown, file.path).rstrip("/"))
             self._files.pop()
             self._digest = hashlib.sha256()
             self._read_bytes = 0
 
 
 def _sealed(stack: str, content: bytes) -> tuple[Pack, bytes]:
-    """Return a pack and its blob. The key is slow to derive, so guessing the content is slow."""
+    """Encrypt a content, and return its description as a pack with the encrypted bytes.
+
+    The key is derived from the content, slowly on purpose, so that guessing the content is slow.
+    """
     key = bytes.fromhex(content_digest(hashlib.sha256(content).digest(), f"{stack} pack", ""))
     sealed = _encrypted(key, content)
     return Pack(_digest(sealed), key, len(content)), sealed
 
 
 def _encrypted(key: bytes, content: bytes) -> bytes:
-    from cryptography.hazmat.primitives.ciphers.aead import AESGCM  # `stack` starts faster so
+    from cryptography.hazmat.primitives.ciphers.aead import AESGCM  # slow to import
 
     return AESGCM(key).encrypt(NONCE, content, None)
 
@@ -193,7 +200,7 @@ def _digest(content: bytes) -> str:
     return f"sha256:{hashlib.sha256(content).hexdigest()}"
 
 
-def _changed(shown: str) -> StackError:
+def _changed_error(shown: str) -> StackError:
     return StackError(
         f"{shown} has changed while it was read: run the command again when nothing writes to it"
     )

@@ -1,7 +1,10 @@
-"""Lets the paths of a project go on with the data that the cluster has recorded for them.
+"""Keeps the paths of a project on the data that the cluster has recorded for them.
 
-That is a volume, or a bind mount that an earlier release has made. A bind mount stays until the
-user asks for a volume, which then takes its directory over in place.
+The data is in a volume, or in a bind mount that an earlier release has made. A bind mount stays
+until the user asks for a volume. That volume then takes the directory over: it uses it in place.
+
+`local` is an absolute path on this machine, and `held` the volume that stands for it. A path
+"travels" if its files are sent read-only in a secret.
 """
 
 from msgspec.structs import replace
@@ -16,7 +19,7 @@ from stack.project_files.uses import Use
 
 
 def keep_recorded(layout: Layout) -> None:
-    """Place the paths that have data, or say what their mounts no longer show."""
+    """Add the recorded paths to `layout.data`, or warn that a mount no longer shows their data."""
     for local, record in sorted(layout.records.items()):
         if not layout.uses_of(local):
             _say_if_replaced(layout, local, record)
@@ -27,13 +30,13 @@ def keep_recorded(layout: Layout) -> None:
     layout.data = {local: held for local, held in layout.data.items() if layout.uses_of(local)}
     for local, held in layout.volumes():
         if held.taken is None:
-            layout.data[local] = _beside_directories(layout, local, held)
+            layout.data[local] = _choose_volume_or_directory(layout, local, held)
 
 
 def _say_if_replaced(layout: Layout, local: str, record: PathRecord) -> None:
-    """Warn of another path at the target where a service that was removed since had data.
+    """Warn if a service now mounts another path at the target where it had this path's data.
 
-    The managers warn of that for services that still exist.
+    This covers services that were removed in between. The managers warn for those that still exist.
     """
     known = layout.facts.volumes.get(record.volume)
     if record.kind != "volume" or known is None or not known.has_data:
@@ -48,13 +51,18 @@ def _say_if_replaced(layout: Layout, local: str, record: PathRecord) -> None:
 
 
 def _has_data_on_host(layout: Layout, record: PathRecord) -> bool:
-    """Whether the cluster has seen a task with a directory; ``stack volume rm`` forgets that."""
+    """Whether a task has used the recorded directory; ``stack volume rm`` forgets that."""
     facts = layout.facts
     written = (one.source for one in facts.binds if one.is_written or not record.is_declared)
     return any(overlap(record.directory, one) for one in (*facts.homes, *written))
 
 
 def _keep_bind(layout: Layout, local: str, record: PathRecord) -> None:
+    """Decide in the layout what becomes of a path that is recorded as a bind mount.
+
+    It stays a bind mount unless an outer path covers it, it is only read from now on, the project
+    has moved with its data, a volume has data for it too, or the user asks for a volume.
+    """
     facts = layout.facts
     uses = layout.uses_of(local)
     directory = record.directory
@@ -74,7 +82,7 @@ def _keep_bind(layout: Layout, local: str, record: PathRecord) -> None:
     is_asked = _is_volume_asked_for(layout, local, uses)
     if (is_asked or not is_only_read) and _travels_instead(layout, local, uses):
         if not is_only_read:
-            layout.leave(uses[0], directory)
+            layout.say_data_left(uses[0], directory)
         return
     home = facts.homes.get(directory)
     node = home or Node(record.node_id, facts.node_names.get(record.node_id, "its node"))
@@ -84,9 +92,9 @@ def _keep_bind(layout: Layout, local: str, record: PathRecord) -> None:
     has_two = volume is not None and volume.has_data and volume.directory != directory
     held = layout.volume_for(record.path, is_file=record.is_file or _is_file(layout, local))
     if has_two and (is_asked or not binds):
-        layout.data[local] = two_places.chosen(layout, local, held, node, directory)
+        layout.data[local] = two_places.choose_place(layout, local, held, node, directory)
     elif is_asked:
-        _convert(layout, local, held, node, directory)
+        _convert_to_volume(layout, local, held, node, directory)
     else:
         layout.data[local] = OnHost(directory, node.id)
         text = f"{layout.shown(local)} stays {layout.place_of(directory)}, where its data is"
@@ -111,12 +119,15 @@ def _is_file(layout: Layout, local: str) -> bool:
 
 
 def _has_moved(layout: Layout, local: str, node: Node, directory: str) -> bool:
-    """Whether the project was moved on this node with its data, which is then taken over anew."""
+    """Whether the project was moved, with its data, to another directory of this node."""
     is_gone = directory != local and layout.disk.kind(directory) == "missing"
     return is_gone and own_node.node_with_data(layout, local, ()) == node
 
 
-def _convert(layout: Layout, local: str, held: InVolume, node: Node, directory: str) -> None:
+def _convert_to_volume(
+    layout: Layout, local: str, held: InVolume, node: Node, directory: str
+) -> None:
+    """Have a volume take over the directory of a bind mount; that is an error without a node."""
     use = layout.uses_of(local)[0]
     shown = layout.shown(local)
     if not node.id:
@@ -130,6 +141,7 @@ def _convert(layout: Layout, local: str, held: InVolume, node: Node, directory: 
 
 
 def _keep_volume(layout: Layout, local: str, record: PathRecord) -> None:
+    """Keep a path in its recorded volume, or warn that the data there is no longer mounted."""
     uses = layout.uses_of(local)
     known = layout.facts.volumes[record.volume]
     is_mounted = record.volume in layout.facts.mounted
@@ -138,7 +150,7 @@ def _keep_volume(layout: Layout, local: str, record: PathRecord) -> None:
     is_other_kind = layout.disk.kind(local) == ("directory" if record.is_file else "file")
     if is_on_host or is_other_kind or _travels_instead(layout, local, uses):
         if known.has_data and (is_mounted or record.kind == "volume"):
-            layout.leave(uses[0], record.volume)
+            layout.say_data_left(uses[0], record.volume)
     elif known.has_data or is_mounted:
         layout.data[local] = layout.volume_for(record.path, is_file=record.is_file)
 
@@ -154,14 +166,18 @@ def _travels_instead(layout: Layout, local: str, uses: list[Use]) -> bool:
     return all(not (one.is_empty or one.problem or one.is_large) for one in contents)
 
 
-def _beside_directories(layout: Layout, local: str, held: InVolume) -> InVolume:
-    """Return an existing volume, given the directories on nodes that may have data for its path."""
+def _choose_volume_or_directory(layout: Layout, local: str, held: InVolume) -> InVolume:
+    """Return the volume of a path, after looking for directories on nodes with other data for it.
+
+    If both have data, the user must choose, and the layout gets an error until then. If only the
+    directory has data, the volume takes it over or gets a copy.
+    """
     known = layout.known(held)
     if known is None or layout.records[local].kind == "bind":  # `_keep_bind` has compared them
         return held
     running = _running_directory(layout, local, known.directory) if known.has_data else None
     if running is not None:
-        return two_places.chosen(layout, local, held, *running)
+        return two_places.choose_place(layout, local, held, *running)
     node = own_node.node_with_data(layout, local, layout.below(local))
     if node is None:
         return held
@@ -174,17 +190,21 @@ def _beside_directories(layout: Layout, local: str, held: InVolume) -> InVolume:
     if is_taken_over and is_at_home and not is_file_left:
         return held
     if known.directory and is_at_home and _has_moved(layout, local, node, known.directory):
-        return own_node.without_data(layout, local, held)
+        return own_node.place_new_volume(layout, local, held)
     if known.has_data:
-        return two_places.chosen(layout, local, held, node, local)
+        return two_places.choose_place(layout, local, held, node, local)
     is_chosen = two_places.is_named(layout, local, layout.choices.use_directory)
     if known.content == "given" and not is_chosen and own_node.is_as_given(layout, local, held):
         return held
-    return own_node.without_data(layout, local, held)
+    return own_node.place_new_volume(layout, local, held)
 
 
 def _running_directory(layout: Layout, local: str, taken: str) -> tuple[Node, str] | None:
-    """Return a directory that a service writes to where it is to get a path's volume again."""
+    """Return the node and directory to which a running service writes in place of the volume.
+
+    That is a bind mount at a target where the path is to be mounted. The directory that the volume
+    has `taken` over does not count, nor does the recorded one.
+    """
     record = layout.records[local]
     places = {one.place for one in layout.uses if one.local == local}
     for bind in layout.facts.binds:

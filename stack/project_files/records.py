@@ -1,7 +1,9 @@
 """Reads the cluster's table of paths into a `Layout`, and returns the table after a deployment.
 
-The volume of a path is named after it, so the cluster's volumes complete the table. That covers
-``stack run``, clients of earlier releases, and a deployment that ended before it wrote the table.
+The table records whether each mounted path of a stack is read-only files, a volume or a bind mount.
+A volume is named after its path, so missing records can be derived from the cluster's volumes. That
+is needed after ``stack run``, after a client of an earlier release, and after a deployment that
+ended before it wrote the table.
 """
 
 from collections.abc import Iterator
@@ -15,7 +17,7 @@ from stack.project_files.layout import InVolume, Layout, OnHost
 
 
 def read_records(layout: Layout) -> dict[str, PathRecord]:
-    """Return the records of the stack by the paths of this machine."""
+    """Return the records of the stack, by the absolute paths on this machine."""
     stored = layout.facts.records
     found = former_binds(layout) if stored is None else stored
     records = {layout.local(one.path): one for one in found}
@@ -46,14 +48,15 @@ def new_records(layout: Layout) -> tuple[PathRecord, ...]:
         if local not in layout.data:
             uses = [one for one in uses if one.local == local]
         records[local] = replace(
-            _decided(before, layout.data.get(local)),
+            _updated_record(before, layout.data.get(local)),
             mounts=tuple(sorted({":".join(one.place) for one in uses if one.is_enabled})),
             passed_over={**before.passed_over, **layout.passed_over.get(local, {})},
         )
     return tuple(sorted(records.values(), key=lambda one: one.path))
 
 
-def _decided(before: PathRecord, held: OnHost | InVolume | None) -> PathRecord:
+def _updated_record(before: PathRecord, held: OnHost | InVolume | None) -> PathRecord:
+    """Return a record changed to what the path has become; `held` is None for read-only files."""
     match held:
         case None | InVolume(is_copy=True):
             return replace(before, kind="files", is_declared=False)
@@ -70,7 +73,11 @@ def _decided(before: PathRecord, held: OnHost | InVolume | None) -> PathRecord:
 
 
 def _held_binds(layout: Layout) -> Iterator[PathRecord]:
-    """Yield the bind mounts that a client of 0.4.0 has made of a path that is mounted there now."""
+    """Yield records for the bind mounts that a client of 0.4.0 has made without recording them.
+
+    Such a mount is tied to a node by a label, and its target is one at which the project mounts a
+    path now.
+    """
     if layout.facts.records is None:
         return
     recorded = {one.directory for one in layout.facts.records if one.directory}
@@ -82,9 +89,9 @@ def _held_binds(layout: Layout) -> Iterator[PathRecord]:
 
 
 def _existing_volumes(layout: Layout) -> list[tuple[str, InVolume]]:
-    """Return the volumes that the cluster has for paths, those that are mounted last.
+    """Return the volumes that the cluster has for paths, with the mounted ones last.
 
-    Of a volume on a lost node it may know only the name.
+    They are looked up by name, as the cluster may know only the name of a volume on a lost node.
     """
     facts = layout.facts
     paths = {one.path for one in facts.volumes.values() if one.path}

@@ -1,7 +1,8 @@
 """Asks git which files it tracks, for `stack.project_files.disk`.
 
-Only the index is read. No program that a repository's configuration names is run, so root may do
-this in another user's checkout, which git refuses unless it is told where the repository is.
+Only the index is read, and no program that a repository's configuration names is run. So it is safe
+for root to do this in another user's checkout. Git refuses such a checkout unless it is told where
+the repository is, hence ``--git-dir``.
 """
 
 import hashlib
@@ -57,7 +58,10 @@ def repository_of(place: str) -> str:
 
 
 def tracked_in(repository: str, project: str) -> Tracked:
-    """Return what a checkout tracks; nothing if it lies around `project` but has none of it."""
+    """Return what a checkout tracks.
+
+    A repository that contains the directory `project` but tracks nothing in it counts as none.
+    """
     paths: set[str] = set()
     submodules: list[str] = []
     blobs: dict[str, str] = {}

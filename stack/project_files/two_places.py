@@ -1,7 +1,10 @@
-"""Guards that no deployment chooses between two places that both have data for a path.
+"""Keeps a deployment from choosing by itself between a volume and a directory that both have data.
 
-It is refused until the user has chosen, with ``--use-directory`` or ``--use-volume``. The place
-that is not chosen keeps its files. `recorded` asks here, for every volume that has data.
+The deployment is refused until the user has chosen, with ``--use-directory`` or ``--use-volume``.
+The place that is not chosen keeps its files: a volume's data is set aside under another name, and a
+directory is "passed over", which means that its files no longer count as data of the path.
+
+`recorded` calls this module for every volume that has data.
 """
 
 from shlex import quote
@@ -16,15 +19,20 @@ FOR_EVER: Final = 2**62
 """The time in `PathRecord.passed_over` of a directory that the user has decided against."""
 
 
-def chosen(layout: Layout, local: str, held: InVolume, node: Node, directory: str) -> InVolume:
-    """Return the volume of a path for which a directory on a node has data too."""
+def choose_place(
+    layout: Layout, local: str, held: InVolume, node: Node, directory: str
+) -> InVolume:
+    """Apply the user's choice between a path's volume and a directory, and return the volume.
+
+    The choice is noted in the layout. Without one, the layout gets an error that asks for it.
+    """
     use = layout.uses_of(local)[0]
     shown = layout.shown(local)
     there = f"{directory} on {node.name}"
     volume = layout.place_of(held.name)
     if is_named(layout, local, layout.choices.use_directory):
         layout.say("note", use, f"{shown} takes over {there}, and what {volume} has is set aside")
-        if held.is_file:  # it is copied, and what it has now is no second place afterwards
+        if held.is_file:  # a file is copied, so the original must not count as data later
             pass_over(layout, local, node, directory, layout.cluster.now_ns())
         return replace(held, taken=Taken(node.id, directory, replaces=True))
     if is_named(layout, local, layout.choices.use_volume):
@@ -49,12 +57,12 @@ def is_named(layout: Layout, local: str, typed: tuple[str, ...]) -> bool:
 
 
 def pass_over(layout: Layout, local: str, node: Node, directory: str, until_ns: int) -> None:
-    """Record that what a directory has got until some time is no second place of a path."""
+    """Record that the files which a directory has got until `until_ns` are not the path's data."""
     layout.passed_over.setdefault(local, {})[f"{node.id}:{directory}"] = until_ns
 
 
 def passed_over_until(layout: Layout, local: str, node: Node, directory: str) -> int:
-    """Return the time until which the files of a directory are accounted for; 0 if never."""
+    """Return the time up to which the files of a directory do not count as data; 0 if all count."""
     record = layout.records.get(local)
     if record is None:
         return 0

@@ -11,9 +11,10 @@ from stack.engine_api.backup_policy import BackupPolicy
 
 
 class Use(NamedTuple):
-    """A mount of a path of the project, by a service or one of its steps.
+    """A mount of a path of the project, by a service or one of its ``pre_start`` steps.
 
-    Unless it `is_enabled`, the service is of another profile: it counts, but is not deployed.
+    Without `is_enabled`, the service belongs to a profile that is not deployed. Its mount still
+    counts in the decision what the path becomes.
     """
 
     service: Service
@@ -38,7 +39,7 @@ class Use(NamedTuple):
 
     @property
     def is_data(self) -> bool:
-        """Whether this mount alone makes the path data for all services."""
+        """Whether this mount keeps the path from being sent read-only, for all services."""
         return self.is_written or self.wants_volume
 
     @property
@@ -53,12 +54,12 @@ class Use(NamedTuple):
 
     @property
     def is_on_hosts(self) -> bool:
-        """Whether the file says that the path is one of the nodes'."""
+        """Whether the compose file says that the path exists on the nodes."""
         return bool(self.path.is_on_hosts) or self.mount.is_same_on_all_nodes or "{{" in self.local
 
 
 def uses_in(compose: Compose) -> Iterator[Use]:
-    """Yield the mounts of project paths, also those through a volume with such a device."""
+    """Yield the mounts of project paths, including volumes whose ``device`` is such a path."""
     for service in compose.services:
         yield from _uses_by(compose, service)
     for service in compose.of_other_profiles:
@@ -97,7 +98,10 @@ def fits_one_node(service: Service) -> bool:
 
 
 def joined_with(compose: Compose, uses: list[Use], first: list[Use]) -> list[Service]:
-    """Return the services of `first`, and those that storage keeps on their node."""
+    """Return the services of the mounts `first`, and all that must run on the same node.
+
+    Services must do so if they share a local volume or a written path, directly or through others.
+    """
     written = {one.local for one in uses if one.is_written}
     storage = {
         service.name: {
@@ -113,7 +117,7 @@ def joined_with(compose: Compose, uses: list[Use], first: list[Use]) -> list[Ser
         if use.local in written and fits_one_node(use.service):
             storage[use.service.name].add(use.local)
     names = list(dict.fromkeys(one.service.name for one in first if one.is_enabled))
-    for name in names:  # grows
+    for name in names:  # the loop also visits the names that it appends
         names += [
             other for other in storage if other not in names and storage[name] & storage[other]
         ]

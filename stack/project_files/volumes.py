@@ -1,4 +1,4 @@
-"""Gives the volume of a path the keys of its mounts, and decides whether replicas share it."""
+"""Applies the ``x-stack`` keys of a path's mounts to its volume, and lets replicas share it."""
 
 from msgspec.structs import replace
 
@@ -9,7 +9,11 @@ from stack.translate.object_names import full_name
 
 
 def with_keys(layout: Layout, local: str, held: InVolume) -> InVolume:
-    """Give a volume the keys of its mounts, and let replicas share it as on one machine."""
+    """Return a path's volume with the role and the backup policy that its mounts ask for.
+
+    Without a role, replicas share the volume as they would on one machine. Conflicts between the
+    mounts, or with a declared volume, are added to the layout as errors.
+    """
     uses = layout.uses_of(local)
     volume = held.volume
     shown = layout.shown(local)
