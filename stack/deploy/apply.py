@@ -51,7 +51,7 @@ def apply(
     ids = file_ids(observed)
     services: list[str] = []
     warnings: list[str] = []
-    followers = _followers(steps)
+    followers = _restarted_with_dependencies(steps)
     for step in steps:
         _notify_of(step, followers, notify)
         login = logins.get(step.name, "")
@@ -77,7 +77,7 @@ def apply(
     return Applied(tuple(services), tuple(dict.fromkeys(warnings)))
 
 
-def _followers(steps: Sequence[Step]) -> dict[str, tuple[str, ...]]:
+def _restarted_with_dependencies(steps: Sequence[Step]) -> dict[str, tuple[str, ...]]:
     """Return each unchanged service that may restart, with the dependencies that cause that.
 
     A dependency with `restart`, as ``links`` make one, passes its restart on to the service.
@@ -104,6 +104,7 @@ def _notify_of(
     followers: Mapping[str, tuple[str, ...]],
     notify: Callable[[ObjectEvent | ScaleEvent], None],
 ) -> None:
+    """Send the event of a step, and another one if the step changes the number of replicas."""
     event = step.event
     if step.kind == "service" and step.name in followers:
         event = msgspec.structs.replace(event, restarts_with=followers[step.name])
@@ -140,7 +141,7 @@ def apply_at_once(
         EngineError: the API refused; the request is not applied.
     """
     kept: list[str] = []
-    followers = _followers(steps)
+    followers = _restarted_with_dependencies(steps)
     for step in steps:
         _notify_of(step, followers, notify)
         match step.action, step.kind:
@@ -160,7 +161,10 @@ def apply_at_once(
 
 
 def named_services(wanted: StackSpec, *, prune: bool) -> Json:
-    """Return the members of a request that say which services stay; pruning takes disabled ones."""
+    """Return the members of a request that say which services stay.
+
+    Services of disabled profiles stay too, unless the deployment prunes.
+    """
     names = [spec["Name"] for spec in wanted.services]
     return {"Named": names if prune else [*names, *wanted.disabled], "Prune": prune}
 
@@ -202,6 +206,7 @@ def with_file_ids(spec: Json, ids: FileIds) -> Json:
 
 
 def _update_file(client: EngineClient, step: Step) -> None:
+    """Update the labels of a secret or config, and retry once if it has changed meanwhile."""
     assert step.action == "update", "removals come last, by themselves"
     assert step.kind in {"secret", "config"}
     try:
@@ -227,6 +232,7 @@ def _send_login(client: EngineClient, step: Step, login: str) -> None:
 def _update(
     client: EngineClient, step: Step, ids: FileIds, login: str, *, exact: bool
 ) -> list[str]:
+    """Update a service and return the warnings; unless `exact`, override a concurrent change."""
     version = step.current["Version"]["Index"]
     spec = step.request
     try:

@@ -57,7 +57,7 @@ def build_images(
 
 
 def why_not_built(client: EngineClient, image: str) -> str:
-    """Return why a deployment cannot build and push an image, with a way out; "" if it can."""
+    """Return why a deployment cannot build and push an image, and what to do; "" if it can."""
     way_out = "push it to a registry that `image:` names"
     try:
         client.pushed_blob(_UNKNOWN_DIGEST, image)
@@ -193,7 +193,7 @@ def _docker(arguments: list[str], build: Build, engine: Endpoint, output: int) -
     variables = {**os.environ, **build.environment}
     environment = {k: v for k, v in variables.items() if k not in _CONNECTION_VARIABLES}
     environment["DOCKER_HOST"] = engine.url
-    # such attestations have a timestamp, so that an unchanged image would get another digest
+    # Default attestations have a timestamp, which would give an unchanged image another digest.
     environment.setdefault("BUILDX_NO_DEFAULT_ATTESTATIONS", "1")
     command = ["docker", *arguments]
     sys.stderr.flush()

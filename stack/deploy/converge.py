@@ -54,9 +54,12 @@ def converge(
 ) -> None:
     """Poll until every service runs all its tasks of the present spec, and no update is under way.
 
-    The services need not be of one stack if `stack` is "".  `seen` is what had ended before; see
-    `list_ended`.  All must run for `stable_s` seconds; for at least five if a task has failed,
-    those before the call included if the failure was before it, too.
+    The services need not be of one stack if `stack` is "". `seen` is what had ended before; see
+    `list_ended`.
+
+    All services must run for `stable_s` seconds, and for at least five seconds if a task has
+    failed. If it failed before this call, the time for which they have run before the call counts
+    too.
 
     Raises:
         NotConverged: a task was rejected, failed again and again, or an update was paused.
@@ -114,11 +117,11 @@ def read_progress(
     if not any(one.waiting for one in found):
         return found
     phases.update((one.name, one.phase) for one in found)
-    return judge()  # now without the dependencies that are met
+    return judge()  # with the phases known, dependencies that are met are no longer named
 
 
 def notify_changes(services: Iterable[Progress], notified: Notified, notify: Notify) -> None:
-    """Notify of the progress and the warnings of services, as far as `notified` lacks them."""
+    """Notify of progress and warnings that are not yet in `notified`, and add them to it."""
     for service in services:
         events: Notified = {text: WarningEvent(message=text) for text in service.warnings}
         for key, event in {**events, service.name: service.event}.items():
@@ -149,7 +152,7 @@ class _Watch:
     def judge(
         self, services: list[Progress], now: float, server_time_s: Callable[[], float]
     ) -> bool:
-        """Whether the deployment has succeeded.
+        """Report the progress in one poll, and return whether the deployment has succeeded.
 
         Raises:
             NotConverged: it has failed.
@@ -162,7 +165,9 @@ class _Watch:
         elif self._is_steady(services, now, server_time_s) and is_done:
             return True
         for service in services:
-            if (failure := rollout_rules.find_failure(self._timed(service.facts, now))) is not None:
+            if (
+                failure := rollout_rules.find_failure(self._with_unplaced_time(service.facts, now))
+            ) is not None:
                 raise _error(service, failure)
         return False
 
@@ -175,8 +180,10 @@ class _Watch:
         newest_culprits = tuple(task for service in left for task in service.culprits[-1:])
         return kind(failure.reason, newest_culprits)
 
-    def _timed(self, service: rollout_rules.ServiceFacts, now: float) -> rollout_rules.ServiceFacts:
-        """Add for how long a service has found no node."""
+    def _with_unplaced_time(
+        self, service: rollout_rules.ServiceFacts, now: float
+    ) -> rollout_rules.ServiceFacts:
+        """Return a service's facts with how long it has found no node; remember since when."""
         if not service.is_unplaced:
             self._unplaced_since.pop(service.name, None)
             return service
@@ -186,7 +193,7 @@ class _Watch:
     def _is_steady(
         self, services: list[Progress], now: float, server_time_s: Callable[[], float]
     ) -> bool:
-        """Whether the services have run long enough without a new failure of a task."""
+        """Whether the services have run long enough; a new failure of a task restarts the count."""
         facts = [service.facts for service in services]
         failed = [task.id for service in facts for task in service.failed]
         if self._steady_since is None or failed != self._failed:

@@ -5,8 +5,8 @@ the stack runs as described, or, if detached, when the changes are accepted.  Ot
 `StackError`; `NotConverged` and its subclasses say how a deployment ended that was accepted.
 
 What has not changed is not sent, and an unchanged stack needs no lock.  Everything else happens
-under the stack's lease, which keeps other clients out: they may have changed the stack before the
-lease was granted, so the comparison is repeated under it.
+under the stack's lease, a lock that expires unless it is renewed.  Other clients may have changed
+the stack before the lease was granted, so the comparison is repeated under it.
 
 A server with revisions (`stackd`) applies all changes in one step or none.  Another server, such as
 Docker Swarm, gets one request per object; if one fails, the earlier ones stay applied.
@@ -16,9 +16,10 @@ not this process lives to see it.  Without it the client judges by the same rule
 (`stack.engine_api.rollout_rules`) and leaves a failed deployment as it is.
 
 With `prune`, objects that the files no longer name are removed last, once all services run.  A
-service whose published port another one takes keeps it until then. Where the two cannot run side by
-side, or nobody waits, a server with revisions removes it in the same step as the changes. So
-does one whose storage another one takes over; without `prune` the server refuses that.
+pruned service whose published port a new service takes keeps the port until then. If the two cannot
+run side by side, or nobody waits, a server with revisions removes the old service in the same step
+as the changes. It does the same with a service whose storage another service takes over, and
+without `prune` it refuses such a deployment.
 """
 
 import contextlib
@@ -175,7 +176,7 @@ class Deployment:
         if lease.was_waited_for:
             self._options.images.refresh()  # the other client may have pushed newer images
         if self._options.renew is not None:
-            self._check_accepted(found)  # no data goes for a deployment that is refused
+            self._check_accepted(found)  # a deployment that is refused must not discard data
             self._options.renew(self._poller)
         if lease.is_kept:
             found = self._compare()  # another client may have deployed before it was granted
@@ -200,7 +201,7 @@ class Deployment:
         try:
             found = self._compare()
         except StackError:
-            judge()  # a slip in the files may be the cause
+            judge()  # a mistake in the files may be the cause
             raise
         if not self._is_unchanged(found):
             judge()
@@ -208,6 +209,7 @@ class Deployment:
         return found
 
     def _compare(self) -> Comparison:
+        """Read the stack, pin the images in `_wanted`, check a saved plan, and compare."""
         observed = read_stack(self._client, self._described)
         self._wanted = self._options.images.pinned(self._described, observed)
         if self._options.plan is not None:
@@ -231,6 +233,7 @@ class Deployment:
         return is_same and not needs_pruning and not needs_volumes
 
     def _lock(self) -> StackLease:
+        """Acquire the stack's lease, and switch to a poller that renews it."""
         options = self._options.stack
         lease = StackLease.acquire(
             self._client, self._wanted.name, author(), wait_s=options.wait_s, poller=self._poller
@@ -250,14 +253,14 @@ class Deployment:
         for warning in found.observed.other_volumes:
             self._notify(WarningEvent(message=warning))
         if "rollback_completed" in map(update_state, found.observed.services.values()):
-            self._accept_rollback(lease_token)  # the files ask for what it has left
+            self._accept_rollback(lease_token)  # the files ask for the rolled-back state
         if self._waiting is None:
             return
         revision = pending_rollout(self._client, self._wanted.name)
         self._wait(applied, self._list_ended(), revision=revision, is_new=False)
 
     def _accept_rollback(self, lease_token: str) -> None:
-        """Record what a rollback has left, so that `stack wait` does not report it again."""
+        """Record the rolled-back state as a revision, so that `stack wait` stops reporting it."""
         name = self._wanted.name
         with contextlib.suppress(StackError):  # no revisions, or another deployment
             if self._client.stack(name).get("HasDrifted"):
@@ -281,7 +284,7 @@ class Deployment:
             revision = applied.revision if applied.is_watched else 0
             self._wait(applied, seen, revision=revision, is_new=is_new)
         except StackError as error:
-            self._list_all_refusals(found, error)
+            self._add_all_refusals(found, error)
             self._add_removal_advice(found.observed, error)
             knows_message = lease.can_hand_over  # earlier leaders would roll back to the failure
             if isinstance(error, RolledBack) and knows_message and not self._options.stack.atomic:
@@ -290,7 +293,10 @@ class Deployment:
         return found
 
     def _make_volumes(self, lease: StackLease, found: Comparison) -> None:
-        """Take directories over and copy large paths, once nothing refuses the deployment."""
+        """Create the volumes that take over a node's directory or get a first copy of a path.
+
+        All checks come first, so that a deployment that is refused creates none.
+        """
         from stack.deploy.first_fills import check_fills, send_fill  # few deployments need it
 
         client = self._client
@@ -305,7 +311,7 @@ class Deployment:
             send_fill(client, fill, lease.token, self._notify, self._poller)
 
     def _check_accepted(self, found: Comparison) -> None:
-        """Raise what the managers would refuse of the steps."""
+        """Have the managers try the steps, and raise `StackError` with their refusals."""
         steps = [*found.steps, *found.removals]
         if refusals := try_steps(self._client, self._described, steps, prune=self._prunes).refusals:
             raise StackError("\n".join(refusals))
@@ -314,7 +320,7 @@ class Deployment:
         """Send the changes, in one step if the server can."""
         is_exact = self._options.plan is not None
         if not lease.is_kept:
-            writers = self._replaced_writers(lease, found)
+            writers = self._warn_of_replaced_writers(lease, found)
             self._removal(self._options.waiting.timeout_s).stop_services(writers)
             applied = self._apply_each(found, exact=is_exact)
         else:
@@ -347,7 +353,7 @@ class Deployment:
         if lease.can_hand_over and is_pruned_after_success:
             outgoing = outgoing_services(found.steps, found.removals)
         removed_now = services_to_remove_first(found.steps, found.removals) - outgoing
-        removed_now |= {step.object_id for step in self._replaced_writers(lease, found)}
+        removed_now |= {step.object_id for step in self._warn_of_replaced_writers(lease, found)}
         removed_later = [step for step in found.removals if step.object_id not in removed_now]
         about = {
             "Lease": lease.token,
@@ -366,11 +372,11 @@ class Deployment:
             lease.is_held = False  # the server has released it with the deployment
         return applied
 
-    def _replaced_writers(self, lease: StackLease, found: Comparison) -> list[Step]:
-        """Warn of services that are no longer in the files and write where another one will.
+    def _warn_of_replaced_writers(self, lease: StackLease, found: Comparison) -> list[Step]:
+        """Warn of services that are no longer in the files and write where another service will.
 
-        Returns their removals if the deployment prunes. A server that finds such services by
-        itself needs neither.
+        Returns the steps that remove them if the deployment prunes. Does nothing if the server
+        finds such services by itself.
         """
         if lease.can_keep_writers_apart:
             return []
@@ -454,8 +460,11 @@ class Deployment:
             return []
         return superseded_files(self._client, self._wanted, observed)
 
-    def _list_all_refusals(self, found: Comparison, error: StackError) -> None:
-        """Rewrite an error with the managers' first refusal to name all, each with its line."""
+    def _add_all_refusals(self, found: Comparison, error: StackError) -> None:
+        """Change an error that has only the managers' first refusal, so that it names all of them.
+
+        Each refusal gets its line in the compose files.
+        """
         if not isinstance(error, EngineError) or error.status not in _REFUSED:
             return
         with contextlib.suppress(StackError):
@@ -464,7 +473,7 @@ class Deployment:
             if refusals := verdict.refusals:
                 text = "\n".join(refusals)
                 if error.status == _FORBIDDEN and str(error) not in text:
-                    text += f"\n{error}"  # a trial tells a token less, as it is not audited
+                    text += f"\n{error}"  # a dry run is not audited, so it tells a token less
                 error.args = (text,)
 
     def _add_removal_advice(self, observed: ObservedStack, error: StackError) -> None:

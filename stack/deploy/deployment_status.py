@@ -1,7 +1,11 @@
 """Reads the deployment status of a stack: what is deployed, by whom, and whether it succeeded.
 
-It is read as data and described in sentences, also that of the last deployment with ``--atomic``.
-docs/ci.md describes the data as ``stack status --format json`` prints it with each service.
+The status is available as data and as sentences. docs/ci.md describes the data, which
+``stack status --format json`` prints with each service.
+
+A rollout is a deployment with ``--atomic``, which the managers watch. Its state is "held" if it has
+succeeded, and "going back" or "back" during and after its rollback. The lease is the lock that a
+client holds while it deploys.
 """
 
 from typing import TypeVar

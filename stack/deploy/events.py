@@ -166,7 +166,7 @@ def service_line(event: ServiceEvent) -> str:
     verb = "completed" if event.is_job or event.phase == "completed" else "running"
     phase = ", rolling back" if event.phase == "rolling back" else ""
     if event.phase == "updating" or (event.former and event.running != event.wanted):
-        verb = "updated"  # those of before run until it is their turn
+        verb = "updated"  # the old tasks run until it is their turn
         if event.former and not event.running:
             phase += ", the old version still runs"
     reason = f": {event.reason}" if event.reason else ""

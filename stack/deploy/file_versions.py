@@ -28,9 +28,9 @@ _PATH_DIGEST_LENGTH: Final = 8
 
 
 def digest_of(request: Json) -> str:
-    """The digest of a secret's or config's content; "" for one that a driver keeps elsewhere.
+    """Return the digest of a secret's or config's content; "" if a driver stores the content.
 
-    `request` creates it under the name that the file gives.
+    `request` is the request that creates the object, with the name from the compose file.
     """
     if "Data" not in request:
         return ""
@@ -43,7 +43,7 @@ _digest = functools.cache(content_digest)  # slow on purpose, and needed for eac
 
 
 def is_version_of(item: Named, name: str) -> bool:
-    """Whether an object is one of those that `name` of a file has stood for."""
+    """Whether an object is a version of the secret or config that the compose file calls `name`."""
     labels = item["Spec"].get("Labels") or {}
     return bool(item["Spec"]["Name"] == name or labels.get(VERSION_LABEL) == name)
 
@@ -63,12 +63,12 @@ def with_versions(wanted: StackSpec, secrets: Files, configs: Files) -> StackSpe
         wanted,
         secrets=tuple(new_secrets),
         configs=tuple(new_configs),
-        services=tuple(_referring(spec, names) for spec in wanted.services),
+        services=tuple(_with_renamed_references(spec, names) for spec in wanted.services),
     )
 
 
 def superseded(requests: Collection[Json], files: Files) -> Iterator[Named]:
-    """Versions that the present ones have replaced, which are those that `requests` make."""
+    """Yield the older versions of the secrets or configs that `requests` create."""
     bases = {base_of(request) for request in requests}
     present = {request["Name"] for request in requests}
     for name, item in sorted(files.items()):
@@ -91,7 +91,10 @@ def has_known_content(item: Named) -> bool:
 
 
 def _known_digest(request: Json, files: Files) -> str:
-    """Return the digest of an unchanged archive, which its checksum finds much faster; else ""."""
+    """Return the digest of an existing version with the same checksum; "" if there is none.
+
+    That is much faster than computing the digest.
+    """
     if "Data" not in request:
         return ""
     for item in files.values():
@@ -117,7 +120,7 @@ def _version(request: Json, files: Files) -> Json:
     versions = [item for item in files.values() if is_version_of(item, base)]
     same = [item for item in versions if _has_content(item, request, digest)]
     if same:
-        # the name of the file before a suffix, so that the choice is always the same
+        # Prefer the name without a suffix, then the lowest, so that the choice is always the same.
         name = min((item["Spec"]["Name"] for item in same), key=lambda one: (one != base, one))
     elif base in files:
         name = versioned_name(base, digest)
@@ -136,7 +139,7 @@ def _version(request: Json, files: Files) -> Json:
 
 @functools.cache
 def _path_digests(data: str, stack: str, paths: tuple[str, ...]) -> str:
-    """Return the start of a digest for each path of a new archive, by which `diff` names a file."""
+    """Return a short digest of each path in an archive, so that `diff` can name a changed path."""
     archive = unpack_archive(base64.b64decode(data))
     digests = []
     for path in paths:
@@ -153,7 +156,7 @@ def _has_content(item: Named, request: Json, digest: str) -> bool:
 
 
 def base_of(request: Json) -> str:
-    """The name that the file gives to what a request with versions makes."""
+    """Return the name in the compose file for a request that may have a versioned name."""
     return str(request["Labels"].get(VERSION_LABEL, request["Name"]))
 
 
@@ -161,7 +164,7 @@ def _renamed(before: Iterable[Json], after: Iterable[Json]) -> dict[str, str]:
     return {old["Name"]: new["Name"] for old, new in zip(before, after, strict=True)}
 
 
-def _referring(spec: Json, names: Mapping[str, Mapping[str, str]]) -> Json:
+def _with_renamed_references(spec: Json, names: Mapping[str, Mapping[str, str]]) -> Json:
     spec = plain(spec)
     container = spec["TaskTemplate"]["ContainerSpec"]
     for kind, renamed in names.items():

@@ -2,6 +2,8 @@
 
 The leader chooses the node and decides whether a volume exists already. `volume_upload` reads the
 files. A volume gets all of them or none, so a deployment that ended early is simply run again.
+
+Such a copy is called a first fill.
 """
 
 import contextlib
@@ -136,7 +138,7 @@ def _files_of(fill: FirstFill) -> Iterator[LocalFile]:
 
 @contextlib.contextmanager
 def _explained(fill: FirstFill) -> Iterator[None]:
-    """Give an error the place of the mount, and a way out."""
+    """Reword an error of a first fill, with the mount's place in the compose file and advice."""
     start = f"{fill.place}: {shown_path(fill.path)} cannot be copied into volume {fill.volume}"
     try:
         yield

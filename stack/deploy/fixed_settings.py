@@ -36,7 +36,11 @@ def other_networks(
 
 
 def _is_encrypted(network: Json, is_stackd: Callable[[], bool]) -> bool:
-    """Docker Swarm encrypts what has the option; earlier releases of stackd only stored it."""
+    """Whether a network is encrypted.
+
+    On Docker Swarm the option proves it. Earlier releases of stackd stored the option without
+    encrypting, so on stackd only the member ``Encryption`` counts.
+    """
     return bool(network.get("Encryption")) or (_has_encryption_option(network) and not is_stackd())
 
 
@@ -169,5 +173,8 @@ def _volume_differences(volume: Json, mounts: list[VolumeSettings]) -> Iterator[
 
 
 def _with_volume_label(current: Mapping[str, str], wanted: Mapping[str, str]) -> Mapping[str, str]:
-    """Return a volume's labels with the mount's `VOLUME_LABEL`, which takes effect there too."""
+    """Return a volume's labels with the mount's `VOLUME_LABEL`.
+
+    That label takes effect on an existing volume too, so it is no difference to warn of.
+    """
     return {**current, VOLUME_LABEL: wanted[VOLUME_LABEL]} if VOLUME_LABEL in wanted else current

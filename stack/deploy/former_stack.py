@@ -18,10 +18,10 @@ from stack.translate.stack_spec import StackSpec
 def refuse_second_stack(
     client: EngineClient, wanted: StackSpec, former: FormerReading, volumes: Iterable[Json]
 ) -> None:
-    """Check the first deployment under a name that the user did not give.
+    """Refuse to create a second stack for a project that is deployed under its former name.
 
     Raises:
-        UsageError: the project has services or volumes under its former name.
+        UsageError: services or volumes exist under that name.
     """
     if former.name == wanted.name:
         return

@@ -56,7 +56,11 @@ engine does not have it."""
 
 
 class Unbuilt(msgspec.Struct, frozen=True):
-    """Why an image is to be built: no node has it, only the manager is known to, or by policy."""
+    """Why an image is to be built.
+
+    It is "missing" in the cluster, or "local" to the manager's engine, or built "always" because of
+    its ``pull_policy``.
+    """
 
     kind: Literal["missing", "local", "always"]
     text: str
@@ -125,7 +129,7 @@ def resolve_images(
         if isinstance(result, Distribution):
             spec = with_digest(spec, result)  # noqa: PLW2901 - the same service
         elif result is not None:
-            known = _known(spec, observed, local)
+            known = _find_known_digest(spec, observed, local)
             image = image_of(spec)
             has_login = spec["Name"] in logins
             outcome = _without_digest(image, result, known, build, observed, has_login=has_login)
@@ -199,7 +203,8 @@ def engine_lookup(client: EngineClient) -> Local:
         try:
             shown = client.image(image)
             digests = tuple(shown.get("RepoDigests") or ())
-            # That store gives images of no registry digests too, which other nodes may not share.
+            # The containerd store also gives a digest to an image that came from no registry.
+            # Other nodes may not have that digest, so only those of pulls count.
             if digests and _CONTAINERD_STORE in (info().get("DriverStatus") or ()):
                 pulls = (shown.get("Identity") or {}).get("Pull") or ()
                 origins = {short_name(pull["Repository"]) for pull in pulls}
@@ -218,9 +223,10 @@ Pusher = Callable[[str], str]
 def new_origins(
     stack: str, wanted: Iterable[Json], pinned: Iterable[Json], observed: ObservedStack, who: Pusher
 ) -> Iterator[str]:
-    """Yield a line for each service whose image comes from elsewhere than what it runs now.
+    """Yield a line for each service whose new image has another origin than its running image.
 
-    `pinned` are the `wanted` specs with digests; those that name one themselves are passed over.
+    The origin is the user who pushed the image, or else its registry. `pinned` are the `wanted`
+    specs with digests. Services whose files name a digest are skipped.
     """
     for described, spec in zip(wanted, pinned, strict=True):
         image = image_of(described)
@@ -331,7 +337,7 @@ def _without_digest(
     return _Outcome(warning=warning)
 
 
-def _known(spec: Json, observed: ObservedStack, local: Local) -> _Known:
+def _find_known_digest(spec: Json, observed: ObservedStack, local: Local) -> _Known:
     """Look for a digest in the service itself, the stack's other services, and the manager."""
     image = image_of(spec)
     running: dict[str, str] = {}  # digests by service
@@ -339,7 +345,7 @@ def _known(spec: Json, observed: ObservedStack, local: Local) -> _Known:
         if running_digest := _digest_of(service["Spec"], image):
             running[name] = running_digest
     if digest := running.get(spec["Name"]):
-        return _Known(f": kept as it is, {digest}")  # the comparison with what is there does that
+        return _Known(f": kept as it is, {digest}")  # `plan.updated_spec` keeps the digest
     current = observed.services.get(spec["Name"])
     if current is not None and full_image(image_of(current["Spec"])) == full_image(image):
         return _Known()
@@ -373,7 +379,10 @@ def _tag_warning(image: str, reason: StackError) -> str:
 
 
 def _may_push(image: str, build: Buildable, reason: StackError) -> bool:
-    """Whether an image is pushed unasked; it would hide one that a named registry may have."""
+    """Whether an image may be built and pushed to the cluster without ``--build``.
+
+    It may not if a named registry might have the image, as the pushed one would hide that.
+    """
     is_absent = any(sign in str(reason).lower() for sign in _NO_SUCH_IMAGE)
     return is_absent or build.policy in {"never", "build"} or not has_registry(image)
 
@@ -384,7 +393,7 @@ def _is_run(image: str, observed: ObservedStack) -> bool:
 
 
 def _digest_of(spec: Json, image: str) -> str:
-    """The digest by which a service runs an image, "" if it runs another, or one without."""
+    """Return the digest with which a service runs `image`; "" for another image or no digest."""
     running = image_of(spec)
     known = running.partition("@")[2]
     is_same = full_image(running) == full_image(pinned_image(image, known))

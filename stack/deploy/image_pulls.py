@@ -24,7 +24,10 @@ _PARALLEL_REQUESTS = 8  # each takes a connection of its own
 def pull_new_images(
     client: EngineClient, steps: Iterable[Step], logins: Mapping[str, str], timeout_s: float
 ) -> None:
-    """Have all nodes pull at once, and not each in its turn of an update; tasks report errors."""
+    """Have all nodes pull the new images now, instead of one by one during the rolling update.
+
+    Waits for a limited time. Errors are ignored, as the tasks report them later.
+    """
 
     def is_pending(step: Step) -> bool:
         """Start or poll the pull of a service's new image; return whether to wait for it."""

@@ -28,7 +28,11 @@ def author() -> str:
 
 
 class StackLease:
-    """A context that releases the lease at its end, and raises if another user has broken it."""
+    """The lease of a stack, as a context that releases it at the end.
+
+    Leaving the context raises `Conflict` if another user has broken the lease, that is, ended it by
+    force.
+    """
 
     def __init__(self, client: EngineClient, stack: str, holder: str, poller: Poller) -> None:
         self._client = client
@@ -77,7 +81,7 @@ class StackLease:
 
     @property
     def is_kept(self) -> bool:
-        """Whether the server keeps stacks."""
+        """Whether the server keeps revisions of stacks, and so has granted a real lease."""
         return bool(self.token)
 
     @property

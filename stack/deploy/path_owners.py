@@ -1,6 +1,10 @@
 """Reports whether each mounted path of a stack belongs to the project, the cluster or a host.
 
 The answer comes from the stack's table of paths and from the volumes that the nodes report.
+
+The table records what each mounted path has become. A path belongs to the project while it has only
+the project's files, to the cluster if its volume may have other data, and to a host if it is a bind
+mount.
 """
 
 from collections.abc import Iterable

@@ -1,4 +1,8 @@
-"""Stores a stack's table of paths, and asks nodes to turn bind-mounted directories into volumes.
+"""Stores a stack's table of paths, and asks nodes to turn directories into volumes.
+
+The table records whether each mounted path is read-only files, a volume or a bind mount. A
+take-over makes a volume of a node's directory in place. If the volume had other data, that data is
+set aside: it is kept under another name.
 
 `stack.project_files` decides what the table holds and which directories are taken over.
 `deployment` calls this module before and after it changes the services.
@@ -87,7 +91,7 @@ def _request(wanted: StackSpec, takeover: TakeOver) -> Json:
 
 @contextlib.contextmanager
 def _explained(takeover: TakeOver) -> Iterator[None]:
-    """Give an error the place of the mount."""
+    """Reword an error of the API, so that it begins with the mount's place in the compose file."""
     try:
         yield
     except EngineError as error:

@@ -148,9 +148,10 @@ def services_to_remove_first(steps: Iterable[Step], removals: Iterable[Step]) ->
 
 
 def outgoing_services(steps: Iterable[Step], removals: Iterable[Step]) -> frozenset[str]:
-    """Return those of `services_to_remove_first` that can serve until their successors run.
+    """Return the IDs of removed services that can serve their ports until their successors run.
 
-    One cannot if both need what only one can have: a port of a node, an address, or data.
+    A successor is a service that publishes the same port or domain. The two cannot run side by side
+    if both need the same port of a node, fixed address or writable storage.
     """
     specs = [step.request for step in steps if step.kind == "service"]
     found = set()
@@ -165,10 +166,11 @@ def outgoing_services(steps: Iterable[Step], removals: Iterable[Step]) -> frozen
 
 
 def replaced_writers(steps: Iterable[Step], observed: ObservedStack) -> Iterator[tuple[Step, str]]:
-    """Yield a removal and a sentence for each service whose storage another one takes over.
+    """Yield a removal and a sentence for each service whose storage another service takes over.
 
-    Such a service is no longer in the file, and one that is begins to write where it writes.
-    This is for servers that do not find them, as `cluster.commands.second_writers` does.
+    The old service is no longer in the file, and a service in the file begins to write to the same
+    volume or path. `stackd` finds such pairs itself (`cluster.commands.second_writers`), so this is
+    for other and older servers.
     """
     named = {step.name: step for step in steps if step.kind == "service"}
     for name, old in observed.services.items():
@@ -227,11 +229,11 @@ def _file_steps(
 
 
 def _service_step(spec: Json, observed: ObservedStack, names: Mapping[str, str]) -> Step:
-    """Create, update or keep a service.
+    """Return the step that creates, updates or keeps a service.
 
-    One whose tasks failed and are not retried is updated even if its spec is unchanged.  If its
-    task template is unchanged, that takes a forced update.  A changed one makes new tasks anyway,
-    or is that of an earlier spec whose tasks still run.
+    A service whose tasks failed and are not retried is updated even if its spec is unchanged. If
+    its task template is unchanged, the update is forced. A changed template needs no force: it
+    makes new tasks anyway, or it is that of an earlier spec whose tasks still run.
     """
     name = spec["Name"]
     current = observed.services.get(name)
@@ -285,7 +287,7 @@ def updated_spec(current: Service, spec: Json) -> Json:
     restart tasks.
     """
     spec = plain(spec)
-    _keep_restarts(spec, current["Spec"])
+    _drop_may_complete_label(spec, current["Spec"])
     template = current["Spec"].get("TaskTemplate", {})
     spec["TaskTemplate"]["ForceUpdate"] = template.get("ForceUpdate", 0)
     running = template.get("ContainerSpec", {}).get("Image", "")
@@ -302,11 +304,13 @@ def updated_spec(current: Service, spec: Json) -> Json:
     return with_running_images(spec, current["Spec"])
 
 
-def _keep_restarts(wanted: Json, running: Json) -> None:
-    """Drop `MAY_COMPLETE_LABEL` unless the running spec has it, or gives up its restart policy.
+def _drop_may_complete_label(wanted: Json, running: Json) -> None:
+    """Remove `MAY_COMPLETE_LABEL` from `wanted` if the running service must keep restarting.
 
-    A service whose file says nothing of restarts gets the label. One that an earlier release or
-    Docker's client has created from such a file is restarted after every exit, and may rely on it.
+    A service whose file says nothing of restarts gets the label, and is then not restarted after a
+    successful exit. A service that an earlier release or Docker's client has created from such a
+    file is restarted after every exit, and may rely on that. So the label stays only if the running
+    spec has it, or if this update removes a restart policy.
     """
     had_policy = bool(running.get("TaskTemplate", {}).get("RestartPolicy"))
     has_policy = bool(wanted.get("TaskTemplate", {}).get("RestartPolicy"))

@@ -31,7 +31,7 @@ _DIGEST_BYTES: Final = 16
 
 
 class Base(msgspec.Struct, frozen=True):
-    """The state of a stack: its objects' names with what changes when they do."""
+    """The objects of a stack by name, each with a text that changes when the object does."""
 
     services: dict[str, str]  # ID and version
     networks: dict[str, str]  # ID

@@ -2,6 +2,9 @@
 
 `stack.engine_api.rollout_rules` decides from the same facts whether the service is done or has
 failed; `stack.deploy.converge` polls and applies the rules.
+
+A task's place is the slot or node that it fills. A task is wanted unless it is meant to stop, and
+present or current if it was made from the service's present spec.
 """
 
 from __future__ import annotations
@@ -101,7 +104,10 @@ class Progress(NamedTuple):
         return "updating" if self.facts.update == "updating" else "starting"
 
     def after_rollback(self) -> Progress:
-        """Return the progress by its tasks alone if a rollback has ended, or was requested."""
+        """Return the progress without the state of the update, if that is a harmless rollback.
+
+        A rollback is no failure any more once it has ended, or if a user has requested it.
+        """
         facts = self.facts
         if not _is_past_failure(facts.update, facts.update_message):
             return self
@@ -210,6 +216,7 @@ def _facts(
     *,
     waits: bool,
 ) -> ServiceFacts:
+    """Collect what the rollout rules judge; with `waits` the service waits for dependencies."""
     present = {task["ID"] for task in current}
     update = {} if update_id(service) in seen else service.get("UpdateStatus") or {}
     policy = (service["Spec"].get("TaskTemplate") or {}).get("RestartPolicy") or {}
@@ -335,6 +342,7 @@ def _recent_failures(facts: ServiceFacts) -> list[TaskFacts]:
 
 
 def _has_failed_soon(task: Task) -> bool:
+    """Whether a task failed at its start, allowing for the longest pause before a restart."""
     created = task.get("CreatedAt")
     ended = task["Status"].get("Timestamp")
     if not created or not ended:
@@ -402,14 +410,14 @@ def _wanted(service: Service, everything: Collection[Task]) -> int | None:
 
 
 def _place(service: Service, task: Task) -> object:
-    """The slot or node that a task fills; slots of a job count from 0, which is left out."""
+    """Return the slot or node that a task fills. A job's slots begin at 0, which the API omits."""
     if "ReplicatedJob" in (service["Spec"].get("Mode") or {}):
         return task.get("Slot", 0)
     return task.get("Slot") or task.get("NodeID")
 
 
 def _waits_for(service: Service, phases: Mapping[str, str]) -> tuple[str, ...]:
-    """What a service without tasks may be waiting for, as one text."""
+    """Return one text that names the unmet dependencies of a service; () if it has none at all."""
     labels: Mapping[str, str] = service["Spec"].get("Labels") or {}
     is_met = {
         f"{name} {_CONDITIONS[one.condition]}": phases.get(name) in _MET_IN[one.condition]

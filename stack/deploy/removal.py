@@ -49,9 +49,12 @@ def remove_stack(
 class Removal:
     """Removes objects of a stack.
 
-    A secret or config that is used outside of the stack stays, unless the stack `is_whole`: then
-    that is an error, and its tasks are waited for even if it has no networks.  `timeout_s` is for
-    the tasks to end, and again for each service that others depend on and each network to be free.
+    `is_whole` says that the whole stack is removed. Then a secret or config that is used outside of
+    the stack is an error, and the tasks are waited for even if no network is removed. Otherwise
+    such a secret or config just stays.
+
+    `timeout_s` is the time for the tasks to end. It is granted again for each service that others
+    depend on, and for each network to become free.
 
     Raises:
         TimedOut: tasks were still there when the time was over.
@@ -115,8 +118,8 @@ class Removal:
                 self._stack, _ids_by_kind(steps), prune=not self._is_whole
             )
         except (EngineUnreachable, Unavailable, NotFound):
-            # Some may be gone, which only these requests accept; or the manager that is asked is
-            # older than its leader.
+            # Some objects may be gone already, which only single requests tolerate. Or the manager
+            # that was asked is older than its leader.
             self._remove_each(steps)
         except EngineError:
             if len(steps) == 1:

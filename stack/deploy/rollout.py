@@ -1,4 +1,8 @@
-"""Follows a deployment that the managers watch (``--atomic``) until it has succeeded or failed."""
+"""Follows a deployment that the managers watch (``--atomic``) until it has succeeded or failed.
+
+The API calls such a deployment a rollout. Its state is "held" if it has succeeded, and "going back"
+while it is rolled back.
+"""
 
 from collections.abc import Callable, Collection
 
@@ -70,7 +74,7 @@ def follow_rollout(
         if rollout["State"] not in UNDECIDED:
             if not failure:
                 _notify_failure(client, rollout, notify)
-            raise _ended(rollout)
+            raise _error_of(rollout)
         if timeout_s is not None and poller.now() - began > timeout_s:
             raise TimedOut(f"revision {revision} is not decided after {timeout_s:g} s")
         poller.sleep(INTERVAL_S)
@@ -98,7 +102,7 @@ def _culprits(client: EngineClient, rollout: Json) -> tuple[FailedTask, ...]:
     return (failed,)
 
 
-def _ended(rollout: Json) -> NotConverged:
+def _error_of(rollout: Json) -> NotConverged:
     former = rollout["Former"]
     reason = rollout["Reason"]
     if rollout["State"] == "stuck":

@@ -63,6 +63,9 @@ def _next_to_stop(specs: list[Json]) -> list[Json]:
 
 
 def _has_tasks(client: EngineClient, name: str) -> bool:
-    """Whether a task is left; a node that is down stops its tasks when it returns."""
+    """Whether a service has a task left on a node that is not down.
+
+    A node that is down is not waited for, as it stops its tasks when it returns.
+    """
     nodes = {one.get("NodeID") for one in client.tasks({"service": name}) if not has_ended(one)}
     return any(one["ID"] in nodes and one["Status"]["State"] != "down" for one in client.nodes())

@@ -92,7 +92,7 @@ def read_stack(
             refuse_second_stack(client, wanted, wanted.former, volumes)
         moved = tuple(other_mounts(wanted, wanted.former, services))
     own = {request["Name"] for request in wanted.networks}
-    networks = [  # a local one with the stack's label cannot stand for a wanted one
+    networks = [  # a node's local network cannot serve as a wanted one, despite its label
         network
         for network in client.networks({"label": label})
         if network.get("Scope") == "swarm" or network["Name"] not in own
@@ -100,9 +100,10 @@ def read_stack(
     ids = {network["Name"]: network["Id"] for network in networks}
     unusable: list[_Unusable] = []
     for name in wanted.external_networks:
-        with _noting(unusable, "network", name):
+        with _collecting_unusable(unusable, "network", name):
             ids[name] = _external_network(client, name)
-    local: list[str] = []  # as of the compose project that still runs: a preview only warns
+    # A local network may belong to the Compose project that still runs, so a preview only warns.
+    local: list[str] = []
     for taken in _taken_names(own - set(ids), client):
         if taken.is_local and is_preview:
             local.append(taken.message)
@@ -146,7 +147,11 @@ def _combined_error(wanted: StackSpec, unusable: list[_Unusable]) -> StackError:
 
 
 def _has_data(volume: Json) -> bool:
-    """Whether a listed volume is more than an old copy, a chosen node, or an unfinished fill."""
+    """Whether a listed volume counts as existing, so that it needs no first copy of its path.
+
+    It does not if it is an old copy that a move has left, if only its node has been chosen so far,
+    or if its first copy is unfinished.
+    """
     if volume.get("Hold") == BEING_FILLED or volume["Use"] == "copy":
         return False
     if "Labels" not in volume:  # its node does not report it
@@ -156,8 +161,8 @@ def _has_data(volume: Json) -> bool:
 
 
 @contextlib.contextmanager
-def _noting(unusable: list[_Unusable], kind: str, name: str) -> Iterator[None]:
-    """Note that an object is missing, or that the deploy token may not use it, and go on."""
+def _collecting_unusable(unusable: list[_Unusable], kind: str, name: str) -> Iterator[None]:
+    """Add a missing object, or one forbidden to the token, to `unusable` instead of raising."""
     try:
         yield
     except (MissingObject, EngineError) as error:
@@ -168,7 +173,7 @@ def _noting(unusable: list[_Unusable], kind: str, name: str) -> Iterator[None]:
 
 def _volumes(client: EngineClient, wanted: StackSpec) -> list[Json]:
     """Return the volumes of all nodes, if the stack has any and the server knows them."""
-    if wanted.first_fills:  # it would be a guess that their volumes are missing
+    if wanted.first_fills:  # an error must not pass for their volumes being missing
         return list(client.volumes()["Volumes"])
     if any(volume_mounts(wanted.services)):
         with contextlib.suppress(EngineError):
@@ -217,6 +222,9 @@ def adopt(client: EngineClient, wanted: StackSpec, observed: ObservedStack) -> O
     """Label secrets that other clients created, if they have the same content as the file.
 
     The content cannot be read, but the cluster rejects an update that would change it.
+
+    Returns `observed` with the new labels. A secret with other content gets the digest "other"
+    there, but not in the cluster, so that the plan makes a new version of it.
 
     Raises:
         EngineError: the API refused for another reason.
@@ -272,7 +280,7 @@ def _files(
         listed = client.files(kind, {"label": label})
     found = {item["Spec"]["Name"]: item for item in listed}
     for name in wanted.external_secrets if kind == "secret" else wanted.external_configs:
-        with _noting(unusable, kind, name):
+        with _collecting_unusable(unusable, kind, name):
             try:
                 found[name] = client.file(kind, name)
             except NotFound:
@@ -282,7 +290,7 @@ def _files(
     for request in wanted.secrets if kind == "secret" else wanted.configs:
         if request["Name"] in found:
             continue
-        with _noting(unusable, kind, request["Name"]), contextlib.suppress(NotFound):
+        with _collecting_unusable(unusable, kind, request["Name"]), contextlib.suppress(NotFound):
             current = client.file(kind, request["Name"])
             if current["Spec"]["Name"] == request["Name"]:  # not found by a prefix of its ID
                 found[request["Name"]] = current

@@ -1,7 +1,8 @@
 """Pins the images of ``pre_start`` steps to digests, like those of services.
 
-`image_digests` pins the image of a service's spec.  So each step that names an image gets such a
-spec, and the digest goes back into the label that describes the step.
+A step is a container that runs before a service's task, and is described as JSON in the service's
+`EXTENSION_LABEL`. `image_digests` can only pin the image of a service's spec. So each step that
+names an image gets a stand-in spec, and the pinned image is then written back into the label.
 """
 
 import json
@@ -25,7 +26,7 @@ def step_specs(spec: Json) -> Iterator[Json]:
 
 
 def observed_steps(services: Iterable[Service]) -> dict[str, Service]:
-    """Return the same for the steps of services in the cluster, by the names of the specs."""
+    """Return a stand-in service for each step of the cluster's services, by the stand-in's name."""
     return {
         step["Name"]: {**service, "Spec": step}
         for service in services
@@ -34,13 +35,15 @@ def observed_steps(services: Iterable[Service]) -> dict[str, Service]:
 
 
 def with_step_images(spec: Json, pinned: Iterable[Json]) -> Json:
-    """Return a service whose steps have the images of the specs that were made for them."""
+    """Return a service's spec whose steps have the images of their `pinned` stand-in specs."""
     images = {one["Name"]: one["TaskTemplate"]["ContainerSpec"]["Image"] for one in pinned}
-    return _changed(spec, {n: images.get(_name(spec, n), "") for n, _ in enumerate(_steps(spec))})
+    return _with_images(
+        spec, {n: images.get(_name(spec, n), "") for n, _ in enumerate(_steps(spec))}
+    )
 
 
 def with_running_images(spec: Json, running: Json) -> Json:
-    """Return a service whose steps keep the digests of the running one, where it has the same."""
+    """Return a spec in which each step with an unchanged image keeps its `running` digest."""
     known = dict(enumerate(map(_image_of, _steps(running))))
     kept = {}
     for number, step in enumerate(_steps(spec)):
@@ -49,10 +52,10 @@ def with_running_images(spec: Json, running: Json) -> Json:
         if image and digest and "@" not in image:
             pinned = pinned_image(image, digest)
             kept[number] = pinned if full_image(known[number]) == full_image(pinned) else ""
-    return _changed(spec, kept)
+    return _with_images(spec, kept)
 
 
-def _changed(spec: Json, images: Mapping[int, str]) -> Json:
+def _with_images(spec: Json, images: Mapping[int, str]) -> Json:
     """Return a spec whose steps have these images, by step number; "" leaves a step as it is."""
     if not any(images.values()):
         return spec

@@ -66,7 +66,10 @@ def try_stack(
 def foreseen(
     client: EngineClient, wanted: StackSpec, steps: Sequence[Step], *, prune: bool
 ) -> list[str]:
-    """Return as warnings all that the managers would say of a plan, if they can be asked."""
+    """Return the managers' refusals and warnings about a plan, all as warnings for a preview.
+
+    The list is empty if the managers cannot be asked.
+    """
     try:
         verdict = try_steps(client, wanted, steps, prune=prune)
     except EngineError:  # a comparison needs fewer rights than a deployment

@@ -90,13 +90,15 @@ def _as_roots(file: LocalFile, own_group: int) -> LocalFile:
 
 
 def archive_chunks(files: list[LocalFile], again: Iterator[LocalFile]) -> Iterator[bytes]:
-    """Iterate over the archive of some `local_files`; `again` lists them anew when all are read.
+    """Yield the archive of some `local_files` in chunks.
 
-    It gets its checksum only if all are still as they were, so it shows one moment.
+    `again` is a lazy second listing, which is read after the last file. The archive gets its
+    closing checksum only if both listings are equal, so a complete archive shows the files at one
+    moment.
 
     Raises:
-        FileChanged: they are not.
-        OSError: one cannot be read.
+        FileChanged: a file has changed, appeared or vanished.
+        OSError: a file cannot be read.
     """
     written = ArchiveWriter()
     chunk = bytearray()
@@ -171,7 +173,7 @@ def send_archive(client: EngineClient, job_id: str, chunks: Iterable[bytes]) -> 
                 offset += len(data)
         except (ValueError, OSError, KeyboardInterrupt):
             with contextlib.suppress(StackError):
-                client.send_volume_data(job_id, offset + 1, b"", is_end=True)  # a gap fails it
+                client.send_volume_data(job_id, offset + 1, b"", is_end=True)  # a gap fails the job
             raise
         client.send_volume_data(job_id, offset, b"", is_end=True)
     except Unavailable:  # the job knows why

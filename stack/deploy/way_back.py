@@ -1,7 +1,7 @@
 """Finds the command that brings services back after a failed update.
 
-The revision before may have failed too. The managers note that in the next one
-(`cluster.commands.stacks`), and such revisions are passed over.
+The previous revision may have failed too. The managers record such a failure in the message of the
+following revision (`cluster.commands.stacks`), so failed revisions can be skipped.
 """
 
 import re
@@ -31,10 +31,10 @@ _RETURNS = tuple(
 def add_way_back(
     error: StackError, client: EngineClient, stack: str, changed: Collection[str]
 ) -> None:
-    """Add the command to the error of a deployment or rollback that was left as it failed.
+    """Add the command to the error of a failed deployment or rollback that was not undone.
 
-    `changed` are the IDs of the services that it has changed. No rollback helps another one, unless
-    its update is paused.
+    `changed` are the IDs of the services that it has changed. A rollback does not help any other
+    service, unless that service's update is paused.
     """
     if isinstance(error, NotConverged) and not isinstance(error, RolledBack):
         for line in way_back(client, stack, {task.service for task in error.failed}, changed):
@@ -65,7 +65,8 @@ def harmless_rollbacks(
 ) -> list[Service]:
     """Return the services that were rolled back, yet are as the newest revision wants them.
 
-    The rollback of any other has undone the last deployment, or may have, if none is kept.
+    Any other rollback has undone the last deployment. On a server without revisions that cannot be
+    told, so no rollback counts as harmless.
     """
     back = [service for service in services if past_rollback(service)]
     number = stack_state(client, stack).get("Revision") if back else 0
@@ -103,7 +104,10 @@ def _commands(client: EngineClient, stack: str, services: Sequence[Service]) -> 
 
 
 def _before_failures(history: Sequence[Json]) -> int:
-    """Return the newest revision not known to fail, given that the first has failed; or 0."""
+    """Return the number of the newest revision that is not known to have failed; 0 for none.
+
+    `history` begins with the newest revision, which is taken to have failed.
+    """
     failed = {history[0]["Number"]}
     for revision in history:
         number = revision["Number"]
