@@ -106,17 +106,20 @@ def _of_note(note: Note) -> Finding:
 
 
 def _of_specification(source: Source, refusal: Finding | None) -> Iterator[Finding]:
-    """Violations of the schema, without the one that the loader has reported."""
+    """Yield the violations of the schema, except the loader's `refusal` if it is one of them.
+
+    They are only warnings if the loader accepts the files.
+    """
     severity = Severity.WARNING if refusal is None else Severity.ERROR
     for place, message in violations(source):
-        if refusal is None or not _is_same(refusal, place, message):
+        if refusal is None or not _is_same_problem(refusal, place, message):
             yield replace(rules.AGAINST_SPECIFICATION.finding(place, message), severity=severity)
 
 
-def _is_same(refusal: Finding, place: Place, message: str) -> bool:
+def _is_same_problem(refusal: Finding, place: Place, message: str) -> bool:
     if (refusal.mark.file, refusal.mark.line) != (place.mark.file, place.mark.line):
         return False
-    is_about_key = message.startswith(UNKNOWN_KEY)  # of which one place may have several
+    is_about_key = message.startswith(UNKNOWN_KEY)  # one place may have several unknown keys
     return refusal.path == place.path and (not is_about_key or refusal.message == message)
 
 

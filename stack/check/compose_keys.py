@@ -3,6 +3,9 @@
 Rules and managers name members, such as ``TaskTemplate.ContainerSpec.Env[3]``. Most keys are the
 member's name in snake case; the tables here have the others. Items of lists that `stack.translate`
 sorts are found by their values. If the files have no such key, the nearest one above it is used.
+
+A request is the JSON body that creates a service, network, secret or config, and a member is a path
+in it. `_LABEL` is the service label whose JSON holds the settings that the Engine API lacks.
 """
 
 from __future__ import annotations
@@ -154,8 +157,11 @@ class _At(NamedTuple):
 
 
 def _keys_in(members: str) -> Iterator[tuple[str, str]]:
-    """Yield the keys with which a text may begin, and the rest; those of users may have dots."""
-    if members.startswith("["):  # these end a member
+    """Yield each way to split a member into a leading key and the rest, the longest key first.
+
+    There are several ways because a key that the user chose, such as a label, may contain dots.
+    """
+    if members.startswith("["):  # a key in brackets is the last part of a member
         key = members[1:-1]
         yield key, ""
         with contextlib.suppress(ValueError, SyntaxError):
@@ -327,7 +333,10 @@ def _is_port(port: Node, target: int, published: int, protocol: str) -> bool:
 
 
 def _of_mount(top: _At, service: _At, items: list[Any], rest: str) -> _At | None:
-    """Find a member of the last of some mounts; name, labels and options are at the volume."""
+    """Find a member of the last mount in `items`, which is the request's list up to that mount.
+
+    The name, labels and options of a volume are found at its top-level declaration.
+    """
     unmatched = dict(enumerate(service.node.items_at("volumes")))  # not all become mounts
     tmpfs_index = -1  # mounts that are not in `volumes` come from `tmpfs`, in order
     mount = None
@@ -348,6 +357,6 @@ def _of_mount(top: _At, service: _At, items: list[Any], rest: str) -> _At | None
     for start, key in _VOLUME_KEYS.items():
         found = volume.below(key)
         if rest.startswith(start) and found is not None:
-            is_default_name = found.node.text.endswith(f"_{source}")  # which no line has
+            is_default_name = found.node.text.endswith(f"_{source}")  # no line of the files has it
             return volume if is_default_name else found.nearest(rest.removeprefix(start))
     return mount.nearest(rest)

@@ -11,7 +11,11 @@ from stack.translate.stack_spec import StackSpec
 def deploy_warnings(
     wanted: StackSpec, changed: Collection[str], ignored: Collection[str], nodes: Callable[[], int]
 ) -> Iterator[str]:
-    """Yield a warning for each rule that has findings at the services of the `changed` names."""
+    """Yield one warning for each rule that has findings in the `changed` services.
+
+    `changed` has full names of services, and `ignored` IDs of rules. `nodes` returns the number of
+    nodes, and is called only if a rule needs it.
+    """
     if wanted.tree is None or not changed:
         return
     project = Project(wanted.tree, read_file=read_from_disk)

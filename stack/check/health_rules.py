@@ -2,6 +2,9 @@
 
 Docker Compose leaves an unhealthy container running, but a cluster replaces it. So a check that
 fails unnoticed on one machine stops every task in a cluster.
+
+A server here is a service that has ports or runs its image's own command. A worker runs another
+command in the same image, so it inherits a HEALTHCHECK that was written for the server.
 """
 
 import posixpath
@@ -25,7 +28,9 @@ _DATABASES: Final = frozenset((
     "neo4j", "opensearch", "percona", "pgvector", "postgis", "postgres", "postgresql",
     "timescaledb",
 ))  # fmt: skip
-_THEIR_CHECKS: Final = frozenset(("pg_isready", "mysqladmin", "mariadb-admin", "mongosh", "sqlcmd"))
+_DATABASE_CHECKS: Final = frozenset(
+    ("pg_isready", "mysqladmin", "mariadb-admin", "mongosh", "sqlcmd")
+)
 _OWN_HOST: Final = re.compile(r"LOCALHOST|127\.0\.0\.1|0\.0\.0\.0|\[::1\]")
 _WORD: Final = re.compile(r"[\w-]+")
 
@@ -41,7 +46,9 @@ RULES = RuleTable()
 )
 def _healthcheck(project: Project) -> Found:
     for service in project.services:
-        is_checked = service.has("healthcheck") or _builds_check(project, project.build_of(service))
+        is_checked = service.has("healthcheck") or _dockerfile_check(
+            project, project.build_of(service)
+        )
         if service.has("ports") and not is_checked:
             text = (
                 f"{service.name} has no healthcheck: unless the image has one, a task counts "
@@ -74,7 +81,7 @@ def _lacks_start_period(project: Project, service: ServicePart) -> bool:
     test = [text for text, _ in check.texts("test")]
     if check.has("start_period") or check.is_true("disable") or test == ["NONE"]:
         return False
-    inherited = _builds_check(project, project.build_of(service))
+    inherited = _dockerfile_check(project, project.build_of(service))
     return bool(test or inherited) and "--START-PERIOD" not in inherited
 
 
@@ -111,7 +118,7 @@ def _short_start(service: ServicePart) -> FoundInService:
         return
     has_volume = any(mount.text("type") == "volume" for mount in service.items("volumes"))
     if has_volume and not _seconds(check, "start_period"):
-        return  # it has `FIRST_START_S`
+        return  # such a container gets `FIRST_START_S` to pass its first check
     retries = check.number("retries") or _DEFAULT_RETRIES
     interval_s = _seconds(check, "interval") or _DEFAULT_INTERVAL_S
     limit_s = _seconds(check, "start_period") + retries * interval_s
@@ -126,7 +133,7 @@ def is_database(service: ServicePart) -> bool:
     """Whether the image or the health check is that of a known database."""
     image = service.text("image").partition("@")[0].rpartition("/")[2].partition(":")[0]
     test = " ".join(text for text, _ in service.below("healthcheck").texts("test"))
-    return image in _DATABASES or not _THEIR_CHECKS.isdisjoint(_WORD.findall(test))
+    return image in _DATABASES or not _DATABASE_CHECKS.isdisjoint(_WORD.findall(test))
 
 
 def _seconds(check: Part, key: str) -> float:
@@ -147,7 +154,7 @@ def _seconds(check: Part, key: str) -> float:
 )
 def _inherited(project: Project) -> Found:
     for worker, server in _workers_of_servers(project):
-        if not _is_doomed(project, worker):
+        if not _inherits_server_check(project, worker):
             text = (
                 f"{worker.name} runs another program in the image of {server.name}: if the "
                 "HEALTHCHECK of the image asks the server, each of its tasks is stopped"
@@ -166,7 +173,7 @@ def _inherited(project: Project) -> Found:
 )
 def _worker(project: Project) -> Found:
     for worker, server in _workers_of_servers(project):
-        if _is_doomed(project, worker):
+        if _inherits_server_check(project, worker):
             text = (
                 f"{worker.name} has the HEALTHCHECK of the image of {server.name}, which asks a "
                 "server: unless its command answers that, each of its tasks is stopped"
@@ -193,10 +200,15 @@ def _image_identity(service: ServicePart) -> tuple[str, ...]:
     return tuple(service.below("build").text(key) for key in ("context", "dockerfile", "target"))
 
 
-def _is_doomed(project: Project, worker: ServicePart) -> bool:
-    """Whether a worker's check asks a server; a job may end before the check has failed."""
+def _inherits_server_check(project: Project, worker: ServicePart) -> bool:
+    """Whether a worker's Dockerfile has a health check that connects to the container itself.
+
+    A job that others wait for does not count, as it may end before the check has failed.
+    """
     is_job = worker.name in project.awaited_jobs
-    return not is_job and bool(_OWN_HOST.search(_builds_check(project, project.build_of(worker))))
+    return not is_job and bool(
+        _OWN_HOST.search(_dockerfile_check(project, project.build_of(worker)))
+    )
 
 
 def _is_server(service: ServicePart) -> bool:
@@ -205,7 +217,7 @@ def _is_server(service: ServicePart) -> bool:
 
 
 def _is_worker(service: ServicePart) -> bool:
-    """Whether a service runs a command of its own for good, with the health check of its image."""
+    """Whether a service runs its own command without end, and with its image's health check."""
     check = service.below("healthcheck")
     ends = (
         service.deploy.text("mode").endswith("-job")
@@ -218,15 +230,16 @@ def _is_worker(service: ServicePart) -> bool:
 
 
 def _may_have_check(project: Project, server: ServicePart) -> bool:
-    """Whether an image has a HEALTHCHECK; for one that is pulled, whether that is likely."""
+    """Whether a server's image has a HEALTHCHECK; for a pulled image this is a guess."""
     build = project.build_of(server)
-    if build.node is EMPTY:  # official images have none, and a server that has one needs no test
+    if build.node is EMPTY:
+        # Official images have no check. A `test` in the file suggests that the image has none.
         name = server.text("image").removeprefix("docker.io/").removeprefix("library/")
         return "/" in name and not server.below("healthcheck").has("test")
-    return bool(_builds_check(project, build))
+    return bool(_dockerfile_check(project, build))
 
 
-def _builds_check(project: Project, build: Part) -> str:
+def _dockerfile_check(project: Project, build: Part) -> str:
     """Return the last HEALTHCHECK of a build's Dockerfile in upper case; "" if it has no check."""
     if not build.has("context") and not build.has("dockerfile_inline"):
         return ""

@@ -2,6 +2,9 @@
 
 It applies the managers' own rules, `cluster.locality.storage`, to the requests that
 `stack.translate` makes. `storage_rules` describes the rules for users.
+
+A `Use` is one mount of some storage by a service. A group is a set of services that must run on one
+node because they share storage.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -37,7 +40,7 @@ _SETUP_DIRECTORIES = ("/etc", "/docker-entrypoint-initdb.d")
 
 
 def kept_storage(project: Project, wanted: StackSpec) -> Iterator[Finding]:
-    """Yield the findings about volumes of several tasks, services that wait, and their groups."""
+    """Yield findings on unshared volumes, on data that only one node has, and on groups."""
     by_name = {f"{wanted.name}_{part.name}": part for part in project.services}
     services = [one for one in _services(wanted) if one.id in by_name]
     storages = StorageMap(services)
@@ -100,13 +103,14 @@ def _of_mounts(
 
 
 def _is_only_copy(use: Use) -> bool:
-    """Whether a mount has a volume without backups, and not one of those that each slot has."""
+    """Whether a mount has a volume without backups; volumes for single slots do not count."""
     options = use.mount.volume_options
     has_backups = options is not None and BACKUPS_LABEL in (options.labels or {})
     return use.storage.kind == "volume" and not use.is_of_slot and not has_backups
 
 
 def _services(wanted: StackSpec) -> Iterator[Service]:
+    """Yield the requests as the managers' model of a service, so that their rules apply."""
     for request in wanted.services:
         try:
             spec = msgspec.convert(request, ServiceSpec)
@@ -149,6 +153,7 @@ def _not_shared(service: ServicePart, mount: Part, use: Use) -> Finding:
 
 
 def _of_group(group: StorageGroup, parts: Mapping[str, ServicePart]) -> Finding:
+    """Return a warning if the constraints of a group exclude each other, and else a note."""
     names = [parts[one.id].name for one in group.services]
     named = ", ".join(names[:_MOST_NAMED])
     if len(names) > _MOST_NAMED:

@@ -24,7 +24,10 @@ def first_deployed(loaded: Loaded) -> tuple[Loaded, list[Note]]:
 
 
 def as_laid_out(loaded: Loaded, layout: Layout) -> tuple[Loaded, list[Note]]:
-    """Return a project with what was decided about its paths, and the notes on them."""
+    """Return a project with its paths turned into volumes and secrets, and the notes on them.
+
+    A mount with an error loses its other notes.
+    """
     compose = mounted(layout)
     refused = {one.key for one in layout.notes if one.level == "error"}
     notes = (one for one in layout.notes if one.level == "error" or one.key not in refused)

@@ -7,7 +7,7 @@ from typing import NamedTuple
 from stack.check.project import Part, Project, ServicePart
 from stack.check.rule import Found, RuleTable, Severity
 
-OF_STACKD = "/run/stackyard"  # a mount of only the socket in it is dead after stackd restarts
+OF_STACKD = "/run/stackyard"  # the directory: a mounted socket is dead after stackd restarts
 _SOCKET = f"unix://{OF_STACKD}/stackd.sock"
 _FIRST_WORD = re.compile(r"([a-z]+)(?:_\d+)?(?:\.|$)")  # of labels such as caddy_1.tls
 
@@ -81,7 +81,7 @@ def _proxy_provider(project: Project) -> Found:
         proxy = proxy_of(service)
         sources = (mount.text("source") for mount in service.items("volumes"))
         if proxy is None or not any(OF_STACKD in source for source in sources):
-            continue  # for the engine's socket there is engine-socket
+            continue  # the rule engine-socket covers a mount of the engine's socket
         if not service.is_pinned:
             yield service.place, f"{proxy.reader} finds no services while it runs on a worker"
         settings = _settings(service)
@@ -123,7 +123,7 @@ def _proxy_network(project: Project) -> Found:
         is_named = labels.has("traefik.swarm.network") or labels.has("traefik.docker.network")
         is_named |= any(re.search(r"providers\.\w+\.network", _settings(one)) for one in proxies)
         if not proxies or any(one.has("network_mode") for one in (service, *proxies)):
-            continue  # that of another stack has settings that are not known here
+            continue  # the networks of another stack's proxy, or of a network_mode, are unknown
         proxy_name = proxies[0].name
         unreached = sorted(own - reached)
         if own.isdisjoint(reached):
@@ -134,6 +134,7 @@ def _proxy_network(project: Project) -> Found:
 
 
 def _served(project: Project) -> Iterator[tuple[ServicePart, Proxy]]:
+    """Yield each service that has labels for a proxy in ``deploy.labels``, with that proxy."""
     for service in project.services:
         for proxy in (_TRAEFIK, _CADDY):
             if _labels(service.deploy, proxy) and not _is_off(service.deploy):

@@ -22,17 +22,17 @@ _INSTEAD: Final = {
     ("service", "Name"): "rename the service; an alias in its networks can keep the old name",
     ("service", "Mode"): "give the service another name, or remove it first",
 }
-"""Ways out that only make sense in a compose file."""
+"""Advice that only makes sense in a compose file, by kind of object and member."""
 
 _OF_THE_API: Final = (
     f'Labels["{EXTENSION_LABEL}"]: ',
     "TaskTemplate.StackyardExtensions.container.",
 )
-"""Places within the managers' messages, which the key stands for."""
+"""Names of API members that are cut from the managers' messages, as the compose key is shown."""
 
 
 class Refusal(msgspec.Struct, frozen=True):
-    """Something that the managers refuse; Docker Swarm may accept what `is_of_stackd`."""
+    """Something that the managers refuse. With `is_of_stackd`, Docker Swarm may accept it."""
 
     place: Place
     text: str
@@ -64,9 +64,10 @@ def _with_line(root: Tree, text: str) -> str:
 
 
 def refusals(wanted: StackSpec, present: Iterable[Json] = ()) -> list[Refusal]:
-    """Return all that the managers refuse of a stack in any cluster, in the order of the files.
+    """Return what the managers of any cluster would refuse in a stack, in the files' order.
 
-    `present` are the specs of its services in the cluster: these may keep what they have.
+    `present` are the specs of the stack's running services, which may keep settings that a new
+    service would be refused.
     """
     from cluster.rules.stacks import stack_problems  # not all importers apply the rules
 

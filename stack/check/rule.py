@@ -36,8 +36,8 @@ _About = tuple[str, Severity, str, str, str]  # the first members of a `Rule`
 class Rule(msgspec.Struct, frozen=True):
     """A rule: its ID, severity, texts for users, and the function that applies it.
 
-    With `in_deploy` its findings call for an action that nothing else names, so ``stack deploy``
-    warns of them too.
+    With `in_deploy`, ``stack deploy`` warns of its findings too, because the user has to act and no
+    other message says so.
     """
 
     id: str

@@ -96,7 +96,10 @@ def of_notice(notice: Notice) -> Finding:
 
 
 def placed(finding: Finding, root: Mapping) -> Finding:
-    """Add the line to a finding that only has a path; that of the nearest parent if need be."""
+    """Add file and line to a finding that has only a path.
+
+    If the files lack that key, the line of its nearest parent is used.
+    """
     if finding.mark.file or not finding.path:
         return finding
     node: Node = root

@@ -88,7 +88,7 @@ class _Specification:
     def _unknown_keys(
         self, validator: Any, allowed: Any, instance: Any, schema: Mapping[str, Any]
     ) -> Iterator[ValidationError]:
-        """Yield an error for each unknown key, where the library has one for all of them."""
+        """Yield an error for each unknown key; the library would yield one for all of them."""
         if allowed is not False or not isinstance(instance, dict):
             check = Draft202012Validator.VALIDATORS["additionalProperties"]
             yield from check(validator, allowed, instance, schema)

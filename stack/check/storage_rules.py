@@ -54,7 +54,7 @@ RULES.append(BIND_RELATIVE)  # `stack.project_files` decides
 def _bind_absolute(project: Project) -> Found:
     for _, mount, source in _mounts(project, "bind"):
         keys = ("same_on_all_nodes", "host_path")
-        is_safe = _is_known(source) or any(map(mount.below("x-stack").is_true, keys))
+        is_safe = _is_system_path(source) or any(map(mount.below("x-stack").is_true, keys))
         if not _is_of_project(mount, "source") and not is_safe:
             text = f"{source} is a path on the task's node, which may lack it or have other files"
             if mount.below("bind").is_true("create_host_path"):
@@ -66,7 +66,7 @@ def _bind_absolute(project: Project) -> Found:
         place = options.at("device")
         is_path = device.startswith("/") and not _is_of_project(options, "device")
         is_bind = not {"bind", "rbind"}.isdisjoint(options.text("o").split(","))
-        if is_path and is_bind and not service.is_pinned and not _is_known(device):
+        if is_path and is_bind and not service.is_pinned and not _is_system_path(device):
             text = f"{device} is a path on the task's node, so a task that moves loses its data"
             instead = "use a named volume without a device, or add deploy.placement.constraints"
             yield place, text, instead
@@ -77,7 +77,8 @@ def _is_of_project(part: Part, key: str) -> bool:
     return isinstance(path, Scalar) and (path.is_relative or path.text.startswith("."))
 
 
-def _is_known(source: str) -> bool:
+def _is_system_path(source: str) -> bool:
+    """Whether a path is the system's, the engine's socket or stackd's directory."""
     known = (*_OF_THE_SYSTEM, *_ENGINE_SOCKETS, OF_STACKD)
     return any(source == path or source.startswith(f"{path}/") for path in known)
 
