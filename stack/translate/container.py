@@ -10,7 +10,7 @@ from stack.translate.security import effective, privileges
 
 
 def container_spec(compose: Compose, service: Service) -> Json:
-    """The container part of the task template, with parts of the model in it.
+    """Return the ``ContainerSpec``, which still contains structs that the caller must encode.
 
     The API calls the entrypoint ``Command`` and the command ``Args``.
     """
@@ -49,7 +49,7 @@ def container_spec(compose: Compose, service: Service) -> Json:
         }
     )
     spec["Privileges"] = _privileges(compose, service)
-    optional = {  # of which 0 and false say something
+    optional = {  # for these, 0 and false differ from unset
         "Init": service.init,
         "StopGracePeriod": service.stop_grace_period,
         "Healthcheck": service.healthcheck,

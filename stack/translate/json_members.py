@@ -9,7 +9,7 @@ from stack.engine.payloads import Json
 
 
 def plain(members: Mapping[str, Any] | msgspec.Struct) -> Json:
-    """Return a copy as the API would: parts of the model are encoded, and tuples become lists."""
+    """Return a deep copy in plain JSON types: structs become dicts, and tuples become lists."""
     encoded: Json = msgspec.json.decode(msgspec.json.encode(members))
     return encoded
 
@@ -20,7 +20,7 @@ def filled(members: Mapping[str, Any]) -> Json:
 
 
 def without_empty(members: Mapping[str, Any]) -> Json:
-    """The same, but 0 and false stay."""
+    """Leave out members that are None or empty; unlike with `filled`, 0 and false stay."""
     return {name: value for name, value in members.items() if value not in (None, "", [], {})}
 
 

@@ -34,9 +34,10 @@ def has_shared_volumes(compose: Compose, service: Service) -> bool:
 
 
 def is_shared_memory_mounted(service: Service) -> bool:
-    """Whether ``shm_size`` can be said as a tmpfs on /dev/shm.
+    """Whether ``shm_size`` can be expressed as a tmpfs on /dev/shm.
 
-    Not when other containers are to see the memory: then only the engine can make it.
+    It cannot if ``ipc`` shares or disables that memory, as only the engine can set that up, nor if
+    the file mounts something there.
     """
     return (
         service.container.shm_size > 0

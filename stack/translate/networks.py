@@ -1,4 +1,8 @@
-"""Translates networks, the attachments of services to them, and published ports."""
+"""Translates networks, the attachments of services to them, and published ports.
+
+Settings that the Engine API has no member for go into the extension label, a service label with
+JSON that `stack.engine_api.extensions` describes.
+"""
 
 from collections.abc import Iterator, Sequence
 from typing import cast
@@ -144,9 +148,9 @@ def _addresses(named: list[str]) -> tuple[str, ...]:
 
 
 def _single_ports(service: Service) -> Iterator[Port]:
-    """Yield each port by itself: all of a range are published, as Docker's client does it.
+    """Yield the ports with each range expanded, as Docker's client publishes all of its ports.
 
-    In mode host a range remains; which port of it is free is known on the node alone.
+    A range in mode host is kept, as only the node knows which of its ports is free.
     """
     for port in service.ports:
         if not port.published_end or port.mode == "host":

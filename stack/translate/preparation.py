@@ -53,7 +53,7 @@ def _with_pre_deploy(compose: Compose) -> Compose:
         return compose
     by_name = {service.name: service for service in compose.services}
     needed = list(first)
-    for name in needed:  # grows
+    for name in needed:  # the loop also visits the names that it appends
         needed += (by_name[name].depends_on.keys() & by_name.keys()) - set(needed)
 
     def changed(service: Service) -> Service:
@@ -70,9 +70,10 @@ def _with_pre_deploy(compose: Compose) -> Compose:
 
 
 def _with_ending_services(compose: Compose) -> Compose:
-    """Let a service end whose completion another one waits for, as Compose does.
+    """Do not restart a service whose completion another service waits for, as in Compose.
 
-    The cluster's default would repeat a migration for ever. It repeats no job that has succeeded.
+    The cluster's default policy would repeat a migration for ever. Jobs are left as they are, since
+    the cluster does not repeat a job that has succeeded.
     """
     awaited = {
         name
@@ -117,6 +118,7 @@ _PULL_POLICIES = ("", "always", "never", "missing", "if_not_present")
 
 
 def _not_applied(service: Service, *, is_built: bool) -> Iterator[tuple[str, str]]:
+    """Yield each key of a service whose value has no effect, with a sentence about it."""
     policy = service.pull_policy
     if policy not in _PULL_POLICIES and not (policy == "build" and is_built):
         yield "pull_policy", f"{policy} is not applied: a node pulls the image when it has none"

@@ -27,14 +27,14 @@ def object_request(stack: str, item: FileObject) -> Json:
 
 
 def secret_references(compose: Compose, service: Service) -> list[Json]:
-    """The ``Secrets`` of a service's container, by name."""
+    """The ``Secrets`` of a service's container, sorted by name."""
     return _references(compose, "Secret", compose.secrets, service.secrets)
 
 
 def config_references(compose: Compose, service: Service) -> list[Json]:
-    """The ``Configs`` of a service's container, by name.
+    """The ``Configs`` of a service's container, sorted by name.
 
-    The one that holds a credential spec is there for the engine, not as a file.
+    A config with a credential spec is only read by the engine, and is not mounted as a file.
     """
     references = _references(compose, "Config", compose.configs, service.configs)
     if name := credential_config(compose, service):

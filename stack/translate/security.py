@@ -82,8 +82,9 @@ def updated(
 ) -> tuple[list[str], list[str]]:
     """Return the capabilities to add and to drop after an update, as Docker's client does.
 
-    Adding takes a drop back, and dropping an addition; only what there was not is added or dropped
-    anew.  ``RESET`` forgets the list before.
+    `present` has the added and the dropped capabilities before the update. Adding a dropped
+    capability only cancels the drop, and dropping an added one only cancels the addition. ``RESET``
+    in `add` or `drop` first empties that present list.
     """
     adding = _canonical(add)
     dropping = _canonical(drop)

@@ -98,7 +98,7 @@ def _platform(text: str) -> Json:
 
 
 def _extension_label(compose: Compose, service: Service) -> dict[str, str]:
-    """Return the label, or nothing for a service without such settings."""
+    """Return the label with the settings that the API has no member for; {} if there are none."""
     policy = service.pull_policy if service.pull_policy in _PULL_POLICIES else ""
     document = extensions.Extensions(
         container=_container_extensions(service),
@@ -118,11 +118,11 @@ def _extension_label(compose: Compose, service: Service) -> dict[str, str]:
 
 
 _OF_THE_SERVICE: Final = ("Configs", "Env", "Healthcheck", "Secrets")
-"""Members of a container that a step inherits, or that it changes in another way."""
+"""Members that a ``pre_start`` step inherits from its service; its variables are sent apart."""
 
 
 def _step(compose: Compose, service: Service, step: PreStart) -> extensions.PreStartStep:
-    """Return a step as the difference to the container of its service."""
+    """Return a ``pre_start`` step as its difference from the service's container."""
     container = step.container
     own = container_spec(compose, container)
     other = container_spec(compose, service)

@@ -42,8 +42,9 @@ class Setting(msgspec.Struct, frozen=True):
 class Many(msgspec.Struct, frozen=True):
     """An option that may be repeated; one text may stand for several entries.
 
-    `identity` gives what ``--NAME-rm`` names, and what a later entry replaces; `other_names` gives
-    what else an entry may be removed by.  Entries of a mapping are pairs.
+    `identity` returns the key of an entry: ``--NAME-rm`` takes that key, and a later entry with the
+    same key replaces it. `other_names` returns further names that ``--NAME-rm`` accepts. The
+    entries of a mapping are pairs.
     """
 
     name: str
@@ -225,13 +226,13 @@ class Changes(msgspec.Struct, frozen=True):
 def changed_spec(spec: Json, changes: Changes) -> Json:
     """Return a service's spec with the changes made; the given one is left alone.
 
-    Secrets, configs and networks are by name still; see `stack.cli.service_spec`.
+    New secrets, configs and networks are given by name. `stack.cli.service_spec` resolves them.
 
     Raises:
-        UsageError: a value that means nothing, or something to remove that is not there.
+        UsageError: an invalid value, or something to remove that is not there.
     """
     spec = deepcopy(spec)
-    _begin_anew(spec, changes)
+    _reset_replaced_settings(spec, changes)
     for setting in (*SETTINGS, *SWITCHES):
         if setting.name in changes.settings:
             value = read_option(setting.name, setting.read, changes.settings[setting.name])
@@ -244,7 +245,9 @@ def changed_spec(spec: Json, changes: Changes) -> Json:
         added = [] if is_capability else _entries(many, changes.added.get(many.name, ()))
         removed = changes.removed.get(many.name, ())
         if added or removed:
-            set_member(spec, many.path, _changed(many, member_at(spec, many.path), added, removed))
+            set_member(
+                spec, many.path, _with_entries(many, member_at(spec, many.path), added, removed)
+            )
     return spec
 
 
@@ -257,8 +260,8 @@ def _entries(many: Many, texts: Sequence[str]) -> list[Any]:
     return entries
 
 
-def _begin_anew(spec: Json, changes: Changes) -> None:
-    """Take away what would not go together with the changes."""
+def _reset_replaced_settings(spec: Json, changes: Changes) -> None:
+    """Reset, in place, the health check and the log options if the changes replace them."""
     if changes.without_healthcheck:
         if any(name.startswith("health-") for name in changes.settings):
             raise UsageError("--no-healthcheck conflicts with --health-* options")
@@ -267,12 +270,15 @@ def _begin_anew(spec: Json, changes: Changes) -> None:
         check = member_at(spec, f"{_CONTAINER}.Healthcheck") or {}
         if check.get("Test") == ["NONE"]:  # the image's own check holds again
             del check["Test"]
-    if "log-driver" in changes.settings:  # options are the former driver's
+    if "log-driver" in changes.settings:  # the options belong to the former driver
         set_member(spec, "TaskTemplate.LogDriver", {})
 
 
 def _change_capabilities(spec: Json, changes: Changes) -> None:
-    """Change both lists as one; what is removed of either is left to the caller."""
+    """Apply ``--cap-add`` and ``--cap-drop`` in place; each of them may change both lists.
+
+    The caller applies the options that remove an entry from either list.
+    """
     add = changes.added.get("cap-add", ())
     drop = changes.added.get("cap-drop", ())
     if add or drop:
@@ -281,7 +287,7 @@ def _change_capabilities(spec: Json, changes: Changes) -> None:
             set_member(spec, path, names)
 
 
-def _changed(many: Many, present: Any, added: Sequence[Any], removed: Sequence[str]) -> Any:
+def _with_entries(many: Many, present: Any, added: Sequence[Any], removed: Sequence[str]) -> Any:
     """Return a list or mapping without the `removed` names, and with the `added` entries."""
     found = dict(present or {}) if many.is_mapping else {many.identity(i): i for i in present or ()}
     for key in removed:

@@ -1,4 +1,8 @@
-"""Translates a ``ServiceSpec`` of the Engine API back to an entry of a compose file."""
+"""Translates a ``ServiceSpec`` of the Engine API back to an entry of a compose file.
+
+"Stackyard's label" is the service label whose JSON holds the settings that the API has no member
+for (`stack.engine_api.extensions`).
+"""
 
 import json
 from collections.abc import Callable, Iterable, Iterator
@@ -151,7 +155,10 @@ _SAME_IN_FILES = ("depends_on", "post_start", "pre_stop", "pull_policy")  # of S
 
 
 def service_entry(spec: Json) -> tuple[Json, list[str]]:
-    """The entry without what refers to other objects, and notes on what it does not say."""
+    """Return a service's entry, and notes on the settings that the entry cannot express.
+
+    Networks, mounts, secrets and configs are left out, as they refer to other objects.
+    """
     template = spec["TaskTemplate"]
     container = template["ContainerSpec"]
     entry: Json = {"image": _image(spec, container["Image"])}
@@ -195,7 +202,7 @@ def _deploy(spec: Json, template: Json) -> Json:
 
 
 def _entry(members: Json | None, rows: _Rows) -> Json:
-    """What a file says of the members that rows name; empty ones are left out."""
+    """Translate the members that `rows` name to compose keys; empty ones are left out."""
     entry: Json = {}
     for row in rows:
         value = member_at(members or {}, row.member)
@@ -207,7 +214,10 @@ def _entry(members: Json | None, rows: _Rows) -> Json:
 
 
 def _image(spec: Json, running: str) -> str:
-    """The image as it was written; its registry is asked for the digest when it is deployed."""
+    """Return the image as the file named it, unless the service runs another image now.
+
+    The digest is left out, as the next deployment asks the registry for it.
+    """
     written = str((spec.get("Labels") or {}).get(IMAGE_LABEL, ""))
     is_same = written and full_image(running.split("@", 1)[0]) == full_image(written)
     return written if is_same else running

@@ -32,7 +32,7 @@ class FirstFill(msgspec.Struct, frozen=True, kw_only=True):
 class TakeOver(msgspec.Struct, frozen=True, kw_only=True):
     """A directory or file on a node that becomes a volume in place; see `stack.deploy.path_table`.
 
-    With `replaces`, the data that the volume has is set aside.
+    With `replaces`, the data that the volume has now is kept under another name.
     """
 
     volume: str
@@ -45,9 +45,11 @@ class TakeOver(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class PathTable(msgspec.Struct, frozen=True, kw_only=True):
-    """The records of a project's paths: those in the cluster, before and after the deployment.
+    """The records of what each mounted path of a project is: files, a volume or a bind mount.
 
-    `stored` is None for a stack of an earlier release, whose `before` a migration has found.
+    `stored` is what the cluster has, and `before` and `after` are the records before and after the
+    deployment. For a stack of an earlier release `stored` is None, and `before` is derived from its
+    bind mounts.
     """
 
     stored: tuple[PathRecord, ...] | None

@@ -77,11 +77,11 @@ class _Writer:
         return name.removeprefix(f"{self._stack}_") if self._stack else name
 
     def service(self, spec: Json) -> Json:
-        """One service; what it refers to is noted."""
+        """Return the entry of a service, and declare the objects that it uses in `sections`."""
         name = self.key(spec["Name"])
         entry, notes = service_entry(spec)
         self.notes += (f"services.{name}: {note}" for note in notes)
-        if labels := _own(spec.get("Labels")):
+        if labels := _user_labels(spec.get("Labels")):
             entry.setdefault("deploy", {})["labels"] = labels
         container = spec["TaskTemplate"]["ContainerSpec"]
         networks = self._joined(spec)
@@ -128,14 +128,15 @@ class _Writer:
             name = network["Name"] if network else target
             if name in ("host", "none"):
                 return str(name)
-            key = self._network(name, network)
+            key = self._declare_network(name, network)
             own = (self.key(spec["Name"]), spec["Name"])
             aliases = [one for one in attachment.get("Aliases") or () if one not in own]
             options = {"aliases": aliases, "driver_opts": attachment.get("DriverOpts")}
             joined[key] = without_empty(options) or None
         return joined or "bridge"  # else the file would mean the stack's default network
 
-    def _network(self, name: str, network: Network | None) -> str:
+    def _declare_network(self, name: str, network: Network | None) -> str:
+        """Add a network to `sections`, as external unless it is the stack's; return its key."""
         labels = (network or {}).get("Labels") or {}
         if network is None or labels.get(NAMESPACE_LABEL) != self._stack or not self._stack:
             self.sections["networks"][name] = {"external": True}
@@ -156,19 +157,20 @@ class _Writer:
                 "internal": plain.get("Internal") or None,
                 "enable_ipv4": False if plain.get("EnableIPv4") is False else None,
                 "enable_ipv6": plain.get("EnableIPv6") or None,
-                "labels": _own(labels),
+                "labels": _user_labels(labels),
             }
         )
         self.sections["networks"][key] = entry or None
         return key
 
     def _reference(self, kind: str, reference: Json) -> Json:
+        """Return a service's entry for a secret or config, and declare that object."""
         name = reference[f"{kind}Name"]
         key = self.key(name)
         if kind == "Secret":
             self.sections["secrets"][key] = {"external": True, "name": name}
         else:
-            self._config(key, name)
+            self._declare_config(key, name)
         target = reference.get("File") or {}
         entry: Json = {"source": key, "target": target.get("Name", key)}
         for member, word in (("UID", "uid"), ("GID", "gid")):
@@ -178,7 +180,8 @@ class _Writer:
             entry["mode"] = target["Mode"]
         return entry
 
-    def _config(self, key: str, name: str) -> None:
+    def _declare_config(self, key: str, name: str) -> None:
+        """Add a config to `sections` and its content to `files`; without content it is external."""
         config = self._known_configs.get(name)
         spec = config["Spec"] if config else {}
         data = spec.get("Data")
@@ -192,7 +195,7 @@ class _Writer:
                 "file": f"./{path}",
                 "name": name if key == name or not self._stack else None,
                 "template_driver": (spec.get("Templating") or {}).get("Name"),
-                "labels": _own(spec.get("Labels")),
+                "labels": _user_labels(spec.get("Labels")),
             }
         )
 
@@ -205,11 +208,13 @@ class _Writer:
         return entry | without_empty({"read_only": mount.get("ReadOnly") or None, "x-stack": keys})
 
     def _path(self, path: str, below: str, target: str) -> Json:
+        """Return the bind mount of a path of the project, and add the path to `paths`."""
         self.paths.add(shown_path(path))
         source = shown_path(f"{path}/{below}".rstrip("/"))
         return {"type": "bind", "source": source, "target": target}
 
     def _mount(self, mount: Json, spec: Json) -> Json:
+        """Return the entry of a mount, and add its named volume to `sections`."""
         entry = mount_entry(mount)
         with contextlib.suppress(msgspec.DecodeError):  # earlier releases have stored any label
             is_same = normal_path(mount.get("Source", "")) in same_paths_in(spec.get("Labels"))
@@ -231,7 +236,7 @@ class _Writer:
             if self._stack and not driver and NAMESPACE_LABEL not in (options.get("Labels") or {}):
                 volume = {"external": True, "name": name}
             volume |= without_empty({"x-stack": keys_of_labels(options.get("Labels") or {})})
-            if labels := _own(options.get("Labels")):
+            if labels := _user_labels(options.get("Labels")):
                 entry.setdefault("volume", {})["labels"] = labels
             self.sections["volumes"][key] = volume or None
         return entry
@@ -241,7 +246,7 @@ def _is_archive(reference: Json) -> bool:
     return str((reference.get("File") or {}).get("Name", "")).startswith(TARGETS)
 
 
-def _own(labels: Mapping[str, str] | None) -> dict[str, str]:
+def _user_labels(labels: Mapping[str, str] | None) -> dict[str, str]:
     """Labels without those that a deployment sets."""
     return {
         name: value
