@@ -1,6 +1,7 @@
 """Names the volumes that keep what a service writes to an anonymous volume or an image's VOLUME.
 
-A node mounts such a volume in place of a new anonymous one, so the next task of the slot finds it.
+In place of a new anonymous volume, a node mounts a volume that is named after the service, the slot
+and the path. So the next task of the slot finds the data again.
 """
 
 import hashlib
@@ -18,14 +19,15 @@ SLOT_LABEL: Final = "com.stackyard.anonymous.slot"
 UNADOPTED_LABEL: Final = "com.stackyard.anonymous.unadopted"
 """In a node's report of such a volume: its files are still in the engine's own anonymous volume.
 
-A container of an earlier release runs with that. The named volume gets the files when the container
-stops, so until then it cannot be saved, backed up or moved.
+A container of an earlier release still runs with that anonymous volume. The named volume gets the
+files when the container stops, so until then it cannot be saved, backed up or moved.
 """
 
 KEEPS_LABEL: Final = "com.stackyard.anonymous.kept"
-"""Among the service's labels of a task, as its node gets it: ``stack`` has deployed the service.
+"""Marks a task of a service that ``stack`` has deployed, which so keeps its anonymous volumes.
 
-The leader adds it, so no spec and no stored task has it.
+The leader adds it to the service's labels when it sends the task to a node, so no spec and no
+stored task has it.
 """
 
 _READABLE_LETTERS: Final = 40
@@ -55,7 +57,10 @@ def anonymous_labels(stack: str, service: str, slot: int, target: str) -> dict[s
 
 
 def is_anonymous(name: str, labels: Mapping[str, str] | None) -> bool:
-    """Whether a volume is such a one; a compose file can give the labels to any other, too."""
+    """Whether a volume stands in for an anonymous one.
+
+    The name must fit the labels, because a compose file can give these labels to any volume.
+    """
     if not labels or SERVICE_LABEL not in labels:
         return False
     slot = labels.get(SLOT_LABEL, "")

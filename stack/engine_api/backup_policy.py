@@ -12,8 +12,11 @@ import msgspec
 BACKUPS_LABEL: Final = "com.stackyard.copies"
 
 KEEP_LABEL: Final = "com.stackyard.keep-days"
-"""`keep_days` has its own label: a node of an earlier release ignores a policy with a new member,
-and would then run a container without the lease that its failover relies on."""
+"""Holds `keep_days`, which must not be in the policy's own label.
+
+A node of an earlier release ignores a policy with an unknown member. It would then run a container
+without the lease, the expiring permission to run on which failover relies.
+"""
 
 POLICY_LABELS: Final = frozenset({BACKUPS_LABEL, KEEP_LABEL})
 

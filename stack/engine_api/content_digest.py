@@ -1,13 +1,13 @@
 """Computes digests of secrets and configs, and from them the names of their versions.
 
-The content of an accepted secret or config never changes, so a new content is a new object.  The
-first has the name that the file gives, later ones that name with a part of their digest.  The
-digest also stands in a label, where a client that cannot read a secret sees whether its file
-differs.
+The content of a secret or config never changes, so new content needs a new object. The first
+version has the name from the compose file, and later versions add a part of their digest to it. The
+digest is also stored in a label, so that a client, which cannot read a secret, sees whether its
+file differs.
 
-It is scrypt (RFC 7914), salted with the name and the templating driver: a user who may read labels
-can check a guess no faster than some hundred times a second.  Another digest for the same content
-would replace every secret, and with it restart the tasks that use it.
+The digest is scrypt (RFC 7914), salted with the name and the templating driver. So a user who may
+read labels can check only some hundred guesses a second. Changing the algorithm would replace every
+secret, and restart the tasks that use it.
 """
 
 import hashlib

@@ -18,7 +18,7 @@ import msgspec
 from stack.engine_api.well_known import EXTENSION_LABEL
 
 PullPolicy = Literal["", "always", "missing", "never"]
-"""Without one a tag is looked up for each version of a service, a digest only if it is missing."""
+"""With "", a tag is looked up for each version of a service, and a digest only if it is missing."""
 Protocol = Literal["tcp", "udp", "sctp"]
 Condition = Literal["service_started", "service_healthy", "service_completed_successfully"]
 
@@ -91,9 +91,9 @@ class ProjectFile(ExtensionStruct, frozen=True, kw_only=True, gc=False):
 
 
 class VolumeFill(ExtensionStruct, frozen=True, kw_only=True, gc=False):
-    """A mounted volume that stands for a `path` of the project, and that the node makes ready.
+    """A mounted volume that stands for a `path` of the project, and that the node prepares.
 
-    The node gives it to the container's user, and brings in the files of `archive`, if there is one
+    The node makes the container's user its owner, and unpacks `archive` into it if there is one
     (see `ProjectFile`). A path that is a file lies in the volume under its own name.
     """
 
@@ -157,7 +157,7 @@ class PortExtensions(ExtensionStruct, frozen=True, kw_only=True, gc=False):
 
     With `allow` only the node itself and these sources reach it: networks in CIDR notation,
     addresses, or `CLUSTER_SOURCE`.  Its addresses are then in `allow_at`, and `host_ips` is
-    `LOOPBACK_ONLY`: a release that passes over both members keeps the port closed.
+    `LOOPBACK_ONLY`, so that an older release, which ignores both members, keeps the port closed.
     """
 
     target: int
@@ -205,11 +205,11 @@ class Hook(ExtensionStruct, frozen=True, kw_only=True, gc=False):
 
 
 class PreStartStep(ExtensionStruct, frozen=True, kw_only=True, gc=False):
-    """A container that runs to its end before that of a task starts.
+    """A container that runs to its end before the container of a task starts.
 
-    It is the task's container with other settings: `template` has members of the Engine API's
-    ``TaskTemplate`` that differ from the service's, null for none, `environment` further or changed
-    variables, and `container` all settings that the API has no member for.
+    It is described by its differences from the task's container. `template` has the members of the
+    Engine API's ``TaskTemplate`` that differ, with null for one that the step lacks. `environment`
+    has further or changed variables. `container` has all settings that the API has no member for.
     """
 
     per_replica: bool = False  # else it runs once for the service
@@ -273,12 +273,12 @@ def _written(part: ExtensionStruct) -> dict[str, Any]:
     return {
         name: value
         for name, value in members.items()
-        if name == "published" or _says_something(value, default_of.get(name, msgspec.NODEFAULT))
+        if name == "published" or _is_written(value, default_of.get(name, msgspec.NODEFAULT))
     }
 
 
-def _says_something(value: Any, default: Any) -> bool:
-    """Whether a member is written: a text or list that is not empty, a number unless default."""
+def _is_written(value: Any, default: Any) -> bool:
+    """Whether a member is written: a text or collection unless empty, others unless default."""
     return bool(value) if isinstance(value, str | list | dict) else value != default
 
 
@@ -390,27 +390,27 @@ def dependencies_of(labels: Mapping[str, str]) -> Mapping[str, Dependency]:
 
     The label of an accepted service is valid; an invalid one is taken for empty.
     """
-    return _for_others(labels.get(EXTENSION_LABEL, "")).depends_on
+    return _decode_common(labels.get(EXTENSION_LABEL, "")).depends_on
 
 
 def port_settings_of(labels: Mapping[str, str]) -> tuple[PortExtensions, ...]:
     """Return the settings of a service's ports; see `dependencies_of`."""
-    return _for_others(labels.get(EXTENSION_LABEL, "")).ports
+    return _decode_common(labels.get(EXTENSION_LABEL, "")).ports
 
 
 def schedule_in(labels: Mapping[str, str]) -> str:
     """Return the times at which a service runs, "" if always; see `dependencies_of`."""
-    return _for_others(labels.get(EXTENSION_LABEL, "")).schedule
+    return _decode_common(labels.get(EXTENSION_LABEL, "")).schedule
 
 
 def routes_of(labels: Mapping[str, str]) -> tuple[HttpRoute, ...]:
     """Return a service's routes at the reverse proxy; see `dependencies_of`."""
     text = labels.get(EXTENSION_LABEL)
-    return _for_others(text).http if text else ()
+    return _decode_common(text).http if text else ()
 
 
-class _ForOthers(ExtensionStruct, frozen=True, kw_only=True, gc=False):
-    """The members that are read where other services are handled."""
+class _CommonMembers(ExtensionStruct, frozen=True, kw_only=True, gc=False):
+    """The few members that are read without decoding and checking the whole document."""
 
     schedule: str = ""
     depends_on: Mapping[str, Dependency] = {}
@@ -419,8 +419,8 @@ class _ForOthers(ExtensionStruct, frozen=True, kw_only=True, gc=False):
 
 
 @functools.lru_cache(maxsize=_CACHED_LABELS)
-def _for_others(text: str) -> _ForOthers:
+def _decode_common(text: str) -> _CommonMembers:
     try:
-        return msgspec.json.decode(text or "{}", type=_ForOthers)
+        return msgspec.json.decode(text or "{}", type=_CommonMembers)
     except msgspec.DecodeError:
-        return _ForOthers()
+        return _CommonMembers()

@@ -15,7 +15,7 @@ MOST_NAMED: Final = 1000
 
 
 class Comparison(msgspec.Struct, frozen=True, kw_only=True, rename="pascal", omit_defaults=True):
-    """What a delivery would do; the paths are relative to the volume's top.
+    """What delivering the project's files would do; paths are relative to the volume's top.
 
     Attributes:
         content: what the volume has now.
@@ -25,7 +25,8 @@ class Comparison(msgspec.Struct, frozen=True, kw_only=True, rename="pascal", omi
         untracked: the new or changed files that would not arrive, as git does not track them.
         in_the_way: some of the files of containers that are the reason for `withheld`.
         overwritten: what containers have written, and the user's option would replace or remove.
-        place: tells this directory of the volume from later ones, for an `Overwrite`.
+        place: identifies the volume's present directory, so that an `Overwrite` applies only to the
+            data that was compared.
     """
 
     content: Content = ""

@@ -14,9 +14,10 @@ SAME_PATHS_LABEL: Final = "com.stackyard.same-paths"
 """On a service: a JSON list of the sources of its bind mounts that are the same on all nodes."""
 
 HELD_PATHS_LABEL: Final = "com.stackyard.held-paths"
-"""On a service: a JSON object with the sources of bind mounts whose files one node has, and its ID.
+"""On a service: a JSON object from bind sources to the ID of the node that has their files.
 
-All tasks run there, also replicas and readers, until the cluster records another node for the path.
+All tasks run on that node, even replicas and tasks that only read, until the cluster records
+another node for the path.
 """
 
 PATH_LABEL: Final = "com.stackyard.project-path"
@@ -76,7 +77,7 @@ def same_paths_labels(paths: Iterable[str]) -> dict[str, str]:
 
 
 def held_paths_in(labels: Mapping[str, str] | None) -> Mapping[str, str]:
-    """Return the first node of each path that holds a service; an invalid label names none."""
+    """Return the node IDs by path from `HELD_PATHS_LABEL`; {} if it is missing or invalid."""
     text = (labels or {}).get(HELD_PATHS_LABEL)
     try:
         return msgspec.json.decode(text, type=dict[str, str]) if text else {}
@@ -85,5 +86,5 @@ def held_paths_in(labels: Mapping[str, str] | None) -> Mapping[str, str]:
 
 
 def held_paths_labels(nodes: Mapping[str, str]) -> dict[str, str]:
-    """Return the labels of a service that these paths hold on a node."""
+    """Return the label that ties a service to the nodes of these paths; {} for no paths."""
     return {HELD_PATHS_LABEL: msgspec.json.encode(nodes, order="sorted").decode()} if nodes else {}

@@ -18,8 +18,9 @@ Kind = Literal["files", "volume", "bind"]
 Content = Literal["", "empty", "given", "written"]
 """What a node has last seen in the volume of a path, or in an anonymous volume.
 
-"given" is nothing but the files that the project or the image gave it, so another node can make it
-anew. "written" is anything else, also data of unknown origin. "" means that no node has said.
+"given" means that it has only the files from the project or the image, so another node can create
+it anew. "written" is anything else, including data of unknown origin. "" means that no node has
+reported it.
 """
 
 

@@ -7,6 +7,8 @@ needs a member of format 2.
 Services refer to an archive by a target below `TARGETS`, which is not mounted; the settings
 `project_files` and `volume_fills` of `stack.engine_api.extensions` say what becomes of it. No
 client can read it back, so its labels say which paths it holds, and in which versions.
+
+To deliver an archive is to unpack it into the volume that stands for a writable path.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -98,8 +100,10 @@ class Overwrite(msgspec.Struct, frozen=True, kw_only=True):
     """A user's order to replace what containers have written at or below some paths of a volume.
 
     A volume obeys each `id` once, and none after the time `until`, in nanoseconds since 1970. So a
-    restart or a rollback does not repeat it. With the `place` of a comparison, it holds only for
-    the data that was compared: not after a move, a load or a restore, which may forget the `id`.
+    restart or a rollback does not repeat it.
+
+    `place` comes from the comparison that was shown to the user, and limits the order to that data.
+    It does not apply after a move, a load or a restore, which may forget that the `id` was obeyed.
     """
 
     paths: tuple[str, ...]  # "" is the whole volume
@@ -151,7 +155,7 @@ def unpack(archive: bytes) -> Sequence[Entry]:
 
 
 def unpack_archive(data: bytes, most_entries: int = MOST_ENTRIES) -> Archive:
-    """Read an archive. Written in their order, none of its entries leaves its top.
+    """Read an archive, and check that writing its entries in order stays within their `top`.
 
     Raises:
         ValueError: it is no such archive; the message has none of its content.

@@ -22,17 +22,17 @@ _OPTIONS: Final = "Options"  # of drivers for volumes, networks and logs
 _OPTION_NAME: Final = re.compile(r"pass|pwd|secret|token|credential|auth|key", re.IGNORECASE)
 _ENVIRONMENT: Final = "environment"  # of a hook; variables are never shown
 
-_TELLING: Final = (
+_SECRET_ENDINGS: Final = (
     "pass", "password", "passwd", "passphrase", "pwd", "secret", "token", "credential",
     "credentials", "api[_-]key", "apikey", "access[_-]key", "accesskey", "private[_-]key",
     "privatekey", "auth", r"basicauth\.users",
 )  # fmt: skip
-"""The ends of names; all are looked for behind a place, so that a long name is read once."""
+"""The endings of names that reveal a secret. They are lookbehinds, so a long name is read once."""
 
 _VALUE: Final = r"""(?:"[^"]*"?|'[^']*'?|[^\s,;&"']+)"""
-_NAMED: Final = "|".join(f"(?<={end})" for end in _TELLING)
+_NAMED: Final = "|".join(f"(?<={end})" for end in _SECRET_ENDINGS)
 _OPTION: Final = re.compile(rf"-[\w.-]++(?:{_NAMED})", re.IGNORECASE)
-_SPOKEN: Final = re.compile(rf"[\w.-]++(?:{_NAMED})", re.IGNORECASE)
+_SECRET_NAME: Final = re.compile(rf"[\w.-]++(?:{_NAMED})", re.IGNORECASE)
 _ASSIGNED: Final = re.compile(
     rf"(=)(?<=[a-z]=)(?:{_NAMED.replace(')', '=)')}){_VALUE}", re.IGNORECASE
 )
@@ -66,7 +66,11 @@ def redacted(value: Any, name: str = "") -> Any:
         case str() if name == EXTENSION_LABEL or (name.startswith(_OURS) and "{" in value):
             return _redacted_document(value)
         case str():
-            return HIDDEN if value and _is_telling(name[-_LONGEST_NAME:]) else _redacted_text(value)
+            return (
+                HIDDEN
+                if value and _is_secret_name(name[-_LONGEST_NAME:])
+                else _redacted_text(value)
+            )
         case list() | tuple():
             return _redacted_words(value) if _are_words(value) else [redacted(one) for one in value]
         case dict() if name == _OPTIONS:
@@ -161,8 +165,8 @@ def _redacted_words(words: Sequence[str]) -> list[str]:
 
 
 @functools.lru_cache(maxsize=_CACHED_NAMES)
-def _is_telling(name: str) -> bool:
-    return _SPOKEN.fullmatch(name) is not None
+def _is_secret_name(name: str) -> bool:
+    return _SECRET_NAME.fullmatch(name) is not None
 
 
 def _is_secret_after(before: str, value: str) -> bool:

@@ -1,8 +1,8 @@
 """Decides whether a deployment has succeeded, and defines the states of one that is watched.
 
-Two programs apply them.  `stack` judges what the API shows it (`stack.deploy.progress`).  For
-``stack deploy --atomic`` the leader judges stored objects (`cluster.orchestrator.rollout_outcome`),
-whatever becomes of the client.  Both describe each service as `ServiceFacts`:
+Two programs apply these rules. `stack` judges what the API shows it (`stack.deploy.progress`).
+For ``stack deploy --atomic`` the leader judges stored objects, whatever becomes of the client
+(`cluster.orchestrator.rollout_outcome`). Both describe each service as `ServiceFacts`:
 
 - A service is done when each of its slots, or of its nodes, has a task that runs or has completed
   for good, and no update is under way.
@@ -30,6 +30,8 @@ from stack.engine_api.docker_phrases import (
 from stack.engine_api.phrases import RESTORE_COMMAND
 
 RolloutState = Literal["under way", "held", "going back", "back", "stuck"]
+"""A watched deployment is "held" once it has succeeded, and "back" once it is rolled back."""
+
 RolloutFailure = Literal["", "failed", "unschedulable", "timed out"]
 
 UNDECIDED: Final = ("under way", "going back")
@@ -50,7 +52,7 @@ MOST_CRASHES: Final = 3
 FIRST_START_S: Final = 240
 """How long a container with a volume and no start period may fail its first health checks.
 
-That is less than a deployment waits by default, which so ends with the task's error.
+This is shorter than a deployment's default timeout, so the deployment ends with the task's error.
 """
 
 UPDATING: Final = ("updating", "rollback_started")
@@ -70,10 +72,10 @@ BACK_AFTER_FAILURE: Final = "back to {}, as {} failed"
 """Message of the revision with which the managers have undone an atomic deployment."""
 
 AS_ROLLED_BACK: Final = "as rolled back"
-"""Message of a revision with what automatic rollbacks have left of the one before."""
+"""Message of a revision that records the state after automatic rollbacks of services."""
 
 PRUNED: Final = "pruned"
-"""Message of a revision without the objects that the files of the one before did not name."""
+"""Message of a revision that records the removal of objects that the files no longer name."""
 
 REJECTED_BY_ENFORCER: Final = "task rejected by constraint enforcer"
 """Message of a task that its node no longer fits; another node may run its replacement."""
@@ -83,7 +85,7 @@ LOST_WITH_ENGINE: Final = "stopped with its host or Docker Engine"
 
 COMPLETED_FOR_GOOD: Final = "finished for good"
 STOPPED_FROM_OUTSIDE: Final = "stopped from outside"
-"""Messages of complete tasks, beside "finished", which is all that older nodes say.
+"""Messages of complete tasks. Older nodes say only "finished".
 
 The first is for a service with `MAY_COMPLETE_LABEL` whose container has ended by itself. With the
 second the container got a signal through its engine, or ended while its node could not watch.
@@ -114,7 +116,7 @@ class TaskFacts(NamedTuple):
     is_wanted: bool = True  # it is to run or to complete, and not to stop
     is_present: bool = True  # it was made from the present spec
     is_new: bool = True  # it belongs to this deployment, and had not ended before
-    failed_soon: bool = False  # after it was created
+    failed_soon: bool = False  # it failed soon after it was created
 
 
 class Failure(NamedTuple):
@@ -139,7 +141,7 @@ class ServiceFacts(NamedTuple):
     update_message: str = ""
     unplaced_s: float = 0.0  # for how long `is_unplaced` has held
     waits: bool = False  # it has not started because it waits for another service
-    is_judged_by_cluster: bool = False  # it rolls a failing update back; then only the end counts
+    is_judged_by_cluster: bool = False  # the cluster rolls a failing update back by itself
 
     @property
     def filled(self) -> int:
@@ -203,10 +205,10 @@ class ServiceFacts(NamedTuple):
 
     @property
     def crashes(self) -> int:
-        """How often tasks failed in the slot where they did most often.
+        """The highest number of failed tasks in one slot.
 
-        Where one fails again, those count too that failed one after the other right before this
-        deployment: it is the same trouble.
+        For a slot that fails in this deployment, the failures in a row just before the deployment
+        count too, as they have the same cause.
         """
         new = Counter(task.place for task in self.failed)
         return max(
@@ -226,7 +228,7 @@ class ServiceFacts(NamedTuple):
 
     @property
     def given_up(self) -> list[TaskFacts]:
-        """The last failures where all attempts are used up, some of them before this deployment."""
+        """The failed tasks of slots that have used up their attempts, counting earlier ones."""
         if not self.max_attempts:
             return []
         present = [task for task in self.tasks if task.is_present]
@@ -260,7 +262,7 @@ class ServiceFacts(NamedTuple):
 
     @property
     def recoverable(self) -> list[TaskFacts]:
-        """The tasks that wait for a lost volume with a backup; earlier failures matter less."""
+        """The tasks that wait for a lost volume that can be restored from a backup."""
         return [task for task in self.unplaced if RESTORE_COMMAND.is_in(task.error)]
 
     @property
@@ -279,6 +281,10 @@ class ServiceFacts(NamedTuple):
         return [task for task in self.tasks if task.id == named] or list(failed)
 
     def _crashes_before(self, place: object) -> int:
+        """Count the tasks of a slot that failed at their start, in a row, before this deployment.
+
+        The count is 0 if a task of this deployment has run for a while before it failed.
+        """
         present = [task for task in self.tasks if task.is_present and task.place == place]
         if not all(task.failed_soon for task in present if task.is_new and task.state == "failed"):
             return 0
@@ -304,7 +310,7 @@ class ServiceFacts(NamedTuple):
 
 
 def ended_places(tasks: Iterable[TaskFacts], restart: str) -> set[object]:
-    """Return the nodes on which a global one-shot has ended for good; they count as wanted."""
+    """Return the nodes on which a global service's task has ended and is not restarted."""
     ends = {"none": ("complete", "failed"), "on-failure": ("complete",)}.get(restart, ())
     return {task.place for task in tasks if task.is_present and task.state in ends}
 
@@ -368,5 +374,5 @@ def _is_hopeless(task: TaskFacts, *, is_last_attempt: bool) -> bool:
 
 
 def _lacks_program(task: TaskFacts) -> bool:
-    """Whether the image lacks the program: a replacement finds it no better."""
+    """Whether the image lacks the task's program, so that a replacement would fail too."""
     return any(sign in task.error for sign in NO_PROGRAM)

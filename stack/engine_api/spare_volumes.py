@@ -2,6 +2,9 @@
 
 It reads the list of ``GET /stackyard/volumes``. The client chooses with it, and the leader checks
 each removal again, as data may have moved while the user was asked.
+
+An old copy (``Use`` is "copy") is what a move of a volume leaves on the former node. The home is
+the node with the current data.
 """
 
 from collections import Counter
@@ -14,7 +17,7 @@ Listed = Mapping[str, Any]
 
 
 def unused_volumes(volumes: Sequence[Listed]) -> Iterator[tuple[Listed, str]]:
-    """Yield old copies, and volumes of no service, each with why it must stay; "" if it may go."""
+    """Yield old copies and volumes of no service, each with a reason to keep it, or ""."""
     homes = {
         entry["Name"]: entry for entry in volumes if entry["Use"] == "data" or entry.get("IsHome")
     }

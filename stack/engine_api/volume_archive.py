@@ -77,7 +77,7 @@ def is_trailer(block: bytes) -> bool:
 
 
 def split_archives(chunks: Iterable[bytes], count: int) -> Iterator[tuple[int, bytes]]:
-    """Yield the data of `count` archives that follow each other, with the number of its archive.
+    """Split `count` concatenated archives: yield each chunk with the index of its archive.
 
     Raises:
         DamagedArchive: they are not all whole; that may be known only after the last chunk.
@@ -98,7 +98,7 @@ def split_archives(chunks: Iterable[bytes], count: int) -> Iterator[tuple[int, b
             written.add(data[start:found])
             yield number, data[start:found]
             start = found
-            if data.startswith(written.trailer(), found):  # not that of an archive in the volume
+            if data.startswith(written.trailer(), found):  # else a file in the volume is an archive
                 start += TRAILER_BYTES
                 yield number, data[found:start]
                 number += 1

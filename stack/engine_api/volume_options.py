@@ -37,9 +37,10 @@ class VolumeSettings(NamedTuple):
 
 
 def difference(current: VolumeSettings, wanted: VolumeSettings) -> str:
-    """Return what a volume has in place of what a mount asks for, "" if it suits; no passwords.
+    """Describe how a volume differs from what a mount asks for, without passwords; "" if not.
 
-    A mount that names no options takes the volume as it is, unless its own stack has made that.
+    A mount that names no options accepts the volume as it is, unless the mount's own stack has
+    created the volume.
     """
     stack = wanted.labels.get(NAMESPACE_LABEL)
     is_own = stack is not None and stack == current.labels.get(NAMESPACE_LABEL)
@@ -49,9 +50,8 @@ def difference(current: VolumeSettings, wanted: VolumeSettings) -> str:
         return ""
     if not has_same_driver:
         return f"driver {_shown(_driver(current))} instead of {_shown(_driver(wanted))}"
-    if (
-        _driver(current) != _LOCAL and not current.options
-    ):  # only the engine that made it knows them
+    # Only the engine that created a plugin's volume knows its options.
+    if _driver(current) != _LOCAL and not current.options:
         return ""
     return changed_values(current.options, wanted.options)
 
@@ -84,7 +84,10 @@ def way_out(name: str) -> str:
 
 
 def _redacted(value: str, name: str) -> str:
-    """Return an option without passwords; earlier releases report some that they do not know."""
+    """Return an option without passwords, even if a node has redacted it already.
+
+    Nodes of earlier releases report some passwords that they do not recognize.
+    """
     return str(redacted_option(value.replace(HIDDEN, "\0"), name)).replace("\0", HIDDEN)
 
 

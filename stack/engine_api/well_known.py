@@ -27,7 +27,7 @@ STOPPED_CONSTRAINT: Final = "node.id==stopped"
 """What ``stack stop`` gives a service; see `stack.deploy.stopping`."""
 
 CONTENT_LABEL: Final = "com.stackyard.content"
-"""On a secret or config that has a version for each content: the digest of this one's."""
+"""On a secret or config of a stack: the digest of its content, which identifies the version."""
 
 VERSION_LABEL: Final = "com.stackyard.version-of"
 """On a version whose name has a suffix: the name without it."""
@@ -48,7 +48,7 @@ TOKEN_PORT: Final = 2372
 """The TCP port on which managers accept remote tokens; 2373 to 2378 have other uses."""
 
 RETIRED_KEY_LABEL: Final = "com.stackyard.retired-key"
-"""On a node: a public key for WireGuard that the node replaces if it has it."""
+"""On a node: a public WireGuard key. If it is the node's current key, the node makes a new one."""
 
 VOLUME_LABEL: Final = "com.stackyard.volume"
 """On a volume: `SCRATCH` if tasks may begin with an empty one on any node, or `SHARED`."""
@@ -66,7 +66,7 @@ REGISTRY_AUTH_HEADER: Final = "X-Registry-Auth"
 """The login at an image's registry."""
 
 LEASE_HEADER: Final = "X-Stackyard-Lease"
-"""The lease under which a request changes what belongs to a stack."""
+"""The token of the lease, the lock of a deployment, under which a request changes a stack."""
 
 RESTORE_HEADER: Final = "X-Stackyard-Restore"
 """How a cluster is to be restored from the backup in the request's body."""
@@ -76,7 +76,7 @@ PAGE_HEADER: Final = "X-Stackyard-Page"
 server refuses what the dashboard has no use for."""
 
 CSRF_HEADER: Final = "X-Csrf-Token"
-"""On changes by the dashboard: what another page in the same browser cannot know."""
+"""On the dashboard's changing requests: a token that other pages in the browser cannot know."""
 
 PREDEFINED_NETWORKS: Final[Mapping[str, str]] = {"bridge": "bridge", "host": "host", "none": "null"}
 """The networks that every engine has by itself, with their drivers.  Services may name them."""

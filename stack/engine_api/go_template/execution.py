@@ -17,13 +17,13 @@ from stack.engine_api.go_template.values import (
 )
 
 _STEP: Final = 50
-"""What an action or call costs, beside one for each character that it reads or makes."""
+"""The cost of an action or a call, to which 1 is added for each character read or made."""
 
 _TRIED: Final = 5
-"""How many characters a template may read and make for each of its own while it is checked."""
+"""How many characters a template may read and make while it is checked, per character of it."""
 
 _LEAST_TRIED: Final = 10_000
-"""How many a short template may: it can pad a word to a long line."""
+"""The least such limit, as a short template can pad a word to a long line."""
 
 
 class Execution:
@@ -37,7 +37,7 @@ class Execution:
         is_limited: bool = False,
         tried: str | None = None,
     ) -> None:
-        """Start with the data of a template; the work is limited for templates of others.
+        """Start with the data of a template; with `is_limited`, the work it may do is bounded.
 
         `tried` is the text of a template that is only checked for errors. As the server has other
         work too, that may take only about as long as parsing the template does.
@@ -48,7 +48,7 @@ class Execution:
         self.variables: dict[int, Value] = {}  # by the numbers that the parser gave them
         self.tries_all = tried is not None  # takes every branch, and each loop once
         self._written: list[str] = []
-        self._step = _STEP if tried is None else 0  # each is taken once
+        self._step = _STEP if tried is None else 0  # a check takes each step only once
         self._left: float = math.inf
         if tried is not None:
             self._left = max(_LEAST_TRIED, _TRIED * len(tried))

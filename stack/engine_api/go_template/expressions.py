@@ -29,7 +29,10 @@ _SHORT: Final = frozenset(("and", "or"))
 
 
 class Pipeline(NamedTuple):
-    """A value and the numbers of the variables that get it; two in a ``range``: index and item."""
+    """An expression, and the numbers of the variables to which its value is assigned.
+
+    A ``range`` may have two variables, for the index and the item.
+    """
 
     value: Expression
     variables: tuple[int, ...]
@@ -61,7 +64,7 @@ class ExpressionReader:
         return token
 
     def takes(self, text: str) -> bool:
-        """Whether this sign or word comes next; it is taken then."""
+        """Consume the next token if it is this sign or word, and return whether it was."""
         token = self.peek()
         is_next = token.kind in {"sign", "word"} and token.text == text
         if is_next:
@@ -117,6 +120,7 @@ class ExpressionReader:
         return self._last_number
 
     def _number(self, token: Token) -> int:
+        """Return the number of the innermost declared variable with a token's name."""
         numbers = self._numbers.get(token.text.partition(".")[0])
         if not numbers:
             raise TemplateError("undefined variable", token.at)

@@ -38,10 +38,10 @@ _ESCAPES: Final = {
 
 
 class Token(NamedTuple):
-    """A word of an action; or a plain text, of the kind ``plain``.
+    """A word of an action, or the plain text between actions, which has the kind ``plain``.
 
-    `kind` is else one of the groups of `_TOKEN`; a closing parenthesis is a ``path``, since members
-    can follow it.
+    The other kinds are the names of the groups in `_TOKEN`. A closing parenthesis is a ``path``,
+    since members can follow it.
     """
 
     kind: str
@@ -78,7 +78,7 @@ def _tokens(text: str) -> Iterator[Token]:
         while True:
             found = _TOKEN.match(text, at)
             if found is None:
-                raise _wrong(text, at, start)
+                raise _syntax_error(text, at, start)
             kind = str(found.lastgroup)
             yield Token(kind, found[kind], found.start(kind))
             at = found.end()
@@ -88,8 +88,8 @@ def _tokens(text: str) -> Iterator[Token]:
     yield Token("plain", text[at:].lstrip(_SPACE) if is_cut else text[at:], at)
 
 
-def _wrong(text: str, at: int, start: int) -> TemplateError:
-    """What is wrong where no word begins."""
+def _syntax_error(text: str, at: int, start: int) -> TemplateError:
+    """Return the error for the position `at`, where no token begins, in the action at `start`."""
     rest = text[at:].lstrip(_SPACE)
     if not rest:
         return TemplateError("a template is opened by {{ and never closed", start)

@@ -53,7 +53,7 @@ class _Reader:
         return action
 
     def _actions(self) -> tuple[Action, Token]:
-        """Read up to the next end or else of this level, and that word."""
+        """Read up to the next ``end`` or ``else`` of this level; return that token too."""
         actions: list[Action] = []
         while (token := self._words.peek()).kind != "nothing":
             if token.kind == "plain":
@@ -185,14 +185,17 @@ def _writing(text: str) -> Action:
 
 
 def _assigned(run: Execution, pipeline: Pipeline) -> Value:
-    """Return the value of a pipeline, which its variables have then."""
+    """Evaluate a pipeline, assign the value to its variables, and return the value."""
     value = pipeline.value(run)
     run.variables.update(dict.fromkeys(pipeline.variables, value))
     return value
 
 
 def _items(pipeline: Pipeline, run: Execution, opened: Token) -> Iterable[Value]:
-    """Give the items one by one, in the variables too: one gets the item, two index and item."""
+    """Yield the items of a ``range``, and assign each to the pipeline's variables.
+
+    A single variable gets the item, and two variables get the index and the item.
+    """
     many = pipeline.value(run)
     variables = pipeline.variables
     pairs: Iterable[tuple[Value, Value]]
