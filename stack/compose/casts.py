@@ -17,10 +17,12 @@ _SHOWN_CHARACTERS = 60  # of an invalid value, which may be of any length
 
 
 def cast(node: Node, key: Key, path: str = "") -> Node:
-    """Cast the strings of a tree to the types in the key table.
+    """Cast the strings of a tree to the types in the key table, `stack.compose.keys`.
+
+    `key` is the table's row for `node`.
 
     Raises:
-        ComposeError: a string has no such value.
+        ComposeError: a string is not valid for its type.
     """
     if isinstance(node, Mapping):
         if key.children is None and key.each is None:

@@ -60,7 +60,7 @@ def check_services(root: Mapping, known: Collection[str]) -> None:
     services = dict(_entries(root, "services"))
     for name, service in services.items():
         path = f"services.{name}"
-        _check_origin(service, path)
+        _check_image_and_build(service, path)
         _check_references(root, service, path)
         _check_contexts(root, service.below("build"), f"{path}.build.additional_contexts")
         _check_dependencies(services, known, service, path)
@@ -89,7 +89,7 @@ def _error(node: Mapping, path: str, key: str, problem: str) -> ComposeError:
     return fail(entry.key_mark if entry else node.mark, f"{path}.{key}", problem)
 
 
-def _check_origin(service: Mapping, path: str) -> None:
+def _check_image_and_build(service: Mapping, path: str) -> None:
     build = service.below("build")
     if build is EMPTY and not service.text_at("image") and "provider" not in service.entries:
         raise fail(service.mark, path, "needs an image or 'build'")
@@ -272,7 +272,7 @@ def _check_order(services: dict[str, Mapping]) -> None:
     graph = TopologicalSorter[str](dict.fromkeys(services, ()))
     for name, service in services.items():
         for needed in service.entries_at("depends_on"):
-            graph.add(needed, name)  # so that a cycle is told from the dependent on
+            graph.add(needed, name)  # this direction lists a cycle from dependent to dependency
     try:
         graph.prepare()
     except CycleError as error:

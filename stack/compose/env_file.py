@@ -148,7 +148,7 @@ def _assignment(
     except BadTemplate:  # its message has the value, which may be secret
         problem = "unclosed quote or invalid variable (write $$ for a literal dollar sign)"
         raise fail(f"{key}: {problem}") from None
-    if missing:  # its name may be part of a secret
+    if missing:  # the variable is not named, as its name may be part of a secret
         doubts.append((position, f"{key}: {_UNSET}"))
     if match["sign"] and _keeps_comment(text[match.end("sign") : end]):
         doubts.append((position, f"{key}: {_KEPT_COMMENT}"))
@@ -156,7 +156,10 @@ def _assignment(
 
 
 def _keeps_comment(written: str) -> bool:
-    """Whether a value has what looks like a comment; ``#fff`` right after the sign does not."""
+    """Whether text that looks like a comment becomes part of a value.
+
+    A ``#fff`` right after the equals sign does not look like a comment.
+    """
     value = written.lstrip(" \t")
     if value.startswith("#"):
         return value != written or value.startswith(("# ", "#\t"))
@@ -166,6 +169,10 @@ def _keeps_comment(written: str) -> bool:
 def _value(
     text: str, start: int, end: int, lookup: Lookup, unset: Callable[[str], None]
 ) -> tuple[str, int]:
+    """Parse the value at `start`, in the line that ends at `end`.
+
+    Returns the value and the end of its last line, as a quoted value may span lines.
+    """
     quote = text[start : start + 1] if start < end else ""
     if quote not in ("'", '"'):
         raw = text[start:end].partition(" #")[0]

@@ -106,7 +106,7 @@ class Extender(NamedTuple):
             return service.without("extends")
         if other:
             origin = resolve_service_paths(origin, BaseDirectory(other_directory, self.home))
-        # Its !reset and !override are about its own earlier values, not those of this service.
+        # Tags such as !reset in the extended service must not act on the extending one.
         inherited = finish(origin.without("extends"), _SERVICE)
         merged = merge_values(inherited, service.without("extends"), _SERVICE, f"services.{name}")
         assert isinstance(merged, Mapping)

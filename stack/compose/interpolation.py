@@ -34,7 +34,7 @@ class RequiredVariable(Exception):
 
 
 class Unfilled(str):
-    """A string whose variables are not filled in; no step may judge it or take it apart."""
+    """A string whose variables are not filled in, so that no step may validate or split it."""
 
     __slots__ = ()
 
@@ -84,7 +84,10 @@ MAX_LENGTH = 64 * 1024 * 1024
 
 
 def limited(lookup: Lookup) -> Lookup:
-    """Return a lookup for one file that raises `TooLong`: values may hold each other."""
+    """Wrap a lookup so that it raises `TooLong` once it has returned `MAX_LENGTH` characters.
+
+    Variables may refer to each other, so a small file could otherwise expand to a huge text.
+    """
     total = 0
 
     def find(name: str) -> str | None:
@@ -173,7 +176,7 @@ class _Template:
 
 
 def _closing_braces(text: str) -> dict[int, int]:
-    """Return where each brace is closed that opens something."""
+    """Return the position of the matching closing brace, by the position of each opening one."""
     found: dict[int, int] = {}
     opened: list[int] = []
     for brace in _BRACE.finditer(text):

@@ -112,7 +112,7 @@ class Key(msgspec.Struct, frozen=True):
     distinct: bool = False  # duplicate items are an error
     names: str = _NAMES  # the characters of free keys; "" for any
     extensible: bool = True  # x- keys are allowed
-    own: tuple[str, ...] = ()  # those of ours that have an effect here: `stack.compose.own_keys`
+    own: tuple[str, ...] = ()  # Stackyard's x- keys that are valid here: `stack.compose.own_keys`
     # canonical output
     nullable: bool = False  # a mapping may have names without a value
     keep: bool = False  # printed even if false, 0 or empty

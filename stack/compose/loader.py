@@ -146,12 +146,13 @@ def _no_services(profiles: tuple[str, ...]) -> str:
 
 
 def _former_reading(source: Source, stack: str) -> FormerReading | None:
+    """Return the name that earlier releases gave the project, if they read it differently."""
     former = source.former
     if former is None:
         return None
     try:
         name = stack or project_name(Source(source.files, former.directory, former.environment))
-    except UsageError:  # then they deployed nothing
+    except UsageError:  # then an earlier release cannot have deployed the project
         return None
     return FormerReading(name=name, cause=former.cause)
 
@@ -169,7 +170,7 @@ def _project(root: Mapping, name: str, context: LoadContext) -> Compose:
     configs |= {one.credential_spec.config for one in services if one.credential_spec is not None}
 
     def declared(kind: str, used: set[str]) -> Iterator[tuple[str, Reader]]:
-        """Objects that services use: the files of others need not exist."""
+        """Yield only the objects that services use, as the files of unused ones need not exist."""
         return ((key, one) for key, one in reader.below(kind).children() if key in used)
 
     volumes = reader.below("volumes").children()

@@ -46,7 +46,10 @@ def lost_values(document: Mapping, variables: Container[str]) -> list[Notice]:
 def _without_values(
     node: Mapping | Sequence, path: str, variables: Container[str]
 ) -> Iterator[Notice]:
-    """Find names that have their value in them, as the sign is wrong, or whose value is gone."""
+    """Yield a warning for each entry whose value is lost or has become part of its name.
+
+    The latter happens with the wrong separator, as with ``NAME: value`` in a list of strings.
+    """
     is_list = isinstance(node, Sequence)
     if isinstance(node, Sequence):
         written = [(item.text, item.mark) for item in node.items if isinstance(item, Scalar)]

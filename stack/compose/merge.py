@@ -162,12 +162,15 @@ def _unique(items: tuple[Node, ...], unique: Unique) -> tuple[Node, ...]:
     for position, item in enumerate(items):
         name = _identity(item, unique) or position
         if name not in last or unique != "path":
-            last[name] = _as_closed(item, last.get(name))  # replaces the earlier one in place
+            last[name] = _keeping_allow(item, last.get(name))  # replaces the earlier one in place
     return tuple(last.values())
 
 
-def _as_closed(item: Node, replaced: Node | None) -> Node:
-    """Keep the ``x-allow`` of a port that is listed again: that must not open it unnoticed."""
+def _keeping_allow(item: Node, replaced: Node | None) -> Node:
+    """Return a port with the ``x-allow`` of the entry that it replaces, if it has none itself.
+
+    Otherwise listing a port again would open it to everybody, unnoticed.
+    """
     if isinstance(replaced, Mapping) and isinstance(item, Mapping):
         allowed = replaced.entries.get("x-allow")
         if allowed is not None and "x-allow" not in item.entries:

@@ -24,10 +24,13 @@ def set_defaults(root: Mapping) -> Mapping:
 def _with_defaults(service: Mapping) -> Mapping:
     for path, default in (
         ("pre_start.*", _with_defaults),
-        ("ports.*", lambda port: _missing(port, mode="ingress", protocol="tcp")),
-        ("secrets.*", lambda one: _missing(one, target=f"/run/secrets/{one.text_at('source')}")),
+        ("ports.*", lambda port: _with_missing(port, mode="ingress", protocol="tcp")),
+        (
+            "secrets.*",
+            lambda one: _with_missing(one, target=f"/run/secrets/{one.text_at('source')}"),
+        ),
         ("depends_on.*", required_by_default),
-        ("build", lambda build: _missing(build, context=".")),
+        ("build", lambda build: _with_missing(build, context=".")),
     ):
         service = service.change_maps(path, default)
     for path in ("gpus", "deploy.resources.reservations.devices"):
@@ -37,16 +40,16 @@ def _with_defaults(service: Mapping) -> Mapping:
 
 def required_by_default(dependency: Mapping) -> Mapping:
     """Add the default of an entry of ``depends_on`` or ``env_file``."""
-    return _missing(dependency, required=True)
+    return _with_missing(dependency, required=True)
 
 
-def _missing(node: Mapping, **values: object) -> Mapping:
+def _with_missing(node: Mapping, **values: object) -> Mapping:
     missing = {name: value for name, value in values.items() if is_null(node.get(name))}
     return node.with_values(missing)
 
 
 def _requests(node: Node) -> Node:
-    """Add the counts; equal requests for all devices, however they are spelled, are one."""
+    """Add default counts to device requests, and merge equal requests for all devices."""
     if not isinstance(node, Sequence):
         return node
     kept: dict[object, Node] = {}
@@ -81,7 +84,7 @@ def normalise(root: Mapping, name: str) -> Mapping:
 
 
 def without_absent_dependencies(root: Mapping, disabled: Collection[str]) -> Mapping:
-    """Remove dependencies that are not required on services whose profiles are not enabled."""
+    """Remove optional dependencies on services whose profiles are not enabled."""
 
     def present(needed: Mapping) -> Mapping:
         absent = (name for name in needed.entries if name in disabled)
@@ -112,6 +115,7 @@ def _named(key: str, node: Node, project: str) -> Node:
 
 
 def _service(service: Mapping) -> Mapping:
+    """Add a service's default network, implied dependencies and default Dockerfile."""
     changes: dict[str, object] = {}
     is_placed = service.entries_at("networks") or service.text_at("network_mode")
     if not is_placed and "provider" not in service.entries:

@@ -45,7 +45,10 @@ def extension_problem(name: str, value: Node, row: Key) -> str:
 
 
 def meant_key(name: str, value: Node, row: Key) -> str:
-    """Return the own key, or the key in ``x-stack``, that an ``x-`` key stands for; else ""."""
+    """Return the key of Stackyard that an ``x-`` key is probably meant to be, or "".
+
+    That is one of `OWN_KEYS`, or a key within ``x-stack``.
+    """
     letters = _letters(name).removeprefix("x")
     if joined := re.fullmatch("stack(?:yard)?(.{4,})", letters):  # x-stack.backups, x-stack-allow
         inner = near_key(joined[1])
@@ -67,7 +70,10 @@ def meant_key(name: str, value: Node, row: Key) -> str:
 
 
 def near_key(name: str, keys: Iterable[str] = (*OWN_KEYS, *_INSIDE)) -> str:
-    """Return the key that a name is, but for case, punctuation, ``x-`` and one typo; else ""."""
+    """Return the one of `keys` that a name matches; "" if none does.
+
+    Case, punctuation, a leading ``x-`` and one typo are ignored.
+    """
     letters = _letters(name).removeprefix("x").replace("stackyard", "stack")
     return next((key for key in keys if _is_near(letters, _letters(key).removeprefix("x"))), "")
 

@@ -72,7 +72,10 @@ def resolve_service_paths(service: Mapping, base: BaseDirectory) -> Mapping:
 
 
 def with_current_directory(root: Mapping, written: Mapping) -> Mapping:
-    """Mark the mounted paths as relative that begin with ``$PWD`` in the document as `written`."""
+    """Mark as relative the mounted paths that began with ``$PWD``.
+
+    `written` is the same document before its variables were filled in.
+    """
     marks: set[Mark] = set()
 
     def find(node: Node) -> Node:

@@ -157,7 +157,7 @@ class Reader:
         return number
 
     def schedule(self, key: str) -> str:
-        """A schedule in the form that the managers know, who check it; "" if missing."""
+        """A schedule in its usual spelling; "" if missing. The managers check its syntax."""
         text = usual_schedule(self.string(key))
         if isinstance(self.get(key), Sequence | Mapping):
             problem = f"must be one schedule, not {kind_of(self.node.entries[key].value)}"
@@ -204,7 +204,10 @@ class Reader:
         return {name: reader.string(name) for name in names if keeps_nulls or reader.has(name)}
 
     def only(self, *known: str) -> Reader:
-        """This reader, of a mapping of our own, if it has no other keys and no empty ones."""
+        """Return this reader, after checking that the mapping has only `known` keys, none empty.
+
+        This is for mappings such as ``x-stack``, which the key table does not describe.
+        """
         for name in self.node.entries:
             if name not in known:
                 near = near_key(name, known)

@@ -37,9 +37,9 @@ def render(root: Mapping, *, extensions: bool) -> dict[str, Plain]:
     shown.setdefault("services", {})
     for service in shown["services"].values():
         _list_pairs(service)
-        _enable(service)
+        _add_default_profile(service)
     if not extensions:
-        _fill(shown)
+        _add_json_defaults(shown)
     for name, entry in root.entries.items():
         if name.startswith("x-"):
             shown[name] = to_plain(entry.value)
@@ -54,7 +54,7 @@ def as_written(root: Mapping) -> Plain:
     """
     shown = _written(root, ROOT, "")
     for service in shown.get("services", {}).values():
-        _enable(service or {})
+        _add_default_profile(service or {})
     return shown
 
 
@@ -90,8 +90,12 @@ def _has_no_name(node: Mapping, key: Key) -> bool:
     return key.form == "key_values" and "" in node.entries
 
 
-def _enable(service: dict[str, Plain]) -> None:
-    """Add the profile that is enabled when none is named, so that the output has the service."""
+def _add_default_profile(service: dict[str, Plain]) -> None:
+    """Add the profile "" to a service that has profiles, in place.
+
+    That profile is enabled when none is named, so the service is not lost when the output is
+    loaded.
+    """
     if service.get("profiles") and "" not in service["profiles"]:
         service["profiles"].append("")
 
@@ -121,7 +125,7 @@ def service_hashes(shown: dict[str, Plain]) -> dict[str, str]:
 _NOT_RUNNING = ("build", "depends_on", "develop", "profiles", "pull_policy", "scale")
 
 
-def _fill(shown: dict[str, Plain]) -> None:
+def _add_json_defaults(shown: dict[str, Plain]) -> None:
     """Add the keys that JSON output always has."""
     for service in shown.get("services", {}).values():
         for name in ("command", "entrypoint"):
@@ -243,6 +247,7 @@ class _Printer(NamedTuple):
         return dict(sorted(shown.items()))
 
     def _each(self, node: Node, row: Key, path: str) -> Plain:
+        """Render a value under a free key, where an empty value must be printed too."""
         value = self.value(node, row, path)
         if value is not _NOTHING:
             return value

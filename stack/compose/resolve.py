@@ -61,7 +61,7 @@ class Resolved(msgspec.Struct, frozen=True):
     notices: tuple[Notice, ...]
     all_profiles: tuple[str, ...]  # of all services, sorted
     disabled: tuple[str, ...]  # the services whose profiles are not enabled
-    whole: Mapping  # with those services, which nothing has checked
+    whole: Mapping  # the project including the disabled services, which are not checked
 
 
 class Options(msgspec.Struct, frozen=True):
@@ -195,7 +195,7 @@ def _top_map(document: Node) -> Mapping:
 
 
 class _Scope(NamedTuple):
-    """What a project has of its own, also an included one."""
+    """The directory and the variables of a project; an included project has its own."""
 
     directory: str
     environment: dict[str, str]
@@ -257,7 +257,8 @@ class _ProjectLoader:
         tree = cast(tree, ROOT)
         assert isinstance(tree, Mapping)
         check_structure(tree)
-        # These only hold anchors. `stack config` prints none, so its output would be refused.
+        # Drop top-level x- keys that resemble ours but only hold anchors. `stack config` prints no
+        # anchors, so in its output they would be refused as misplaced.
         holders = [
             name
             for name, entry in tree.entries.items()
@@ -377,7 +378,7 @@ def _only(root: Mapping, *keys: str) -> Mapping:
 
 
 def _merged(included: Mapping, over: Mapping) -> Mapping:
-    """Merge a tree over an included one; its own services and so on stay the first."""
+    """Merge a tree over an included one; the services and other objects of `over` come first."""
     if not included.entries:
         return over
     merged = merge_values(included, over, ROOT, "")

@@ -159,7 +159,7 @@ def _port(mark: Mark, reader: Reader) -> Port:
 
 
 def _allowed(port: Reader) -> tuple[str, ...]:
-    """Read ``x-allow``. A slip is an error, as it would leave the port open to all."""
+    """Read ``x-allow``. An empty value is an error, as it would leave the port open to all."""
     keys = port.node.entries
     if "x-allow" not in keys:
         return ()
@@ -186,9 +186,9 @@ def _published(mark: Mark, item: Reader, text: str) -> tuple[int, int]:
 
 
 def read_mounts(name: str, reader: Reader, context: LoadContext) -> Service:
-    """Return a service of a profile that is off with only its mounts, and those of its steps.
+    """Read only the mounts of a service whose profile is off, with those of its steps.
 
-    Nothing is said about them, and an invalid one is left out: the service is not deployed.
+    As the service is not deployed, there are no warnings, and an invalid mount is left out.
     """
     silent = replace(context, notice=lambda _: None)
     mounts = []
@@ -285,8 +285,8 @@ _LIMITS = ("cpus", "mem_limit", "pids_limit")
 def _steps(name: str, reader: Reader, context: LoadContext) -> tuple[PreStart, ...]:
     """Read the `pre_start` steps: each is merged over its service like a later file.
 
-    A step with an image of its own has the command, entrypoint and user of that.  Limits are the
-    service's unless it sets some.
+    A step that names its own image does not inherit the service's command, entrypoint and user. It
+    has the service's limits unless it sets some.
     """
     steps = []
     for mark, item in reader.maps("pre_start"):
@@ -336,7 +336,7 @@ def _container(reader: Reader) -> ContainerExtensions:
 
 
 def _device_request(reader: Reader, always: tuple[str, ...] = ()) -> DeviceRequest:
-    """Read a request for devices, which are all if it names neither a number nor IDs."""
+    """Read a request for devices; without a count or IDs it asks for all of them."""
     count = reader.integer("count", -1)
     if count is None:
         count = 0 if reader.strings("device_ids") else _ALL_DEVICES

@@ -86,7 +86,7 @@ def _key_values(node: Node, path: str) -> Node:
         elif name != name.rstrip() and path.endswith(_VARIABLES):
             problem = f"variable {name!r} ends with a blank: write {name.strip()}=VALUE"
             raise fail(item.mark, path, problem)
-        if item.text:  # as of ${MORE:-}
+        if item.text:  # an empty item, as ${MORE:-} leaves it, is dropped
             entries[name] = Entry(item.mark, Scalar(value if sign else None, item.mark))
     return Mapping(entries, node.mark, node.tag)
 
@@ -113,7 +113,10 @@ def _addresses(node: Node, path: str) -> Node:  # noqa: ARG001 (all forms have o
 def _each(
     parse: Callable[[str], Iterable[Fields]], *, splits: bool = False
 ) -> Callable[[Node, str], Node]:
-    """Replace each scalar of a list by the items that `parse` returns for it."""
+    """Return a function that replaces each scalar of a list by the items from `parse`.
+
+    `splits` says that `parse` takes the text apart. Then a text with unfilled variables is kept.
+    """
 
     def expand_items(node: Node, path: str) -> Node:
         if not isinstance(node, Sequence):
@@ -317,7 +320,7 @@ _SCALARS: dict[Form, Callable[[Scalar], object]] = {
     "extends": lambda scalar: {"service": scalar},
     "gpus": lambda _all: [ALL_GPUS],
 }
-"""What one value means where others have a list or mapping."""
+"""The long form of a single value, for keys that also accept a list or mapping."""
 
 _FORMS: dict[Form, Callable[[Node, str], Node]] = {
     "addresses": _addresses,

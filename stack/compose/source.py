@@ -39,8 +39,9 @@ MAX_FILE_BYTES = 1024 * 1024
 def open_file(path: str) -> BinaryIO:
     """Open a file that a user named, for reading.
 
-    Besides files these are what scripts name: standard input, a terminal, ``<(command)`` and
-    /dev/null.  A named pipe may have no writer, and a device has no end.
+    Besides regular files, it accepts what scripts pass: standard input, a terminal, ``<(command)``
+    and /dev/null. It refuses a named pipe, which may have no writer, and other devices, which may
+    have no end.
 
     Raises:
         ComposeError: it is something else.
@@ -101,7 +102,10 @@ def read_from_disk(path: str) -> bytes | None:
 
 
 class FormerSource(msgspec.Struct, frozen=True):
-    """The directory and variables that earlier releases took; stacks may be named after them."""
+    """The directory and variables that earlier releases used for the same command.
+
+    An existing stack may have got its name from them.
+    """
 
     directory: str
     environment: Mapping[str, str]
@@ -177,7 +181,7 @@ def _former(
 ) -> FormerSource | None:
     try:
         return FormerSource(directory, _environment(env_files, given, lambda _: None), cause)
-    except ComposeError:  # then they deployed nothing
+    except ComposeError:  # then an earlier release cannot have deployed the project
         return None
 
 

@@ -124,9 +124,9 @@ def unknown_key(name: str, known: Iterable[str], row: Key | None = None) -> str:
 
 
 def _place_below(name: str, row: Key | None, cutoff: float = 1.0) -> str:
-    """Return the one place further down for a key of about that name, "" if there is none.
+    """Return the path of a key with a similar name further down in the table; "" for none.
 
-    The search goes down level by level, and gives up if a level has it in several sections.
+    The search goes down level by level. It gives up if several sections have the key on one level.
     """
     children = row.children if row is not None else None
     rows: list[tuple[Key, tuple[str, ...]]]  # each with its path from `row`

@@ -65,7 +65,7 @@ class _Value(msgspec.Struct, frozen=True, eq=False):
         return self.map_at(key) or EMPTY
 
     def entries_at(self, key: str) -> AbstractMapping[str, Entry]:
-        """The entries of that mapping."""
+        """The entries of the mapping under a key."""
         return self.below(key).entries
 
     def text_at(self, key: str) -> str:
@@ -78,7 +78,7 @@ class _Value(msgspec.Struct, frozen=True, eq=False):
         return value.items if isinstance(value, Sequence) else ()
 
     def texts_at(self, key: str) -> tuple[str, ...]:
-        """The scalars among those items as strings."""
+        """The scalars in the list under a key, as strings."""
         return tuple(item.text for item in self.items_at(key) if isinstance(item, Scalar))
 
     def change_at(self, path: str, change: Callable[[Node], Node]) -> Self:

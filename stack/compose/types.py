@@ -44,8 +44,8 @@ class Healthcheck(_ApiPart, frozen=True, kw_only=True):
 class Port(_Part, frozen=True, kw_only=True):
     """A published port; `published` 0 lets the engine choose.
 
-    With `published_end` set, all of `published` to `published_end` lead to it on a cluster; on one
-    machine one of them is chosen.
+    With `published_end`, a cluster publishes all ports from `published` to `published_end`, whereas
+    Compose on one machine chooses one of them.
     """
 
     target: int
@@ -69,7 +69,7 @@ class ProjectPath(_Part, frozen=True, kw_only=True):
     home: str = ""  # the user's home directory, if the path was written as ~/NAME
     is_on_hosts: bool | None = None  # host_path
     must_exist: bool = False  # create_host_path is false
-    role: str = ""  # as of a `Volume`, and so is `policy`
+    role: str = ""  # `role` and `policy` are those of a `Volume`
     policy: BackupPolicy = BackupPolicy()
 
 
@@ -253,7 +253,7 @@ class Service(_Part, frozen=True, kw_only=True):
 
 
 class PreStart(_Part, frozen=True, kw_only=True):
-    """A container that runs before those of a service: the service's with its own settings."""
+    """A container that runs before a service's; it inherits the settings that it does not set."""
 
     container: Service
     per_replica: bool = False  # else it runs once
@@ -325,7 +325,7 @@ class FileObject(DeclaredObject, frozen=True, kw_only=True):
 
 
 class FormerReading(_Part, frozen=True, kw_only=True):
-    """The stack's name for earlier releases, which took other variables or another directory."""
+    """The name that earlier releases gave the stack, by other variables or another directory."""
 
     name: str
     cause: str  # continues "earlier releases …"

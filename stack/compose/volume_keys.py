@@ -38,9 +38,10 @@ _SECOND_NS: Final = 10**9
 
 
 def volume_keys(volume: Reader, *others: str) -> tuple[str, BackupPolicy]:
-    """Return "scratch", "shared" or "", and the other keys' policy; `cluster.rules` judges it.
+    """Read the ``x-stack`` of a volume or mount: return its role and its backup policy.
 
-    `others` are further keys of this ``x-stack``, which the caller reads.
+    The role is "scratch", "shared" or "". `cluster.rules` checks the policy's values. `others` are
+    further keys that are allowed here, and that the caller reads.
     """
     reader = volume.below("x-stack").only(*others, *VOLUME_KEYS)
     policy = _backup_policy(reader)
@@ -52,7 +53,7 @@ def volume_keys(volume: Reader, *others: str) -> tuple[str, BackupPolicy]:
 
 
 def volume_notices(volume: Reader) -> Iterator[Notice]:
-    """Yield warnings of keys that `volume_keys` accepts, but that are hardly meant so."""
+    """Yield warnings about values that `volume_keys` accepts, but that are probably mistakes."""
     reader = volume.below("x-stack")
     if risk := restore_risk(reader.node):
         yield reader.notice("restore", f"{risk}: {SAFE_RESTORE}", harmless=True)
@@ -192,7 +193,7 @@ def _check_mount_keys(mount: Reader, *, is_own: bool) -> None:
         if keys.has(key) and kind != "bind":
             raise keys.fail(key, "is only for a bind mount: remove it")
     is_on_hosts = keys.boolean(_HOST_PATH)
-    if is_on_hosts is False:  # that, too, can only be said of a path of the project
+    if is_on_hosts is False:  # host_path: false is also only for a path of the project
         project_keys.append(_HOST_PATH)
     if not project_keys:
         return

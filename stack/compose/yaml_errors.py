@@ -72,7 +72,10 @@ def syntax_error(error: YAMLError, file: str, text: str) -> ComposeError:
 
 
 def _foreign_line(read: list[tuple[int, str]], lines: list[str]) -> tuple[int, str] | None:
-    """Find what came along when the file was copied from a page or a terminal."""
+    """Find text that was copied along from a web page or a terminal: return its line and cause.
+
+    `read` has the number and text of each line up to the error, without comments and empty lines.
+    """
     for number, _ in read[:1] + read[-1:]:
         if lines[number - 1].startswith(("```", "~~~")):
             return number, "the line is a Markdown code fence: remove both fences"
@@ -88,7 +91,10 @@ def _foreign_line(read: list[tuple[int, str]], lines: list[str]) -> tuple[int, s
 
 
 def _wrong_line(read: list[tuple[int, str]], problem: str, before: str) -> tuple[int, str] | None:
-    """Find the line that was meant as a key or an item and is read as text."""
+    """Find the line that was meant as a key or an item and is read as text.
+
+    Returns its number and the cause. `before` is the text in front of the error in its line.
+    """
     is_continued = _SECOND_COLON in problem and ": " not in before
     for number, line in read[-2:] if is_continued else read[-1:]:
         if odd := _ODD_BLANK.match(line):

@@ -129,7 +129,7 @@ class _TreeBuilder:
         self._size = 0  # nodes so far, with aliases expanded
 
     def build(self, root: nodes.Node) -> Node:
-        """Convert a document, whose nodes live until this is done: their ids are unique."""
+        """Convert a document. Its nodes are known by `id`, which is unique only while they live."""
         self._built = {}
         self._size = 0
         return self._node(root)
@@ -175,7 +175,7 @@ class _TreeBuilder:
         if source.tag == _PLAIN and mark.line <= len(self._lines):
             line = self._lines[mark.line - 1]
             start = mark.column - 1
-            if line.startswith("!", start):  # the parser does not tell of a lone one
+            if line.startswith("!", start):  # the parser does not report a lone "!" as a tag
                 return Scalar(source.value, mark, is_cut=True)
             if not source.value and _LOST_WORD.match(line, start):
                 return Scalar(None, mark, is_cut=True)
