@@ -53,7 +53,7 @@ def check_encryption_port(spec: ClusterSpec, data_port: int) -> None:
     """Check the port of WireGuard in the settings; a `data_port` of 0 is the default.
 
     Raises:
-        InvalidArgument: it is no port, or that of plain networks.
+        InvalidArgument: the port is invalid, or unencrypted networks use it.
     """
     taken = data_port or DEFAULT_DATA_PORT
     port = encryption_port(spec.labels)
@@ -78,9 +78,10 @@ def update_cluster(
 ) -> None:
     """Replace the settings, and rotate join tokens and the unlock key.
 
-    `version` is the one that the user has read. A join token that is None stays. `new_unlock_key`
-    is used if managers are to be locked and have no key yet, or if it `rotates_unlock_key`.
-    Labels about encryption stay if `spec` leaves them out: no client turns it off unknowingly.
+    `version` is the version that the user has read. None for a join token keeps the current token.
+    `new_unlock_key` is used if managers are to be locked and have no key yet, or if
+    `rotates_unlock_key` is set. Labels about encryption are kept if `spec` omits them, so that no
+    client turns encryption off unknowingly.
 
     Raises:
         InvalidArgument: an invalid setting.
@@ -97,8 +98,8 @@ def update_cluster(
         refuse_published_port(tx.state, encryption_port(spec.labels))
     unlock_key = ""
     if spec.encryption_config.auto_lock_managers:
-        keeps = cluster.unlock_key and not rotates_unlock_key
-        unlock_key = cluster.unlock_key if keeps else new_unlock_key
+        keeps_key = cluster.unlock_key and not rotates_unlock_key
+        unlock_key = cluster.unlock_key if keeps_key else new_unlock_key
     tx.update(
         msgspec.structs.replace(
             cluster,

@@ -27,9 +27,9 @@ def hidden_copies(state: ClusterState, service: Service, former: Service | None)
     bound = _bound_paths(former) if former is not None and former.spec.replicas else set()
     for name in sorted(_bound_paths(service) - bound):
         home = homes_of(state).get(name)
-        having = [node.shown_name for node in state.nodes if _has_data(state, node, name)]
-        others = sorted(one for one in having if home is None or one != home.node_name)
-        if len(having) > 1 or (home is not None and others):
+        nodes_with_data = [node.shown_name for node in state.nodes if _has_data(state, node, name)]
+        others = sorted(one for one in nodes_with_data if home is None or one != home.node_name)
+        if len(nodes_with_data) > 1 or (home is not None and others):
             where = home.node_name if home is not None else "one node"
             yield (
                 f"all tasks of service {service.spec.name} now use volume {name} on {where}, and no"
@@ -45,7 +45,7 @@ def _bound_paths(service: Service) -> set[str]:
 
 
 def _has_data(state: ClusterState, node: Node, name: str) -> bool:
-    """Whether containers may have written to a node's volume, which is not known to be old."""
+    """Whether containers may have written to a node's volume; a known old copy does not count."""
     assert state.cluster is not None
     home = homes_of(state).get(name)
     if is_left_on(state.cluster, name, node) or (home is not None and node.id in home.former_nodes):

@@ -31,14 +31,16 @@ Named = Callable[[str], Iterable[PushedImage]]
 def newest_for(
     state: ClusterState, named: Named, image: str, stacks: Iterable[str]
 ) -> PushedImage | None:
-    """Return what was pushed last under a name, among what counts for each of some stacks.
+    """Return the newest image pushed under a name that all of `stacks` may use.
 
-    With a digest in the name, only the image that has it is returned. `stacks` are names or the
-    patterns of a token; "" stands for services of no stack.
+    If the name has a digest, that image is returned only if its digest matches. `stacks` are names
+    or the patterns of a token. "" stands for services of no stack.
     """
     digest = image.partition("@")[2]
     stacks = tuple(stacks)
-    found = [one for one in named(image) if all(_counts_for(state, one, stack) for stack in stacks)]
+    found = [
+        one for one in named(image) if all(_is_usable_by(state, one, stack) for stack in stacks)
+    ]
     newest = max(found, key=lambda one: one.pushed_at, default=None)
     return None if newest is None or digest not in {"", newest.digest} else newest
 
@@ -52,11 +54,11 @@ def pinned(
 ) -> ServiceSpec:
     """Give a service the digest of the image that a deploy token has pushed for its stack.
 
-    Clients of the Engine API ask for digests without saying for which stack, and so get none of
-    such an image. They then send its tag, with which no node finds it.
+    Clients of the Engine API ask for a digest without naming a stack, so they get no digest for
+    such an image. They then send only the tag, and no node finds the image by its tag.
 
-    The client's `token` may look up only images with the names of its stacks. An update with the
-    same image as in the `former` spec leaves it as it is.
+    The client's `token` may look up only images with the names of its stacks. The spec is returned
+    unchanged if the `former` spec has the same image.
     """
     is_unchanged = former is not None and former.image == spec.image
     if not spec.image or "@" in spec.image or is_unchanged:
@@ -64,7 +66,7 @@ def pinned(
     found = newest_for(state, named, spec.image, (stack_of(spec.labels),))
     if found is None or not found.token:
         return spec
-    if token is not None and not _own_part(token, repository(found.name)):
+    if token is not None and not _own_stack_prefix(token, repository(found.name)):
         return spec
     spec = with_image(spec, found.digest, found.platforms)
     placement = spec.task_template.placement or Placement()
@@ -80,14 +82,14 @@ def check_image_name(token: DeployToken, state: ClusterState, image: str) -> Non
     match, the longest decides: shop-admin-web belongs to shop-admin, if that is known.
     """
     name = repository(image)
-    own = _own_part(token, name)
+    own = _own_stack_prefix(token, name)
     if not own:
         way_out = (
             "its name has to begin with that of the stack (leave `image:` out beside `build:`)"
         )
         raise denied(token, f"use the pushed image {name}", way_out)
     if len(own) < len(owner_of_image(state, name)):
-        raise _of_another_stack(token, name)
+        raise _other_stack_error(token, name)
 
 
 def check_push(
@@ -95,8 +97,8 @@ def check_push(
 ) -> None:
     """Check that a token may push an image under this name, or raise PermissionDenied.
 
-    Besides `check_image_name`, no service of another stack may run an image of that name, unless it
-    is one that was pushed for the token's stacks.
+    The name must pass `check_image_name`. Also, no service of another stack may run an image of
+    that name, unless that image was pushed for the token's stacks.
     """
     check_image_name(token, state, image)
     name = repository(image)
@@ -106,14 +108,14 @@ def check_push(
         if one.token
         and not one.is_stored
         and repository(one.name) == name
-        and any(_counts_for(state, one, stack) for stack in token.stacks)
+        and any(_is_usable_by(state, one, stack) for stack in token.stacks)
     }
     for service in state.services:
         if token.covers(stack_of(service.spec.labels)):
             continue
         for running in images_of(service.spec.task_template):
             if repository(running.lower()) == name and running.partition("@")[2] not in own:
-                raise _of_another_stack(token, name)
+                raise _other_stack_error(token, name)
 
 
 def owner_of_image(state: ClusterState, image: str) -> str:
@@ -122,25 +124,25 @@ def owner_of_image(state: ClusterState, image: str) -> str:
     That is the longest match among the stacks that exist, and those that a deploy token names.
     """
     name = repository(image)
-    owners = (stack for stack in _known_stacks(state) if _begins(name, stack.lower()))
+    owners = (stack for stack in _known_stacks(state) if _begins_with_stack(name, stack.lower()))
     return max(owners, key=len, default="")
 
 
 def stacks_of_image(state: ClusterState, image: PushedImage) -> tuple[str, ...]:
-    """Return the stacks for which an image counts, as a token names them.
+    """Return the stacks that may use a pushed image, as the names or patterns of a token.
 
-    If a release has recorded a token's push that did not store them, and the token is gone, it is
-    the stack to which the image belongs by its name.
+    Earlier releases did not store the stacks with a token's push. If an image has none for that
+    reason, only the stack to which it belongs by its name may use it.
     """
     if not image.token:
         return ("*",)
     return image.stacks or tuple(filter(None, (owner_of_image(state, image.name),)))
 
 
-def _counts_for(state: ClusterState, image: PushedImage, stack: str) -> bool:
+def _is_usable_by(state: ClusterState, image: PushedImage, stack: str) -> bool:
     if not image.token:
         return True
-    # one pattern matches another only if that matches nothing more
+    # `stack` may be a pattern itself. It matches only patterns that cover all that it covers.
     patterns = stacks_of_image(state, image)
     return stack not in {"", ENTRY} and any(fnmatchcase(stack, pattern) for pattern in patterns)
 
@@ -153,7 +155,7 @@ def _known_stacks(state: ClusterState) -> frozenset[str]:
     return frozenset(known - {""})
 
 
-def _own_part(token: DeployToken, name: str) -> str:
+def _own_stack_prefix(token: DeployToken, name: str) -> str:
     """Return the longest beginning of an image's name that is a stack of the token, "" for none.
 
     Names of images have no capital letters: shop-web is of stack Shop, too.
@@ -167,12 +169,13 @@ def _own_part(token: DeployToken, name: str) -> str:
     return ""
 
 
-def _begins(name: str, stack: str) -> bool:
+def _begins_with_stack(name: str, stack: str) -> bool:
     return name == stack or (name.startswith(stack) and name[len(stack)] in "-_/")
 
 
-def _of_another_stack(token: DeployToken, name: str) -> PermissionDenied:
-    own = _own_part(token, name)
+def _other_stack_error(token: DeployToken, name: str) -> PermissionDenied:
+    """Return the refusal of a name that may be another stack's; it suggests another name."""
+    own = _own_stack_prefix(token, name)
     other = f"{own}/{name[len(own) + 1 :] or 'app'}"
     if other == name:
         other = f"{name}-{own}"

@@ -19,7 +19,7 @@ def check_managers(state: ClusterState, spec: NetworkSpec) -> None:
     """Check that every manager could lead a cluster with this network.
 
     Raises:
-        FailedPrecondition: the network has IPv6, which a manager's views would leave out.
+        FailedPrecondition: the network has IPv6, which an older manager would turn off as leader.
     """
     if not spec.enable_ipv6 or spec.ingress:
         return
@@ -39,11 +39,13 @@ def check_managers(state: ClusterState, spec: NetworkSpec) -> None:
 def with_named_addresses(state: ClusterState, spec: ServiceSpec) -> ServiceSpec:
     """Return a spec whose task template has the IPv6 addresses that its only task can get.
 
-    A task has no other record of them, so it is replaced when the service gets more replicas.
+    Only a service with a single task gets the fixed addresses that its spec names. They are
+    recorded nowhere but in the template, so the task is replaced when the service gets more
+    replicas.
     """
     named = {
         network.spec.name + NAMED: canonical(address)
-        for network, address in _named(state, spec)
+        for network, address in _requested_addresses(state, spec)
         if has_ipv6(network) and not fixed_address_problem(spec)
     }
     if not named:
@@ -55,7 +57,7 @@ def with_named_addresses(state: ClusterState, spec: ServiceSpec) -> ServiceSpec:
 
 def unused_addresses(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
     """Yield a sentence for each named IPv6 address that no task gets."""
-    for network, address in _named(state, spec):
+    for network, address in _requested_addresses(state, spec):
         name = network.spec.name
         why = fixed_address_problem(spec) if has_ipv6(network) else f"network {name} has no IPv6"
         if why:
@@ -63,7 +65,7 @@ def unused_addresses(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
             yield f"{place}: {address} is stored but not assigned to tasks: {why}"
 
 
-def _named(state: ClusterState, spec: ServiceSpec) -> Iterator[tuple[Network, str]]:
+def _requested_addresses(state: ClusterState, spec: ServiceSpec) -> Iterator[tuple[Network, str]]:
     """Yield each network in which a spec asks for a fixed IPv6 address, with that address."""
     by_network = decode_extensions(spec.labels).networks
     if not by_network:

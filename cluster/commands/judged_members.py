@@ -1,8 +1,8 @@
 """Lists the members of a service's spec that were reviewed for use with deploy tokens.
 
-`token_policy` says which of these need a permission, and `token_scope` which must not name what is
-of another stack. Any other member is closed to tokens without the permission "privileged", until
-it has been reviewed and added here.
+Reviewed members are called judged. `token_policy` says which of them need a permission, and
+`token_scope` which must not name objects of another stack. Any other member is closed to tokens
+without the permission "privileged", until it has been reviewed and added here.
 """
 
 from collections.abc import Iterator, Mapping
@@ -100,6 +100,7 @@ def unjudged_members(spec: ServiceSpec) -> Iterator[str]:
 
 
 def _unjudged(value: object, place: str) -> Iterator[str]:
+    """Walk a value recursively, and yield the unlisted members that differ from their defaults."""
     if isinstance(value, tuple):
         for number, item in enumerate(value):
             yield from _unjudged(item, f"{place}[{number}]")

@@ -1,7 +1,8 @@
 """Locks a stack during a deployment: a lease keeps other clients from changing its objects.
 
-A lease is short, and its holder renews it while the deployment lasts. `stack unlock` breaks it.
-`guarded_store` checks each change of the API with `check_leased_changes`.
+A lease is a lock that expires after a short time, so its holder renews it while the deployment
+lasts. The holder identifies itself by the lease's random token, which is no deploy token. `stack
+unlock` breaks it. `guarded_store` checks each change of the API with `check_leased_changes`.
 """
 
 from typing import Final
@@ -61,7 +62,9 @@ def _remove_abandoned(tx: Transaction) -> None:
 
 
 def release_lease(tx: Transaction, name: str, token: str) -> None:
-    """Release a lease; one that has expired or has another token is left alone.
+    """Release a lease, unless the stack's lease has another token.
+
+    A stack that has neither revisions nor services is deleted with its lease.
 
     Raises:
         AlreadyExists: the lease was broken, so that other clients may have changed the stack.
@@ -69,7 +72,7 @@ def release_lease(tx: Transaction, name: str, token: str) -> None:
     stack = tx.state.stack_by_name(name)
     if stack is None or stack.lease is None or stack.lease.token != token:
         return
-    _check_broken(stack, token)
+    _check_not_broken(stack, token)
     if stack.revision or has_services(tx.state, name):
         tx.update(replace(stack, lease=None))
     else:
@@ -88,11 +91,11 @@ def check_lease(tx: Transaction, name: str, token: str) -> None:
     """Check that no other client holds the stack's lease.
 
     Raises:
-        AlreadyExists: another client does, or the lease of this token was broken.
+        AlreadyExists: another client holds it, or the lease of this token was broken.
     """
     stack = tx.state.stack_by_name(name)
-    _check_broken(stack, token)
-    _check(stack, name, token, tx.now)
+    _check_not_broken(stack, token)
+    _check_not_held_by_other(stack, name, token, tx.now)
 
 
 def check_leased_changes(tx: Transaction, before: ClusterState, token: str) -> None:
@@ -102,13 +105,13 @@ def check_leased_changes(tx: Transaction, before: ClusterState, token: str) -> N
     none.
 
     Raises:
-        AlreadyExists: it does.
+        AlreadyExists: another client holds the lease of a changed stack.
     """
     items = [change.item for change in tx.changes]
     formers = (before.table_of(item).get(item.id) for item in items)
     leased = (i for i in (*items, *formers) if isinstance(i, Service | Network | Secret | Config))
     for name in sorted({stack_of(item.spec.labels) for item in leased} - {""}):
-        _check(before.stack_by_name(name), name, token, tx.now)
+        _check_not_held_by_other(before.stack_by_name(name), name, token, tx.now)
 
 
 def held_lease(stack: Stack | None, now: Timestamp) -> Lease | None:
@@ -117,7 +120,7 @@ def held_lease(stack: Stack | None, now: Timestamp) -> Lease | None:
     return lease if lease is not None and lease.until > now else None
 
 
-def _check_broken(stack: Stack | None, token: str) -> None:
+def _check_not_broken(stack: Stack | None, token: str) -> None:
     lease = stack.lease if stack else None
     if stack is not None and lease is not None and lease.broken_by and lease.token == token:
         raise AlreadyExists(
@@ -125,7 +128,7 @@ def _check_broken(stack: Stack | None, token: str) -> None:
         )
 
 
-def _check(stack: Stack | None, name: str, token: str, now: Timestamp) -> None:
+def _check_not_held_by_other(stack: Stack | None, name: str, token: str, now: Timestamp) -> None:
     lease = held_lease(stack, now)
     if lease is None or lease.token == token:
         return

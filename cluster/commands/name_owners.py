@@ -2,6 +2,9 @@
 
 `token_scope` asks this about the names of volumes and services. Such a name begins with the name of
 its stack, so it has an owner even if the object does not exist yet.
+
+A volume is "set aside" when a recovery replaces it and keeps its data under a name that ends in
+``-aside-DATE-TIME``.
 """
 
 import re
@@ -25,15 +28,15 @@ _ASIDE: Final = re.compile(r"-aside-\d{8}-\d{6}$")
 
 
 class OtherStacks:
-    """The stacks of others in one state, which is read once, for however many names."""
+    """The stacks that a token does not cover; the state is read once for all questions."""
 
     def __init__(self, state: ClusterState, token: DeployToken) -> None:
-        """Read `state` when needed; all stacks are others' that `token` does not cover."""
+        """Keep `state`, which is read when the first question needs it."""
         self._state = state
         self._token = token
 
     def owner_of_name(self, name: str) -> str:
-        """Return the stack that a name begins with; "" for none, and for one of the token's.
+        """Return the other stack that a name begins with; "" if it is no stack's or the token's.
 
         a_b_c may be b_c of stack a, or c of stack a_b. The longest name decides among the stacks
         that exist and those of the token.
@@ -44,10 +47,11 @@ class OtherStacks:
         return owner
 
     def owner_of_volume(self, volume: str) -> str:
-        """Return the stack that may own a volume, as `owner_of_name` does.
+        """Return the other stack that may own a volume, "" for none.
 
-        But what another stack mounts, or was made for one, is its own. A volume that was set aside
-        has the owner of the volume that it was.
+        `owner_of_name` decides first. A stack whose name begins the volume's name also owns the
+        volume if it mounts it, or if the volume was made for it. A volume that was set aside has
+        the owner of the original volume.
         """
         return self._owner(volume) or self._owner(_ASIDE.sub("", volume))
 
@@ -68,7 +72,7 @@ class OtherStacks:
             return owner
         found = set(self._volumes.get(volume, ()))
         for stack in self._stacks_in(volume):
-            if any(_mounts(one, volume) for one in self._services[stack]):
+            if any(_mounts_volume(one, volume) for one in self._services[stack]):
                 found.add(stack)
         return min((one for one in found if volume.startswith(f"{one}_")), default="")
 
@@ -89,7 +93,7 @@ class OtherStacks:
 
     @cached_property
     def _services(self) -> Mapping[str, list[Service]]:
-        """The services of each stack."""
+        """The services of each stack that the token does not cover."""
         found: dict[str, list[Service]] = {plain_name(one.name): [] for one in self._state.stacks}
         for service in self._state.services:
             found.setdefault(stack_of(service.spec.labels), []).append(service)
@@ -97,7 +101,7 @@ class OtherStacks:
 
     @cached_property
     def _volumes(self) -> Mapping[str, set[str]]:
-        """The stacks for which volumes were made; these may be gone."""
+        """For each volume, the other stacks that its labels name; these stacks may be gone."""
         found: defaultdict[str, set[str]] = defaultdict(set)
         for node in self._state.nodes:
             for volume in node.volumes or ():
@@ -107,6 +111,6 @@ class OtherStacks:
         return found
 
 
-def _mounts(service: Service, volume: str) -> bool:
+def _mounts_volume(service: Service, volume: str) -> bool:
     runs = runs_of(service.spec)
     return any(volume in volumes_of_service(replace(service, spec=run.spec)) for run in runs)

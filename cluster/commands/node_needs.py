@@ -1,8 +1,9 @@
 """Finds the paths and devices that changed services need, and that their nodes lack.
 
-A trial of a deployment (`stack_trial`) gives the state, and the nodes say which paths they have.
-Only what is certain to fail is refused; the rest is a warning. A deployment asks them again, and
-records with each service which nodes have its paths, so that the scheduler tries these first.
+A trial run of a deployment (`stack_trial`) gives the state that would result, and the nodes report
+which paths they have. Only what is certain to fail is refused. The rest is a warning. The real
+deployment asks the nodes again, and records with each service which nodes have its paths, so that
+the scheduler tries these first.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -62,14 +63,17 @@ class _Need(NamedTuple):
     """What one service needs of its nodes."""
 
     service: Service
-    nodes: list[Node]  # that may get its tasks
-    reason: str  # why its storage allows no others
-    paths: dict[str, str]  # each with its member
-    starts_tasks: bool  # at once, so that the deployment fails if they cannot run
+    nodes: list[Node]  # the nodes that may get its tasks
+    reason: str  # an addition to messages, if its storage rules out other nodes
+    paths: dict[str, str]  # for each path, the member of the spec that names it
+    starts_tasks: bool  # tasks start at once, so the deployment fails if they cannot run
 
 
 class NodeNeeds:
-    """The needs of some services of one stack; `nodes` are to be asked for `paths`."""
+    """The needs of some services of one stack.
+
+    The caller asks `nodes` whether they have `paths`, and passes their reports to `lacks`.
+    """
 
     def __init__(
         self, before: ClusterState, state: ClusterState, names: Iterable[str], now: Timestamp
@@ -81,21 +85,22 @@ class NodeNeeds:
         services = filter(None, map(state.service_by_name, names))
         self._needs = [self._need(before, one) for one in services if _has_tasks(one.spec)]
         self.nodes = {node.id: node for one in self._needs if one.paths for node in one.nodes}
-        self.paths = _one_query(path for one in self._needs for path in one.paths)
+        self.paths = _limited_to_one_query(path for one in self._needs for path in one.paths)
 
     def lacks(self, reports: Mapping[NodeId, PathsReport]) -> Iterator[Lack]:
         """Yield what is lacking; a node without a report may have any path."""
         numbers = {path: number for number, path in enumerate(self.paths)}
         for need in self._needs:
-            yield from self._of_devices(need)
+            yield from self._lack_of_devices(need)
             for path in need.paths:
                 if path not in numbers:  # it did not fit into the query
                     continue
                 answers = _answers_about(numbers[path], need.nodes, reports)
                 if answers.missing:
-                    yield self._of_path(need, path, answers)
+                    yield self._lack_of_path(need, path, answers)
 
     def _need(self, before: ClusterState, service: Service) -> _Need:
+        """Collect the paths that a service needs, and the nodes that may run its tasks."""
         spec = service.spec
         former = before.service(service.id)
         paths: dict[str, str] = {}
@@ -106,7 +111,7 @@ class NodeNeeds:
         nodes = self._fitting(placement.constraints) if paths or _device_member(spec) else []
         reason = ""
         if nodes and not spec.is_global and is_single(spec):
-            place = self._places.place_of(self._task(service))
+            place = self._places.place_of(self._sample_task(service))
             if bound := [node for node in nodes if node.id in place.nodes]:
                 if len(bound) < len(nodes):
                     reason = _HELD
@@ -119,15 +124,15 @@ class NodeNeeds:
         starts_tasks = not keeps_tasks and not schedule_of(spec.labels)
         return _Need(service, nodes, reason, paths, starts_tasks)
 
-    def _task(self, service: Service) -> Task:
+    def _sample_task(self, service: Service) -> Task:
         return new_task(service, 1, "", now=self._now)
 
-    def _of_devices(self, need: _Need) -> Iterator[Lack]:
+    def _lack_of_devices(self, need: _Need) -> Iterator[Lack]:
         """Yield a lack if it is known that none of a service's nodes has its devices."""
         member = _device_member(need.service.spec)
         if not member or not need.nodes:
             return
-        wanted = requirements_of(self._task(need.service), self._state)
+        wanted = requirements_of(self._sample_task(need.service), self._state)
         for node in need.nodes:
             if node.description is None:
                 return
@@ -149,7 +154,7 @@ class NodeNeeds:
             need.service.spec.name, member, text, "unschedulable" if need.starts_tasks else ""
         )
 
-    def _of_path(self, need: _Need, path: str, answers: _NodesByAnswer) -> Lack:
+    def _lack_of_path(self, need: _Need, path: str, answers: _NodesByAnswer) -> Lack:
         """Describe a path that some nodes lack, with the advice that suits their number."""
         present, missing, unknown = answers
         text = f"{path} does not exist on {name_some(missing, _NAMED)}"
@@ -200,7 +205,7 @@ def paths_to_find(state: ClusterState, specs: Iterable[ServiceSpec]) -> tuple[st
     """Return the absolute paths that decide where the tasks of some services can start."""
     volumes = VolumePlaces(state, Timestamp(0))
     placed = (spec for spec in specs if not spec.is_global)
-    return _one_query(path for spec in placed for path, _ in _paths_of(spec, volumes))
+    return _limited_to_one_query(path for spec in placed for path, _ in _paths_of(spec, volumes))
 
 
 def record_paths(
@@ -209,7 +214,10 @@ def record_paths(
     paths: Sequence[str],
     reports: Mapping[NodeId, PathsReport],
 ) -> None:
-    """Store with each named service the nodes that have all its paths, unless none lacks one."""
+    """Store with each named service the nodes that have all its paths.
+
+    If no node lacks a path, an empty list is stored.
+    """
     state_by_path = {
         node: dict(zip(paths, report.states, strict=True)) for node, report in reports.items()
     }
@@ -244,8 +252,8 @@ def _answers_about(
     )
 
 
-def _one_query(paths: Iterable[str]) -> tuple[str, ...]:
-    """Return as many of some paths as nodes accept at once."""
+def _limited_to_one_query(paths: Iterable[str]) -> tuple[str, ...]:
+    """Return the first distinct paths, as many as a node accepts in one query."""
     asked = [*dict.fromkeys(paths)][:MOST_PATHS]
     while sum(map(len, asked)) > MOST_CHARACTERS:
         asked.pop()
@@ -267,7 +275,7 @@ def _paths_of(spec: ServiceSpec, volumes: VolumePlaces) -> Iterator[tuple[str, s
         if driver and driver.name in {"", "local"}:
             options = driver.options or {}
         is_bind = "bind" in options.get("o", "") and options.get("device", "").startswith("/")
-        if is_bind and not volumes.reported_on(mount.source):  # one that exists keeps its options
+        if is_bind and not volumes.reported_on(mount.source):  # an existing volume ignores them
             member = f"{CONTAINER}.Mounts[{number}].VolumeOptions.DriverConfig.Options.device"
             yield options["device"], member
     container = extensions_of(spec.task_template).container

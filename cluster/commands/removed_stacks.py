@@ -1,8 +1,9 @@
 """Archives removed stacks for a day, so that a rollback can restore them.
 
 When the last service of a stack is removed, its revisions move to an archived name that no stack
-can have. The newest one also stores the stack's secrets and configs, which the client removes next.
-A new stack with the same name deletes the archive.
+can have. The newest revision also stores the stack's secrets and configs, as the client removes
+these next. They are stored among its registry logins (`_FILE`). A new stack with the same name
+deletes the archive.
 
 The name itself is reserved for longer: the stack's volumes are still on the nodes, and a deploy
 token for a stack with a similar name must not get them (`token_scope`).
@@ -42,7 +43,7 @@ _ID_BYTES: Final = 16  # of the hash of a name, from which the reserving object 
 
 KEPT_STACKS: Final = 100
 KEPT_BYTES: Final = 32 << 20
-"""Size of all archived stacks, with their secrets and configs; the newest one always stays."""
+"""Limits the size of all archives, with secrets and configs. The newest archive always stays."""
 
 KEPT_NAMES: Final = 1000
 
@@ -51,7 +52,7 @@ _FILE: Final = ":file"
 wherever they are stored, and never shown."""
 
 _LARGEST: Final = 16 << 20  # in Base64; room for the project files of the last revision
-_files = msgspec.msgpack.Decoder(Secret | Config)
+_file_decoder = msgspec.msgpack.Decoder(Secret | Config)
 
 
 def archive_stack(tx: Transaction, name: str) -> None:
@@ -59,7 +60,9 @@ def archive_stack(tx: Transaction, name: str) -> None:
     delete_archive(tx, name)
     revisions = tx.state.revisions_of(name)
     for revision in revisions:
-        kept = tuple(_files_of(tx.state, name, revisions)) if revision is revisions[-1] else ()
+        kept = (
+            tuple(_files_as_logins(tx.state, name, revisions)) if revision is revisions[-1] else ()
+        )
         # without references, secrets and configs can be removed
         hidden = replace(revision, stack=archived_name(name), secrets=(), configs=())
         tx.update(replace(hidden, logins=(*revision.logins, *kept)))
@@ -75,7 +78,7 @@ def restore_archive(tx: Transaction, name: str) -> None:
     for revision in revisions:
         for login in revision.logins:
             if login.service == _FILE:
-                item = _files.decode(base64.b64decode(login.auth.encoded))
+                item = _file_decoder.decode(base64.b64decode(login.auth.encoded))
                 if item.id not in tx.state.table_of(item):
                     tx.create(item)
     for revision in revisions:
@@ -122,12 +125,12 @@ class RemovedStacks:
 
     def reconcile(self, state: ClusterState, key: str, now: Timestamp, new_id: NewId) -> Plan:  # noqa: ARG002
         """Delete archives after a day, and the oldest ones beyond the limits."""
-        names = [one for one in state.stacks if is_archived(one.name)]
-        names.sort(key=lambda one: -one.meta.created_at)
-        archives = (state.revisions_of(stack.name) for stack in names)
+        reservations = [one for one in state.stacks if is_archived(one.name)]
+        reservations.sort(key=lambda one: -one.meta.created_at)
+        archives = (state.revisions_of(stack.name) for stack in reservations)
         removed = [revisions for revisions in archives if revisions]
         removed.sort(key=lambda one: -one[-1].meta.updated_at)
-        surplus: list[Stack | StackRevision] = list(names[KEPT_NAMES:])
+        surplus: list[Stack | StackRevision] = list(reservations[KEPT_NAMES:])
         wake_at: Timestamp | None = None
         size = 0
         for number, revisions in enumerate(removed):
@@ -141,12 +144,12 @@ class RemovedStacks:
         return Plan(delete=tuple(surplus), wake_at=wake_at) if surplus or wake_at else NOTHING
 
 
-def _files_of(
+def _files_as_logins(
     state: ClusterState, name: str, revisions: Sequence[StackRevision]
 ) -> Iterator[ServiceLogin]:
     """Yield the stack's own secrets and configs that its revisions use, up to `_LARGEST` bytes.
 
-    Those of newer revisions come first.
+    Each is encoded as a registry login of the service `_FILE`. Those of newer revisions come first.
     """
     found: dict[str, File] = {}
     for revision in reversed(revisions):

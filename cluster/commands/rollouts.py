@@ -9,11 +9,13 @@ to. This reconciler on the leader does the rest, also when the client or the lea
                                                  │
                                                  └──they do not──> stuck
 
-A deployment that is held still goes back if a task has only passed its early health check.
+"Held" means that the deployment has succeeded. It still goes back if a task fails that had passed
+only its early health check. Surplus objects are those that the deployment prunes.
 
-If there was no revision before, all objects of the deployment are removed, a few seconds after the
-failure: the client still reads the last log lines of the failed task. Surplus networks are removed
-after the last task of a removed service has left them.
+If there was no
+revision before, all objects of the deployment are removed, a few seconds after the failure: the
+client still reads the last log lines of the failed task. Surplus networks are removed after the
+last task of a removed service has left them.
 
 `cluster.orchestrator.rollout_outcome` judges the tasks; `stacks` returns to the revision.
 """
@@ -73,7 +75,7 @@ class Rollouts:
 
     def keys_of(self, change: Change, state: ClusterState) -> Iterable[str]:
         """Return the stack that a change concerns."""
-        may_fail = False  # a deployment that is held
+        may_fail = False  # whether the change may show a late failure of a held deployment
         match change.item:
             case Stack() as stack:
                 name = stack.name
@@ -85,7 +87,7 @@ class Rollouts:
                 may_fail = task.status.is_unconfirmed and task.status.state.is_terminal
             case _:
                 return ()
-        return (name,) if name and (may_fail or _pending(state, name)) else ()
+        return (name,) if name and (may_fail or _unfinished_rollout(state, name)) else ()
 
     def all_keys(self, state: ClusterState) -> Iterable[str]:
         """Return all stacks with an atomic deployment."""
@@ -101,7 +103,7 @@ class Rollouts:
                 if failed := rollout_outcome.late_failure(state, service, held, now):
                     wake_at = _roll_back(tx, key, held, failed, new_id)
                     return _plan(tx.changes, wake_at)
-        if (rollout := _pending(state, key)) is None:
+        if (rollout := _unfinished_rollout(state, key)) is None:
             return NOTHING
         if rollout.is_pruning:
             _prune_networks(tx, key, rollout, new_id)
@@ -110,30 +112,37 @@ class Rollouts:
         if rollout.state == "going back" and not rollout.former:
             wake_at = _remove_all(tx, key, rollout)
         else:
-            wake_at = _judge(tx, key, rollout, new_id)
+            wake_at = _advance(tx, key, rollout, new_id)
         return _plan(tx.changes, wake_at)
 
 
-def _pending(state: ClusterState, name: str) -> Rollout | None:
+def _unfinished_rollout(state: ClusterState, name: str) -> Rollout | None:
+    """Return a stack's rollout if it is undecided, is going back or is still pruning."""
     stack = state.stack_by_name(name)
     rollout = stack.rollout if stack else None
     is_open = rollout is not None and (rollout.is_pending or rollout.is_pruning)
     return rollout if is_open else None
 
 
-def _judge(tx: Transaction, name: str, rollout: Rollout, new_id: NewId) -> Timestamp | None:
+def _advance(tx: Transaction, name: str, rollout: Rollout, new_id: NewId) -> Timestamp | None:
+    """Evaluate a rollout's tasks, store its next state, and complete it or roll it back.
+
+    The result is the time at which to evaluate it again, None if no timer is needed.
+    """
     goes_back = rollout.state == "going back"
     match rollout_outcome.evaluate_rollout(tx.state, name, rollout, tx.now):
         case rollout_outcome.Undecided() as undecided:
-            _store(tx, name, replace(rollout, steady_since=undecided.steady_since))
+            _store_rollout(tx, name, replace(rollout, steady_since=undecided.steady_since))
             return undecided.wake_at
         case rollout_outcome.Succeeded() if goes_back:
-            _store(tx, name, replace(rollout, state="back"))
+            _store_rollout(tx, name, replace(rollout, state="back"))
         case rollout_outcome.Succeeded():
             _complete(tx, name, replace(rollout, state="held", steady_since=tx.now), new_id)
         case Failure() as failed if goes_back:
             problem = f"{rollout.reason}; and revision {rollout.former} does not run either: "
-            _store(tx, name, replace(rollout, state="stuck", reason=problem + failed.reason))
+            _store_rollout(
+                tx, name, replace(rollout, state="stuck", reason=problem + failed.reason)
+            )
         case Failure() as failed:
             return _roll_back(tx, name, rollout, failed, new_id)
     return None
@@ -142,7 +151,7 @@ def _judge(tx: Transaction, name: str, rollout: Rollout, new_id: NewId) -> Times
 def _complete(tx: Transaction, name: str, rollout: Rollout, new_id: NewId) -> None:
     """Complete a deployment, and remove its surplus services."""
     before = tx.state
-    _store(tx, name, rollout)
+    _store_rollout(tx, name, rollout)
     ids = set(rollout.surplus_services)
     surplus = [one for one in services_of_stack(before, name) if one.id in ids]
     drop_services(tx, surplus)
@@ -167,7 +176,7 @@ def _prune_networks(tx: Transaction, name: str, rollout: Rollout, new_id: NewId)
         if network is not None and stack_of(network.spec.labels) == name:
             with contextlib.suppress(ClusterError):  # a service uses it
                 remove_network(tx, network_id)
-    _store(tx, name, replace(rollout, surplus_services=(), surplus_networks=waiting))
+    _store_rollout(tx, name, replace(rollout, surplus_services=(), surplus_networks=waiting))
     if waiting:
         return
     record_revision(tx, name, new_id, message=PRUNED, author=rollout.author)
@@ -197,6 +206,12 @@ def _has_former_tasks(state: ClusterState, network_id: NetworkId, name: str) -> 
 def _roll_back(
     tx: Transaction, name: str, rollout: Rollout, failed: Failure, new_id: NewId
 ) -> Timestamp | None:
+    """Begin to undo a failed deployment, and return when to look at it again.
+
+    The former revision is restored in a transaction of its own, so that a failed attempt changes
+    nothing and only marks the rollout as stuck. A first deployment has no such revision, and
+    `_remove_all` removes it later.
+    """
     back = replace(
         rollout,
         state="going back",
@@ -209,7 +224,7 @@ def _roll_back(
         surplus_networks=(),
     )
     if not rollout.former:
-        _store(tx, name, back)
+        _store_rollout(tx, name, back)
         return after(tx.now, REMOVAL_PAUSE_NS)
     attempt = Transaction(tx.state, tx.now)
     message = BACK_AFTER_FAILURE.format(rollout.former, rollout.revision)
@@ -217,16 +232,21 @@ def _roll_back(
         revision = find_revision(tx.state, name, rollout.former)
         restore_revision(attempt, name, revision, new_id, author=rollout.author, message=message)
     except ClusterError as error:
-        _store(tx, name, replace(back, state="stuck", reason=f"{failed.reason}; and {error}"))
+        _store_rollout(
+            tx, name, replace(back, state="stuck", reason=f"{failed.reason}; and {error}")
+        )
         return None
-    _store(attempt, name, back)
+    _store_rollout(attempt, name, back)
     record(attempt, tx.state, CLUSTER_ITSELF, "stack rollback")
     tx.carry_out(_plan(attempt.changes, None))
-    return _judge(tx, name, back, new_id)  # unchanged services may run already
+    return _advance(tx, name, back, new_id)  # unchanged services may run already
 
 
 def _remove_all(tx: Transaction, name: str, rollout: Rollout) -> Timestamp | None:
-    """Remove the objects of a first deployment; it has ended when the last task is removed."""
+    """Remove the objects of a failed first deployment, or return when that is due.
+
+    The rollout reaches the state "back" once the stack's last task is gone.
+    """
     due = after(rollout.began_at, REMOVAL_PAUSE_NS)
     if tx.now < due:
         return due
@@ -243,11 +263,11 @@ def _remove_all(tx: Transaction, name: str, rollout: Rollout) -> Timestamp | Non
             remove()
     record(tx, before, CLUSTER_ITSELF, "stack rollback")
     if not any(stack_of(task.service_labels) == name for task in tx.state.tasks):
-        _store(tx, name, replace(rollout, state="back"))
+        _store_rollout(tx, name, replace(rollout, state="back"))
     return None
 
 
-def _store(tx: Transaction, name: str, rollout: Rollout) -> None:
+def _store_rollout(tx: Transaction, name: str, rollout: Rollout) -> None:
     stack = tx.state.stack_by_name(name)
     assert stack is not None, "a stack is kept until its deployment has ended"
     tx.update(replace(stack, rollout=rollout))

@@ -1,8 +1,9 @@
 """Keeps a renamed service from writing to its storage beside the service that it replaces.
 
 The managers cannot see a rename. They see a service that begins to write to the storage of an old
-one, which the compose files no longer name. `stacks` removes the old one in the same transaction,
-or refuses the deployment. The scheduler then lets the new task wait until the old one has stopped.
+one, which the compose files no longer name (an "unnamed" service). `stacks` removes the old one in
+the same transaction, or refuses the deployment. The scheduler then lets the new task wait until the
+old one has stopped.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -28,8 +29,9 @@ _COMPARED_SLOTS: Final = 32  # a spec that is not checked yet may ask for any nu
 class SecondWriter(NamedTuple):
     """Storage that both an `old` and a `new` service write to.
 
-    With `is_new` the latter begins to. With `is_refused` at least one of them is not global:
-    agents on all nodes often write side by side, as to /var/log.
+    `is_new` says that the `new` service has not written there before. `is_refused` says that at
+    least one of the two is not global. Two global services are allowed, as agents on all nodes
+    often write side by side, for example to /var/log.
     """
 
     old: Service
@@ -39,7 +41,7 @@ class SecondWriter(NamedTuple):
     is_refused: bool
 
     def __str__(self) -> str:
-        """Say it to users."""
+        """Describe the two writers for users."""
         return f"services {self.old.spec.name} and {self.new} both write to {self.storage}"
 
 
@@ -64,7 +66,8 @@ def second_writers(
     if not writing:
         return
     mentioned: set[_Mention] = set()
-    # Once all old writers have been named for a case, a global and a replicated one stand for them.
+    # The first service with a given `case` is paired with all old writers. Later services with
+    # that case are paired only with one global and one replicated example of them.
     examples: dict[object, Collection[Service]] = {}
     for spec in specs:
         present = state.service_by_name(spec.name)
@@ -124,8 +127,8 @@ def half_renamed(revisions: Sequence[StackRevision], number: int) -> str:
 def written_by(service: Service) -> set[Storage]:
     """Return the lasting storage that a service writes to, or would if it were scaled up.
 
-    Beyond what it keeps on a node, that is what all nodes have: network file systems, and paths
-    that are the same everywhere.
+    This includes the data that the service keeps on one node, and also storage that all nodes have:
+    network file systems, and paths that are the same everywhere.
     """
     spec = service.spec
     slots = slots_of(service)[:_COMPARED_SLOTS]

@@ -98,7 +98,7 @@ def update_file(tx: Transaction, text: str, version: int, spec: FileSpec, new_id
     old = file.spec
     if spec.name != old.name:
         raise InvalidArgument(ONLY_LABELS)
-    # the same text makes another file as a template
+    # The same data with another templating driver counts as new content.
     is_other_template = spec.templating not in {None, old.templating}
     if spec.data and (spec.data != old.data or is_other_template):
         _rotate(tx, file, _new_version(file, spec, version), new_id)
@@ -128,6 +128,10 @@ def _new_version(file: File, spec: FileSpec, version: int) -> FileSpec:
 
 
 def _rotate(tx: Transaction, before: File, wanted: FileSpec, new_id: NewId) -> None:
+    """Give a file's name to new content, switch its services over, and delete unused versions.
+
+    If an older version has the wanted content, that object gets the name back.
+    """
     kind = kind_of(wanted)
     content = (wanted.data, wanted.templating)
     same = [v for v in _versions(tx.state, before) if (v.spec.data, v.spec.templating) == content]
@@ -184,6 +188,8 @@ def _update_services(tx: Transaction, kind: FileKind, before_id: str, target: Fi
 
 
 def _referring(spec: ServiceSpec, kind: FileKind, replaced: set[str], target: File) -> ServiceSpec:
+    """Return a spec that refers to `target` instead of the files with the IDs `replaced`."""
+
     def change(of_kind: FileKind, file_id: str, name: str) -> tuple[str, str]:
         is_old = of_kind == kind and file_id in replaced
         return (target.id, target.spec.name) if is_old else (file_id, name)

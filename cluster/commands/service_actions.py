@@ -36,8 +36,8 @@ def restarted(spec: ServiceSpec) -> ServiceSpec:
 def with_image(spec: ServiceSpec, digest: str, platforms: tuple[Platform, ...]) -> ServiceSpec:
     """Return a spec whose image has this digest; its tag remains.
 
-    Of the platforms that the spec names, those remain for which the image is made; if it is made
-    for none of them, its own take their place.
+    The spec keeps those of its platforms that are among the image's `platforms`. If there is no
+    such platform, it gets the image's platforms instead.
     """
     template = spec.task_template
     container = replace(template.container, image=f"{tag_of(spec)}@{digest}")

@@ -2,8 +2,11 @@
 
 `cluster.rules.services` has the rules that hold in every cluster; the first problem is reported.
 
-`services` and `stacks` call this module before they store a spec. `service_warnings` reports what a
-valid spec has without effect, `token_policy` what a deploy token may not use.
+`services` and `stacks` call this module before they store a spec. `service_warnings` reports valid
+settings that have no effect, and `token_policy` refuses those that a deploy token may not use.
+
+The extension label (`EXTENSION_LABEL`) holds, as JSON, the settings that the Engine API has no
+members for.
 """
 
 from msgspec.structs import replace
@@ -50,8 +53,8 @@ def validate_service_spec(
 
     The stored spec has the defaults that the API shows, names networks by ID, and holds the
     settings of the extension label as typed members of the task template. `former` is the service's
-    present spec, None for a new service. Only `must_start` refuses settings with which no task can
-    start: clients of the Engine API rely on Docker Swarm's accepting them.
+    present spec, None for a new service. Settings with which no task can start are refused only
+    with `must_start`, because Docker Swarm accepts them and its clients rely on that.
 
     Raises:
         InvalidArgument: an invalid member.
@@ -68,7 +71,7 @@ def validate_service_spec(
     template = replace(_with_network_ids(state, template), extensions=extensions)
     networks = template.networks if spec.networks else ()
     spec = replace(spec, task_template=template, networks=networks)
-    _check_hooks(state, template)
+    _check_managers_support_hooks(state, template)
     _check_guards(state, template)
     published = former.endpoint_spec.ports if former and former.endpoint_spec else ()
     refuse_tunnel_ports(state, ports, published)
@@ -209,7 +212,7 @@ def _network_id(state: ClusterState, text: str, place: str) -> str:
     return network.id
 
 
-def _check_hooks(state: ClusterState, template: TaskSpec) -> None:
+def _check_managers_support_hooks(state: ClusterState, template: TaskSpec) -> None:
     if not has_hooks(template):
         return
     for node in state.nodes:
@@ -221,7 +224,7 @@ def _check_hooks(state: ClusterState, template: TaskSpec) -> None:
 
 
 def _check_guards(state: ClusterState, template: TaskSpec) -> None:
-    """Refuse what an older manager would drop from the stored service (decision 0030)."""
+    """Refuse x-allow if an older manager would drop it from the stored service (decision 0030)."""
     if not any(port.allow for port in extensions_of(template).ports):
         return
     for node in state.nodes:

@@ -71,7 +71,7 @@ def _ignored_network_settings(spec: ServiceSpec) -> Iterator[str]:
 
 
 def _ports_on_older_nodes(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
-    """Name the nodes that keep a port with allowed sources closed, as they do not know them."""
+    """Name the older nodes that do not support x-allow, and so keep such a port closed."""
     guarded = any(port.allow for port in port_settings_of(spec.labels or {}))
     nodes = state.nodes if guarded else ()
     if older := sorted(n.shown_name for n in nodes if n.description and not n.supports(PORTS)):
@@ -129,7 +129,7 @@ def _missing_volumes(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
     )
     nodes = [node for node in state.nodes if node_fits(constraints, node)] if external else []
     if any(node.volumes is None for node in nodes if node.status.state == "ready"):
-        return  # one has not reported its volumes
+        return  # a node has not reported its volumes
     known = {volume.name for node in nodes for volume in node.volumes or ()}
     for name in external:
         if name not in known:
@@ -141,7 +141,7 @@ def _missing_volumes(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
 
 
 def _is_external(mount: Mount) -> bool:
-    """Whether a stack only uses a volume: it labels those that it creates."""
+    """Whether a mount is of an external volume, which lacks a stack's label and a driver."""
     if mount.type != "volume" or "{{" in mount.source:
         return False
     options = mount.volume_options

@@ -42,8 +42,8 @@ _SUFFIX_CHARACTERS: Final = 4  # random ones, after a generated name that is tak
 class Credentials(msgspec.Struct, frozen=True, kw_only=True):
     """Registry credentials that a client sent with a service's new spec.
 
-    Without `is_given` the service keeps those of its present spec, or with `from_previous_spec`
-    returns to those of its previous one.
+    With `is_given` the service gets the credentials `given`. Otherwise it keeps its present
+    credentials, or with `from_previous_spec` returns to those of its previous spec.
     """
 
     given: RegistryAuth | None = None
@@ -116,13 +116,13 @@ def update_service(
 ) -> Accepted:
     """Replace a service's spec and keep the old one for a rollback.
 
-    A paused update continues, also if the spec is unchanged. `version` is the one that the user has
-    read, and the last three are as for `create_service`.
+    A paused update continues, also if the spec is unchanged. `version` is the version that the user
+    has read. `released`, `outgoing` and `must_start` are as for `create_service`.
 
     Raises:
         InvalidArgument: an invalid member.
-        FailedPrecondition: credentials of a previous spec that is none, or a volume that has other
-            options.
+        FailedPrecondition: the credentials of a previous spec are requested but there is none,
+            or a volume has other options.
         NotFound: the service or a network does not exist.
         OutOfSequence: the service has changed since.
         Unimplemented: another name or mode, or a setting that is not supported.
@@ -198,7 +198,10 @@ def remove_service(tx: Transaction, service_text: str) -> ServiceId:
 
 
 def drop_service(tx: Transaction, service: Service, dependents: tuple[ServiceId, ...] = ()) -> None:
-    """Remove a service but keep its stack, even if no service is left in it."""
+    """Remove a service but keep its stack, even if no service is left in it.
+
+    With `dependents`, its serving tasks keep running until the tasks of those services have ended.
+    """
     remember_paths(tx, service)
     for task in tx.state.tasks_of_service(service.id):
         if dependents and task.is_serving:
@@ -212,7 +215,7 @@ def drop_service(tx: Transaction, service: Service, dependents: tuple[ServiceId,
 def drop_services(tx: Transaction, services: Collection[Service]) -> None:
     """Remove services at once; the tasks of each serve on until those of its dependents have ended.
 
-    `cluster.orchestrator.task_reaper` stops them then.
+    `cluster.orchestrator.task_reaper` then stops the remaining tasks.
     """
     awaited = dependents_among(tx.state, services)
     for service in services:
@@ -222,13 +225,17 @@ def drop_services(tx: Transaction, services: Collection[Service]) -> None:
 def hand_over_ports(tx: Transaction, stack: str) -> None:
     """Give services the ports that they have waited for and that are free now, without a gap."""
     for service in waiting_services(tx.state, stack):
-        with contextlib.suppress(ClusterError):  # a service of another stack has one
+        with contextlib.suppress(ClusterError):  # a service of another stack has the port
             if (changed := with_ports(tx.state, service)) != service:
                 tx.update(changed)
 
 
 def with_spec(tx: Transaction, service: Service, spec: ServiceSpec) -> Service:
-    """Return the service with another valid spec; an update in progress ends."""
+    """Return the service with another valid spec; an update in progress ends.
+
+    The service itself is not stored. But `remember_paths` may write to `tx`, to record the nodes of
+    the paths that the service has used.
+    """
     if spec != service.spec:
         remember_paths(tx, service, spec)
     changed = replace(
@@ -263,7 +270,11 @@ def with_next_spec(tx: Transaction, service: Service, spec: ServiceSpec) -> Serv
 def _accepted(
     before: ClusterState, state: ClusterState, service: Service, *, is_deployed: bool
 ) -> Accepted:
-    """Return the warnings of a change; a deployment compares all its services at its end."""
+    """Return the result of a change, with its warnings.
+
+    With `is_deployed` the change is part of a stack's deployment. The warnings about changed
+    storage are then left out, as the deployment compares all its services at its end.
+    """
     spec = service.spec
     warnings = service_warnings(state, spec)
     if not is_deployed:
@@ -274,9 +285,10 @@ def _accepted(
 
 
 def _is_intermediate(tx: Transaction, service: Service) -> bool:
-    """Whether the spec differs from the previous one in secrets or configs only, and never held.
+    """Whether the present spec is only a step between the requests of one deployment.
 
-    A spec has held when one of its tasks completed, or ran for the monitor period.
+    Such a spec differs from the previous one in secrets or configs only, and none of its tasks has
+    completed or has run for the monitor period.
     """
     previous = service.previous_spec
     if previous is None or update_failures.is_rollback(service.update_status):
@@ -297,8 +309,8 @@ def _is_intermediate(tx: Transaction, service: Service) -> bool:
 def _check_volumes(state: ClusterState, spec: ServiceSpec, before: ServiceSpec | None) -> None:
     """Refuse a mount that would lead to other data on some nodes than on the rest.
 
-    What the service has asked for `before` passes: it must remain possible to update it. Nodes that
-    get no tasks now refuse them later.
+    Mounts that the spec `before` had already are accepted, so that the service can still be
+    updated. Nodes that accept no tasks now are not checked: they refuse such tasks later.
 
     Raises:
         FailedPrecondition: a node has the volume with other options.
@@ -309,7 +321,7 @@ def _check_volumes(state: ClusterState, spec: ServiceSpec, before: ServiceSpec |
     for one in other_options(state, spec):
         is_new = (one.mount.source, asked_by(one.mount)[:2]) not in known
         if is_new and one.is_other_data and one.node.accepts_tasks:
-            # the values are not for a deploy token that names the volume of another stack
+            # A deploy token must not learn the options of another stack's volume.
             text = one.text if one.stack == stack_of(spec.labels) else "other options"
             nodes.setdefault((one.mount.source, text), []).append(one.node.shown_name)
     if nodes:

@@ -22,8 +22,8 @@ from stack.engine_api.project_files import ARCHIVE_LABEL, MOST_BYTES
 from stack.engine_api.well_known import CONTENT_LABEL
 
 KEPT_FILE_BYTES: Final = 2 * MOST_BYTES
-"""The project files of all revisions of a stack. Managers keep them in memory, and more would fill
-the quota of a deploy token, which could then never deploy again."""
+"""Limits the project files in all revisions of a stack. Managers keep them in memory, and more
+would fill the quota of a deploy token, which could then never deploy again."""
 
 _LONGEST_NAME: Final = 63  # the limit for services, whose names begin with it
 _NAME: Final = re.compile(rf"[a-zA-Z0-9][a-zA-Z0-9_.-]{{0,{_LONGEST_NAME - 1}}}")
@@ -33,15 +33,15 @@ def record_revision(tx: Transaction, name: str, new_id: NewId, *, message: str, 
     """Record the stack's present state as a new revision, unless it equals the newest one.
 
     In that case only the registry logins of the newest revision are updated. Revisions beyond
-    `KEPT_REVISIONS` or `KEPT_FILE_BYTES` are deleted, and old versions of secrets and configs that
-    only they needed.
+    `KEPT_REVISIONS` or `KEPT_FILE_BYTES` are deleted, together with the old versions of secrets and
+    configs that only they needed.
 
     Returns:
         The number of the newest revision.
     """
     stack = stack_object(tx, name, new_id)
     delete_archive(tx, name)
-    revision = _present(tx.state, name, stack.revision + 1, RevisionId(new_id()))
+    revision = _revision_of_present_state(tx.state, name, stack.revision + 1, RevisionId(new_id()))
     revisions = tx.state.revisions_of(name)
     if revisions and revisions[-1].is_same_as(revision):
         tx.update(replace(revisions[-1], logins=revision.logins))
@@ -83,7 +83,7 @@ def has_drifted(state: ClusterState, name: str) -> bool:
     Another client has changed it, or a failed update was rolled back automatically.
     """
     revisions = state.revisions_of(name)
-    present = _present(state, name, 0, RevisionId(""))
+    present = _revision_of_present_state(state, name, 0, RevisionId(""))
     return bool(revisions) and not revisions[-1].is_same_as(present)
 
 
@@ -146,7 +146,9 @@ def has_services(state: ClusterState, name: str) -> bool:
     return state.services.count("stack", name) > 0
 
 
-def _present(state: ClusterState, name: str, number: int, revision_id: RevisionId) -> StackRevision:
+def _revision_of_present_state(
+    state: ClusterState, name: str, number: int, revision_id: RevisionId
+) -> StackRevision:
     """Return a revision that describes the stack as it is now."""
     services = sorted(services_of_stack(state, name), key=lambda one: one.spec.name)
     specs = [one.spec for one in services]

@@ -35,9 +35,11 @@ class Refusal(NamedTuple):
 
 
 class Outcome(NamedTuple):
-    """The first refusal of each object by its kind and name, or of the kind "stack"; warnings.
+    """The result of a trial.
 
-    `tx` has the deployment on the whole state, if nothing is refused.
+    `refusals` has the first refusal of each object, by its kind and name. A refusal of the whole
+    deployment has the kind "stack". If nothing is refused, `tx` is the uncommitted transaction that
+    has deployed the stack on the whole state.
     """
 
     refusals: Mapping[tuple[str, str], Refusal]
@@ -58,7 +60,8 @@ def try_deployment(
 
     The whole state decides whether it is refused. But a deploy token gets the refusals of a trial
     on its part of the state, so that none names an object of others, or tells whether it exists.
-    Only if that has none it learns which members conflict with others.
+    Only if that trial refuses nothing does the token learn which members conflict with other
+    stacks.
     """
     for called, count in Counter(one.spec.name for one in wanted.services).items():
         if count > 1:  # a trial goes on after a refusal, and would read the stored one each time
@@ -67,15 +70,15 @@ def try_deployment(
     lease = held_lease(state.stack_by_name(name), now)
     wanted = replace(wanted, lease=lease.token if lease else "", ends_lease=False)
     message_of = str if token is None else anonymous
-    whole = _tried(Transaction(state, now), name, wanted, new_id, token, sizes, message_of)
+    whole = _run_trial(Transaction(state, now), name, wanted, new_id, token, sizes, message_of)
     if token is None or not whole.refusals:
         return whole
     alone = Transaction(without_others(state, token), now)
-    own = _tried(alone, name, wanted, new_id, token, sizes, str)
+    own = _run_trial(alone, name, wanted, new_id, token, sizes, str)
     return Outcome(own.refusals or whole.refusals, ())
 
 
-def _tried(
+def _run_trial(
     tx: Transaction,
     name: str,
     wanted: Deployment,
@@ -84,11 +87,12 @@ def _tried(
     sizes: Sizes,
     message_of: Callable[[ClusterError], str],
 ) -> Outcome:
+    """Deploy a stack in `tx`, check the token's limits, and collect refusals instead of raising."""
     before = tx.state
     if token is not None:
         limit_mounts(tx, token)
     refusals: dict[tuple[str, str], Refusal] = {}
-    lacking: set[str] = set()  # kinds of refused objects
+    refused_kinds: set[str] = set()  # such as "network"
 
     @contextmanager
     def attempt(kind: str, called: str) -> Iterator[None]:
@@ -98,12 +102,12 @@ def _tried(
             return  # a deployment reads the service again
         except ClusterError as error:
             # That a refused network, secret or config is missing afterwards is no further refusal.
-            is_consequence = isinstance(error, NotFound) and lacking - {"service"}
+            is_consequence = isinstance(error, NotFound) and refused_kinds - {"service"}
             if not is_consequence:
                 text = message_of(error).removeprefix(f"{error.place}: ")
                 refusal = Refusal(error.place, text, isinstance(error, PermissionDenied))
                 refusals.setdefault((kind, called), refusal)
-            lacking.add(kind)
+            refused_kinds.add(kind)
 
     warnings: tuple[str, ...] = ()
     with attempt("stack", name):

@@ -88,12 +88,14 @@ class Watch(SpecStruct, frozen=True, kw_only=True, gc=False):
 class Deployment(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The objects of a stack to create and update; services may name secrets without their IDs.
 
-    Services that are `giving_way`, by ID or name, are removed in the same transaction, before
-    anything else. Those that are `outgoing` are removed later, and keep their ingress ports until
-    then, although others name them. With `ends_lease` it releases the lease too.
+    The services in `giving_way`, by ID or name, are removed in the same transaction, before
+    anything else. Those in `outgoing` are removed later. They keep their ingress ports until then,
+    even if other services ask for these ports. `lease` is the token of the client's lock on the
+    stack (`leases`), which is released at the end with `ends_lease`.
 
-    `named` are the names of all services in the files, also unchanged ones; earlier clients do not
-    tell. If it `prunes`, any other service gives way to one that takes over its storage.
+    `named` lists all services in the compose files, also unchanged ones. Earlier clients do not
+    send it. With `prunes`, a service that is not listed is removed first if another service takes
+    over its storage.
     """
 
     networks: tuple[NetworkSpec, ...] = ()
@@ -141,7 +143,7 @@ Attempt = Callable[[str, str], AbstractContextManager[None]]
 
 
 @contextmanager
-def _naming(kind: str, name: str) -> Iterator[None]:
+def _naming_in_errors(kind: str, name: str) -> Iterator[None]:
     """Name the object in its error: the request has several."""
     try:
         yield
@@ -151,11 +153,16 @@ def _naming(kind: str, name: str) -> Iterator[None]:
 
 
 def deploy_stack(
-    tx: Transaction, name: str, wanted: Deployment, new_id: NewId, attempt: Attempt = _naming
+    tx: Transaction,
+    name: str,
+    wanted: Deployment,
+    new_id: NewId,
+    attempt: Attempt = _naming_in_errors,
 ) -> Deployed:
     """Create and update all objects of a deployment, and record the result as a revision.
 
-    An `attempt` that keeps errors to itself lets it go on after an object was refused.
+    `attempt` surrounds the change of each object. If it suppresses errors, as in `stack_trial`, the
+    deployment goes on after an object was refused.
 
     Raises:
         AlreadyExists: another client holds the lease, or a name is taken.
@@ -170,7 +177,7 @@ def deploy_stack(
     surplus = _surplus(tx.state, name, wanted)
     giving_way = _services_to_remove(tx.state, name, wanted, wanted.giving_way, "Remove")
     later = _services_to_remove(tx.state, name, wanted, wanted.outgoing, "Outgoing")
-    unnamed = _unnamed(tx.state, name, wanted, surplus, (*giving_way, *later))
+    unnamed = _services_not_in_files(tx.state, name, wanted, surplus, (*giving_way, *later))
     gone = {one.id for one in giving_way}
     staying = [one for one in unnamed if one.id not in gone]
     writers = list(second_writers(tx.state, staying, (one.spec for one in wanted.services)))
@@ -189,7 +196,7 @@ def deploy_stack(
     if is_change and has_services(tx.state, name):
         # other clients may have changed the stack: a rollback returns to its present state
         former = record_revision(tx, name, new_id, message="as it was found", author="")
-        if not message and _found_failed(tx, name, former, new_id):
+        if not message and _had_failed_before(tx, name, former, new_id):
             message = AFTER_FAILURE.format(former)
     drop_services(tx, giving_way)
     made = create_objects(tx, name, wanted, new_id, attempt)
@@ -198,16 +205,16 @@ def deploy_stack(
     refused = {one.new: one for one in reversed(writers) if one.is_new and one.is_refused}
     for one in wanted.services:
         with attempt("service", one.spec.name):
-            _check_stack(name, "service", one.spec)
+            _check_stack_label(name, "service", one.spec)
             check_second_writer(refused.get(one.spec.name))
             accepted = _deploy_service(tx, one, new_id, released, outgoing)
             ids.append(accepted.service_id)
             warnings += accepted.warnings
     leaving = outgoing | {one.spec.name for one in map(tx.state.service, surplus.services) if one}
-    for one in wanted.services:  # only now, as its services may have exchanged names
+    for one in wanted.services:  # checked last, as the services may have swapped names
         with attempt("service", one.spec.name):
             tx.admit(one.spec, leaving)
-    warnings += map(_still_writes, writers)
+    warnings += map(_second_writer_warning, writers)
     names = (one.spec.name for one in wanted.services)
     warnings += change_warnings(before, tx.state, names, None if wanted.named is None else unnamed)
     warnings += encryption_warnings(filter(None, map(tx.state.network, made.networks)), tx.state)
@@ -226,7 +233,7 @@ def deploy_stack(
     )
 
 
-def _found_failed(tx: Transaction, name: str, revision: int, new_id: NewId) -> bool:
+def _had_failed_before(tx: Transaction, name: str, revision: int, new_id: NewId) -> bool:
     """Whether the stack has failed in the revision that a deployment finds.
 
     A revision to which the managers have just returned is known to run.
@@ -258,7 +265,7 @@ def _deploy_service(
     )
 
 
-def _unnamed(
+def _services_not_in_files(
     state: ClusterState,
     name: str,
     wanted: Deployment,
@@ -272,7 +279,7 @@ def _unnamed(
     return unnamed_services(state, name, named)
 
 
-def _still_writes(one: SecondWriter) -> str:
+def _second_writer_warning(one: SecondWriter) -> str:
     return f"{one}, but the compose files lack {one.old.spec.name}: --prune removes it"
 
 
@@ -285,7 +292,7 @@ def _surplus(state: ClusterState, name: str, wanted: Deployment) -> _Surplus:
     texts = wanted.atomic.prune_networks
     networks = find_each(find_network, state, texts, "Atomic.PruneNetworks")
     for network in networks:
-        _check_stack(name, "network", network.spec)
+        _check_stack_label(name, "network", network.spec)
     return _Surplus(
         services=tuple(one.id for one in services), networks=tuple(one.id for one in networks)
     )
@@ -298,7 +305,7 @@ def _services_to_remove(
     changed = {find_service(state, o.service_id).id for o in wanted.services if o.service_id}
     services = find_each(find_service, state, texts, place)
     for service in services:
-        _check_stack(name, "service", service.spec)
+        _check_stack_label(name, "service", service.spec)
         if service.id in changed:
             raise InvalidArgument(
                 f"service {service.spec.name}: the request both updates and removes it"
@@ -320,17 +327,21 @@ def _has_subnet(network: NetworkSpec) -> bool:
 
 
 def create_objects(
-    tx: Transaction, name: str, wanted: Deployment, new_id: NewId, attempt: Attempt = _naming
+    tx: Transaction,
+    name: str,
+    wanted: Deployment,
+    new_id: NewId,
+    attempt: Attempt = _naming_in_errors,
 ) -> _Created:
     """Create the networks, secrets and configs of a deployment."""
     networks = tuple(NetworkId(new_id()) for _ in wanted.networks)
-    # those with a subnet of their own come first: the others could get it
+    # Networks that name a subnet come first, or another network could be assigned that subnet.
     pairs = sorted(
         zip(wanted.networks, networks, strict=True), key=lambda pair: not _has_subnet(pair[0])
     )
     for network, network_id in pairs:
         with attempt("network", network.name):
-            _check_stack(name, "network", network)
+            _check_stack_label(name, "network", network)
             create_network(tx, network, network_id)
     secrets = tuple(SecretId(new_id()) for _ in wanted.secrets)
     configs = tuple(ConfigId(new_id()) for _ in wanted.configs)
@@ -346,7 +357,8 @@ def _rollout(
 ) -> Rollout | None:
     """Return the rollout that the leader watches, None for a deployment that is not atomic.
 
-    If it replaces an unfinished rollout, it has the same revision to return to.
+    A rollout that replaces an unfinished one inherits that one's revision to return to, and its
+    list of created objects.
     """
     if wanted.atomic is None:
         return None
@@ -407,8 +419,9 @@ def roll_back_stack(
             f"revision {number} is from the middle of a rename, and its {writers}: roll back to "
             f"revision {number - 1} before it, or to revision {number + 1} after it"
         )
-    would_go = len(revisions) >= KEPT_REVISIONS and revision.number == revisions[0].number
-    if not would_go and has_services(tx.state, name):
+    would_drop_target = len(revisions) >= KEPT_REVISIONS and revision.number == revisions[0].number
+    # Recording the present state deletes the oldest revision, which may be the one to restore.
+    if not would_drop_target and has_services(tx.state, name):
         record_revision(tx, name, new_id, message="as it was found", author="")
     message = ROLLBACK_TO.format(revision.number)
     return restore_revision(tx, name, revision, new_id, author=author, message=message)
@@ -481,7 +494,7 @@ def find_revision(state: ClusterState, name: str, number: int) -> StackRevision:
         return revisions[-1]
     if number == 0:
         if revisions[-1].message == AS_ROLLED_BACK and len(revisions) > 2:
-            revisions = revisions[:-1]  # it belongs to the failed one before it
+            revisions = revisions[:-1]  # an automatic rollback counts with the failed revision
         if len(revisions) < 2:
             raise NotFound(f"stack {name} has no revision before {revisions[-1].number}")
         whole = (one for one in revisions[-2::-1] if not half_renamed(revisions, one.number))
@@ -519,7 +532,7 @@ def was_removed(state: ClusterState, name: str) -> bool:
     )
 
 
-def _check_stack(name: str, kind: str, spec: ServiceSpec | NetworkSpec) -> None:
+def _check_stack_label(name: str, kind: str, spec: ServiceSpec | NetworkSpec) -> None:
     if (stack := stack_of(spec.labels)) != name:
         raise InvalidArgument(
             f"{kind} {spec.name}: its label says stack {stack!r}, not {name!r}"
@@ -532,8 +545,8 @@ def _restore_networks(
     """Create those networks of a revision again that were removed.
 
     Returns:
-        Replacements that the stack has already, with the same name and another ID: the new ID by
-        the old one.
+        The new ID by the old ID, for each network that is not created because the stack
+        already has another network with that name.
     """
     replacements: dict[str, NetworkId] = {}
     for network in networks:
@@ -575,7 +588,11 @@ def _restore_service(
     released: Released,
     others: Collection[str],
 ) -> ServiceId:
-    """Restore a service; in a revision from the middle of a rename `others` name its ports too."""
+    """Create or update a service with the spec of a revision, and return its ID.
+
+    `service` is the present service, if there is one. `others` names the revision's services. In a
+    revision from the middle of a rename, one of them may ask for the same ports.
+    """
     try:
         check_references(tx.state, spec)
     except NotFound as error:  # a network of others: the stack's own were restored before

@@ -1,7 +1,11 @@
 """Warns where a service will not find the data that its user expects.
 
-`spec_warnings` follow from a spec alone, and `change_warnings` from what it replaces. Deployments,
-rollbacks and changes of single services return both; `second_writers` has what is refused.
+`spec_warnings` looks at a spec alone, and `change_warnings` compares it with the spec that it
+replaces. Deployments, rollbacks and changes of single services return both kinds of warning.
+`second_writers` finds the cases that are refused.
+
+A target is the path of a mount inside the container. A fill (`VolumeFill`) describes a volume that
+stands for a path of the project. Such a volume may take over the data of an earlier bind mount.
 """
 
 import functools
@@ -68,9 +72,9 @@ def change_warnings(
 ) -> Iterator[str]:
     """Yield a sentence for each mount with which the named services get other data than `before`.
 
-    A new service may replace one of the `unnamed` ones, which the files or the revision do not
-    have. If those are unknown, it may be a second copy of any service of its stack. A stack that
-    was removed is compared with its last revision.
+    A new service may replace one of the `unnamed` ones, which the compose files or the revision no
+    longer have. If `unnamed` is None, a new service may be a second copy of any service of its
+    stack. A stack that was removed is compared with its last revision.
     """
     services = list(filter(None, map(state.service_by_name, names)))
     removed = _removed_services(before, {stack_of(one.spec.labels) for one in services})
@@ -180,7 +184,7 @@ def _replaced_storage(state: ClusterState, service: Service, old: Service) -> It
     left = {
         target: use.storage
         for target, use in old_uses.items()
-        if use.is_written and _is_left(state, use.storage, old, service, kept)
+        if use.is_written and _is_left_behind(state, use.storage, old, service, kept)
     }
     is_same_service = old.spec.name == service.spec.name
     given_up = [storage for target, storage in left.items() if target not in new_uses]
@@ -217,10 +221,13 @@ def _advice_to_keep(old: Service, storage: Storage, *, starts_empty: bool) -> st
     return f". To keep using it, set `name: {source}` at the volume"
 
 
-def _is_left(
+def _is_left_behind(
     state: ClusterState, storage: Storage, old: Service, new: Service, kept: Collection[Storage]
 ) -> bool:
-    """Whether storage of an `old` service may have data that a `new` one with `kept` lacks."""
+    """Whether storage of the `old` service may have data that the `new` service does not get.
+
+    `kept` is the storage that the new service mounts.
+    """
     if storage in kept or not _may_have_data(state, storage):
         return False
     if storage.kind == "path":
@@ -230,7 +237,9 @@ def _is_left(
     home = homes_of(state).get(storage.name)
     if home is not None and home.content in {"given", "empty"}:
         return False
-    return not any(_still_has(state, path, storage.name) for path in kept if path.kind == "path")
+    return not any(
+        _path_has_data_of(state, path, storage.name) for path in kept if path.kind == "path"
+    )
 
 
 def _takes_over(state: ClusterState, fill: VolumeFill, path: Storage, old: Service) -> bool:
@@ -246,14 +255,15 @@ def _takes_over(state: ClusterState, fill: VolumeFill, path: Storage, old: Servi
     return is_new and is_of_project and path.name.endswith(f"/{fill.path}")
 
 
-def _still_has(state: ClusterState, path: Storage, volume: str) -> bool:
-    """Whether the data of a volume is in the directory that it has taken over."""
+def _path_has_data_of(state: ClusterState, path: Storage, volume: str) -> bool:
+    """Whether a volume has taken over the directory at `path`, and its data is still in there."""
     records = (one for one in _records_with(state, path) if one.volume == volume)
     # A single file is copied, and so counts as left at once.
     return any(one.kind == "volume" and (one.is_file or not one.left_at) for one in records)
 
 
 def _records_with(state: ClusterState, path: Storage) -> list[PathRecord]:
+    """Return the stack's records of project paths whose directory contains `path`."""
     records = state.cluster.project_paths.get(path.stack, ()) if state.cluster else ()
     return [one for one in records if one.directory and is_within(path.name, one.directory)]
 
@@ -267,7 +277,10 @@ def _other_writers(
     former: Service | None,
     neighbours: Callable[[Storage, str], list[Service]],
 ) -> Iterator[str]:
-    """Name the storage that a service begins to write to, beside one that it may not know of."""
+    """Warn of storage that a service begins to write to while another service writes there.
+
+    `neighbours` returns the users of some storage that the service's author may not know of.
+    """
     name = service.spec.name
     stack = stack_of(service.spec.labels)
     known = written_by(former) if former is not None else set()
@@ -278,7 +291,8 @@ def _other_writers(
             is_outside = stack_of(other.spec.labels) != stack
             if other.id == service.id:
                 continue
-            # Docker's client creates the services of a file one by one: few of them are copies
+            # Docker's client creates the services of a file one by one. So a new service is
+            # taken for a copy of another in its stack only if both run the same program.
             is_suspect = is_outside or former is not None or _program(other) == _program(service)
             written = written_by(other) if is_suspect else set()
             if storage in written and not (is_scaled and written & known):
@@ -292,6 +306,7 @@ def _other_writers(
 
 
 def _program(service: Service) -> object:
+    """Return the image without its digest, the command and the arguments, for comparison."""
     container = service.spec.task_template.container
     return container.image.partition("@")[0], container.command, container.args
 
@@ -315,6 +330,7 @@ def _may_have_data(state: ClusterState, storage: Storage) -> bool:
 
 
 def _is_pinned(state: ClusterState, spec: ServiceSpec) -> bool:
+    """Whether a service has placement constraints, and exactly one node suits it."""
     placement = spec.task_template.placement
     template = spec.task_template
     is_constrained = placement is not None and bool(placement.constraints)

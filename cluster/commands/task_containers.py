@@ -31,8 +31,8 @@ def find_container(state: ClusterState, text: str) -> FoundContainer | None:
     """Return the container of a task, None if the text names no task.
 
     The text is a container's ID, the first 6 or more digits of it, its name, the name of a task
-    such as ``shop_web.2``, a task's ID, or the first 12 or more characters of that. Of several
-    tasks in one slot the one that runs is meant, else the newest.
+    such as ``shop_web.2``, a task's ID, or the first 12 or more characters of that. If a slot has
+    several tasks, the running task is chosen, or else the newest.
 
     Raises:
         NotFound: the task has no container.
@@ -48,7 +48,7 @@ def find_container(state: ClusterState, text: str) -> FoundContainer | None:
             return FoundContainer(found[0], container_of(found[0]), is_by_id=is_by_id)
     named = [task for task in state.tasks if text in {task.name, task.container_name}]
     if named:
-        task = max(named, key=_recency)
+        task = max(named, key=_preference)
         return FoundContainer(task, _container_or_error(task))
     if _TASK_ID.fullmatch(text):
         begun = [task for task in state.tasks if task.id.startswith(text)]
@@ -68,7 +68,8 @@ def container_of(task: Task) -> str:
     return task.status.container.container_id if task.status.container is not None else ""
 
 
-def _recency(task: Task) -> tuple[bool, bool, int]:
+def _preference(task: Task) -> tuple[bool, bool, int]:
+    """Rank the tasks of a slot: running first, then those with a container, then newer ones."""
     return task.status.state is TaskState.RUNNING, bool(container_of(task)), task.meta.created_at
 
 

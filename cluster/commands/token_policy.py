@@ -2,8 +2,9 @@
 
 The holder of a pipeline's token must not become root on the nodes. Each setting that gives access
 to a node needs a permission, which an administrator grants with the token (`cluster.model.token`).
-Those that `judged_members` does not name need the permission "privileged". `token_scope` calls this
-module for every container of a service.
+Settings that `judged_members` does not list need the permission "privileged". `token_scope` calls
+this module for every `Run` of a service, which is its own container or one of its `pre_start`
+steps.
 """
 
 from collections.abc import Iterator

@@ -2,9 +2,9 @@
 
 `guarded_store` checks each transaction of a token with it, after `token_scope`.
 
-An object is in memory as a value, as a log entry until the next snapshot, and as a part of that
-while it is written. Values with many small members take far more than their bytes, and each task
-has a copy of its service's template, labels and ports.
+An object is in memory up to three times: as a value, as a log entry until the next snapshot, and as
+a part of that snapshot while it is written. Values with many small members take far more than their
+bytes, and each task has a copy of its service's template, labels and ports.
 """
 
 import functools
@@ -39,13 +39,13 @@ MOST_SOURCES: Final = 1_000
 """Each allowed source of a port is a rule on every node, and a change loads all of them."""
 
 MOST_VOLUMES: Final = 1_000
-"""Those that its services mount, and those that its stacks have left on the nodes."""
+"""Counts the volumes that the token's services mount, and those its stacks have left on nodes."""
 
 MOST_PORTS: Final = 2_000
 """Each address of a published port takes a socket on every node."""
 
 MOST_MOUNTS: Final = 20_000
-"""If one has a template, the leader works out all mounts of that service for each slot."""
+"""If a mount has a template, the leader works out all mounts of that service for each slot."""
 
 MOST_KIB_OF_PATHS: Final = 512
 """The records of paths are part of the cluster object, which is written as a whole."""
@@ -54,7 +54,7 @@ MOST_DOMAINS: Final = 250
 MOST_ROUTES: Final = 2_500
 MOST_RUNS: Final = 600
 MOST_MIB_OF_RUNS: Final = 30
-"""In a minute; as much as the token may write with requests."""
+"""What cron jobs may write to the log in a minute: as much as the token may write with requests."""
 
 WRITES_OF_A_TASK: Final = 8
 """About how often a task is written to the log, from its creation to its deletion."""
@@ -106,7 +106,7 @@ def written_bytes(change: Change, before: ClusterState) -> int:
     if isinstance(item, Service) and not isinstance(change, Deleted):
         old = before.service(item.id)
         if old is None or (old.spec, old.job_iteration) != (item.spec, item.job_iteration):
-            size += _copies(before, item) * _task_bytes(item)
+            size += _task_count(before, item) * _task_bytes(item)
     return size
 
 
@@ -116,26 +116,29 @@ def check_quota(tx: Transaction, before: ClusterState, token: DeployToken, sizes
     Changes that make them smaller than in the state `before` are always allowed.
 
     Raises:
-        PermissionDenied: they do; the message names the limit.
+        PermissionDenied: they grow beyond a limit, which the message names.
     """
     if all(isinstance(change, Deleted) for change in tx.changes):
         return
-    quotas = _taken(tx.state, token, sizes)
+    quotas = _measure_quotas(tx.state, token, sizes)
     if all(quota.used <= quota.limit for quota in quotas):
         return
-    for quota, former in zip(quotas, _taken(before, token, sizes), strict=True):
+    for quota, former in zip(quotas, _measure_quotas(before, token, sizes), strict=True):
         if quota.used > quota.limit and quota.used > former.used:
             raise _exceeded(token, quota.used, quota.limit, quota.name)
 
 
 def limit_mounts(tx: Transaction, token: DeployToken) -> None:
-    """Refuse too many new mounts at once: they could fill the memory before `check_quota` runs."""
+    """Install a guard in `tx` that refuses too many new mounts as services are written.
+
+    `check_quota` comes too late for them, as they could fill the memory before it runs.
+    """
     added = 0
 
     def guard(service: Service) -> None:
         nonlocal added
         former = tx.state.service(service.id)
-        added += _mounts(service) - (_mounts(former) if former else 0)
+        added += _mount_count(service) - (_mount_count(former) if former else 0)
         if added > MOST_MOUNTS:
             raise _exceeded(token, added, MOST_MOUNTS, "mounts")
 
@@ -149,7 +152,7 @@ def _exceeded(token: DeployToken, count: int, limit: int, what: str) -> Permissi
     ).naming_no_others()
 
 
-def _taken(state: ClusterState, token: DeployToken, sizes: Sizes) -> list[_Quota]:
+def _measure_quotas(state: ClusterState, token: DeployToken, sizes: Sizes) -> list[_Quota]:
     """Measure a token's stacks against each quota."""
     own = [item for stack, item in _items_of_stacks(state) if token.covers(stack)]
     services = [item for item in own if isinstance(item, Service)]
@@ -167,10 +170,12 @@ def _taken(state: ClusterState, token: DeployToken, sizes: Sizes) -> list[_Quota
         _Quota(len(own), MOST_OBJECTS, "objects"),
         _Quota(sum(map(_wanted_tasks, services)), MOST_TASKS, "tasks"),
         _Quota(_rounded_up(size, MIB_BYTES), MOST_MIB, "MiB of the managers' memory"),
-        _Quota(sum(map(_ports, services)), MOST_PORTS, "published ports, counted for each address"),
-        _Quota(sum(map(_sources, services)), MOST_SOURCES, "allowed sources of ports"),
-        _Quota(_volumes(state, token, services), MOST_VOLUMES, "volumes"),
-        _Quota(sum(map(_mounts, services)), MOST_MOUNTS, "mounts"),
+        _Quota(
+            sum(map(_port_count, services)), MOST_PORTS, "published ports, counted for each address"
+        ),
+        _Quota(sum(map(_allowed_source_count, services)), MOST_SOURCES, "allowed sources of ports"),
+        _Quota(_volume_count(state, token, services), MOST_VOLUMES, "volumes"),
+        _Quota(sum(map(_mount_count, services)), MOST_MOUNTS, "mounts"),
         _Quota(_rounded_up(path_bytes, KIB_BYTES), MOST_KIB_OF_PATHS, "KiB of records of paths"),
         _Quota(len({route.name for route in routes}), MOST_DOMAINS, "domains"),
         _Quota(len(routes), MOST_ROUTES, "paths of domains"),
@@ -189,9 +194,11 @@ def _rounded_up(size_bytes: int, unit_bytes: int) -> int:
 
 
 def _bytes_of_tasks(state: ClusterState, token: DeployToken, services: Iterable[Service]) -> int:
-    """Count for each service the tasks that it will have, or those that it has if they are larger.
+    """Return the size of the tasks of a token's services.
 
-    Tasks outlive their spec in a paused update, and their service while they stop.
+    For each service, the size of the tasks that it will have is compared with the size of those
+    that it has, and the larger counts. Tasks outlive their spec in a paused update, and they
+    outlive their service while they stop.
     """
     found: Counter[str] = Counter()
     covers = functools.cache(token.covers)
@@ -206,7 +213,7 @@ def _bytes_of_tasks(state: ClusterState, token: DeployToken, services: Iterable[
         attempts = (policy.max_attempts or 0) if policy else 0
         ended = max(DEFAULT_TASK_HISTORY - 1, attempts)  # the ended tasks that a slot keeps
         size += ended * max(0, size - _FREE_HISTORY_BYTES)
-        found[service.id] = max(found[service.id], _copies(state, service) * size)
+        found[service.id] = max(found[service.id], _task_count(state, service) * size)
     return found.total()
 
 
@@ -217,7 +224,7 @@ def _bytes_of_paths(state: ClusterState, token: DeployToken) -> int:
 
 def _bytes_of_run(state: ClusterState, service: Service) -> int:
     """Count a run's tasks, and the service with both its specs at the run's start and end."""
-    tasks = _copies(state, service) * _task_bytes(service) * WRITES_OF_A_TASK
+    tasks = _task_count(state, service) * _task_bytes(service) * WRITES_OF_A_TASK
     larger_spec = max(encoded_bytes(service.spec), encoded_bytes(service.previous_spec))
     return tasks + _SPECS_WRITTEN_BY_A_RUN * larger_spec
 
@@ -227,14 +234,14 @@ def _task_bytes(service: Service) -> int:
     return encoded_bytes((spec.task_template, spec.labels, spec.endpoint_spec))
 
 
-def _copies(state: ClusterState, service: Service) -> int:
+def _task_count(state: ClusterState, service: Service) -> int:
     return len(state.nodes) if service.spec.is_global else _wanted_tasks(service)
 
 
-def _volumes(state: ClusterState, token: DeployToken, services: Iterable[Service]) -> int:
+def _volume_count(state: ClusterState, token: DeployToken, services: Iterable[Service]) -> int:
     """Count the names of volumes; one with a template may differ for each task.
 
-    The name says whose a volume is: another token could have given it any label.
+    A volume's name decides who owns it, as another token could have given it any label.
     """
     on_nodes = {volume.name for node in state.nodes for volume in node.volumes or ()}
     others = OtherStacks(state, token)
@@ -261,16 +268,16 @@ def _items_of_stacks(state: ClusterState) -> Iterator[tuple[str, StoredObject]]:
         yield revision.stack, revision
 
 
-def _mounts(service: Service) -> int:
+def _mount_count(service: Service) -> int:
     return len(slots_of(service)) * len(all_mounts(service.spec.task_template))
 
 
-def _ports(service: Service) -> int:
+def _port_count(service: Service) -> int:
     ports = service.spec.ports
     return len(ports) + sum(len(one.addresses[1:]) for one in port_settings_of(service.spec.labels))
 
 
-def _sources(service: Service) -> int:
+def _allowed_source_count(service: Service) -> int:
     lists = {(port.allow, port.allow_at) for port in port_settings_of(service.spec.labels)}
     return sum(len(allow) * max(1, len(at)) for allow, at in lists)  # equal lists share rules
 

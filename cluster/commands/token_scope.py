@@ -3,7 +3,7 @@
 Requests of a token read a state that contains only what the token may see (`visible`), so that no
 handler can show more. Writes are checked by their changes before these are committed
 (`check_changes`), whichever request made them. `token_policy` checks the settings of services,
-`token_quota` the size of the stacks, and `image_scope` whose pushed images are.
+`token_quota` the size of the stacks, and `image_scope` decides which stacks may use a pushed image.
 """
 
 from typing import Final
@@ -120,7 +120,7 @@ def check_change(
     spec = change.item.spec
     if isinstance(former, Service):
         _check_login(former, change.item, token)
-        if former.spec == spec and not _continues(former, change.item):
+        if former.spec == spec and not _starts_new_tasks(former, change.item):
             return
     check_service(token, state, spec, others)
 
@@ -139,7 +139,7 @@ def check_service(
     for number, run in enumerate(runs_of(spec)):
         try:
             check_permissions(token, run)
-            _check_uses(state, run, token, others)
+            _check_uses_only_own(state, run, token, others)
             _check_reserved_ports(state, run, token)
         except PermissionDenied as error:
             if number:  # the service's own container comes first, and then its steps
@@ -182,6 +182,7 @@ def denied(token: DeployToken, what: str, way_out: str = "") -> PermissionDenied
 def _check_owner(
     state: ClusterState, before: ClusterState, item: StoredObject, token: DeployToken
 ) -> None:
+    """Raise `PermissionDenied` unless the token may create, change or delete this object."""
     if isinstance(item, Service | Network | Secret | Config):
         kind = type(item).__name__.lower()
         name = item.spec.name
@@ -207,8 +208,10 @@ def _check_owner(
 def _has_only_own_paths(former: Cluster | None, cluster: Cluster, token: DeployToken) -> bool:
     """Whether only the stored format has risen, or the token's stacks have recorded paths.
 
-    The nodes of paths are recorded when a service is changed or removed. There and in the table of
-    paths, the oldest records make room. The format rises with the first object that needs it.
+    These are the only changes of the cluster object that a token may cause. Changing or removing a
+    service records the nodes of its paths in `path_homes`. There and in `project_paths`, new
+    records may evict the oldest records of any stack. The stored format rises with the first object
+    that needs it.
     """
     if former is None or cluster is former:  # the object before a change is checked too
         return former is not None
@@ -219,6 +222,7 @@ def _has_only_own_paths(former: Cluster | None, cluster: Cluster, token: DeployT
 
 
 def _has_only_own_homes(former: Cluster, cluster: Cluster, token: DeployToken) -> bool:
+    """Whether all added `path_homes` are the token's; none may be dropped unless one is added."""
     added = {*cluster.path_homes} - {*former.path_homes}
     if not added:
         return cluster.path_homes == former.path_homes
@@ -226,6 +230,10 @@ def _has_only_own_homes(former: Cluster, cluster: Cluster, token: DeployToken) -
 
 
 def _has_only_own_records(former: Cluster, cluster: Cluster, token: DeployToken) -> bool:
+    """Whether only the token's stacks have new or changed records in `project_paths`.
+
+    The records of other stacks may be dropped, but only together with a change of the token's own.
+    """
     before = former.project_paths
     after = cluster.project_paths
     written = {stack for stack, records in after.items() if records != before.get(stack)}
@@ -234,14 +242,16 @@ def _has_only_own_records(former: Cluster, cluster: Cluster, token: DeployToken)
     return all(map(token.covers, written)) and (has_written_own or not dropped)
 
 
-def _continues(former: Service, service: Service) -> bool:
+def _starts_new_tasks(former: Service, service: Service) -> bool:
     """Whether an update that was paused goes on, or a run begins, and so makes new tasks."""
     if former.job_iteration != service.job_iteration:
         return True
     return is_paused(former.update_status) and not is_paused(service.update_status)
 
 
-def _check_uses(state: ClusterState, run: Run, token: DeployToken, others: OtherStacks) -> None:
+def _check_uses_only_own(
+    state: ClusterState, run: Run, token: DeployToken, others: OtherStacks
+) -> None:
     """Check that a container of a service uses nothing of another stack."""
     for name in dependencies_of(run.spec.labels):
         if not others.may_depend(name):
@@ -275,7 +285,7 @@ def _check_uses(state: ClusterState, run: Run, token: DeployToken, others: Other
 
 
 def _check_volumes(run: Run, token: DeployToken, others: OtherStacks) -> None:
-    """Check that a container mounts no volume of another stack, and none that was set aside."""
+    """Check that a container mounts no volume of another stack, and none kept by a recovery."""
     for number, mount in enumerate(run.spec.task_template.container.mounts):
         reason = others.why_not_given(mount.source) if mount.type == "volume" else ""
         if not reason:
@@ -290,7 +300,7 @@ def _check_volumes(run: Run, token: DeployToken, others: OtherStacks) -> None:
 
 
 def _check_reserved_ports(state: ClusterState, run: Run, token: DeployToken) -> None:
-    """Keep a token from taking a port of the reverse proxy, or of a manager, while that is down."""
+    """Refuse the ports of the reverse proxy and of remote tokens, even while nothing listens."""
     if "ports" in token.allowed:
         return
     for number, port in enumerate(run.spec.ports):

@@ -3,7 +3,8 @@
 The text of a token is ``stk_ID_SECRET``. The ID finds the object, which stores only a
 digest of the secret. The secret has 129 random bits, so that a plain SHA-256 is enough.
 
-`token_scope`, `token_policy` and `token_quota` limit what a token's holder may do.
+`token_scope`, `token_policy` and `token_quota` limit what a token's holder may do. A remote token
+is also accepted on the managers' TLS port for tokens (`TOKEN_PORT`).
 """
 
 import hashlib
@@ -104,7 +105,9 @@ def create_token(
 
 
 def make_remote(tx: Transaction, text: str, new_key: RemoteKey, addresses: tuple[str, ...]) -> None:
-    """Make a token valid on the port for remote tokens; only the first one gets `new_key`.
+    """Make the token with the name or ID `text` valid on the port for remote tokens.
+
+    All remote tokens share one key for that port, so `new_key` is used only for the first of them.
 
     Raises:
         InvalidArgument: an address is invalid, or a service publishes the port.
@@ -130,7 +133,7 @@ def rotate_token(
 ) -> Credential:
     """Give a token a new secret; the old one becomes invalid.
 
-    It then expires at another time, never with `until` 0; None keeps the time.
+    `until` is the new expiry time. 0 means never, and None keeps the present expiry time.
 
     Raises:
         NotFound: the token does not exist.

@@ -62,10 +62,11 @@ def hidden_volumes(state: ClusterState, service: Service, former: Service | None
             if not is_within(mounted_at, target):
                 continue
             if mounted_at == target or _is_lasting(state, mount):
-                yield _hidden(service, volume, mount)
+                yield _hidden_volume_warning(service, volume, mount)
 
 
 def _starts_empty(state: ClusterState, name: str) -> bool:
+    """Whether a volume does not exist yet where its tasks will run, and will be created empty."""
     home = homes_of(state).get(name)
     if home is None:
         return not any(node.has_volume(name) for node in state.nodes)
@@ -79,13 +80,14 @@ def _named_mounts(service: Service | None) -> list[Mount]:
 
 
 def _is_lasting(state: ClusterState, mount: Mount) -> bool:
-    """Whether a mount is meant for data, unlike a file of settings that lies among it."""
+    """Whether a mount is meant for data, unlike a settings file mounted into a data directory."""
     is_part = mount.volume_options is not None and bool(mount.volume_options.subpath)
     is_whole_volume = has_own_data(mount) and not is_part
     return is_whole_volume and not mount.read_only and not is_renewable(state, mount.source)
 
 
 def _written_anonymous(state: ClusterState, service: Service) -> list[NodeVolume]:
+    """Return the anonymous volumes of a service that may have data, sorted by name."""
     found = {
         one.name: one
         for node in state.nodes
@@ -100,7 +102,7 @@ def _has_data(volume: NodeVolume) -> bool:
     return volume.content not in {"given", "empty"}
 
 
-def _hidden(service: Service, volume: NodeVolume, mount: Mount) -> str:
+def _hidden_volume_warning(service: Service, volume: NodeVolume, mount: Mount) -> str:
     name = service.spec.name
     target = normal_path(volume.labels[TARGET_LABEL])
     if normal_path(mount.target) != target:
