@@ -7,11 +7,12 @@ keys, which are reconciled in the same turn. So a new service becomes assigned t
 log entry and a single sync of the disk, although its reconcilers do not know each other.
 
 A turn runs without giving way to other coroutines, so that it sees one state. To keep the leader
-responsive, it ends early after `MAX_TURN_S` or `MAX_CHANGES_A_TURN`, and a plan that is made in
-parts (one with changes and a `wake_at` that is due) continues in the next turn: what one part
-created is completed first, as each object is in the log once for every turn that changes it. Then
-the decisions for one service are in several log entries, in the same order. A turn longer than
-`LONG_TURN_S` is followed by a pause of the same length, in which others can work.
+responsive, it ends early after `MAX_TURN_S` or `MAX_CHANGES_A_TURN`. A reconciler may also split a
+plan into parts, by returning changes with a `wake_at` that is already due. Its next part waits for
+the next turn, so that the other reconcilers first complete the objects of this part. That keeps the
+log small, as an object is written once for every turn that changes it. The decisions for one
+service are then in several log entries, in the same order. A turn longer than `LONG_TURN_S` is
+followed by a pause of the same length, in which others can work.
 
 The caller must
 
@@ -154,7 +155,7 @@ class Controller:
     async def _follow(self, feed: Subscription) -> None:
         async for committed in feed:
             for change in committed.changes:
-                if id(change) not in self._own_changes:  # those have woken their keys in the turn
+                if id(change) not in self._own_changes:  # a turn queues the keys of its own
                     self._wake(change, committed.state)
             self._woken.set()
 
@@ -211,12 +212,16 @@ class Controller:
         self._own_changes = {id(change): change for change in tx.changes}
 
     def _reconcile_due(self, turn: _Turn, tx: Transaction, *, end_s: float) -> None:
+        """Reconcile due keys in `tx` until none is left or a limit of the turn is reached.
+
+        A key in `_alone` shares its turn with no other key.
+        """
         while len(tx.changes) < MAX_CHANGES_A_TURN and self._clock.monotonic_s() < end_s:
             entry = self._queue.pop(tx.now)
             if entry is None:
                 return
             if entry in turn.unfinished:
-                continue  # its own changes have woken it; it is in the next turn
+                continue  # woken by its own changes; it continues in the next turn
             if entry in self._alone and turn.taken:
                 self._queue.put_back(entry)  # the next turn begins with it
                 return
@@ -277,8 +282,9 @@ def with_limited_restarts(
 ) -> Plan:
     """Charge the restarts of a plan to `rates`, and let those beyond the limit start later.
 
-    This concerns the stacks of deploy tokens: containers that end again and again need no request,
-    so no quota sees them. Updates and replacements of lost tasks never wait.
+    This concerns only the stacks of deploy tokens. A container that fails again and again writes to
+    the log without any request, so the token's quota would not limit it. Updates and replacements
+    of lost tasks never wait.
     """
     if not plan.create or not state.tokens:
         return plan

@@ -33,8 +33,8 @@ class NodeAddresses(NamedTuple):
 
     listen_addr: str  # host:port
     advertise_host: str  # IP address
-    manager_addr: str  # the same with the port
-    data_host: str = ""  # IP address to which others send what is for networks
+    manager_addr: str  # the advertised address with the port
+    data_host: str = ""  # IP address to which other nodes send overlay network traffic
 
 
 def resolve_addresses(request: MemberRequest, remotes: Sequence[str] = ()) -> NodeAddresses:
@@ -44,7 +44,7 @@ def resolve_addresses(request: MemberRequest, remotes: Sequence[str] = ()) -> No
     (host:port).
 
     Raises:
-        InvalidArgument: one is invalid, or cannot be chosen.
+        InvalidArgument: an address is invalid, or cannot be chosen.
     """
     listen_host, port = resolve_listen_addr(request.listen_addr)
     if remotes and not request.advertise_addr:
@@ -86,12 +86,12 @@ def resolve_advertise_addr(addr: str, listen_host: str, *, is_certain: bool = Fa
     Args:
         addr: IP address (a port is ignored) or an interface's name; empty means: choose.
         listen_host: the address listened on, taken when it is a single one.
-        is_certain: the user has said where networks send as well, and so knows of more than one
-            address; one of another machine may then be private too.
+        is_certain: the user has also given a data path address. A private address that is not this
+            machine's is then accepted, as that of a router (1:1 NAT).
 
     Raises:
-        InvalidArgument: the address is not this machine's and cannot well be one that a router
-            leads to it, or there are several to choose from.
+        InvalidArgument: the address is private and not this machine's (without `is_certain`), or
+            this machine has no address or several to choose from.
     """
     if addr:
         host, _ = _split(addr, DEFAULT_PORT)
@@ -99,7 +99,7 @@ def resolve_advertise_addr(addr: str, listen_host: str, *, is_certain: bool = Fa
         _check_reachable(ip, "advertise address")
         if not is_certain and not is_own(ip) and not ipaddress.ip_address(ip).is_global:
             raise InvalidArgument(
-                f"{_foreign('advertise address', ip)}; if a router forwards it to this machine"
+                f"{_not_own_text('advertise address', ip)}; if a router forwards it to this machine"
                 " (1:1 NAT), also set --data-path-addr, the address to which other nodes send"
                 " overlay network traffic"
             )
@@ -147,7 +147,7 @@ def address_towards(remote: str) -> str:
 
 
 def resolve_data_path_addr(addr: str, advertise_host: str) -> str:
-    """Return the IP address to which others send what is for networks, "" for the advertised one.
+    """Return the IP address for overlay network traffic, "" if that is the advertised address.
 
     `addr` is an IP address or an interface's name; empty means the advertised one.
 
@@ -161,7 +161,7 @@ def resolve_data_path_addr(addr: str, advertise_host: str) -> str:
     _check_reachable(ip, "data path address")
     if not is_own(ip) and not ipaddress.ip_address(ip).is_global:
         raise InvalidArgument(
-            f"{_foreign('data path address', ip)}; give one of these, or the advertised one"
+            f"{_not_own_text('data path address', ip)}; give one of these, or the advertised one"
         )
     return ip
 
@@ -193,7 +193,7 @@ def with_addresses(
     """Return a membership of the same node at other addresses; empty ones stay as they are.
 
     Raises:
-        InvalidArgument: one cannot lead to this machine.
+        InvalidArgument: an address cannot lead to this machine.
     """
     host = membership.advertise_addr
     is_translated = membership.is_translated
@@ -217,10 +217,10 @@ def with_addresses(
 
 
 def with_current_address(membership: Membership) -> Membership:
-    """Return the membership of a worker that got another address, as by DHCP, with that address.
+    """Return a worker's membership with its new address, if that has changed, as by DHCP.
 
-    It is the one by which the worker reaches its managers now. Managers do not move by themselves:
-    the others look for them where they were.
+    The new address is the one from which the worker reaches its managers now. A manager's address
+    is never changed automatically, because the other nodes look for it at its old address.
     """
     is_lost = not membership.is_translated and not is_own(membership.advertise_addr)
     if not is_lost or membership.role != "worker" or not membership.managers:
@@ -234,7 +234,8 @@ def with_current_address(membership: Membership) -> Membership:
 def seeds_of(membership: Membership) -> tuple[str, ...]:
     """Return managers (host:port) to try when those of the last session are gone.
 
-    A manager is one of them: after `--force-new-cluster` it may be the only one.
+    A manager includes its own address, since after `--force-new-cluster` it may be the only
+    manager.
     """
     own = (membership.manager_addr,) if membership.role == "manager" else ()
     return tuple(dict.fromkeys((*membership.managers, *own)))
@@ -243,7 +244,8 @@ def seeds_of(membership: Membership) -> tuple[str, ...]:
 def listening_place(membership: Membership) -> tuple[str, int]:
     """Return the IP address and port on which a manager listens.
 
-    Clients send 0.0.0.0 for "all addresses". It includes IPv6 on a node that advertises that.
+    Clients send 0.0.0.0 for "all addresses". On a node that advertises an IPv6 address, that
+    includes IPv6.
     """
     host, port = resolve_listen_addr(membership.listen_addr)
     is_for_ipv6 = ipaddress.ip_address(host).is_unspecified and ":" in membership.advertise_addr
@@ -253,8 +255,9 @@ def listening_place(membership: Membership) -> tuple[str, int]:
 def way_to(manager_addr: str, membership: Membership) -> str:
     """Return the host:port on which this node connects to a manager.
 
-    It is the advertised one but for the manager on this node itself, if a router leads that address
-    here: not every router leads a machine to itself.
+    That is the manager's advertised address, with one exception. A node behind 1:1 NAT reaches its
+    own manager at the listening address, because not every router forwards a machine's packets back
+    to that machine.
     """
     if not membership.is_translated or manager_addr != membership.manager_addr:
         return manager_addr
@@ -317,7 +320,7 @@ def _interface_ipv4(name: str) -> str | None:
 
 
 def _interface_ipv6(name: str) -> str | None:
-    """Return an interface's lowest IPv6 address that lasts and counts beyond its link."""
+    """Return an interface's lowest IPv6 address that is permanent and has global scope."""
     lines = _IPV6_ADDRESSES.read_text().splitlines() if _IPV6_ADDRESSES.exists() else []
     found = [
         ipaddress.IPv6Address(int(digits, 16))
@@ -337,6 +340,6 @@ def _check_reachable(ip: str, what: str) -> None:
         )
 
 
-def _foreign(what: str, ip: str) -> str:
+def _not_own_text(what: str, ip: str) -> str:
     listed = ", ".join(own for _, own in own_addresses()) or "none beside loopback"
     return f"{what} {ip} is not an address of this machine (it has: {listed})"

@@ -1,4 +1,8 @@
-"""Applies the cluster's autolock to this manager's keys on disk, through `cluster.ca.node_lock`."""
+"""Applies the cluster's autolock to this manager's keys on disk, through `cluster.ca.node_lock`.
+
+With autolock, the keys on disk are wrapped (encrypted) with the cluster's unlock key, so a manager
+that restarts needs that key from a user.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -20,7 +24,9 @@ class Autolock:
     settled: asyncio.Event = field(default_factory=asyncio.Event)
 
     async def follow(self, store: ClusterStore) -> None:
-        """Do it until cancelled; `store` must hold what the cluster wants now, not long ago.
+        """Apply each change of the unlock key until cancelled; `store` must be up to date.
+
+        `settled` is set once the key in the first state has been applied.
 
         Raises:
             FatalStorageError: the disk failed.
@@ -34,7 +40,7 @@ class Autolock:
                     await self.apply(cluster.unlock_key)
 
     async def apply(self, unlock_key: str) -> None:
-        """Wrap everything by the unlock key, or by none if it is empty."""
+        """Wrap all keys on disk with the unlock key, or unwrap them if it is empty."""
         lock = self._lock
         is_new = unlock_key != lock.unlock_key
         if not is_new and not lock.is_changing:

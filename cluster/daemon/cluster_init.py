@@ -97,7 +97,7 @@ def restore_cluster(
     manager at a known address. Until then their tasks run on other nodes.
 
     What was revoked since the backup must not become valid again unnoticed. So the root CA is
-    replaced, and of the former one only certificates that the backup lists are accepted. Join
+    replaced, and certificates of the former CA are accepted only if the backup lists them. Join
     tokens change as well, and deploy tokens are disabled until a user confirms them.
 
     Raises:
@@ -152,10 +152,10 @@ def _add_manager(
     )
     node, issued = certify(cluster, node, csr_pem, tx.now)
     tx.create(node)
-    return _member(issued, key_pem, addresses, [addresses.manager_addr])
+    return _membership_and_credentials(issued, key_pem, addresses, [addresses.manager_addr])
 
 
-def _member(
+def _membership_and_credentials(
     issued: Issued, key_pem: str, addresses: NodeAddresses, managers: Sequence[str]
 ) -> tuple[Membership, NodeCredentials]:
     credentials = issued.with_key(key_pem)
@@ -219,5 +219,5 @@ async def join_cluster(
         except ClusterError as error:
             failure = error
             continue
-        return _member(answer, key_pem, addresses, remote_addrs)
+        return _membership_and_credentials(answer, key_pem, addresses, remote_addrs)
     raise failure

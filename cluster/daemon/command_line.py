@@ -24,14 +24,14 @@ LOG_LEVEL: Final = click.Choice(list(LEVELS))
 
 
 def option_of(program: str, *names: str, **settings: Any) -> Decorator:
-    """An option that the environment gives too: ``--run-dir`` of ``stackd`` as STACKD_RUN_DIR."""
+    """Declare an option with an environment variable, such as STACKD_RUN_DIR for ``--run-dir``."""
     variable = program + names[0].removeprefix("-")
     settings.setdefault("envvar", variable.replace("-", "_").upper())
     return click.option(*names, show_default=bool(settings.get("default")), **settings)
 
 
 def version_option(program: str) -> Decorator:
-    """``--version``."""
+    """Declare the option ``--version``."""
 
     def show(ctx: click.Context, param: click.Parameter, value: bool) -> None:  # noqa: ARG001, FBT001
         if value and not ctx.resilient_parsing:
@@ -57,6 +57,6 @@ def errors_printed(program: str) -> Iterator[None]:
     except* (ClusterError, FatalStorageError, OSError) as group:
         for error in errors_in(group):
             click.echo(f"{program}: {error}", err=True)
-        is_over = True  # an exit in here would become part of a group, and that a trace
+        is_over = True  # an exit here would join the exception group and print a traceback
     if is_over:
         sys.exit(1)

@@ -25,7 +25,7 @@ class DaemonConfig(ObjectStruct, frozen=True, kw_only=True):
     engine_socket: Path = Path("/var/run/docker.sock")
     network_socket: Path = DEFAULT_NETWORK_SOCKET
     hostname: str = ""
-    advertise_addr: str = ""  # where a member is reached from now on; "" leaves it where it was
+    advertise_addr: str = ""  # a member's new address; "" keeps the stored address
     data_path_addr: str = ""  # the same for the traffic of networks
     generic_resources: tuple[GenericResource, ...] = ()  # beside those the engine names
     forbidden: frozenset[str] = frozenset()  # of cluster.executor.node_policy.FORBIDDABLE

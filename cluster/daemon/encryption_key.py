@@ -2,6 +2,10 @@
 
 `worker_role` puts the public key into the node's description. `stack-netd` stores the pair, as it
 needs it at boot without `stackd`.
+
+A user asks for a new key by naming the present public key in a label of the node, which "retires"
+that key. The node then announces its next key in its description, and switches to it `NOTICE_S`
+after the leader has stored the announcement.
 """
 
 import asyncio
@@ -21,10 +25,10 @@ from stack.engine_api.phrases import CANNOT_ENCRYPT
 from stack.engine_api.well_known import RETIRED_KEY_LABEL
 
 TIMEOUT_S: Final = 2.0
-"""A session waits no longer for a network process that hangs; the question is repeated then."""
+"""How long a session waits for `stack-netd`. After a timeout, it is asked again later."""
 
 NOTICE_S: Final = 2.0
-"""From the leader's having the next key to its use: the time for its views to reach the nodes."""
+"""How long a node waits before it uses its next key, so that the other nodes learn of it first."""
 
 
 async def require_wireguard(process: NetworkProcessClient) -> None:
@@ -63,7 +67,9 @@ class EncryptionKey:
             asyncio.get_running_loop().call_later(NOTICE_S, self._set_due, self._next)
 
     async def describe(self) -> WireGuardInfo | None:
-        """Return what to report, None if `stack-netd` has not said or does not encrypt.
+        """Return what to report, None if `stack-netd` has not answered or does not encrypt.
+
+        This also gives `stack-netd` a new key if it has none for this node or the next key is due.
 
         A retired key stays in use until the next one has been announced, so that no step of a
         rotation makes packets wait for a leader.

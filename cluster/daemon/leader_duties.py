@@ -48,7 +48,7 @@ async def run_duties(store: ReplicatedStore, duties: Callable[[], Sequence[Duty]
 
 
 def all_reconcilers(features: Sequence[Feature] = ()) -> tuple[Reconciler, ...]:
-    """Return new reconcilers in the order of the flow: to tasks, to nodes, to nothing."""
+    """Return new reconcilers in the order of the work: create tasks, assign them, clean up."""
     return (
         ReplicatedServices(),
         GlobalServices(),

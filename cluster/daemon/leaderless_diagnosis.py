@@ -42,7 +42,7 @@ async def diagnose_managers(
     managers = {node.manager_status.raft_id: node for node in nodes if node.manager_status}
     own = managers.get(own_id)
     others = [raft_id for raft_id in managers if raft_id != own_id]
-    checks = await results_of(_check(managers[raft_id], connect) for raft_id in others)
+    checks = await results_of(_why_unresponsive(managers[raft_id], connect) for raft_id in others)
     errors = dict(zip(others, checks, strict=True))
     found = []
     for raft_id, node in managers.items():
@@ -76,7 +76,7 @@ async def diagnose_locked(locked: Membership, hostname: str) -> tuple[Finding, .
     return tuple(found)
 
 
-async def _check(node: Node, connect: Callable[[str], NodeChannel]) -> str:
+async def _why_unresponsive(node: Node, connect: Callable[[str], NodeChannel]) -> str:
     """Return why a manager does not respond, "" if it does."""
     assert node.manager_status is not None
     addr = node.manager_status.addr

@@ -48,7 +48,7 @@ NOT_REACHED: Final = " Not reached from here: {managers}. Start them, or unlock 
 
 @dataclass(frozen=True)
 class LeaveHandler:
-    """The leader's side."""
+    """Handles a node's request to leave, on the leader."""
 
     _store: ReplicatedStore
     _check_demotion: Callable[[Node], Awaitable[None]]  # raises if the others lose their quorum
@@ -56,8 +56,8 @@ class LeaveHandler:
     async def release(self, caller: NodeIdentity, request: Empty) -> Empty:  # noqa: ARG002
         """Demote the caller, which leaves the cluster, and return once that is done.
 
-        A node that has never reported its hostname, as it failed to start after joining, is
-        removed.
+        A node that has never reported its hostname is also removed from the cluster. Such a node
+        has failed to start after joining.
 
         Raises:
             NotLeader: ask the leader.
@@ -95,8 +95,8 @@ async def request_demotion(
 
     Args:
         leader_addr: returns the leader's current host:port, "" if it is unknown.
-        ask: sends the request there, and returns once it is done; raises `Unavailable` if a retry
-            may help, also when this node was the leader and has just transferred leadership.
+        ask: sends the request to that address, and returns once it is done. It raises `Unavailable`
+            if a retry may help, as when this node has just transferred its leadership.
         leader_timeout_s: how long to wait while no leader is known; 0 for a single request.
 
     Raises:
@@ -144,5 +144,5 @@ def _remove_unnamed(tx: Transaction, node_id: NodeId) -> None:
 
 
 def _is_released(node: Node | None) -> bool:
-    """Whether a node is gone, or has no part among the managers."""
+    """Whether a node is gone, or is a worker that is no member of the Raft group."""
     return node is None or (node.role == "worker" and node.manager_status is None)

@@ -92,10 +92,10 @@ class ManagerRole:
         """Open the state on disk.
 
         `save_credentials` saves the private key again, wrapped as the lock says. `on_superseded` is
-        called when a newer generation exists without this manager.
+        called when the cluster was re-created without this manager, which began a newer generation.
 
         Raises:
-            FatalStorageError: the state is damaged or another process has it.
+            FatalStorageError: the state is damaged, or another process has locked it.
         """
         new_id = context.new_id
         state_dir = context.state_dir
@@ -284,6 +284,7 @@ class ManagerRole:
             raise self.no_leader() from error
 
     async def _is_current(self) -> bool:
+        """Try once to catch up with the leader; return False if no leader has answered."""
         try:
             if self.store.is_leader:
                 await self.store.read_barrier()
@@ -292,7 +293,7 @@ class ManagerRole:
             if channel is None:
                 return False
             answer = await channel.call(methods.RAFT_READ_INDEX, Empty(), timeout_s=ASK_TIMEOUT_S)
-        except (Unavailable, PermissionDenied):  # the latter when it was demoted a moment ago
+        except (Unavailable, PermissionDenied):  # denied if this node was just demoted
             return False
         self._lagging = answer.lagging
         try:
@@ -346,7 +347,7 @@ class ManagerRole:
         """
         try:
             async with asyncio.timeout(None) as limit:
-                return await run_beside(anext(parts, None), self._until_replaced(limit))
+                return await run_beside(anext(parts, None), self._expire_on_new_leader(limit))
         except TimeoutError as error:
             raise Unavailable(
                 "the leader changed during the request, which may still take effect: check before"
@@ -360,7 +361,8 @@ class ManagerRole:
                 f" effect: check before you retry ({error})"
             ) from error
 
-    async def _until_replaced(self, limit: asyncio.Timeout) -> None:
+    async def _expire_on_new_leader(self, limit: asyncio.Timeout) -> None:
+        """Wait until another manager leads, then let `limit` expire after `HANDED_OVER_S`."""
         asked = self.store.leader
         while True:
             await asyncio.sleep(RETRY_S)
@@ -480,6 +482,7 @@ class ManagerRole:
                 before = committed.state
 
     def _hear_clock(self, caller: NodeIdentity, certificate_pem: str, time: Timestamp) -> None:
+        """Pass a caller's time to the cluster's clock; a former manager counts as a worker."""
         if caller.role == "manager" and not is_manager(caller, certificate_pem, self.store.view()):
             caller = msgspec.structs.replace(caller, role="worker")
         self.clock.hear(caller, time)
@@ -496,6 +499,7 @@ class ManagerRole:
             self.server.accept_roots(accepted_roots(state.cluster))
 
     async def _become_informed(self) -> None:
+        """Catch up with the leader once after the start, then follow the cluster's unlock key."""
         while not self.is_informed:
             try:
                 await self.ensure_current()

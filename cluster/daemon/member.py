@@ -2,6 +2,10 @@
 
 `worker_role` runs on every node, `manager_role` on managers. `Member` follows the role that the
 managers give the node, and adopts new root CAs.
+
+A generation is a period in the cluster's history. A new one begins when the cluster is restored or
+re-created with `--force-new-cluster`. The lock (`NodeLock`) encrypts a manager's keys on disk while
+the cluster has autolock.
 """
 
 from __future__ import annotations
@@ -48,8 +52,8 @@ RENEW_TIMEOUT_S = 10.0
 ROLE_RETRY_S = 1.0
 WORKER_RELEASE_S = 2.0  # how long a worker that leaves waits for the leader
 ROTATION_SPREAD_S = 0.5
-LOOK_AT_CLOCK_S = 1.0  # between two attempts to renew
-FOLLOW_FASTER = 10.0  # than a renewal that is not urgent
+LOOK_AT_CLOCK_S = 1.0  # how often the clock is checked between two attempts to renew
+FOLLOW_FASTER = 10.0  # a renewal for a new root CA is retried this many times faster
 POLL_INTERVAL_S = 0.05  # polling interval for the replicated state
 GIVES_WAY = "was a manager until the cluster was recreated without it, and looks for its managers"
 
@@ -87,7 +91,7 @@ class Member:
             context, membership, credentials, self._file_key, self._beat_without_rpc
         )
         self.worker.session.is_bound = self._votes
-        self._former = StateArchiver(state_dir, self._clock)
+        self._archiver = StateArchiver(state_dir, self._clock)
         # last, as it locks the log on disk
         self.manager: ManagerRole | None = None
         if membership.role == "manager":
@@ -98,7 +102,7 @@ class Member:
         """Run until cancelled.
 
         Raises:
-            BaseExceptionGroup: of what made going on impossible.
+            BaseExceptionGroup: the errors that have ended the member.
         """
         async with TaskGroup(is_vital=True) as group:
             self._group = group
@@ -111,9 +115,9 @@ class Member:
             group.create_task(self._renew_certificates(), name="renewal")
             group.create_task(self._follow_role(), name="role")
             group.create_task(self._follow_roots(), name="roots")
-            group.create_task(self._give_way(), name="generation")
+            group.create_task(self._step_down_when_superseded(), name="generation")
             group.create_task(
-                self._former.run(self._says_what_it_was, lambda: self.membership),
+                self._archiver.run(self._set_former_manager_note, lambda: self.membership),
                 name="former states",
             )
 
@@ -123,7 +127,10 @@ class Member:
         return self.manager.dispatcher.beat_without_rpc(self.membership.node_id, session_id)
 
     async def take_leave(self) -> None:
-        """Before the process ends: say if the machine stops too, as only then tasks move."""
+        """Tell the managers, before the process ends, whether the machine stops too.
+
+        Only then do they move the node's tasks. Otherwise they wait for its restart.
+        """
         if await machine_is_stopping():
             log.info("the machine is shutting down; tasks move to other nodes")
             await self.worker.say_goodbye()
@@ -131,7 +138,7 @@ class Member:
             await self.worker.session.announce_restart()
 
     async def wait_ready(self) -> None:
-        """Return once a manager knows this node, and a manager has the cluster's state.
+        """Return once this node has registered, and, if it is a manager, has the cluster's state.
 
         Raises:
             NotLeader: there is no leader, for longer than an election takes.
@@ -202,7 +209,7 @@ class Member:
         voters = self.manager.raft.conf.voters
         return len(voters) > 1 and self.manager.raft.raft_id in voters
 
-    async def _give_way(self) -> None:
+    async def _step_down_when_superseded(self) -> None:
         """Stop a manager after the cluster was re-created without it; its state stays on disk.
 
         The worker finds the current managers, which decide on the role of this node.
@@ -221,7 +228,8 @@ class Member:
             self.worker.require_generation(generation_of(self.membership.raft_id) + 1)
             await self._stop_managing()
 
-    def _says_what_it_was(self, note: str) -> None:
+    def _set_former_manager_note(self, note: str) -> None:
+        """Show the note about an archived state on a worker, and clear it on a manager."""
         if self.membership.role == "worker":
             self.worker.set_note(note)
         elif self.manager is not None:
@@ -260,13 +268,13 @@ class Member:
     async def _take_role(self, node: Node) -> None:
         """Get the certificate of the role, then start or stop the manager.
 
-        The node can be restarted after each step: without the role in the membership file, log and
-        snapshots are a leftover.
+        The process may restart after any step. The membership file decides the role: unless it says
+        "manager", a log and snapshots on disk are ignored as leftovers.
         """
         was_manager = self.membership.role == "manager"
         if was_manager and self.worker.session.generation > generation_of(self.membership.raft_id):
             await self._stop_managing()
-            await self._former.keep()
+            await self._archiver.keep()
         if node.role != self._credentials.identity.role or (was_manager and node.role == "manager"):
             await self._renew()  # certificates from before a demotion are revoked
         if node.role != self._credentials.identity.role:
@@ -284,7 +292,7 @@ class Member:
             log.info("promoted to manager", raft_id=status.raft_id)
         else:
             log.info("demoted to worker")
-        self._former.changed.set()
+        self._archiver.changed.set()
 
     async def _stop_managing(self) -> None:
         managing = self._managing
@@ -295,9 +303,10 @@ class Member:
             await asyncio.wait([managing])
 
     async def _end_manager(self) -> None:
+        """Stop the manager, if one runs, and turn the files on disk into those of a worker."""
         await self._stop_managing()
         if self._lock.exists:
-            # the order matters: a worker that restarts could not be unlocked
+            # The keys are unwrapped before the role changes, as nobody can unlock a worker.
             await asyncio.to_thread(self._lock.begin_disabling)
             await self._save_credentials()
         await asyncio.to_thread(self._write_worker)
@@ -310,13 +319,21 @@ class Member:
             await asyncio.to_thread(self._file_key.save)
 
     def _write_worker(self) -> None:
+        """Store the role "worker", then archive or delete the manager's log and snapshots.
+
+        This also disables the rule in sudoers that lets a user reach a manager's socket.
+        """
         switch_sudo_rule(self._context.config.socket, is_manager=False)
         self.membership = msgspec.structs.replace(self.membership, role="worker", raft_id=0)
         self._state_dir.save(self.membership)
-        self._former.complete()
+        self._archiver.complete()
         self._state_dir.forget_raft()
 
     def _write_manager(self, raft_id: int) -> None:
+        """Create an empty Raft log, which the leader fills, and then store the role "manager".
+
+        This also enables the rule in sudoers that lets a user reach a manager's socket.
+        """
         from cluster.replication.bootstrap import create_joiner  # as in `_new_manager`
 
         create_joiner(self._state_dir.raft, self._lock)
@@ -332,7 +349,7 @@ class Member:
         while True:
             await self.worker.roots_changed.wait()
             self.worker.roots_changed.clear()
-            while not await self._has_roots():
+            while not await self._adopt_wanted_roots():
                 if not failures:
                     # spread the load: all nodes renew at the same time
                     await asyncio.sleep(self._rng.uniform(0.0, ROTATION_SPREAD_S))
@@ -346,8 +363,8 @@ class Member:
                     )
                     await asyncio.sleep(retry_delay_s(failures, self._rng) / FOLLOW_FASTER)
 
-    async def _has_roots(self) -> bool:
-        """Adopt the root CA; return whether the certificate needs no renewal for it."""
+    async def _adopt_wanted_roots(self) -> bool:
+        """Trust the root CA that the managers name; return False if a renewal is needed first."""
         assert self.worker.wanted_roots is not None
         root_pem, issuer_pem = self.worker.wanted_roots
         async with self._renewing:
@@ -365,7 +382,8 @@ class Member:
     async def _renew_certificates(self) -> None:
         """Renew the certificate when it is due, or if a wrong clock has dated it ahead.
 
-        By a wrong clock a new certificate is due at once, so all attempts in a row pause.
+        With a wrong clock, even a new certificate is due at once. So consecutive attempts are
+        spaced by a growing pause, whether they succeed or not.
         """
         attempts = 0
         retry_s = 0.0
@@ -396,9 +414,9 @@ class Member:
                     self._tell_if_expired()
 
     def _tell_if_expired(self) -> None:
-        """Log how to recover: managers close connections with an expired certificate.
+        """Log how a worker recovers from an expired certificate, which managers do not accept.
 
-        Only on workers: managers have the others, and leaving may end the cluster.
+        Managers get no such advice, because a manager that leaves may end the cluster.
         """
         mine = self._credentials.identity
         if mine.role == "worker" and mine.not_after < self._clock.now():
@@ -424,8 +442,8 @@ class Member:
     async def _ask_for_certificate(self, csr_pem: str) -> Issued:
         """Ask the leader for a new certificate.
 
-        It asks itself without a connection, which it would not get any more once its certificate
-        has ended, as when the whole cluster was off for months.
+        The leader itself calls its issuer directly. It could not connect to itself with an expired
+        certificate, as after the whole cluster was off for months.
         """
         if self.manager is not None and self.manager.store.is_leader:
             return await self.manager.issuer.renew(self._credentials.identity, csr_pem)

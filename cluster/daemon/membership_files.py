@@ -28,7 +28,7 @@ def write_member(
     credentials: NodeCredentials,
     initial: ClusterState | None,
 ) -> None:
-    """Write everything, the membership last; whatever fails leaves the node a member of none.
+    """Write everything, the membership last; after a failure the node is in no cluster.
 
     A new cluster begins with the state `initial`, which is None when one is joined.
 
@@ -63,12 +63,15 @@ def write_alone(
     membership: Membership,
     request: InitRequest,
 ) -> Membership:
-    """Make a manager, which must not run, the only one of its cluster; errors as `restart_alone`.
+    """Make a stopped manager the only manager of its cluster, for `--force-new-cluster`.
 
-    The author of `request` asks for it, and it says whether managers lock themselves from now on;
-    the cluster keeps its other settings.
+    `request` names the author, and may turn autolock on. The cluster keeps its other settings.
+    Unless the request deposes the other managers, the cluster records the fork: the term and index
+    of the last log entry that the new generation takes over. `rivals` compares the logs of the
+    former managers with it.
 
-    It gets a new place in the consensus group, which is noted beforehand: see `settled`.
+    The manager gets a new Raft ID. That ID is noted in the membership file before the log changes,
+    so that `settled` can finish the work after a crash. Errors are those of `restart_alone`.
 
     Returns:
         The manager's membership from now on.
@@ -100,9 +103,10 @@ def write_alone(
 
 
 def settled(state_dir: StateDir, lock: NodeLock) -> Membership:
-    """Return the stored membership, after a crash while the manager was made the only one too.
+    """Return the stored membership, after completing or undoing a `write_alone` on disk.
 
-    The log decides: what is noted before it changes counts if it has changed.
+    If the file notes a next Raft ID, the log decides. The ID becomes the manager's own if the log
+    was already changed to it, and is dropped otherwise. The result is saved.
 
     Raises:
         FatalStorageError: something is damaged, or the disk failed.

@@ -39,7 +39,7 @@ _PAGE_BYTES: Final = os.sysconf("SC_PAGE_SIZE")
 
 
 class NodeMetrics:
-    """The metrics of one process; it lives as long as that."""
+    """Collects the metrics of one process, for as long as the process runs."""
 
     def __init__(self, config: DaemonConfig, clock: Clock) -> None:
         self._hostname = config.hostname

@@ -1,7 +1,7 @@
 """Fixes `asyncio.timeout` of Python before 3.11.4, such as that of Debian 12.
 
-In a task that counts as cancelled, its timeout raises `CancelledError` instead of `TimeoutError`.
-A task that cleans up after a cancellation is such a one, and would skip the rest of its work.
+In a task that was cancelled earlier, a timeout raises `CancelledError` instead of `TimeoutError`.
+So a task that cleans up after a cancellation would skip the rest of its work.
 """
 
 from __future__ import annotations

@@ -108,7 +108,7 @@ class NodeProcess:
         self.feature_routes = feature_routes_of(features)
         self._config = config
         self._state_dir = StateDir(config.state_dir)
-        self._former = StateArchive(self._state_dir)
+        self._archive = StateArchive(self._state_dir)
         self._clock = SystemClock()
         self._metrics = NodeMetrics(config, self._clock)
         self._rng = random.Random()  # noqa: S311 - jitter for retries, not for secrets
@@ -133,7 +133,7 @@ class NodeProcess:
             log.info("stackd is starting", version=package_version())
             membership = self._state_dir.load()
             if membership is None:
-                self._former.resume()
+                self._archive.resume()
                 self._state_dir.sweep()
             self._lock = NodeLock(self._state_dir.root)
             async with TaskGroup(is_vital=True) as group:
@@ -142,7 +142,7 @@ class NodeProcess:
                     self._locked = membership
                     log.warning("this manager is locked: it needs its unlock key")
                 elif membership is not None:
-                    await self._start(self._moved(membership))
+                    await self._start(self._save_changed_address(membership))
                 api = ApiServer(
                     self, engine_socket=self._config.engine_socket, clock=self, new_id=new_id
                 )
@@ -162,8 +162,11 @@ class NodeProcess:
                 if self._running is not None:
                     self._running.cancel()
 
-    def _moved(self, membership: Membership) -> Membership:
-        """Apply a changed address; the managers learn it from the node's next session."""
+    def _save_changed_address(self, membership: Membership) -> Membership:
+        """Return the membership with the node's present address, and save it if that has changed.
+
+        The managers learn the new address from the node's next session.
+        """
         config = self._config
         if config.advertise_addr or config.data_path_addr:
             moved = with_addresses(membership, config.advertise_addr, config.data_path_addr)
@@ -326,7 +329,7 @@ class NodeProcess:
                 if not force:
                     raise Unavailable(local_node.LOCKED_LEAVES)
                 await self._remove_from_engine(self._locked)
-                return await self._leave_behind(await self._prepared_place())
+                return await self._end_and_archive(await self._make_archive_directory())
             if member is None:
                 raise Unavailable(local_node.NOT_PART_OF_SWARM)
             if member.manager is not None and not force:
@@ -343,9 +346,9 @@ class NodeProcess:
                     log.warning("left without being released by the managers", error=str(error))
             else:
                 keeps_state = await _holds_work(manager)
-            place = await self._prepared_place() if keeps_state else None
+            place = await self._make_archive_directory() if keeps_state else None
             await member.worker.leave()
-            kept = await self._leave_behind(place)
+            kept = await self._end_and_archive(place)
             log.info("left the cluster", cluster=member.membership.cluster_id)
             return kept
 
@@ -382,7 +385,7 @@ class NodeProcess:
                 raise FailedPrecondition("swarm is not locked")
             await asyncio.to_thread(self._lock.unlock, unlock_key)
             member = await self._start(membership)
-            self._locked = None  # only now: a node that is neither locked nor a member may join
+            self._locked = None  # not earlier, or the node would seem free to join a cluster
             log.info("unlocked", cluster=membership.cluster_id)
             with contextlib.suppress(NotLeader):  # the others may still be locked
                 await wait_at_most(JOIN_TIMEOUT_S, member.wait_ready())
@@ -430,7 +433,7 @@ class NodeProcess:
 
         Raises:
             ClusterError: why it failed.
-            Unavailable: it is not ready in time, and goes on in the background.
+            Unavailable: the member is not ready in time. It keeps starting in the background.
         """
         is_translated = not is_own(membership.advertise_addr)
         if is_translated:
@@ -476,18 +479,20 @@ class NodeProcess:
             raise Unavailable(_JOIN_TIMEOUT_TEXT)
 
     async def _start(self, membership: Membership, *, is_new: bool = False) -> Member:
-        """Start a member, which `_keep` runs from now on."""
+        """Start a member, which `_supervise` runs from now on."""
         member = self._member = await asyncio.to_thread(self._new_member, membership)
-        self._running = self._group.create_task(self._keep(member, is_new=is_new), name="member")
+        self._running = self._group.create_task(
+            self._supervise(member, is_new=is_new), name="member"
+        )
         if self._is_stopping:  # a request has started it just now
             self._running.cancel()
         return member
 
-    async def _keep(self, member: Member, *, is_new: bool) -> ClusterError:
+    async def _supervise(self, member: Member, *, is_new: bool) -> ClusterError:
         """Run a member, and restart it with a backoff when it fails.
 
-        A new member that fails while the node is joining is not restarted: return its error.
-        Errors of the disk are not caught; they end the process.
+        A new member that fails while the node is joining is not restarted. Its error is returned
+        instead. Errors of the disk are not caught; they end the process.
         """
         failures = 0
         while True:
@@ -536,21 +541,21 @@ class NodeProcess:
 
     # -- archived states ----------------------------------------------------------------------
 
-    async def _prepared_place(self) -> Path:
-        return await asyncio.to_thread(self._former.prepare, self._clock.now())
+    async def _make_archive_directory(self) -> Path:
+        return await asyncio.to_thread(self._archive.prepare, self._clock.now())
 
-    async def _leave_behind(self, place: Path | None) -> local_node.RetainedState | None:
+    async def _end_and_archive(self, place: Path | None) -> local_node.RetainedState | None:
         """End the membership; archive the manager's state in `place`, if one is given."""
         await self._end_roles()
         if not self._state_dir.raft.is_dir():
             place = None  # the other managers have demoted this one after all
         if place is not None:
-            await asyncio.to_thread(self._former.take, place)
+            await asyncio.to_thread(self._archive.take, place)
         await self._end_membership()
         if place is None:
             return None
         log.warning("archived the state of the last manager", directory=str(place))
-        return local_node.RetainedState(directory=str(place), until=self._former.ends_at(place))
+        return local_node.RetainedState(directory=str(place), until=self._archive.ends_at(place))
 
     async def _remove_from_engine(self, locked: Membership) -> None:
         """Remove the tasks of a locked manager, which has no agent."""
@@ -560,11 +565,11 @@ class NodeProcess:
             await remove_cluster(engine, network_process, files, locked.cluster_id)
 
     async def _remove_old_states(self) -> None:
-        """Remove expired states while the node is in no cluster; a member does it itself."""
+        """Remove expired archives while the node is in no cluster; otherwise `Member` does so."""
         while True:
             async with self._changing:
                 if self._member is None:
-                    await asyncio.to_thread(self._former.sweep, self._clock.now())
+                    await asyncio.to_thread(self._archive.sweep, self._clock.now())
             await asyncio.sleep(LOOK_EVERY_S)
 
 

@@ -32,7 +32,8 @@ _LARGE_HEAP_BLOCKS: Final = 1_000_000
 def raise_file_limit() -> None:
     """Allow this process as many open files as it may allow itself.
 
-    Each network takes some, and each worker of a manager some; shells and systemd begin with 1024.
+    Each network needs open files, and on a manager so does each worker. Shells and systemd start a
+    process with a limit of only 1024.
     """
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     with contextlib.suppress(OSError, ValueError):  # the kernel's own limit was lowered since
@@ -51,9 +52,10 @@ def prepare_process(log_level: str) -> None:
 
 
 def return_large_blocks() -> None:
-    """Have what is large go back to the system at once: on the heap it leaves gaps that stay.
+    """Have large blocks of memory go back to the system as soon as they are freed.
 
-    Not for `stack-netd`, where that doubles the CPU time of a change of rules.
+    On the heap they would leave lasting gaps. `stack-netd` does not use this, because there it
+    doubles the CPU time of a change of rules.
     """
     with contextlib.suppress(AttributeError, OSError):  # only glibc has the setting
         ctypes.CDLL(None).mallopt(_MMAP_THRESHOLD, _LARGE_BYTES)
@@ -79,9 +81,10 @@ def pace_collections() -> None:
 
 
 async def _return_free_memory(interval_s: float) -> None:
-    """Give the system back what is free between other things on the heap, until cancelled.
+    """Periodically return free memory inside the heap to the system, until cancelled.
 
     The C library does that only at the heap's end, so a process would stay as large as it ever was.
+    Each pass also calls `pace_collections`.
     """
     trim = getattr(ctypes.CDLL(None), "malloc_trim", None)  # other C libraries have none
     while trim is not None:

@@ -1,7 +1,8 @@
 """Connects the API with the containers of other nodes; implements the port `RemoteContainers`.
 
 `cluster.dispatcher.node_requests` carries the requests. Only the leader can order a node to connect
-and write the audit log, so this module asks the leader for both.
+and write the audit log, so this module asks the leader for both. A line is the connection that a
+node opens to a manager for such requests.
 """
 
 import asyncio
@@ -35,10 +36,10 @@ Request = TypeVar("Request")
 RECORD_TIMEOUT_S: Final = 5.0
 
 HASTY_TIMEOUT_S: Final = 0.5
-"""The timeout of a record while there was no leader for an earlier one."""
+"""The shorter timeout for an audit entry, after an earlier entry has found no leader."""
 
 HASTY_S: Final = 60.0
-"""For so long after that: users who repair a cluster must not wait for each command."""
+"""How long the shorter timeout applies: users who repair a cluster must not wait each time."""
 
 
 @dataclass(eq=False, repr=False)
@@ -59,7 +60,7 @@ class RemoteContainers:
     def serve_on(self, server: RpcServer) -> None:
         """Add the handlers to a server that is not started yet."""
         self.requests.serve_on(server)
-        server.handle(methods.RECORD_ACCESS, self._write)
+        server.handle(methods.RECORD_ACCESS, self._write_audit_entry)
 
     def open(
         self, node: Node, request: ContainerRequest
@@ -68,7 +69,7 @@ class RemoteContainers:
         leader = self._leader()
         is_known = node.supports(FEATURE) or node.status.state == "down"
         if leader and leader.id != node.id and not (is_known or leader.supports(FEATURE)):
-            # it does not store all that an upgraded node reports of itself
+            # An older leader does not store all that an upgraded node reports of itself.
             raise FailedPrecondition(
                 f"the leader {leader.hostname} has an older release of stackd, and until it is "
                 f"upgraded no manager reaches the containers of node {node.shown_name}: "
@@ -98,7 +99,10 @@ class RemoteContainers:
         try:
             async with asyncio.timeout(HASTY_TIMEOUT_S if is_hasty else None):
                 await self._on_leader(
-                    methods.RECORD_ACCESS, entry, self._write, timeout_s=RECORD_TIMEOUT_S
+                    methods.RECORD_ACCESS,
+                    entry,
+                    self._write_audit_entry,
+                    timeout_s=RECORD_TIMEOUT_S,
                 )
         except TimeoutError:
             raise Unavailable("the leader does not respond") from None
@@ -115,7 +119,7 @@ class RemoteContainers:
         *,
         timeout_s: float,
     ) -> Empty:
-        """Call `handler` if this manager leads, else the leader; retry while that changes.
+        """Call `handler` if this manager leads, else `method` on the leader; retry in elections.
 
         Raises:
             FailedPrecondition: the leader runs an older release.
@@ -147,7 +151,7 @@ class RemoteContainers:
         node = self._store.view().manager(self._store.leader)
         return node if node is not None and node.hostname else None
 
-    async def _write(self, caller: NodeIdentity | None, entry: AccessRecord) -> Empty:  # noqa: ARG002
+    async def _write_audit_entry(self, caller: NodeIdentity | None, entry: AccessRecord) -> Empty:  # noqa: ARG002
         def work(tx: Transaction) -> None:
             if entry.change is not None:
                 record_container(tx, entry.author, entry.action, entry.stack, entry.change)

@@ -4,6 +4,10 @@ A former manager steps down unless it is a leader or has log entries that the ne
 those cases the former managers were only cut off, and a person has to choose a side. The managers
 of the new cluster tell this from the Raft messages that they refuse, so it also works if the former
 managers run an earlier release.
+
+`--force-new-cluster` begins a new generation of the cluster. Its fork is the term and index of the
+last log entry that it took over from the old generation. A rival is a manager of the other
+generation that keeps running.
 """
 
 from collections.abc import Callable
@@ -24,7 +28,7 @@ from cluster.rpc.messages import RaftBatch
 from cluster.store.state import ClusterState
 
 SILENCE_S: Final = 15.0
-"""Managers call each other several times within that, as long as they run."""
+"""Managers call each other several times within this time, as long as they run."""
 
 _PROBLEM: Final = (
     "the cluster is split: {new} continued alone with --force-new-cluster, but the former managers"
@@ -54,7 +58,8 @@ class Rivals:
     def judge(self, caller: NodeId, pem: str, batch: RaftBatch, error: Superseded) -> ClusterError:
         """Return the response to messages of a former manager; `error` makes it step down.
 
-        `pem` is the certificate that it has called with.
+        `pem` is the certificate that the caller has presented. A caller that must not step down is
+        recorded as a rival, and gets `Contested`.
         """
         cluster = self._view().cluster
         now_s = self._clock.monotonic_s()
@@ -68,16 +73,17 @@ class Rivals:
         log_ends = [(request.last_term, request.last_index) for request in requests]
         if now_s >= self._leads_until_s:
             if not log_ends:
-                return Unavailable(str(error))  # replies do not say what it knows
-            if max(log_ends) <= fork:  # the new cluster began with all that it has
+                # Only a request for votes shows the caller's log, so wait for one to decide.
+                return Unavailable(str(error))
+            if max(log_ends) <= fork:  # the new cluster has all of the caller's entries
                 self._until_s.pop(caller, None)
                 return error
-        self._record(caller, new=self._own, old=caller)
+        self._record_split(caller, new=self._own, old=caller)
         return Contested(f"{self._problem}; {self._remedy}")
 
     def contested_by(self, new: NodeId | None) -> None:
         """Note that a manager of a newer generation, None if unknown, has refused this one."""
-        self._record(new, new=new, old=self._own)
+        self._record_split(new, new=new, old=self._own)
 
     def note_change(self, node: Node, before: ClusterState) -> None:
         """Note whether a change of the state `before` has given a node a session."""
@@ -116,7 +122,7 @@ class Rivals:
         return not is_revoked(node.certificates[0].digest, cluster)
 
     def _is_away(self, caller: NodeId) -> bool:
-        """Return whether a node is down, and has neither joined nor served this generation."""
+        """Return whether a node is down, and has neither joined nor registered since the fork."""
         node = self._view().node(caller)
         cluster = self._view().cluster
         if node is None or cluster is None or node.status.state != "down" or caller == self._own:
@@ -124,7 +130,8 @@ class Rivals:
         is_new = node.meta.created_at // SECOND_NS > cluster.generation
         return not is_new and self._registered.get(caller) != cluster.generation
 
-    def _record(self, rival: NodeId | None, *, new: NodeId | None, old: NodeId) -> None:
+    def _record_split(self, rival: NodeId | None, *, new: NodeId | None, old: NodeId) -> None:
+        """Count `rival` as running for `SILENCE_S`, and log the split if it is new."""
         self._problem = _PROBLEM.format(new=self._name(new), old=self._name(old))
         self._remedy = _REMEDY.format(new=self._name(new))
         if not self._is_split():

@@ -6,8 +6,8 @@ That is the case when the cluster was re-created without it, and when the last m
         membership.json, certificates/, node-key   as they were
         raft/                                      log and snapshots
 
-Copied back to the state directory they restore the manager. They contain all secrets of the
-cluster, like the state directory of any manager, and are removed after some days.
+These files restore the manager if they are copied back to the state directory. They contain all
+secrets of the cluster, like the state directory of any manager, and are removed after some days.
 """
 
 import asyncio
@@ -56,7 +56,9 @@ class StateArchiver:
             self.changed.clear()
 
     async def keep(self) -> None:
-        """Copy the files of the manager, which must not run, once before it gets another role.
+        """Begin an archive with the files of a stopped manager, unless one is begun already.
+
+        It must be called before the role changes. `complete` adds the log and the snapshots.
 
         Raises:
             Unavailable: the disk cannot take it.
@@ -102,12 +104,12 @@ class StateArchive:
                 shutil.copy2(self._state_dir.root / file, place / file)
 
     def complete(self, place: Path) -> None:
-        """Move log and snapshots there too."""
+        """Move the log and the snapshots to the archive at `place`."""
         with contextlib.suppress(FileNotFoundError):
             self._state_dir.raft.rename(place / RAFT)
 
     def prepare(self, now: Timestamp) -> Path:
-        """Create the directory for a manager's state, while the manager can still stay.
+        """Create the directory for an archive, early enough for the manager to stay on failure.
 
         Raises:
             Unavailable: the disk cannot take it.
@@ -118,9 +120,10 @@ class StateArchive:
         return place
 
     def take(self, place: Path) -> None:
-        """Move all files of the manager there, which must not run: the node is in no cluster then.
+        """Move all files of a stopped manager to `place`; the node is then in no cluster.
 
-        The membership file goes first: without it a node does not start with the others.
+        The membership file is moved first, so that after a crash the node does not start as a
+        member with only a part of its files.
         """
         place.mkdir(mode=0o700, parents=True, exist_ok=True)
         self._state_dir.move_membership(place)
@@ -134,7 +137,8 @@ class StateArchive:
 
     def _take_rest(self, place: Path) -> None:
         root = self._state_dir.root
-        for name in (self._state_dir.certificates.name, NODE_KEY, RAFT):  # with the last it counts
+        # The log is moved last, since an archive counts as complete once it has the log.
+        for name in (self._state_dir.certificates.name, NODE_KEY, RAFT):
             if (root / name).exists() and not (place / name).exists():
                 (root / name).rename(place / name)
 

@@ -40,16 +40,16 @@ class Membership(ObjectStruct, frozen=True, kw_only=True):
     role: Role
     listen_addr: str  # host:port, what a manager listens on
     advertise_addr: str  # IP address without port, what others use
-    data_addr: str = ""  # IP address to which others send what is for networks; "" is the same
-    is_translated: bool = False  # advertise_addr is another machine's that leads here (1:1 NAT)
+    data_addr: str = ""  # IP address for overlay network traffic; "" means `advertise_addr`
+    is_translated: bool = False  # a router forwards `advertise_addr` to this machine (1:1 NAT)
     managers: tuple[str, ...] = ()  # host:port, last known
     raft_id: int = 0  # a manager's place in the consensus group
-    next_raft_id: int = 0  # the one it gets while it is being made the only manager
+    next_raft_id: int = 0  # its new Raft ID, while it is being made the only manager
     generation: int = 0  # the newest generation that the node knows
 
     @property
     def network_addr(self) -> str:
-        """Return the IP address to which others send what is for networks."""
+        """Return the IP address to which other nodes send overlay network traffic."""
         return self.data_addr or self.advertise_addr
 
     @property
@@ -126,7 +126,7 @@ class StateDir:
         replace_file(self._membership, [msgspec.json.format(msgspec.json.encode(membership))])
 
     def forget_raft(self) -> None:
-        """Remove what only managers keep; the membership must not say any more that it is one."""
+        """Remove what only managers keep; the stored role must be "worker" already."""
         for directory in (self.raft, self.images):
             shutil.rmtree(directory, ignore_errors=True)
 

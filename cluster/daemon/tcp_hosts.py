@@ -34,15 +34,18 @@ def tcp_endpoints(
     """Return the addresses to serve on.
 
     `hosts` are ``tcp://ADDRESS[:PORT]``, served without TLS if `is_plain`; `metrics` are
-    ``http://ADDRESS:PORT`` or ``https://ADDRESS:PORT``. The files are in PEM; `authority` signs the
-    certificates of clients, in whose place a token does with `accepts_tokens`.
+    ``http://ADDRESS:PORT`` or ``https://ADDRESS:PORT``. The files are in PEM, and `authority` signs
+    the certificates of clients. With `accepts_tokens`, a client may send a deploy token instead of
+    a certificate.
 
     Raises:
         InvalidArgument: a wrong address, a missing or unusable file, or a plain address that
             others can reach.
     """
     scrapes = [_metrics_address(text) for text in metrics]
-    plain = tuple(_open_to_all(url.host, url.port) for url in scrapes if url.scheme == "http")
+    plain = tuple(
+        _plain_metrics_endpoint(url.host, url.port) for url in scrapes if url.scheme == "http"
+    )
     secure = [url for url in scrapes if url.scheme == "https"]
     files = {"--tlscacert": authority, "--tlscert": certificate, "--tlskey": key}
     missing = [name for name, path in files.items() if path is None]
@@ -58,7 +61,7 @@ def tcp_endpoints(
             raise InvalidArgument("--accept-tokens: tokens need TLS: leave --insecure-tcp out")
         if secure:
             raise InvalidArgument("--metrics: https:// needs TLS: leave --insecure-tcp out")
-        return (*(_plain(*_address(host, PLAIN_PORT)) for host in hosts), *plain)
+        return (*(_plain_api_endpoint(*_address(host, PLAIN_PORT)) for host in hosts), *plain)
     if authority is None or certificate is None or key is None:
         raise InvalidArgument(
             f"{'--host' if hosts else '--metrics'}: needs {', '.join(missing)}: clients identify "
@@ -78,7 +81,7 @@ def tcp_endpoints(
     )
 
 
-def _plain(host: str, port: int) -> TcpEndpoint:
+def _plain_api_endpoint(host: str, port: int) -> TcpEndpoint:
     if not ipaddress.ip_address(host).is_loopback:
         raise InvalidArgument(
             f"--insecure-tcp: {host} can be reached by others, who would get root access: use TLS,"
@@ -87,7 +90,7 @@ def _plain(host: str, port: int) -> TcpEndpoint:
     return TcpEndpoint(host, port)
 
 
-def _open_to_all(host: str, port: int) -> TcpEndpoint:
+def _plain_metrics_endpoint(host: str, port: int) -> TcpEndpoint:
     if ipaddress.ip_address(host).is_unspecified:
         raise InvalidArgument(
             f"--metrics: {host} would show the names of all services in every network of "
@@ -125,7 +128,7 @@ def _metrics_address(text: str) -> _MetricsUrl:
 
 
 def _parsed(text: str) -> tuple[str, str, int | None]:
-    """Return scheme, IP address and port of a URL that has only these; no scheme for any other."""
+    """Return the scheme, IP address and port of a URL; the scheme is "" if the URL is invalid."""
     with contextlib.suppress(ValueError):
         parts = urlsplit(text)
         if not parts.path.strip("/"):

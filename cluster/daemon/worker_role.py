@@ -94,7 +94,8 @@ class WorkerRole:
     ) -> None:
         """Read the agent's local state, which `sealer` encrypts; `run` continues from there.
 
-        `beat_without_rpc` is that of the `session`.
+        `beat_without_rpc` hands a heartbeat of the `session` directly to this node's own manager.
+        It returns None if that manager does not hold the session.
         """
         config = context.config
         clock = context.clock
@@ -305,7 +306,7 @@ class WorkerRole:
                 self._description_changed.set()
 
     async def _check_disks(self) -> bool:
-        """Measure the disks that this node needs; return whether its description changes."""
+        """Update the lists of full disks and network mounts; return whether either has changed."""
         directories = (*self._executor.directories, str(self._tasks_dir))
         disks = await asyncio.to_thread(measure, directories)
         before = self._full_disks

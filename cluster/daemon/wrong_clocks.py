@@ -25,8 +25,9 @@ async def hand_over_if_wrong(
 ) -> None:
     """Let another manager lead while this host's clock is wrong; a duty of the leader.
 
-    Its decisions have the right time, but its TLS may refuse every new connection. `attempts`
-    counts across terms, so that the others take turns: one with a slow disk hands back.
+    Such a leader still decides by the cluster's time, but its TLS may refuse every new connection.
+    `attempts` counts across terms, so that each attempt picks another successor. This matters
+    because a successor with a slow disk hands the leadership back.
     """
     was_wrong = False
     while True:
@@ -47,7 +48,10 @@ async def hand_over_if_wrong(
 def with_clocks(
     found: Sequence[Finding], clock: ClusterClock, state: ClusterState
 ) -> list[Finding]:
-    """Add the wrong clocks that the doctor cannot ask for, also to the advice for absent nodes."""
+    """Add findings about the wrong clocks of absent nodes, which the doctor cannot ask.
+
+    Other findings about these nodes get the advice to check the clocks first.
+    """
     texts = {}
     for node in state.nodes:
         if node.status.state == "ready":
@@ -78,7 +82,8 @@ def with_clocks(
 
 
 async def _successors(clock: ClusterClock, state: ClusterState, raft: Driver) -> list[int]:
-    # A new leader has heard only the nearest so far.
+    """Return the Raft IDs of the other voters that respond, and have no clock known to be wrong."""
+    # The voters are asked now, as a new leader has heard only from the nearest ones so far.
     able = (await raft.responding()).intersection(raft.conf.voters) - {raft.raft_id}
     return [
         node.manager_status.raft_id

@@ -1,7 +1,8 @@
 """Lists what has been added to the stored objects since format 1, and finds it in an object.
 
-`transaction` looks at every object that is written, so no entry holds more than its format says.
-A test fails for a member or kind of object that is neither of format 1 nor listed here.
+`transaction` looks at every object that is written, so no log entry holds a member that is newer
+than the entry's format (`formats`). A test fails for a member or kind of object that is neither of
+format 1 nor listed here.
 """
 
 import functools
@@ -60,7 +61,7 @@ ADDED: Final[Mapping[str, Addition]] = {
 }
 """Kinds ("Class") and members ("Class.member") with their format, and the feature's name in errors.
 
-A member needs its format once it differs from its default. What it contains needs no line.
+A member needs its format once it differs from its default. The members inside it need no entry.
 """
 
 PASSED_OVER: Final = frozenset(
@@ -93,7 +94,8 @@ PASSED_OVER: Final = frozenset(
 )
 """Members that need no format, as nothing is lost if a manager drops them: nodes report again.
 
-The doubts after a restore pass, and must not keep former managers of older releases from joining.
+`VolumeHome.doubt` is set only for a while after a restore. It must not keep former managers of
+older releases from joining.
 """
 
 
@@ -125,23 +127,24 @@ def additions_in(value: Any) -> Iterator[Addition]:
 
 @functools.cache
 def _watched() -> dict[type, list[_WatchedMember]]:
-    """Return for each class the members that are added or lead to such, with their defaults."""
+    """Return for each class the members that were added, or that contain an added member."""
     found: dict[type, list[_WatchedMember]] = {}
 
-    def leads_there(kind: Any) -> bool:  # without msgspec.inspect, which the daemons do not load
+    # This walks the types without msgspec.inspect, which the daemons do not load.
+    def contains_addition(kind: Any) -> bool:
         if not (isinstance(kind, type) and issubclass(kind, msgspec.Struct)):
             # Every argument must be visited, since that fills in `found`.
-            answers = [leads_there(argument) for argument in get_args(kind)]
+            answers = [contains_addition(argument) for argument in get_args(kind)]
             return any(answers)
         if kind not in found:
             found[kind] = []
             for field in msgspec.structs.fields(kind):
                 added = ADDED.get(f"{kind.__name__}.{field.name}")
-                if leads_there(field.type) or added:
+                if contains_addition(field.type) or added:
                     make = field.default_factory
                     default = make() if callable(make) else field.default
                     found[kind].append(_WatchedMember(field.name, default, added))
         return bool(found[kind]) or kind.__name__ in ADDED
 
-    leads_there(StoredObject)
+    contains_addition(StoredObject)
     return found

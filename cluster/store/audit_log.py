@@ -102,7 +102,7 @@ def record_container(
     """Add an entry about a user who enters or changes a task's container, or has pushed an image.
 
     Equal entries about entering are recorded once an hour, as some tools run a command every few
-    seconds; whatever changes something is always recorded.
+    seconds. Actions that change something are always recorded.
     """
     if may_record_container(tx.state, author, action, change, tx.now):
         _add(tx, author, action, [_cut_change(change)], stack)
@@ -111,8 +111,10 @@ def record_container(
 def may_record_container(
     state: ClusterState, author: Author, action: str, change: AuditedChange, now: Timestamp
 ) -> bool:
-    """Return whether there is no recent entry about the same, if one is enough."""
-    return action not in ENTERING or _is_new(state, author, action, (_cut_change(change),), now)
+    """Return whether to record an action: not if it only enters and has an equal recent entry."""
+    return action not in ENTERING or _has_no_recent_equal(
+        state, author, action, (_cut_change(change),), now
+    )
 
 
 def _cut_change(change: AuditedChange) -> AuditedChange:
@@ -127,10 +129,10 @@ def record_read(tx: Transaction, author: Author, action: str) -> None:
 
 def may_record_read(state: ClusterState, author: Author, action: str, now: Timestamp) -> bool:
     """Return whether `author` has no recent entry with this action."""
-    return _is_new(state, author, action, (), now)
+    return _has_no_recent_equal(state, author, action, (), now)
 
 
-def _is_new(
+def _has_no_recent_equal(
     state: ClusterState,
     author: Author,
     action: str,
@@ -176,6 +178,10 @@ def _add(
     revision: int = 0,
     refusal: str = "",
 ) -> None:
+    """Create an audit entry, and delete the oldest entries beyond the limits.
+
+    The entry's ID is derived from the store revision, so that IDs sort by age.
+    """
     at = tx.revision * _IDS_PER_REVISION
     while id_from_int(at) in tx.state.audit:
         at += 1
@@ -305,10 +311,13 @@ def _of_cluster(deed: Deed, cluster: Cluster, former: Cluster | None) -> Iterato
         return
     if cluster.spec != former.spec:
         yield AuditedChange(deed="updated", kind="cluster", name=printable(cluster.spec.name))
-    there, was = (one and replace(one, saved={}) for one in (cluster.offsite, former.offsite))
-    if there != was:
-        note = printable(there.destination.url) if there else ""
-        deed = "updated" if there else "removed"
+    # Records of saved snapshots are no change by a user, so they are not compared.
+    offsite, former_offsite = (
+        one and replace(one, saved={}) for one in (cluster.offsite, former.offsite)
+    )
+    if offsite != former_offsite:
+        note = printable(offsite.destination.url) if offsite else ""
+        deed = "updated" if offsite else "removed"
         yield AuditedChange(deed=deed, kind="cluster", name="destination", note=note)
     for name in sorted(cluster.receivers.keys() ^ former.receivers.keys()):
         deed = "created" if name in cluster.receivers else "removed"

@@ -50,7 +50,7 @@ def refuse_old_manager(state: ClusterState, name: str) -> None:
     """Refuse a manager of a release without encryption and IPv6, if the cluster relies on one.
 
     Raises:
-        FailedPrecondition: it encrypts all networks, or has one with IPv6.
+        FailedPrecondition: the cluster encrypts all networks, or has a network with IPv6.
     """
     if state.cluster is not None and encryption.encrypts_all(state.cluster.spec.labels):
         raise FailedPrecondition(
@@ -65,7 +65,7 @@ def refuse_old_manager(state: ClusterState, name: str) -> None:
 
 
 def tunnel_ports(state: ClusterState) -> dict[int, str]:
-    """Return the UDP ports between nodes with their use; WireGuard's once it is named or used."""
+    """Return the UDP ports between nodes with their use; WireGuard's only if set or in use."""
     cluster = state.cluster
     labels = cluster.spec.labels if cluster is not None else {}
     found = {cluster.data_port if cluster is not None else DEFAULT_DATA_PORT: "plain networks"}
@@ -96,7 +96,7 @@ def refuse_published_port(state: ClusterState, port: int) -> None:
     """Refuse to move WireGuard to a port that a service publishes.
 
     Raises:
-        FailedPrecondition: one does; nodes would be cut off.
+        FailedPrecondition: a service publishes the port, so nodes would be cut off.
     """
     key = port_key(PortConfig(protocol="udp", published_port=port))
     for service in (*state.services.find("port", key), *state.services.find("host port", key)):

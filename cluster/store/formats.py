@@ -20,7 +20,7 @@ NEWEST_FORMAT: Final = 4
 """This release reads all formats from 1 up to this one."""
 
 FORMAT_FEATURES: Final = tuple(f"format {number}" for number in range(2, NEWEST_FORMAT + 1))
-"""What a node reports among its features. Old leaders store these too, unlike a new member."""
+"""A node reports its formats as features, since an older leader would drop a new struct member."""
 
 
 def format_of(state: ClusterState) -> int:
@@ -71,7 +71,7 @@ def refuse_older_reader(state: ClusterState, name: str, newest: int) -> None:
     """Refuse a new manager that reads formats up to `newest`, if the cluster writes a newer one.
 
     Raises:
-        FailedPrecondition: it does.
+        FailedPrecondition: the cluster writes a newer format.
     """
     cluster = state.cluster
     if cluster is not None and newest < cluster.stored_format:
@@ -84,7 +84,8 @@ def refuse_older_reader(state: ClusterState, name: str, newest: int) -> None:
 def needs_of(state: ClusterState) -> tuple[int, str] | None:
     """Return the format that a release must read to run the cluster, and for which feature.
 
-    None if every release can. Releases of format 1 can read some things that they do not serve.
+    None if every release can. Some features need format 2 here although they are stored in format
+    1: releases of format 1 can read their settings, but do not implement them.
     """
     cluster = state.cluster
     if cluster is not None and cluster.stored_format > 1:

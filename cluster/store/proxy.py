@@ -46,9 +46,10 @@ def owner_of(spec: ServiceSpec) -> str:
 
 
 def claimed_routes(state: ClusterState) -> Iterator[tuple[Service, HttpRoute, Service]]:
-    """Yield each route with its service, and with the service that has it.
+    """Yield each route with the service that asks for it, and the service that holds it.
 
-    These differ while a service is renamed, or two of a stack exchange one: the older one has it.
+    The two differ while a service is renamed, or while two services of a stack exchange a route.
+    The older service holds the route then.
     """
     names: dict[str, Service] = {}
     addresses: dict[str, Service] = {}
@@ -64,7 +65,8 @@ def claimed_routes(state: ClusterState) -> Iterator[tuple[Service, HttpRoute, Se
 def stored_directories(state: ClusterState) -> dict[str, Secret]:
     """Return the secrets with the directories of Caddy's storage, by name.
 
-    They are of no stack: so they outlive the proxy's, and no deploy token sees or uses them.
+    These secrets belong to no stack. So they outlive the proxy's stack, and no deploy token sees or
+    uses them.
     """
     found = (one for one in state.secrets if one.spec.name.startswith(SECRET_PREFIX))
     return {one.spec.name: one for one in found if not stack_of(one.spec.labels)}

@@ -71,7 +71,7 @@ def _task_keys_by_load(task: Task) -> tuple[str, ...]:
 
 
 def _task_keys_by_network(task: Task) -> tuple[str, ...]:
-    """Return a task's networks, and ``NETWORK ADDRESS`` for what it holds there until it ends."""
+    """Return a live task's network IDs, and ``NETWORK ADDRESS`` for each address that it holds."""
     if not task.networks or task.status.state.is_terminal:
         return ()
     held = task.networks + (task.stay.virtual_ips if task.stay else ())

@@ -2,7 +2,7 @@
 
 Objects and indexes are in hash array mapped tries. A changed table shares all but a few of their
 nodes with the previous one, so a change costs O(log n), and the previous table stays valid.
-`plain_map` stands in where they are missing.
+`plain_map` stands in where the package ``immutables`` is not installed.
 """
 
 from __future__ import annotations
@@ -74,7 +74,7 @@ class Table(Generic[O]):
     def index(self, name: str) -> Map[str, Map[str, None]]:
         """Return an index: the IDs under each key that has any.
 
-        Those of a key are the same object until an ID is added or removed.
+        The map of IDs under a key stays the same Python object until an ID is added or removed.
         """
         return self._indexes[name]
 

@@ -96,7 +96,7 @@ class Transaction:
         self._check_name(item)
         if isinstance(item, Service):
             item = self._admitted(item)
-        item = self._in_format(item)
+        item = self._raise_format_for(item)
         meta = Meta(version=self.revision, created_at=self.now, updated_at=self.now)
         self._record(Created(replace(item, meta=meta)))
 
@@ -117,7 +117,7 @@ class Transaction:
             raise OutOfSequence
         if isinstance(item, Service) and item.spec is not old.spec and item.spec != old.spec:
             item = self._admitted(item)
-        item = self._in_format(item)
+        item = self._raise_format_for(item)
         is_by_user = expected_version is not None
         if not is_by_user and replace(item, meta=old.meta) == old:
             return
@@ -155,6 +155,7 @@ class Transaction:
             self.create(item)
 
     def _admitted(self, service: Service) -> Service:
+        """Run the checks on a service's new spec; return the service with its derived members."""
         self.guard(service)
         self.admit(service.spec, None)
         if (cluster := self.state.cluster) is not None:
@@ -182,7 +183,7 @@ class Transaction:
                     error.about(type(item).__name__.lower(), item.spec.name)
                 raise error.naming_no_others()
 
-    def _in_format(self, item: StoredObject) -> StoredObject:
+    def _raise_format_for(self, item: StoredObject) -> StoredObject:
         """Move the cluster to the format that an object needs, and return the object to store.
 
         A cluster object may have been read before such a move, so it gets the present format.
@@ -203,6 +204,7 @@ class Transaction:
         return item
 
     def _record(self, change: Change) -> None:
+        """Apply a change to `state`, and merge it with an earlier change of the same object."""
         key = (type(change.item), change.item.id)
         self.state = self.state.preview((change,), self._base.revision)
         earlier = self._changes.get(key)

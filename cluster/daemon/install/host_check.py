@@ -40,7 +40,7 @@ class Problem(NamedTuple):
 async def host_problems(config: DaemonConfig, programs: Path, *, is_member: bool) -> list[Problem]:
     """Return what is wrong with this host.
 
-    Those of a member are not checked for free ports, which it uses itself.
+    The ports are not checked on a member of a cluster, which uses them itself.
     """
     found = [Problem(text) for text in kernel_problems()]
     of_engine = await engine_problems(config.engine_socket)

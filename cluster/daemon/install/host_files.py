@@ -52,7 +52,7 @@ class HostFiles:
             FailedPrecondition: it is damaged.
         """
         self._root = root
-        self._path = self._at(RECORD)
+        self._path = self._below_root(RECORD)
         self.record = Record()
         with contextlib.suppress(FileNotFoundError):
             try:
@@ -64,7 +64,7 @@ class HostFiles:
                 ) from error
 
     def foreign(self, wanted: Iterable[HostFile]) -> list[Path]:
-        """Return the paths at which there is something else that was not written here."""
+        """Return the wanted paths that hold other content, which no installation has written."""
         return [file.path for file in wanted if self._is_foreign(file)]
 
     def write(self, wanted: Iterable[HostFile]) -> list[Path]:
@@ -98,13 +98,13 @@ class HostFiles:
         self._path.unlink(missing_ok=True)
         for directory in reversed(self.record.directories):
             with contextlib.suppress(OSError):  # not empty
-                self._at(Path(directory)).rmdir()
+                self._below_root(Path(directory)).rmdir()
         self.record = Record()
         return removed, kept
 
     def _is_there(self, file: HostFile) -> bool:
         if file.target is not None:
-            place = self._at(file.path)
+            place = self._below_root(file.path)
             return place.exists() and place.resolve() == file.target.resolve()
         return self._digest(file.path) == file.digest
 
@@ -114,11 +114,16 @@ class HostFiles:
         return bool(found) and not is_ours and not self._is_there(file)
 
     def _write(self, file: HostFile) -> None:
-        path = self._at(file.path)
+        """Replace a file atomically.
+
+        The record lists both the old and the new digest meanwhile, so that after a crash either
+        content is recognized as ours.
+        """
+        path = self._below_root(file.path)
         name = str(file.path)
         self._make_directory(file.path.parent)
         known = tuple(digest for digest in self.record.files.get(name, ()) if digest != file.digest)
-        self._note(name, (*known, file.digest))
+        self._record_digests(name, (*known, file.digest))
         fresh = path.with_name(f".{path.name}.new")
         fresh.unlink(missing_ok=True)
         if file.target is not None:
@@ -127,27 +132,29 @@ class HostFiles:
             fresh.write_bytes(file.text.encode())
             fresh.chmod(0o644)
         fresh.replace(path)
-        self._note(name, (file.digest,))
+        self._record_digests(name, (file.digest,))
 
     def _remove(self, names: Iterable[str]) -> list[Path]:
-        """Remove files that are as they were written, and forget all of them."""
+        """Remove the files that are unchanged, and drop all `names` from the record."""
         removed = []
         for name in list(names):
             path = Path(name)
             if self._digest(path) in self.record.files[name]:
-                self._at(path).unlink()
+                self._below_root(path).unlink()
                 removed.append(path)
-            self._note(name, ())
+            self._record_digests(name, ())
         return removed
 
     def _make_directory(self, directory: Path) -> None:
-        missing = [one for one in (directory, *directory.parents) if not self._at(one).exists()]
+        missing = [
+            one for one in (directory, *directory.parents) if not self._below_root(one).exists()
+        ]
         for one in reversed(missing):
-            self._at(one).mkdir()
-            self._at(one).chmod(0o755)  # whatever the umask
+            self._below_root(one).mkdir()
+            self._below_root(one).chmod(0o755)  # whatever the umask
             self._save(directories=(*self.record.directories, str(one)))
 
-    def _note(self, name: str, digests: tuple[str, ...]) -> None:
+    def _record_digests(self, name: str, digests: tuple[str, ...]) -> None:
         files = {path: known for path, known in self.record.files.items() if path != name}
         if digests:
             files[name] = digests
@@ -168,14 +175,14 @@ class HostFiles:
 
     def _digest(self, path: Path) -> str:
         """Return what is at a path: "" for nothing, else a digest that no other file has."""
-        place = self._at(path)
+        place = self._below_root(path)
         if place.is_symlink():
             return _link_digest(place.readlink())
         if place.is_file():
             return _text_digest(place.read_bytes())
         return "other" if place.exists() else ""
 
-    def _at(self, path: Path) -> Path:
+    def _below_root(self, path: Path) -> Path:
         return self._root / path.relative_to("/")
 
 

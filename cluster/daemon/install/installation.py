@@ -83,14 +83,15 @@ class Installation:
         _report(asyncio.run(host_problems(config, programs, is_member=is_member)))
         if not (has_systemd and services.is_started("stackd")):
             with state_dir.lock():
-                pass  # no other stackd uses it
+                pass  # only checks that no other stackd uses the directory
         links = user_files(programs)
         for path in self._files.foreign(links):
             text = f"{path} was not written by 'stackd install' and stays as it is"
             click.echo(f"warning: {text}", err=True)
         version = package_version()
         is_new_version = self._files.record.version != version
-        self._files.remember("", settings)  # if a service does not start, the next try restarts it
+        # The version is recorded only after the start, so a retry restarts the services again.
+        self._files.remember("", settings)
         changed = self._files.write([*units, *links])
         for path in changed:
             click.echo(f"wrote {path}")
@@ -135,7 +136,7 @@ class Installation:
         if has_units and services.has_systemd():
             services.stop()
         if state.root.exists():
-            with state.lock():  # by a daemon that was started by hand
+            with state.lock():  # fails if a daemon that was started by hand still runs
                 pass
         sockets = (
             self._path("--socket", DEFAULT_SOCKET),

@@ -63,7 +63,8 @@ async def _period_to_lengthen(socket: Path) -> int | None:
         and ANNOUNCES_RESTART not in node["Description"].get("Features", ())
         for node in managers
     )
-    # the only manager leads again itself, and a locked one could not restore the period
+    # A single manager is the leader again after its restart. With autolock, the restarted
+    # manager is locked, and so could not restore the period.
     if not is_older or len(managers) == 1 or spec["EncryptionConfig"]["AutoLockManagers"]:
         return None
     return _period_ns(spec) if _period_ns(spec) < LONG_PERIOD_NS else None
@@ -81,7 +82,7 @@ async def _restore(socket: Path, usual_ns: int) -> bool:
 
 
 async def _change_period(socket: Path, old_ns: int, new_ns: int) -> None:
-    """Change the period, unless someone else has."""
+    """Change the period from `old_ns` to `new_ns`; any other period is left as it is."""
     cluster = await _call(socket, "/swarm")
     if _period_ns(cluster["Spec"]) == old_ns:
         spec = {**cluster["Spec"], "Dispatcher": {"HeartbeatPeriod": new_ns}}

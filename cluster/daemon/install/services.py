@@ -35,16 +35,18 @@ def is_started(service: str) -> bool:
 
 
 def start(services_to_restart: Iterable[str], state_dir: Path) -> None:
-    """Enable and start both daemons, and restart those that changed; names resolve meanwhile.
+    """Enable and start both daemons, and restart those that changed.
+
+    While `stack-netd` restarts, this process answers DNS queries in its place.
 
     Raises:
         FailedPrecondition: systemd refused.
     """
-    _checked("daemon-reload")
-    _checked("enable", "--quiet", *SERVICES)
+    _systemctl("daemon-reload")
+    _systemctl("enable", "--quiet", *SERVICES)
     changed = set(services_to_restart)
     for service in SERVICES:
-        act = partial(_checked, "restart" if service in changed else "start", service)
+        act = partial(_systemctl, "restart" if service in changed else "start", service)
         if service == "stack-netd" and service in changed:
             asyncio.run(answer_names_during(act, state_dir / "netd"))
         else:
@@ -57,12 +59,12 @@ def stop() -> None:
     Raises:
         FailedPrecondition: systemd refused.
     """
-    _checked("daemon-reload")
+    _systemctl("daemon-reload")
     for service in reversed(SERVICES):
         if is_started(service):
-            _checked("stop", service)
+            _systemctl("stop", service)
         if _run("systemctl", "cat", service).returncode == 0:
-            _checked("disable", "--quiet", service)
+            _systemctl("disable", "--quiet", service)
         else:  # systemd no longer disables it
             for directory in UNITS.glob("*.wants"):
                 (directory / f"{service}.service").unlink(missing_ok=True)
@@ -70,7 +72,7 @@ def stop() -> None:
 
 def reload() -> None:
     """Let systemd notice that units are gone."""
-    _checked("daemon-reload")
+    _systemctl("daemon-reload")
     _run("systemctl", "reset-failed", *SERVICES)
 
 
@@ -115,7 +117,7 @@ def _last_lines(service: str) -> list[str]:
     return done.stdout.splitlines()
 
 
-def _checked(*arguments: str) -> None:
+def _systemctl(*arguments: str) -> None:
     done = _run("systemctl", *arguments)
     if done.returncode:
         reason = done.stderr.strip() or f"exit code {done.returncode}"
