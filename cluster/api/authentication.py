@@ -5,7 +5,7 @@ A client on the unix socket or with a client certificate is an administrator. A 
 restricts: a request that carries one has the token's rights, on such a connection too.
 
 A request that another manager forwards arrives on this node's own socket, sent by this very process
-(`forwarding`). Only there are the headers trusted that name the original caller.
+(`forwarding`). The headers that name the original caller are trusted only on such a connection.
 """
 
 import asyncio
@@ -101,9 +101,12 @@ def is_administrator(transport: Any) -> bool:
 
 
 def is_token_port(http: web.BaseRequest) -> bool:
-    """Whether a request came to `token_port`, the only one whose TLS asks for no certificate."""
+    """Whether a request came to `token_port`, the only port whose TLS asks for no certificate.
+
+    A request whose connection is already gone counts as well, since that is the stricter case.
+    """
     tls = http.get_extra_info("ssl_object")
-    return tls.context.verify_mode == ssl.CERT_NONE if tls else http.transport is None  # in doubt
+    return tls.context.verify_mode == ssl.CERT_NONE if tls else http.transport is None
 
 
 def is_local_administrator(transport: Any) -> bool:

@@ -56,7 +56,7 @@ _MAX_BODY_BYTES: Final = 1024 * 1024
 """Limit for the body of a request for an upgrade, which may come from anybody."""
 
 _MAX_HELD_BYTES: Final = 64 * 1024
-"""What is kept of the data after a request for an upgrade until it is decided."""
+"""How much data may follow a request for an upgrade before reading pauses until the decision."""
 
 
 Relay = EngineRelay | RemoteRelay
@@ -138,7 +138,7 @@ class ClientConnection(asyncio.Protocol):
         self._settings.connections.discard(self)
         if self._relay is not None:
             self._relay.close()
-        if self._relay is None or self._upgrade is not None:  # whose handler still runs
+        if self._relay is None or self._upgrade is not None:  # an upgrade's handler still runs
             self._http.connection_lost(exc)
 
     def abort(self) -> None:
@@ -186,6 +186,10 @@ class ClientConnection(asyncio.Protocol):
             self._transport.close()
 
     def _requests_relay(self, head: Head) -> bool:
+        """Whether a request asks for an upgrade that may go straight to the engine.
+
+        It must be called once for each head, as it also notes that a request has arrived.
+        """
         if self._unauthenticated is not None:
             self._unauthenticated.received()
         is_first = not self._has_begun

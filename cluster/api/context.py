@@ -63,12 +63,12 @@ _KEPT_PARTS: Final = 4
 class RequestContext(msgspec.Struct, frozen=True, kw_only=True):
     """The parts of the server, and the caller of one request.
 
-    `own_containers` has IDs of containers that only this node's engine knows, and `jobs` the
-    work of a node that is in no cluster yet.
-    `group` runs what outlives the request. `json_cache` and `throttle` remember earlier responses.
-    A caller with a deploy token gets new ones, since those of others may show more than it may see.
-    `scrapes` does so for metrics, which only callers see who may see them all, and `viewers` knows
-    whose memories it has.
+    `own_containers` caches the IDs of containers that only this node's engine knows. `jobs` has the
+    work on volumes that a node does while it is in no cluster yet. `group` runs what outlives the
+    request. `json_cache` and `throttle` remember earlier responses. A caller with a deploy token
+    gets empty ones, since the responses to others may show more than it may see. `scrapes` and
+    `viewers` are shared by all callers: whoever may read metrics may read all of them, and
+    `viewers` keeps its entries apart by caller.
     """
 
     node: LocalNode
@@ -153,7 +153,8 @@ class RequestContext(msgspec.Struct, frozen=True, kw_only=True):
     def leased_store(self, request: ApiRequest) -> GuardedStore:
         """Return the store for a request that changes single objects; raises as `store` does.
 
-        Clients of the Engine API know no leases, so they need none while no client holds one.
+        Clients of the Engine API know no leases, so a request needs no lease unless another client
+        holds the lease of a stack that it changes.
         """
         return self._guarded(request.lease)
 
@@ -197,7 +198,7 @@ class RequestContext(msgspec.Struct, frozen=True, kw_only=True):
                 await store.update(lambda tx: record_refusal(tx, author, action, reason))
 
     async def record_read(self, action: str) -> None:
-        """Record that the caller reads what opens the cluster, such as a join token.
+        """Record that the caller reads a credential of the cluster, such as a join token.
 
         This node's log has every read, the audit log one an hour.  The caller is answered even if
         the audit log cannot be written, as in a cluster that has just lost its majority.
@@ -215,7 +216,7 @@ class RequestContext(msgspec.Struct, frozen=True, kw_only=True):
                 await store.update(lambda tx: record_read(tx, author, action))
 
     async def record_on_leader(self, action: str, stack: str, change: AuditedChange) -> None:
-        """Have the leader record what this node does; that stays valid if the leader cannot."""
+        """Have the leader record an action of this node; a failure is only logged."""
         with log.warning_on(ClusterError, event="cannot write the audit log", action=action):
             await self.node.containers().record(self.author, action, stack, change)
 

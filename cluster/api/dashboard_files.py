@@ -50,7 +50,7 @@ SECURITY_HEADERS: Final[Mapping[str, str]] = {
 
 
 def is_dashboard_file(path: str) -> bool:
-    """Whether a path is a file of the dashboard, which needs no credentials, not its session."""
+    """Whether a path names a file of the dashboard, which needs no credentials."""
     return path == ROOT.rstrip("/") or (path.startswith(ROOT) and path != SESSION)
 
 
@@ -92,7 +92,7 @@ class DashboardFiles:
             return message_response(HTTPStatus.NOT_FOUND, PAGE_NOT_FOUND)
         headers = {
             **SECURITY_HEADERS,
-            "Cache-Control": "no-cache",  # kept, but asked for each time: 304 after no upgrade
+            "Cache-Control": "no-cache",  # browsers revalidate, and get 304 until an upgrade
             "ETag": file.tag,
             "Vary": "Accept-Encoding",
         }

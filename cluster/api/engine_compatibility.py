@@ -1,9 +1,9 @@
 """Adapts requests for local engines that are older than the API version which the client uses.
 
 An engine ignores members and parameters that it does not know. Clients therefore send an older
-engine some settings in another form, and refuse to send others. But they are offered at least
-version 1.44 (`versions`), so what they would do for an engine that is older is done here.
-`request_handler` calls it before it handles the request.
+engine some settings in another form, and refuse to send others. But this server offers clients at
+least version 1.44 (`versions`), so they do not know that the engine is older. This module makes
+those adjustments in their place. `request_handler` calls it before it handles a request.
 """
 
 import re
@@ -46,7 +46,7 @@ _REWRITTEN: Final = frozenset({"/containers/create", "/networks/create"})
 
 
 async def adapt_request(engine: ApiVersion, request: ApiRequest) -> Json:
-    """Adapt a request to an engine that is older than the client's version of the API.
+    """Adapt a request to an engine older than the client's API; its body may be replaced.
 
     Returns:
         Networks to which a new container must be connected afterwards.
@@ -95,7 +95,7 @@ def body_for(engine: ApiVersion, path: str, body: bytes) -> bytes:
             return body
         return msgspec.json.encode({**tree, "CheckDuplicate": True})
     for place, since in _MEMBERS:
-        if engine < since and any(_found(tree, place)):
+        if engine < since and any(_values_at(tree, place)):
             raise _too_old(engine, ".".join(place), since)
     addresses = _endpoint_addresses(tree) if engine < _MAC_ADDRESS_IN_ENDPOINT else []
     if not addresses or tree.get("MacAddress"):
@@ -111,10 +111,10 @@ def split_endpoints(engine: ApiVersion, body: bytes) -> tuple[bytes, Json]:
         each.
     """
     tree = members_in(body)
-    endpoints = next(_found(tree, ("NetworkingConfig", "EndpointsConfig")), None)
+    endpoints = next(_values_at(tree, ("NetworkingConfig", "EndpointsConfig")), None)
     if engine >= _SEVERAL_ENDPOINTS or not isinstance(endpoints, dict) or len(endpoints) < 2:
         return body, {}
-    mode = next(_found(tree, ("HostConfig", "NetworkMode")), "")
+    mode = next(_values_at(tree, ("HostConfig", "NetworkMode")), "")
     first = mode if mode in endpoints else next(iter(endpoints))
     others = {name: settings for name, settings in endpoints.items() if name != first}
     tree["NetworkingConfig"]["EndpointsConfig"] = {first: endpoints[first]}
@@ -153,22 +153,22 @@ async def create_in_networks(
 
 def _endpoint_addresses(tree: Json) -> list[str]:
     """Return the MAC addresses in the endpoints of a new container; older engines accept one."""
-    endpoints = next(_found(tree, ("NetworkingConfig", "EndpointsConfig")), None)
+    endpoints = next(_values_at(tree, ("NetworkingConfig", "EndpointsConfig")), None)
     if not isinstance(endpoints, dict):
         return []
-    return [address for one in endpoints.values() for address in _found(one, ("MacAddress",))]
+    return [address for one in endpoints.values() for address in _values_at(one, ("MacAddress",))]
 
 
-def _found(tree: Any, place: tuple[str, ...]) -> Iterator[Any]:
+def _values_at(tree: Any, place: tuple[str, ...]) -> Iterator[Any]:
     """Iterate over the values at a path that are not empty, in every item of a list on the way."""
     if isinstance(tree, list):
         for item in tree:
-            yield from _found(item, place)
+            yield from _values_at(item, place)
     elif not place:
         if tree:
             yield tree
     elif isinstance(tree, dict):
-        yield from _found(tree.get(place[0]), place[1:])
+        yield from _values_at(tree.get(place[0]), place[1:])
 
 
 def _too_old(engine: ApiVersion, name: str, since: ApiVersion) -> InvalidArgument:

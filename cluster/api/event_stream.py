@@ -70,7 +70,7 @@ class ClusterEvents:
         self._clock = clock
         self._past: deque[ClusterEvent] = deque(maxlen=_KEPT)
         self._queues: set[EventQueue] = set()
-        self.tokens_changed = asyncio.Event()  # or the store came or went; for `token_port`
+        self.tokens_changed = asyncio.Event()  # for `token_port`; also set for a new store
 
     async def run(self) -> None:
         """Follow the cluster's changes until cancelled."""
@@ -98,7 +98,7 @@ class ClusterEvents:
             leader = self._node.leader_id()
             while self._store() is store and not reading.done():
                 await wait_at_most(_CHECK_S, self._node.wait_news())
-                leads = self._node.leader_id() or leader  # none for a moment is not an event
+                leads = self._node.leader_id() or leader  # a moment without leader is no event
                 for event in leader_events(store.view(), leader, leads, self._clock.now()):
                     self._publish(event)
                 leader = leads

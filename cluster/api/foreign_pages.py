@@ -8,8 +8,9 @@ before it relays it. The dashboard's sessions have stricter rules (`dashboard_se
 
 Only browsers send the header fields that are checked. Programs such as docker-py send an ``Origin``
 with a WebSocket, which names the server itself. Proxies pass on what browsers say, and may change
-the ``Host``; they say so in fields that no page can send: a browser sends a preflight request
-first, which this server refuses, and a page cannot add fields to a WebSocket's request.
+the ``Host``. They then add fields such as ``X-Forwarded-Host``, which no page can forge: for such a
+field a browser first sends a preflight request, which this server refuses, and a page cannot add
+fields to a WebSocket's request.
 """
 
 import ipaddress
@@ -36,7 +37,11 @@ def check_page(field: Callable[[str], str], transport: Any, *, has_effect: bool)
     host = field("Host")
     origin = field("Origin")
     site = field("Sec-Fetch-Site")
-    if any(map(field, _OF_BROWSERS)) and not _has_https(field) and _is_misled(host, transport):
+    if (
+        any(map(field, _OF_BROWSERS))
+        and not _has_https(field)
+        and _is_dns_rebinding(host, transport)
+    ):
         raise PermissionDenied(
             f"Host: {host[:QUOTED_CHARACTERS]} is not this machine: use localhost, also in a"
             " proxy's Host header"
@@ -83,17 +88,18 @@ def _without_port(address: str) -> str:
 def _has_https(field: Callable[[str], str]) -> bool:
     """Whether the browser used HTTPS, or a name that always is its own machine.
 
-    Where the connection has no TLS, it came through a proxy then.
+    If such a request arrives without TLS, it has come through a proxy.
     """
     return bool(field("Sec-Fetch-Site")) or field("Origin").startswith("https://")
 
 
-def _is_misled(host: str, transport: Any) -> bool:
+def _is_dns_rebinding(host: str, transport: Any) -> bool:
     """Whether a name that is not this machine's led to a port that only this machine reaches.
 
     A page can have the name of its own server lead to 127.0.0.1 (*DNS rebinding*), and the browser
-    then takes this server for the page's. Names without a dot cannot be had for that. With TLS the
-    certificate does not match. Without a port the browser has asked port 80: that of a proxy.
+    then takes this server for the page's. An attacker cannot register a name without a dot. With
+    TLS the certificate would not match. A host without a port means that the browser has asked port
+    80, which is a proxy's unless it is this server's own.
     """
     if _is_unix(transport) or transport.get_extra_info("ssl_object") is not None:
         return False

@@ -1,12 +1,12 @@
 """Forwards requests that only the leader can handle.
 
 A follower answers reads from its own copy of the state, once that is current. Requests that write,
-or that need connections which only the leader has, go to the leader, in a form that its
-release takes.
+or that need connections which only the leader has, go to the leader, in a form that the leader's
+release accepts.
 
 On the leader `ForwardedRequests` sends a forwarded request to the node's own socket, like any
 client. So there is one way in which requests are handled, and `authentication` learns the original
-caller from headers. One of them also keeps a request from being forwarded twice.
+caller from headers. The header `FORWARDED` also keeps a request from being forwarded twice.
 """
 
 import re
@@ -77,6 +77,7 @@ async def query_leader(node: LocalNode, request: ApiRequest, caller: Caller) -> 
 
 
 async def _forwarded(request: ApiRequest, caller: Caller) -> ForwardRequest:
+    """Return a request as it is sent to the leader, in a form that older releases accept."""
     http = request.http
     headers = [(str(n), v) for n, v in http.headers.items() if n.lower() in _FORWARDED_HEADERS]
     if caller.token is not None:  # from the header, or from the cookie of the dashboard
@@ -85,8 +86,8 @@ async def _forwarded(request: ApiRequest, caller: Caller) -> ForwardRequest:
         headers.append((PAGE_HEADER, "1"))
     target = http.raw_path
     body = await request.body()
-    newest = max(request.newest, request.version)  # an older release takes no newer one
-    if request.version > NEWEST_OF_ALL_RELEASES:  # each release then takes the nearest it knows
+    newest = max(request.newest, request.version)  # an older leader refuses versions above it
+    if request.version > NEWEST_OF_ALL_RELEASES:  # drop the version from the path
         target = split_path(target)[1]
         newest = request.version
     has_spec = _SERVICE_SPEC.fullmatch(request.path) and request.query.get("rollback") != "previous"

@@ -7,7 +7,8 @@ operation of `commands`:
 
 1. The caller's deploy token is looked up again. One that was removed, rotated or expired since the
    request was authenticated changes nothing.
-2. The work runs, within the token's time. If it fails, it runs again without the other stacks.
+2. The work runs, within the token's time. If it fails, it runs again on a state without the other
+   stacks, so that the error reveals nothing about them.
 3. The changes are checked against the token's scope, quota and write rate.
 4. With `leased_store`, a change of a stack that another client is deploying is refused: that client
    holds the stack's lease, a lock that expires.
@@ -41,7 +42,7 @@ T = TypeVar("T")
 
 
 class TokenLimits(NamedTuple):
-    """A deploy token, what each token has written lately, and what it has already."""
+    """A deploy token, with the server's accounts of write rates, object sizes and CPU time."""
 
     token: DeployToken
     rates: WriteLimit
@@ -49,7 +50,7 @@ class TokenLimits(NamedTuple):
     time: TokenTime
 
     def charge(self, tx: Transaction, before: ClusterState) -> None:
-        """Charge changes to the write rate, as the quota misses what the token deletes again.
+        """Charge changes to the write rate, since the quota misses objects that are deleted again.
 
         Raises:
             Unavailable: the token has written too much, and does not only delete.
@@ -71,7 +72,7 @@ class GuardedStore:
     _store: ClusterStore
     _author: Author
     _action: str
-    _lease: str | None  # with None the request minds none, and "" is that of no client
+    _lease: str | None  # the client's lease token, "" for none; None skips the check of leases
     _limits: TokenLimits | None
 
     def view(self) -> ClusterState:
@@ -127,7 +128,12 @@ class GuardedStore:
 def _as_token(
     work: Callable[[Transaction], T], tx: Transaction, token: DeployToken, sizes: Sizes
 ) -> T:
-    """Run and check the work of a token; its errors name no object of another stack."""
+    """Run and check the work of a token; its errors name no object of another stack.
+
+    If the work fails, it is repeated on a state without the other stacks. An error of that second
+    run is safe to show, and is raised. If the second run succeeds, other stacks have caused the
+    first error, which is then raised with an anonymous message.
+    """
     before = tx.state
     limit_mounts(tx, token)
     try:

@@ -2,6 +2,9 @@
 
 The module also has the requests that a node accepts, and the errors of nodes that cannot answer for
 the cluster, most of them in the words of Docker.
+
+A plain container is one that belongs to no task, as from ``docker run``. Its place in a cluster
+network is an attachment, which reserves its address there.
 """
 
 from __future__ import annotations
@@ -158,7 +161,7 @@ class RestoreRequest(MemberRequest, frozen=True, kw_only=True, gc=False):
     """How to restore a cluster: with the backup's passphrase."""
 
     passphrase: str
-    keep_root: bool = False  # and the join tokens
+    keep_root: bool = False  # keeps the root CA and the join tokens
     source: Destination | None = None  # has the backup, the images and the volumes
     generation: str = ""  # of the backup there
     author: Author = CLUSTER_ITSELF
@@ -206,11 +209,11 @@ class NodeDirectories(Protocol):
 
     @property
     def tasks(self) -> Path:
-        """That of the agent, on every node."""
+        """The directory of the agent, on every node."""
 
     @property
     def images(self) -> Path:
-        """That of pushed images, on managers."""
+        """The directory of pushed images, on managers."""
 
 
 ReadBackup = Callable[[NodeDirectories], Awaitable[ClusterState]]
@@ -359,7 +362,7 @@ class LocalNode(Protocol):
         """
 
     async def wait_news(self) -> None:
-        """Wait until there may be a `replica`, or another `leader_id`; for one caller."""
+        """Wait until `replica` or `leader_id` may have changed; only one task may call this."""
 
     async def ensure_current(self) -> None:
         """Return once `replica` holds everything acknowledged before this call.

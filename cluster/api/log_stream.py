@@ -1,7 +1,7 @@
 """Streams the logs of services and tasks, as `routes.services` and `routes.tasks` request them.
 
-Lines are sent in the frames of `stack.engine_api.log_frames`; those of a task with a terminal have
-none.
+Lines are sent in the frames of `stack.engine_api.log_frames`; those of a task with a terminal are
+sent without frames.
 """
 
 from collections.abc import Mapping, Sequence
@@ -76,7 +76,7 @@ async def stream_logs(
         await request.start(response)
         async for arrived in feed:
             text = text_of(arrived)
-            del arrived  # the client may take its time
+            del arrived  # frees the lines while a slow client reads
             for start in range(0, len(text), PART_BYTES):
                 await response.write(text[start : start + PART_BYTES])
         await response.write_eof()

@@ -25,8 +25,8 @@ class ApiRequest:
     def __init__(self, http: web.BaseRequest, newest: ApiVersion) -> None:
         """Parse the path of a request.
 
-        `newest` is the newest version that the local engine serves too; also the version of the
-        response, unless that is set.
+        `newest` is the newest version that both this server and the local engine serve. It is also
+        the response's `version` until the server sets that.
         """
         self.http = http
         self.newest = newest
@@ -44,8 +44,9 @@ class ApiRequest:
     def members_version(self) -> ApiVersion:
         """The version whose members a service's spec may have.
 
-        A client at the newest version of the local engine may know newer members: only this engine
-        limits it, and the service may run beside newer ones.
+        A client that uses the newest version of the local engine may know newer members, as only
+        this engine has limited its version. The service may run on newer engines, so all members
+        are allowed then.
         """
         return NEWEST if self.version >= self.newest else self.version
 

@@ -222,7 +222,7 @@ class RequestHandler:
         except NotLeader as error:  # it names managers, and this client is not authenticated yet
             raise (NotLeader("this manager has no leader") if is_remote else error) from None
         except Unauthenticated as error:
-            if text or "Sec-Fetch-Site" not in http.headers:  # it is asked before the sign-in
+            if text or "Sec-Fetch-Site" not in http.headers:  # browsers ask before signing in
                 await self._failures.record(origin_of(http).place, str(error))
             raise
         unauthenticated = http.transport and http.transport.get_extra_info(UNAUTHENTICATED_CLIENT)
@@ -256,7 +256,9 @@ class RequestHandler:
     async def _answer(self, request: ApiRequest, caller: Caller) -> web.StreamResponse:
         if caller.token is not None:
             with self._memory.request(caller.token) as request.memory:
-                answering = self._answer_in_memory(caller.token, request, caller, request.memory)
+                answering = self._answer_within_memory_limit(
+                    caller.token, request, caller, request.memory
+                )
                 return await self._context.time.charged(caller.token, answering)
         match = self.routes.find(request.method, request.path)
         if caller.is_dashboard and (match is None or match.route.dashboard == "never"):
@@ -281,10 +283,14 @@ class RequestHandler:
         response = await self._on_leader_if_needed(handler, request, context)
         return response if caller.sees_values or route.is_plain else without_values_in(response)
 
-    async def _answer_in_memory(
+    async def _answer_within_memory_limit(
         self, token: DeployToken, request: ApiRequest, caller: Caller, memory: RequestMemory
     ) -> web.StreamResponse:
-        """Answer a request with a deploy token, and count the response until it is sent."""
+        """Answer a request with a deploy token, within the token's connections and memory.
+
+        If there is no room for the response to a GET, the response is dropped. It is made again
+        once there is room, and counts against the token until it is sent.
+        """
         transport = request.http.transport
         if transport is not None and not self._memory.may_connect(token, transport):
             problem = f"deploy token {token.name} has {MOST_CONNECTIONS} connections"
@@ -310,7 +316,7 @@ class RequestHandler:
     async def _answer_token(
         self, token: DeployToken, request: ApiRequest, caller: Caller
     ) -> web.StreamResponse:
-        """Answer a request with a deploy token."""
+        """Answer a request with a deploy token, on this node or the leader, as its route says."""
         await self._context.time.wait(token)
         method = request.method
         path = request.path
@@ -343,7 +349,7 @@ class RequestHandler:
                 await api.record_refusal(str(error))
                 raise
 
-        with self._context.background(self._cut_off_with_token(token_of(request.http), request)):
+        with self._context.background(self._abort_when_token_ends(token_of(request.http), request)):
             if match is not None and match.route.tokens == "here":
                 return await match.route.handler(context, request)
             response = await self._on_leader_if_needed(checked, request, context)
@@ -352,7 +358,7 @@ class RequestHandler:
     def _authenticate(self, text: str) -> DeployToken:
         return authenticate(self._context.state, text, self._context.clock.now())
 
-    async def _cut_off_with_token(self, text: str, request: ApiRequest) -> None:
+    async def _abort_when_token_ends(self, text: str, request: ApiRequest) -> None:
         """Close the connection, such as that of a log that is followed, when the token ends."""
         while True:
             await asyncio.sleep(_TOKEN_CHECK_INTERVAL_S)
@@ -410,7 +416,8 @@ def _when_current(handler: Handler) -> Handler:
 def _version_of_first_node(http: web.BaseRequest) -> ApiVersion | None:
     """Return the newest version of the manager that forwarded a request, None without one.
 
-    The managers' engines may differ, and the client only knows the version of the first one.
+    The managers' engines may differ, and the client only knows the version of the manager that it
+    has connected to.
     """
     text = http.headers.get(NEWEST_VERSION, "")
     with InvalidArgument.wraps(NEWEST_VERSION, InvalidArgument):

@@ -5,8 +5,9 @@ request. A row says whose path it is, what the audit log calls a request, and wh
 or the dashboard may send it. What a row leaves out is the strict choice: a route is closed to both
 until it says otherwise, and one that writes must name its action in the audit log.
 
-A route that names an action counts as a change, whatever its method. The guards against pages of
-other sites, for the dashboard's sessions and for read-only tokens all ask `RouteTable.has_effect`.
+A route that names an action counts as a change, whatever its method. Three guards depend on that:
+those for pages of other sites, for the dashboard's sessions and for read-only tokens. All ask
+`RouteTable.has_effect`.
 
 A path that belongs to the cluster but is not in the table is "page not found", as is a wrong
 method; every other path belongs to the local engine.
@@ -27,18 +28,28 @@ Audit = str | Callable[[Mapping[str, str]], str | None] | None
 """What the audit log calls a request, or a function that returns it for the request's query."""
 
 Owner = Literal["cluster", "node", "both"]
-"""Whose path it is: the cluster's with all paths that begin with the same word; this node's or its
-engine's; or both, and the handler decides by the object."""
+"""Who answers for a path.
+
+- "cluster": the cluster, which then owns all paths that begin with the same word.
+- "node": this node or its engine.
+- "both": either, and the handler decides by the object.
+"""
 
 TokenAccess = Literal["never", "stack", "engine", "here"]
-"""Whether a deploy token may send a request: never; for objects of its stacks, on the leader; or
-also on a node that does not lead, because only the engine there is involved, or ("here") because
-the handler itself checks the token against the current state.
+"""Whether a deploy token may send a request, and which node answers it.
+
+- "never": it may not.
+- "stack": for objects of its stacks. The leader answers.
+- "engine": this node answers, because only its engine is involved.
+- "here": this node answers, because the handler itself checks the token against the current state.
 """
 
 DashboardAccess = Literal["never", "look", "act"]
-"""Whether the dashboard may send a request: never; to look at something, and then a read-only token
-may, too; or to change something, if its user may.
+"""Whether the dashboard may send a request.
+
+- "never": it may not.
+- "look": the request only reads, and a read-only token may send it too.
+- "act": the request changes something, and is allowed if the dashboard's user may do that.
 
 The server takes values and contents out of what "look" returns (`stack.engine_api.redaction`).
 """
@@ -50,7 +61,7 @@ _READING: Final = ("GET", "HEAD")
 _PLACEHOLDERS: Final = {
     "image": r"(?!.*(?:\.\.|//))[a-zA-Z0-9]+(?:[._:/@-]{1,2}[a-zA-Z0-9]+)*",
 }
-"""What a named part of a pattern stands for, if not for one part of a path."""
+"""Regular expressions for placeholders that match more than one segment of a path."""
 
 _READ_ON_ENGINE: Final = (
     "/images/json",
@@ -61,7 +72,7 @@ _READ_ON_ENGINE: Final = (
     "/plugins",
     "/plugins/{image}/json",
 )
-"""What the engine only shows, of the paths without a route. Others export, count or call servers.
+"""The engine's paths without a route that only read. Others export data, count or call servers.
 
 Names are as strict as those of images: the engine decodes them, and then might see another path.
 """

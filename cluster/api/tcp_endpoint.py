@@ -25,8 +25,8 @@ _RETRY_S: Final = 2.0
 class TcpEndpoint(NamedTuple):
     """A TCP address to serve on, with TLS unless `context` is None.
 
-    `expires_at` is when the server's certificate does. Any client of an address that
-    `is_for_metrics` without TLS may read them, and nothing else.
+    `expires_at` is when the server's certificate expires. An address that `is_for_metrics` serves
+    only metrics, and without TLS any client may read them.
     """
 
     host: str

@@ -27,7 +27,7 @@ UNAUTHENTICATED_CLIENT: Final = "unauthenticated_client"
 _CHUNK_BYTES: Final = 64 * 1024
 
 _arrived: Final = memoryview(bytearray(64 * 1024))
-"""Shared by all connections: each would otherwise keep as much as ever came at once."""
+"""The receive buffer that all connections share, so that none keeps a large buffer of its own."""
 
 
 def server_context(
@@ -115,7 +115,7 @@ class TlsProtocol(asyncio.BufferedProtocol):
             self.unauthenticated.release()
         if self._inner is not None:
             self._inner.connection_lost(exc)
-            self._inner = None  # which refers to this: the buffers must not wait for a collection
+            self._inner = None  # breaks the reference cycle, so the buffers are freed at once
 
     # -- for the inner transport --------------------------------------------------------------
 
@@ -127,7 +127,7 @@ class TlsProtocol(asyncio.BufferedProtocol):
         try:
             while view:
                 view = view[self._tls.write(view[:_CHUNK_BYTES]) :]
-                self._flush()  # the buffer stays as large as it ever was
+                self._flush()  # after each chunk, as the buffer never shrinks again
         except ssl.SSLError:
             self._transport.abort()
         self._flush()

@@ -41,7 +41,7 @@ MOST_WAITING: Final = 64
 """Any more are refused at once."""
 
 JSON_COPIES: Final = 3
-"""How often a body is in memory once it is decoded."""
+"""How many copies of a body are in memory once it is decoded."""
 
 VALUE_BYTES: Final = 300
 """What each value of a decoded body takes at least, for example an empty list."""
@@ -99,7 +99,7 @@ class TokenMemory:
         return has_room
 
     async def wait(self, token: TokenId, size: int) -> None:
-        """Take memory as soon as there is room; a TimeoutError of the caller ends that."""
+        """Wait until there is room, and take the memory; the caller sets the time limit."""
         granted: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiting[granted] = token, size
         try:
@@ -130,7 +130,7 @@ class RequestMemory:
         """Take memory, up to what a request may have.
 
         Raises:
-            Unavailable: other requests have it, and go on having it.
+            Unavailable: other requests hold the memory for longer than `WAIT_S`.
         """
         size = min(size, MOST_OF_A_REQUEST - self.taken_bytes)
         if not self._memory.take(self._token.id, size):

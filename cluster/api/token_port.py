@@ -1,7 +1,8 @@
-"""Keeps the port for remote tokens open while this node is a manager and the cluster has one.
+"""Keeps the port for remote tokens open on a manager, as long as such a token exists.
 
-Clients recognize the port by the fingerprint of its certificate, which is no part of the cluster's
-CA. It asks for no client certificate, so nobody is an administrator there (`authentication`).
+A remote token is a deploy token that was created with ``--remote``. Clients recognize the port by
+the fingerprint of its certificate, which is no part of the cluster's CA. It asks for no client
+certificate, so nobody is an administrator there (`authentication`).
 """
 
 import asyncio

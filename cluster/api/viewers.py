@@ -19,14 +19,14 @@ _KEPT: Final = 32
 """How many clients are remembered; one that is not gets everything again."""
 
 _KEPT_S: Final = 300.0
-"""For how long: what a client has seen keeps objects in memory that are long gone."""
+"""How long a client is remembered. The state that it has seen keeps deleted objects in memory."""
 
 
 class Seen(NamedTuple):
     """What a client has seen.
 
-    `nodes` and `services` have the JSON by ID, since more than the object itself shows in it: which
-    manager leads, and how many tasks run.
+    `nodes` and `services` have the JSON by ID, since that JSON depends on more than the object: on
+    which manager leads, and on how many tasks run.
     """
 
     state: ClusterState

@@ -34,11 +34,11 @@ def verbose_network_json(network: Network, state: ClusterState) -> dict[str, Any
         }
     for task in state.tasks.find("network", network.id):
         if task.status.state is TaskState.RUNNING and task.service_name in members:
-            addresses = _of_task(task, network)
+            addresses = _addresses_of_task(task, network)
             node = state.node(task.node_id)
             shown = _endpoint(task.container_name, task.id, addresses, node)
             members[task.service_name]["Tasks"].append(shown)
-    if plain := _plain(network, state):
+    if plain := _plain_containers(network, state):
         members[""] = {"VIP": "", "Ports": [], "LocalLBIndex": 0, "Tasks": plain}
     return {"Peers": peers_json(network, state), "Services": members}
 
@@ -55,7 +55,7 @@ def peers_json(network: Network, state: ClusterState) -> list[dict[str, Any]]:
 
 def is_in(network: Network, node_id: NodeId, state: ClusterState) -> bool:
     """Whether a node has a task or a plain container in the network."""
-    return any(place.network_id == network.id for place in _places_on(node_id, state))
+    return any(place.network_id == network.id for place in _attachments_on(node_id, state))
 
 
 def containers_json(network: Network, state: ClusterState, node_id: NodeId) -> dict[str, Any]:
@@ -67,7 +67,7 @@ def containers_json(network: Network, state: ClusterState, node_id: NodeId) -> d
             continue
         for attachment in task.networks:
             if attachment.network_id == network.id:
-                addresses = _of_task(task, network)
+                addresses = _addresses_of_task(task, network)
                 found[container.container_id] = _container(task.container_name, task.id, addresses)
     for plain in state.attachments.find("node", node_id):
         endpoint = plain.endpoint
@@ -83,7 +83,7 @@ def _with_ipv6(member: str, addresses: list[str]) -> dict[str, str]:
     return {member: first, f"{member}v6": last} if ":" in last else {member: first}
 
 
-def _of_task(task: Task, network: Network) -> list[str]:
+def _addresses_of_task(task: Task, network: Network) -> list[str]:
     address = next(a.address for a in task.networks if a.network_id == network.id)
     return shown_addresses(network, address, named_by(task.spec, network.spec.name))
 
@@ -98,14 +98,16 @@ def _container(name: str, endpoint_id: str, addresses: list[str]) -> dict[str, A
     }
 
 
-def _places_on(node_id: NodeId, state: ClusterState) -> Iterator[NetworkAttachment | Attachment]:
+def _attachments_on(
+    node_id: NodeId, state: ClusterState
+) -> Iterator[NetworkAttachment | Attachment]:
     for task in state.tasks_of_node(node_id):
         if not task.status.state.is_terminal:
             yield from task.networks
     yield from state.attachments.find("node", node_id)
 
 
-def _plain(network: Network, state: ClusterState) -> list[dict[str, Any]]:
+def _plain_containers(network: Network, state: ClusterState) -> list[dict[str, Any]]:
     """Return the running plain containers, which Docker Swarm lists under a nameless service."""
     shown = []
     for attachment in state.attachments.find("network", network.id):

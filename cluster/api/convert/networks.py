@@ -62,7 +62,11 @@ def status_json(network: Network, state: ClusterState, version: ApiVersion) -> d
 
 
 def shown_addresses(network: Network, ipv4: str, named: str = "") -> list[str]:
-    """Return the addresses of a member, IPv4 first; they and `ipv4` have prefix lengths."""
+    """Return the addresses of a network's member, IPv4 first, with prefix lengths.
+
+    `ipv4` has a prefix length too. `named` is a fixed IPv6 address. Without one, the IPv6 address
+    is derived from `ipv4`.
+    """
     ipv6 = ipv6_subnet(network)
     if ipv6 is None:
         return [ipv4]
@@ -73,7 +77,7 @@ def shown_addresses(network: Network, ipv4: str, named: str = "") -> list[str]:
 def attachment_json(
     network: Network, attachment: NetworkAttachment, named: str = ""
 ) -> dict[str, Any]:
-    """Return a task's place in a network as the API shows it inside the task."""
+    """Return a task's attachment to a network as the API shows it inside the task."""
     addresses = shown_addresses(network, attachment.address, named)
     shown: dict[str, Any] = {
         "Network": {

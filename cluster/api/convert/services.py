@@ -73,7 +73,8 @@ def service_status(
     more than it wants while a task replaces another, when a lost node may still run some, or right
     after it was scaled down. Of a job only the present iteration counts.
 
-    A slot of another one-shot is completed if its last task has ended well, for good.
+    For a service that `is_one_shot`, a slot is completed if its last task has succeeded and will
+    not be restarted.
     """
     tasks = tuple(tasks)
     if service.timetable is not None:  # it wants tasks only during a run
@@ -97,7 +98,7 @@ def service_status(
                 completed.add(task.place)
             elif task.status.state == TaskState.FAILED and policy_of(task).condition == "none":
                 wanted.add(task.place)
-    # clients show the completed ones of a global job out of both numbers together
+    # For a global job, clients show the sum of the desired and completed tasks as the total.
     fixed = service.spec.max_concurrent if service.spec.is_job else service.spec.replicas
     desired = len(wanted - completed) if service.spec.is_global else fixed
     return {
@@ -111,7 +112,7 @@ def service_status(
 def is_one_shot(spec: ServiceSpec) -> bool:
     """Whether a service that is no job has done its work when its tasks exit with 0.
 
-    One with a published port has not: it is a server that is down.
+    A service with a published port never counts: it is a server, and is down when its tasks exit.
     """
     policy = spec.task_template.restart_policy
     may_end = MAY_COMPLETE_LABEL in spec.labels

@@ -45,7 +45,8 @@ def stack_json(
 def revision_json(state: ClusterState, revision: StackRevision) -> dict[str, Any]:
     """Return a revision without the specs of its services: its objects by name.
 
-    `ProjectFiles` has the mounted paths of the project, each with a text that follows its content.
+    `ProjectFiles` has the mounted paths of the project, each with a text that changes with its
+    content.
     """
     secrets = [one.spec for one in map(state.secrets.get, revision.secrets) if one]
     paths = dict(pair for one in secrets for pair in path_versions(one.name, one.labels).items())
@@ -66,8 +67,8 @@ def full_revision_json(state: ClusterState, revision: StackRevision) -> dict[str
     """Return a revision with the specs of its services.
 
     `ChangedVariables` names the variables whose values the revision changed, by service, also for
-    callers who do not see the values. `ChangedHidden` has the places of other changes that these
-    cannot see, such as a password in a command.
+    callers who do not see the values. `ChangedHidden` has the places of other changes that such
+    callers cannot see, such as a password in a command.
     """
     specs = [service_spec_json(spec) for spec in revision.services]
     former = [one for one in state.revisions_of(revision.stack) if one.number < revision.number]
@@ -78,7 +79,8 @@ def full_revision_json(state: ClusterState, revision: StackRevision) -> dict[str
 def compared_with_present(state: ClusterState, revision: StackRevision) -> dict[str, Any]:
     """Return a revision beside the present services of its stack: what a rollback would change.
 
-    `PresentSpecs` are theirs, and `ChangedVariables` and `ChangedHidden` compare with them.
+    `PresentSpecs` has the specs of the present services. `ChangedVariables` and `ChangedHidden`
+    compare the revision with these specs.
     """
     present = [one.spec for one in services_of_stack(state, revision.stack)]
     return full_revision_json(state, revision) | {

@@ -19,7 +19,7 @@ from cluster.errors import InvalidArgument
 from cluster.rules.value_checks import check_values, readable
 
 T = TypeVar("T")
-_Directory = Callable[[Any], Any]
+_Fold = Callable[[Any], Any]
 
 
 def decode_body(body: bytes, kind: type[T]) -> T:
@@ -46,7 +46,7 @@ def parse_body(body: bytes) -> Any:
 
 
 def members_in(body: bytes) -> dict[str, Any]:
-    """Return the members of a request for the engine; none if it is invalid, which that reports."""
+    """Return the members of a body for the engine; none if it is invalid, which the engine says."""
     try:
         return msgspec.json.decode(body, type=dict[str, Any])
     except (msgspec.DecodeError, RecursionError):
@@ -62,7 +62,7 @@ def convert_tree(tree: Any, kind: type[T]) -> T:
     if not isinstance(tree, dict):
         raise InvalidArgument("the request's body must be a JSON object")
     try:
-        value = msgspec.convert(_directory(cast("Hashable", kind))(tree), kind)
+        value = msgspec.convert(_fold_for(cast("Hashable", kind))(tree), kind)
     except msgspec.ValidationError as error:
         raise InvalidArgument(readable(str(error))) from None
     check_values(value)
@@ -74,17 +74,17 @@ def _unchanged(value: Any) -> Any:
 
 
 @functools.cache
-def _directory(kind: Hashable) -> _Directory:
-    """Return the function that changes member names in plain values destined for `kind`."""
+def _fold_for(kind: Hashable) -> _Fold:
+    """Return the function that folds member names to the spelling that `kind` expects."""
     if isinstance(kind, type) and issubclass(kind, msgspec.Struct):
-        return _struct_directory(kind)
+        return _fold_for_struct(kind)
     origin = typing.get_origin(kind)
     arguments = typing.get_args(kind)
     if origin in {Union, types.UnionType}:
-        directories = [_directory(a) for a in arguments if a is not type(None)]
-        return next((f for f in directories if f is not _unchanged), _unchanged)
+        folds = [_fold_for(a) for a in arguments if a is not type(None)]
+        return next((f for f in folds if f is not _unchanged), _unchanged)
     if origin in {tuple, list}:
-        item = _directory(arguments[0])
+        item = _fold_for(arguments[0])
         if item is _unchanged:
             return _unchanged
         return lambda value: [item(v) for v in value] if isinstance(value, list) else value
@@ -93,11 +93,11 @@ def _directory(kind: Hashable) -> _Directory:
 
 class _Member(typing.NamedTuple):
     name: str
-    fold: _Directory
+    fold: _Fold
     missing: tuple[object, ...]  # the values that count as no value
 
 
-def _struct_directory(kind: type[msgspec.Struct]) -> _Directory:
+def _fold_for_struct(kind: type[msgspec.Struct]) -> _Fold:
     members = {field.encode_name.lower(): _member(field) for field in msgspec.structs.fields(kind)}
 
     def fold(tree: Any) -> Any:
@@ -123,4 +123,4 @@ def _member(field: msgspec.structs.FieldInfo) -> _Member:
     is_map = any((typing.get_origin(one) or one) in {dict, Mapping} for one in kinds)
     if is_map and field.default is None:
         missing += ({},)
-    return _Member(field.encode_name, _directory(field.type), missing)
+    return _Member(field.encode_name, _fold_for(field.type), missing)

@@ -1,7 +1,8 @@
 """Reads a service's settings for swap, which API 1.52 has added, into the extension label.
 
-The label had them before, as ``memswap_limit`` and ``mem_swappiness``. So managers and nodes of
-earlier releases store and apply them too. `cluster.api.convert.services` shows them again.
+The extension label holds, as JSON, the settings that the Engine API has no members for. It had the
+settings for swap before API 1.52, as ``memswap_limit`` and ``mem_swappiness``. So managers and
+nodes of earlier releases store and apply them too. `cluster.api.convert.services` shows them again.
 """
 
 from typing import Any, Final
@@ -39,7 +40,7 @@ class _Service(SpecStruct, frozen=True, kw_only=True, gc=False):
 
 
 def with_swap_in_label(tree: Any) -> Any:
-    """Return a service's spec whose label says what its members for swap say.
+    """Return a service's spec with its members for swap copied into the extension label.
 
     Raises:
         InvalidArgument: a value is out of its limits, or the label is invalid.

@@ -50,7 +50,7 @@ def _entry_json(entry: AuditEntry) -> dict[str, Any]:
 
 
 def _deed(entry: AuditEntry, change: AuditedChange) -> str:
-    """Return what was done; managers of earlier releases know no word for what changes nothing."""
+    """Return what was done; "entered" and "read" are not stored, as older managers lack them."""
     if entry.action in ENTERING:
         return "entered"
     return "read" if entry.action in COPYING else change.deed

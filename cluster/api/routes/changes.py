@@ -44,7 +44,8 @@ _VARIANT: Final = "overview"
 async def show_changes(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Return the nodes, services and tasks that changed since the answer with the tag `since`.
 
-    Without a known tag these are all. With `wait`, it waits up to so many seconds for a change.
+    Without a known tag, all of them are returned. With `wait`, it waits up to so many seconds for a
+    change.
     """
     allowed = f"0 to {LONGEST_WAIT_S} seconds"
     wait_s = read_number("wait", request.query.get("wait") or "0", allowed, high=LONGEST_WAIT_S)
@@ -71,7 +72,7 @@ async def show_changes(api: RequestContext, request: ApiRequest) -> web.StreamRe
         "HasLeader": seen.has_leader,
     }
     response = raw_json_response(with_members(msgspec.json.encode(head), news))
-    if before is None:  # a megabyte for 2,000 tasks, of which a tenth is left
+    if before is None:  # a megabyte for 2,000 tasks, which compresses to a tenth
         response.enable_compression()
     return response
 
@@ -79,7 +80,7 @@ async def show_changes(api: RequestContext, request: ApiRequest) -> web.StreamRe
 def _news(
     api: RequestContext, before: Seen | None, now: Seen, tasks: TaskChanges
 ) -> Mapping[str, bytes]:
-    """Return the lists of what a client has not seen, as JSON; none if that is nothing."""
+    """Return the lists of what a client has not seen, as JSON; empty if nothing is new."""
     old = before or NOTHING_SEEN
     nodes = [shown for key, shown in now.nodes.items() if old.nodes.get(key) != shown]
     services = [shown for key, shown in now.services.items() if old.services.get(key) != shown]
@@ -102,6 +103,7 @@ def _news(
 def _services(
     api: RequestContext, state: ClusterState, before: Seen | None, tasks: TaskChanges
 ) -> Mapping[str, bytes]:
+    """Return the JSON of each service by ID, and reuse that of `before` where nothing changed."""
     down = down_nodes(state)
     known: Mapping[str, bytes] = {}
     if before is not None and down_nodes(before.state) == down:

@@ -1,7 +1,9 @@
 """Handles requests for plain containers (``docker run``) that may join networks of the cluster.
 
 The local engine creates and connects the containers. For a network of the cluster the node first
-gets an address there (`NetworkAttachments.attach`), which the engine's request then carries.
+gets an address there (`NetworkAttachments.attach`), which the engine's request then carries. This
+reserved address is called the container's place in the network. A place must be confirmed once the
+container has it, or else released.
 """
 
 import contextlib
@@ -75,16 +77,16 @@ async def create_container(api: RequestContext, request: ApiRequest) -> web.Stre
     places: dict[str, PlainAttachment] = {}
     try:
         for name, settings in _requested_networks(body).items():
-            if (place := await _place(api, name, settings)) is not None:
+            if (place := await _reserve_place(api, name, settings)) is not None:
                 places[name] = place
         if not places:
             return await pass_through(api.engine, request)
-        _insert(body, places, (await api.engine.running()).newest)
+        _insert_places(body, places, (await api.engine.running()).newest)
         answer = await _post(api, request.http.raw_path, body)
     except ClusterError:
-        await _settle(api, places.values(), is_made=False)
+        await _confirm_or_release(api, places.values(), is_made=False)
         raise
-    await _settle(api, places.values(), is_made=answer.status == HTTPStatus.CREATED)
+    await _confirm_or_release(api, places.values(), is_made=answer.status == HTTPStatus.CREATED)
     return _engine_response(answer)
 
 
@@ -98,16 +100,16 @@ async def connect_network(api: RequestContext, request: ApiRequest) -> web.Strea
     settings = body.get("EndpointConfig") or {}
     if (unknown := await _missing_container(api, str(body.get("Container") or ""))) is not None:
         return _engine_response(unknown)
-    place = await _place(api, network, settings)
+    place = await _reserve_place(api, network, settings)
     if place is None:
         return await pass_through(api.engine, request)
     try:
         body["EndpointConfig"] = _with_place(settings, place, (await api.engine.running()).newest)
         answer = await _post(api, f"/networks/{place.network_name}/connect", body)
     except ClusterError:
-        await _settle(api, [place], is_made=False)
+        await _confirm_or_release(api, [place], is_made=False)
         raise
-    await _settle(api, [place], is_made=answer.status == HTTPStatus.OK)
+    await _confirm_or_release(api, [place], is_made=answer.status == HTTPStatus.OK)
     return _engine_response(answer)
 
 
@@ -173,8 +175,10 @@ async def _check_connected(api: RequestContext, text: str, container: str) -> No
             raise FailedPrecondition(f"container {container} is not connected to network {name}")
 
 
-async def _place(api: RequestContext, network: str, settings: Json) -> PlainAttachment | None:
-    """Return a place in the cluster's network of that name or ID, None if it is the engine's."""
+async def _reserve_place(
+    api: RequestContext, network: str, settings: Json
+) -> PlainAttachment | None:
+    """Reserve a place in a network of the cluster; None if the cluster has no such network."""
     if await is_local_name(api, network):
         return None
     addresses = settings.get("IPAMConfig") or {}
@@ -184,7 +188,7 @@ async def _place(api: RequestContext, network: str, settings: Json) -> PlainAtta
     except NotFound:
         return None  # neither has it: the engine reports that
     if ipv6 and not place.address6:
-        await _settle(api, [place], is_made=False)
+        await _confirm_or_release(api, [place], is_made=False)
         raise InvalidArgument(
             f"network {place.network_name}: no address {ipv6}: the leader knows only IPv4 "
             "addresses; upgrade stackd there, or leave it out (--ip6)"
@@ -192,7 +196,8 @@ async def _place(api: RequestContext, network: str, settings: Json) -> PlainAtta
     return place
 
 
-def _insert(body: Json, places: dict[str, PlainAttachment], version: ApiVersion) -> None:
+def _insert_places(body: Json, places: dict[str, PlainAttachment], version: ApiVersion) -> None:
+    """Change the request for a new container, so that it uses its places and the cluster's DNS."""
     host = body["HostConfig"] = body.get("HostConfig") or {}
     networking = body.get("NetworkingConfig") or {}
     endpoints = networking.get("EndpointsConfig") or {}
@@ -225,7 +230,9 @@ def _with_place(settings: Json, place: PlainAttachment, version: ApiVersion) -> 
     return {**kept, "DriverOpts": options}
 
 
-async def _settle(api: RequestContext, places: Iterable[PlainAttachment], *, is_made: bool) -> None:
+async def _confirm_or_release(
+    api: RequestContext, places: Iterable[PlainAttachment], *, is_made: bool
+) -> None:
     """Confirm the places of a container that was created, release those of one that was not."""
     for place in places:
         if is_made:

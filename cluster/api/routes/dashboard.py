@@ -65,7 +65,7 @@ async def token_to_sign_in(request: ApiRequest) -> str:
 
 
 def session_response(caller: Caller, token: str) -> web.Response:
-    """Return a session; `token` is "" if `stack ui` keeps it."""
+    """Return a session as JSON; `token` is that of the cookie, "" behind `stack dashboard`."""
     limit = caller.token
     response = json_response(
         {

@@ -37,7 +37,8 @@ TOKEN_ROUTES = Routes()
 async def digest(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Return the digest of a pushed image, or let the local engine query a registry for it.
 
-    With ``stack`` it is what counts for that stack; otherwise for all that the caller may deploy.
+    With ``stack``, a pushed image must be usable by that stack. Otherwise it must be usable by all
+    stacks that the caller may deploy.
 
     Raises:
         PermissionDenied: for a deploy token: the pushed image may belong to another stack, or the
@@ -45,7 +46,7 @@ async def digest(api: RequestContext, request: ApiRequest) -> web.StreamResponse
     """
     image = request.parameters["image"]
     token = api.caller.token
-    if (pushed := _pushed(api, image, request.query.get("stack", ""))) is not None:
+    if (pushed := _usable_pushed_image(api, image, request.query.get("stack", ""))) is not None:
         descriptor = {"digest": pushed.digest, "size": pushed.size_bytes}
         platforms = [{"architecture": one.architecture, "os": one.os} for one in pushed.platforms]
         return json_response({"Descriptor": descriptor, "Platforms": platforms, "IsPushed": True})
@@ -53,7 +54,7 @@ async def digest(api: RequestContext, request: ApiRequest) -> web.StreamResponse
     if token is not None:
         check_registry(token, api.state, image)
         return await ask_registry(api, image, login)
-    tokens = sorted({one.token for one in _named(api, image) if one.token})
+    tokens = sorted({one.token for one in _pushed_under_name(api, image) if one.token})
     if not tokens:
         return await pass_through(api.engine, request)
     answer = await ask_registry(api, image, login)
@@ -80,14 +81,14 @@ async def newest_image(
 ) -> NewestImage | None:
     """Return what an image's tag stands for now, None if its registry does not say.
 
-    `stack` is that of the service which runs it, and `login` the encoded one at the registry; both
-    may be "".
+    `stack` is the stack of the service that runs the image, and `login` the encoded credentials for
+    the registry. Both may be "".
 
     Raises:
         PermissionDenied: as for `digest`.
     """
     token = api.caller.token
-    if (pushed := _pushed(api, image, stack)) is not None:
+    if (pushed := _usable_pushed_image(api, image, stack)) is not None:
         return NewestImage(pushed.digest, tuple(p for p in pushed.platforms if p.architecture))
     if token is not None:
         check_registry(token, api.state, image)
@@ -112,7 +113,7 @@ async def ask_registry(api: RequestContext, image: str, login: str) -> web.Respo
         return raw_json_response(await answer.read(), status=answer.status)
 
 
-def _named(api: RequestContext, image: str) -> tuple[PushedImage, ...]:
+def _pushed_under_name(api: RequestContext, image: str) -> tuple[PushedImage, ...]:
     """Return the images that were pushed under a name; workers know none."""
     try:
         return api.node.manager().pushed_images(image)
@@ -120,9 +121,10 @@ def _named(api: RequestContext, image: str) -> tuple[PushedImage, ...]:
         return ()
 
 
-def _pushed(api: RequestContext, image: str, stack: str) -> PushedImage | None:
+def _usable_pushed_image(api: RequestContext, image: str, stack: str) -> PushedImage | None:
+    """Return the newest pushed image of this name that the stack, or else the caller, may use."""
     token = api.caller.token
-    if not _named(api, image):
+    if not _pushed_under_name(api, image):
         return None
     state = api.node.replica().view()
     if token is not None and stack and not token.covers(stack):
@@ -150,8 +152,8 @@ async def local_digests(api: RequestContext, request: ApiRequest) -> web.StreamR
 def check_registry(token: DeployToken, state: ClusterState, image: str) -> None:
     """Check that a token does not make a manager call its own ports.
 
-    A registry that the token's stacks already use may be there. Names are not resolved: the engine
-    does that itself, and may get another address.
+    A registry at a local address is allowed if the token's stacks already use it. Names are not
+    resolved: the engine does that itself, and may get another address.
 
     Raises:
         PermissionDenied: the image's registry is such an address.
@@ -169,7 +171,7 @@ def check_registry(token: DeployToken, state: ClusterState, image: str) -> None:
 
 
 def is_near(registry: str) -> bool:
-    """Whether a registry is by its name or address on this machine, or only its link reaches it."""
+    """Whether a registry's host is localhost, or a loopback, link-local or unspecified address."""
     host = re.sub(r":[0-9]*$", "", registry).strip("[]")
     if host == "localhost" or host.endswith(".localhost"):
         return True

@@ -108,7 +108,7 @@ async def inspect_network(api: RequestContext, request: ApiRequest) -> web.Strea
 async def _represented_network(
     api: RequestContext, state: ClusterState, text: str
 ) -> Network | None:
-    """Return the cluster's network for the ID that this node's containers have for it.
+    """Return the cluster network whose local part has this ID in the node's engine.
 
     In Docker Swarm both IDs are the same, and proxies find their own networks by that.
     """

@@ -51,15 +51,20 @@ async def prune_networks(api: RequestContext, request: ApiRequest) -> web.Stream
         return await pass_through(api.engine, request)
     filters = Filters.parse(request.query.get("filters"), _NETWORK_FILTERS)
     before = _until(filters, api.clock.now())
-    names = [] if state is None else await _pruned_in_cluster(api, request, filters, before)
+    names = [] if state is None else await _prune_in_cluster(api, request, filters, before)
     if not is_forwarded(request):
-        names += await _pruned_in_engine(api, filters, before)
+        names += await _prune_in_engine(api, filters, before)
     return json_response({"NetworksDeleted": names or None})
 
 
-async def _pruned_in_cluster(
+async def _prune_in_cluster(
     api: RequestContext, request: ApiRequest, filters: Filters, before: Timestamp | None
 ) -> list[str]:
+    """Remove the cluster's unused networks, and return their names.
+
+    A follower asks the leader itself instead of letting the server forward the request, because it
+    must still prune its own engine afterwards.
+    """
     try:
         return await api.store.update(lambda tx: _prune(tx, filters, before))
     except LeaderRequired:
@@ -73,7 +78,7 @@ async def _pruned_in_cluster(
     return names
 
 
-async def _pruned_in_engine(
+async def _prune_in_engine(
     api: RequestContext, filters: Filters, before: Timestamp | None
 ) -> list[str]:
     """Remove the engine's own networks, one by one.
@@ -157,7 +162,7 @@ async def prune_volumes(api: RequestContext, request: ApiRequest) -> web.StreamR
     if has_same_rules or (engine is not None and engine >= _ANONYMOUS_ONLY_SINCE):
         return await pass_through(api.engine, request)
     filters = Filters.parse(request.query.get("filters"), _VOLUME_FILTERS)
-    if filters.flag("all"):  # which this engine does, without knowing the filter
+    if filters.flag("all"):  # this engine prunes all volumes anyway, but lacks the filter
         kept = {key: filters.get(key) for key in _VOLUME_FILTERS if key != "all" and key in filters}
         path = request.path_with({"filters": msgspec.json.encode(kept).decode()})
         return await pass_through(api.engine, request, path)

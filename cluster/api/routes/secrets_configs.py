@@ -37,7 +37,8 @@ async def list_files(api: RequestContext, request: ApiRequest) -> web.StreamResp
     """List the secrets or configs that match the filters.
 
     With ``checksums`` the archives of project files that are in use have their SHA-256, for callers
-    who could read them through a service anyway. It is no label, as it is quick to compute.
+    who could read them through a service anyway. The checksum is not stored in a label, as it is
+    quick to compute.
     """
     state = api.state
     filters = Filters.parse(request.query.get("filters"), _FILTERS)

@@ -142,7 +142,7 @@ async def _requested_change(
     service_text = request.parameter("id")
     rolls_back = wants_rollback(request.query)
     if api.caller.is_dashboard and not rolls_back:
-        # it would store what stands for the values that it did not see
+        # The dashboard sees placeholders instead of values, and would store these.
         raise InvalidArgument(
             "the dashboard does not see whole specs: use /stackyard/services/ID/scale, restart or "
             "redeploy"
@@ -160,7 +160,7 @@ async def _requested_change(
 
     def change(tx: Transaction) -> services.Accepted:
         former = find_service(tx.state, service_text).spec
-        # who changes nothing deploys once more, and wants the image that the tag stands for now
+        # An update that changes nothing is a redeployment, so the tag is resolved anew.
         is_same = validate_service_spec(tx.state, spec, former) == former
         token = api.caller.token
         wanted = pinned(tx.state, named, spec, token, None if is_same else former)

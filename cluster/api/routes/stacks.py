@@ -67,7 +67,8 @@ async def list_stacks(api: RequestContext, request: ApiRequest) -> web.StreamRes
 async def inspect_stack(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Show one stack, or with ``try`` only whether `try_revision` and project files work.
 
-    A client cannot just try, for the reason that `reserve_stack` gives.
+    A client asks first because an older leader would record an unknown request of a deploy token as
+    a refusal in the audit log.
     """
     state = api.state
     name = request.parameter("name")
@@ -103,7 +104,10 @@ async def stack_history(api: RequestContext, request: ApiRequest) -> web.StreamR
 
 @ROUTES.add("GET", "/stacks/{name}/revisions/{number}", tokens="stack", dashboard="look")
 async def inspect_revision(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Show a revision with the specs of its services, or ``present`` beside those of now."""
+    """Show a revision with the specs of its services.
+
+    With ``present``, it is compared with the stack's present services, whose specs are shown too.
+    """
     state = api.state
     number = read_number("revision", request.parameter("number"), "a number from 1", low=1)
     revision = find_revision(state, request.parameter("name"), number)
@@ -271,10 +275,10 @@ async def remove_objects(api: RequestContext, request: ApiRequest) -> web.Stream
 async def reserve_stack(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Acquire a stack's lease, or renew it.
 
-    ``CanRemove`` tells that this leader has `remove_objects`. A client cannot just try: an older
-    leader would write into the audit log that it has refused a deploy token. ``CanHandOver`` tells
-    that it knows the member ``Outgoing`` of a deployment, and ``CanKeepWritersApart`` that it knows
-    ``Named`` and ``Prune``.
+    ``CanRemove`` tells that this leader has `remove_objects`. A client must not find that out by
+    sending the request, since an older leader would record in the audit log that it has refused a
+    deploy token. ``CanHandOver`` tells that it knows the member ``Outgoing`` of a deployment, and
+    ``CanKeepWritersApart`` that it knows ``Named`` and ``Prune``.
     """
     store = api.store
     name = request.parameter("name")

@@ -204,18 +204,23 @@ async def _target(api: RequestContext, request: ApiRequest) -> _Target | None:
 
 
 async def _find(api: RequestContext, state: ClusterState, text: str) -> FoundContainer | None:
-    """Return a task's container, None for a container that only the engine knows."""
+    """Return a task's container, None for a container that only the engine knows.
+
+    A name that the local engine knows takes precedence over a task's name. Full IDs of containers
+    without a task are cached in `api.own_containers`. If nothing matches, the search is repeated
+    once this manager has caught up with the leader, as the task may be new.
+    """
     if text in api.own_containers:
         return None
     try:
         found = find_container(state, text)
     except (NotFound, InvalidArgument):
-        if await _own_id(api, text):
+        if await _id_on_local_engine(api, text):
             return None
         raise
     if found is not None and found.is_by_id:
         return found
-    if own_id := await _own_id(api, text):
+    if own_id := await _id_on_local_engine(api, text):
         found = find_by_id(state, own_id)
         if found is None and own_id == text:  # no other container ever gets this ID
             api.own_containers[text] = None
@@ -230,7 +235,7 @@ async def _find(api: RequestContext, state: ClusterState, text: str) -> FoundCon
     return found
 
 
-async def _own_id(api: RequestContext, text: str) -> str:
+async def _id_on_local_engine(api: RequestContext, text: str) -> str:
     """Return the ID of the engine's own container, "" if it has none of that name."""
     path = await api.engine.path_for(f"/containers/{quote(text, safe='')}/json")
     try:
@@ -256,7 +261,8 @@ def _state(api: RequestContext) -> ClusterState | None:
 def _check_token(api: RequestContext, task: Task) -> None:
     """Check that the caller's deploy token could have deployed a task, or raise PermissionDenied.
 
-    Its holder would otherwise get what an administrator has given to a service of the same stack.
+    Otherwise the token's holder could enter a service of its stack to which an administrator has
+    given more privileges than the token has.
     """
     token = api.caller.token
     if token is None:
@@ -330,7 +336,7 @@ async def _on_engine(
     api: RequestContext, request: ApiRequest, path: str = ""
 ) -> web.StreamResponse:
     """Have the local engine respond; `path` replaces the request's, without version and query."""
-    target = _target_of(request, path) if path else request.http.raw_path
+    target = _versioned_path_with_query(request, path) if path else request.http.raw_path
     upgrade = upgrade_of(request.http)
     if upgrade is None:
         return await pass_through(api.engine, request, target)
@@ -349,7 +355,7 @@ async def _on_engine(
     return web.Response()
 
 
-def _target_of(request: ApiRequest, path: str) -> str:
+def _versioned_path_with_query(request: ApiRequest, path: str) -> str:
     prefix = f"/v{request.named_version}" if request.named_version else ""
     query = request.http.rel_url.raw_query_string
     return f"{prefix}{path}?{query}" if query else f"{prefix}{path}"
@@ -385,7 +391,7 @@ async def _create_exec(
     """Create a command in a container; the ID in the response names the node as well."""
     node_id = NodeId(target.node.id)
     if target.is_here:
-        path = _target_of(request, f"/containers/{target.container_id}/exec")
+        path = _versioned_path_with_query(request, f"/containers/{target.container_id}/exec")
         headers = {"Content-Type": JSON}
         path = await api.engine.path_for(path)
         async with api.engine.stream("POST", path, headers=headers, body=body) as answer:
@@ -416,7 +422,7 @@ async def _on_node(
     upgrade = upgrade_of(request.http)
     notices = StreamNotices(has_terminal=has_terminal, is_raw=sent.action == "port-forward")
     async with api.node.containers().open(node, sent) as remote:
-        with api.background(_feed(remote, request)) if sent.has_stream else nullcontext():
+        with api.background(_send_body(remote, request)) if sent.has_stream else nullcontext():
             head = await remote.head()
             if upgrade is not None and head.status in (
                 HTTPStatus.SWITCHING_PROTOCOLS,
@@ -461,7 +467,7 @@ async def _return_data(
     await response.write_eof()
 
 
-async def _feed(remote: RunningRequest, request: ApiRequest) -> None:
+async def _send_body(remote: RunningRequest, request: ApiRequest) -> None:
     try:
         async for chunk in request.body_chunks():
             for start in range(0, len(chunk), _CHUNK_BYTES):
