@@ -24,7 +24,7 @@ from stack.translate.object_names import scoped
 from stack.translate.stack_spec import StackSpec
 
 _MAX_INSPECTED = 10
-_ENGINES_OWN = re.compile("[0-9a-f]{64}")
+_ENGINE_GENERATED_NAME = re.compile("[0-9a-f]{64}")
 
 renew_option = click.option(
     "-V",
@@ -50,7 +50,7 @@ def has_data(volume: Json) -> bool:
 
 
 def described(volume: Json) -> str:
-    """Name a listed volume by what its user knows of it."""
+    """Describe a listed volume by its mount point, its service and its node."""
     labels = volume["Labels"]
     return f"{labels[TARGET_LABEL]} of {labels[SERVICE_LABEL]} on {volume['Node']}"
 
@@ -62,18 +62,18 @@ def discard_anonymous(
     poller: Poller,
     timeout_s: float,
 ) -> None:
-    """Stop those of the named services that have anonymous volumes, and remove these.
+    """Stop the named services that have anonymous volumes, and remove the volumes.
 
     Raises:
         StackError: a volume cannot be removed; if its node is down, nothing was changed.
     """
     found = _of_services(client, services)
     check_reachable(found)
-    having = {one["Labels"][SERVICE_LABEL] for one in found}
-    specs = [one["Spec"] for one in client.services() if one["Spec"]["Name"] in having]
+    with_volumes = {one["Labels"][SERVICE_LABEL] for one in found}
+    specs = [one["Spec"] for one in client.services() if one["Spec"]["Name"] in with_volumes]
     stop_services(client, specs, lambda _: None, poller, timeout_s)
     try:
-        remove_anonymous(client, _of_services(client, having), report)
+        remove_anonymous(client, _of_services(client, with_volumes), report)
     except StackError as error:
         if specs:
             names = " ".join(one["Name"] for one in specs)
@@ -99,11 +99,14 @@ class Renewal:
             self._warn(f"-V would discard the data in {described(one)}")
 
     def discard(self, poller: Poller) -> None:
-        """Discard the data, under the stack's lease; the deployment starts the services again."""
+        """Discard the data, under the deployment lock. The deployment starts the services again."""
         discard_anonymous(self.client, self._services(), self._warn, poller, self.timeout_s)
 
     def _services(self) -> list[str]:
-        """Return the full names; the dependencies of named services keep their data."""
+        """Return the full names of the services whose data is discarded.
+
+        These are the services that the user has named, without their dependencies, or else all.
+        """
         named = [scoped(self.wanted.name, one) for one in self.names]
         return named or [one["Name"] for one in self.wanted.services]
 
@@ -128,7 +131,10 @@ def check_reachable(volumes: Iterable[Json]) -> None:
 def remove_anonymous(
     client: EngineClient, volumes: Iterable[Json], report: Callable[[str], None]
 ) -> None:
-    """Remove listed volumes whose tasks have stopped; a last write may not be reported yet."""
+    """Remove listed volumes whose tasks have stopped.
+
+    Volumes that are listed as empty are removed too, as a last write may not be reported yet.
+    """
     for one in volumes:
         if one["NodeState"] != "ready" and not has_data(one):
             continue
@@ -142,7 +148,8 @@ def remove_anonymous(
 def check_kept(client: EngineClient, services: Iterable[Service]) -> None:
     """Refuse to stop a service whose nodes would not keep its anonymous volumes.
 
-    That is one of Docker's own clients, or one on a node of an earlier release.
+    That applies to a service that Docker's own client has created, and to a service that runs on a
+    node of an earlier release.
 
     Raises:
         StackError: a container of such a service has an anonymous volume.
@@ -165,18 +172,24 @@ def _of_services(client: EngineClient, services: Collection[str]) -> list[Json]:
 
 
 def _unkept_paths(client: EngineClient, service_id: str) -> list[str]:
-    """Return their paths in the live tasks, or else in the last one that had a container."""
+    """Return where a service's containers mount writable volumes that the engine has named.
+
+    The live tasks are inspected, or else the last task that had a container.
+    """
     tasks = [one for one in client.tasks({"service": service_id}) if _container_of(one)]
     tasks.sort(key=lambda one: (not has_ended(one), one["CreatedAt"]), reverse=True)
     specs = {str(one["Spec"]) for one in tasks if one is tasks[0] or not has_ended(one)}
     alike = ([one for one in tasks if str(one["Spec"]) == spec] for spec in specs)
     mounts = (one for each in alike for one in _mounts(client, each))
-    unnamed = (one for one in mounts if _ENGINES_OWN.fullmatch(one.get("Name", "")))
+    unnamed = (one for one in mounts if _ENGINE_GENERATED_NAME.fullmatch(one.get("Name", "")))
     return sorted({one["Destination"] for one in unnamed if one["RW"]})
 
 
 def _mounts(client: EngineClient, tasks: list[Task]) -> list[Json]:
-    """Inspect one of some tasks with the same spec; a token may not be allowed to."""
+    """Return the mounts of the first container that can be inspected among tasks of one spec.
+
+    The result is empty if none can, as with a deploy token that may not inspect containers.
+    """
     for task in tasks[:_MAX_INSPECTED]:
         with contextlib.suppress(EngineError):
             return client.containers.inspect(_container_of(task)).get("Mounts") or []

@@ -66,8 +66,8 @@ def built_stack(
 ) -> StackSpec:
     """Load a project, build its images, push them unless `is_dry`, and return it with the digests.
 
-    Unless images are never resolved, those that only this machine's engine has count as built.
-    `judge` is called before the build.
+    An image that this machine's engine has and no registry has is pushed too, except with
+    ``--resolve-image never``. `judge` is called before the build, and may raise to prevent it.
 
     Raises:
         StackError: `plan` does not fit; nothing was pushed.
@@ -92,7 +92,10 @@ def built_stack(
 
 
 def _build_for(client: EngineClient, builds: tuple[Build, ...]) -> tuple[LocalEngine, list[str]]:
-    """Build images if the cluster takes their names; returns the engine, and the names."""
+    """Check that the cluster accepts the images' names, then build the images.
+
+    Returns the local engine and the names of the built images.
+    """
     check_server(client, [build.image for build in builds])
     endpoint = find_local_engine(os.environ)
     return LocalEngine(endpoint), build_images(builds, endpoint, show_progress)
@@ -176,5 +179,5 @@ def _with_bases(builds: tuple[Build, ...], images: set[str]) -> tuple[Build, ...
 
 
 def _is_only_here(client: EngineClient, engine: LocalEngine, image: str) -> bool:
-    """Whether the manager's image is the same as this machine's, and there are other nodes."""
+    """Whether the manager has the same image as this machine, and other nodes may lack it."""
     return engine.image_id(image) == client.image(image).get("Id") and len(client.nodes()) > 1

@@ -117,7 +117,7 @@ def init(
         raise UsageError(
             "--force-new-cluster keeps the cluster's encryption: leave its options out"
         )
-    client = _node_of(ctx)
+    client = _connect_to_node(ctx)
     if force_new_cluster:
         confirm(_FORCE_QUESTION, yes=yes)
     request = {
@@ -169,7 +169,7 @@ def join(
         raise UsageError("pass the token with either --token or --token-file")
     if token_file is not None:
         token = read_text(token_file).strip()
-    client = _node_of(ctx)
+    client = _connect_to_node(ctx)
     addresses = [_with_port(address) for address in managers]
     client.join_cluster({**node, "RemoteAddrs": addresses, "JoinToken": token})
     info = client.info()
@@ -179,11 +179,11 @@ def join(
     print_address_warnings(node, info)
 
 
-def _node_of(ctx: click.Context) -> EngineClient:
+def _connect_to_node(ctx: click.Context) -> EngineClient:
     """Connect to stackd on this host, or to the address or context that the user chose.
 
-    Unlike other commands these do not fall back to the Docker Engine, nor follow the current
-    context to one, as they would create or leave a Docker Swarm there.
+    Unlike other commands, init, join and leave neither fall back to the Docker Engine nor follow
+    the current context to an engine, as they would create or leave a Docker Swarm there.
     """
     followed = context_of(ctx)
     host = "" if followed else given_host(ctx) or os.environ.get("DOCKER_HOST", "")
@@ -215,7 +215,7 @@ def leave(ctx: click.Context, *, force: bool, yes: bool) -> None:
     If the last manager leaves, the cluster ends. Its state is kept on this host for 7 days; the
     output says where, and how to restore it.
     """
-    client = _node_of(ctx)
+    client = _connect_to_node(ctx)
     swarm: Json = {}
     if force:  # without it, a manager refuses to leave
         swarm = client.info().get("Swarm") or {}

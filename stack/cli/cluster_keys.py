@@ -191,7 +191,10 @@ def encryption(client: EngineClient, *, rotate: bool, port: int | None) -> None:
 
 
 def _rotate(client: EngineClient, node: Node) -> str:
-    """Have a node replace its key, and return the outcome."""
+    """Have a node replace its WireGuard key, and return the outcome as text.
+
+    A node replaces its key when the label `RETIRED_KEY_LABEL` names that key.
+    """
     if not (key := _key_of(node)):
         return "has reported no key"
     change_spec(client, node["ID"], {RETIRED_KEY_LABEL: key})

@@ -125,12 +125,12 @@ _ALIASES = {
     "secrets": "secret",
     **{f"config {name}": f"configs {name}" for name in ("ls", "create", "inspect", "rm")},
 }
-_DETACHING = ("deploy", "rollback")
-_VALUES = {
+_COMMANDS_WITH_DETACH = ("deploy", "rollback")
+_DETACH_FLAGS = {
     **dict.fromkeys(("1", "t", "true"), "--detach"),
     **dict.fromkeys(("0", "f", "false"), "--no-detach"),
 }
-"""The flags for values that Docker's client accepts; click rejects others."""
+"""The flag for each ``--detach=VALUE`` that Docker's client accepts. click rejects other values."""
 
 
 def import_command(name: str) -> click.Command | None:
@@ -145,7 +145,7 @@ def import_command(name: str) -> click.Command | None:
 
 def without_alias(words: list[str]) -> list[str]:
     """Replace former names and other spellings, such as ``config ls`` or ``--detach=true``."""
-    if words[0] in _DETACHING:
+    if words[0] in _COMMANDS_WITH_DETACH:
         return [_without_value(word) for word in words]
     for alias, command in _ALIASES.items():
         start = alias.split()
@@ -156,4 +156,4 @@ def without_alias(words: list[str]) -> list[str]:
 
 def _without_value(word: str) -> str:
     name, _, value = word.partition("=")
-    return _VALUES.get(value.lower(), word) if name in ("--detach", "-d") else word
+    return _DETACH_FLAGS.get(value.lower(), word) if name in ("--detach", "-d") else word

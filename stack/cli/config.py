@@ -132,7 +132,7 @@ def _report_as_deployed(
 ) -> None:
     """Print what a deployment would warn of, except what is `reported`; with --strict, fail.
 
-    A project that cannot be deployed can still be printed: its error is a warning.
+    A project that cannot be deployed can still be printed, so its error becomes a warning.
     """
     from stack.check.refusals import refusals
 
@@ -182,7 +182,7 @@ def _text(resolved: Resolved, options: _Options) -> str:
         return "\n".join(shown.get(lists) or ())
     if hashed is not None:
         return _hashes(shown, hashed)
-    return _printed(shown if options.no_interpolate else escaped(shown), options.form)
+    return _serialized(shown if options.no_interpolate else escaped(shown), options.form)
 
 
 def _hashes(shown: Any, names: str) -> str:
@@ -195,6 +195,7 @@ def _hashes(shown: Any, names: str) -> str:
 
 
 def _objects(options: _Options) -> str:
+    """Return the API objects of a first deployment as text, and print the warnings."""
     from stack.check.refusals import refusals
 
     loaded = load_project(options.project, options.stack, builds=options.builds)
@@ -205,7 +206,7 @@ def _objects(options: _Options) -> str:
         raise ComposeError("\n".join(map(str, refused)))
     ending = "" if options.project.strict else " (stack deploy fails)"
     report([*spec.notes, *(f"{one}{ending}" for one in refused)], strict=options.project.strict)
-    return _printed(
+    return _serialized(
         {
             "name": spec.name,
             "networks": list(spec.networks),
@@ -216,7 +217,7 @@ def _objects(options: _Options) -> str:
     )
 
 
-def _printed(value: Any, form: str) -> str:
+def _serialized(value: Any, form: str) -> str:
     if form == "json":
         return json.dumps(value, indent=2, ensure_ascii=False, sort_keys=True)
     return write_yaml(value)

@@ -28,7 +28,7 @@ _QUEUED_CHUNKS: Final = 4
 """So many chunks of an archive may wait to be sent, which bounds the memory of an upload."""
 
 _CHUNK_BYTES: Final = 256 * 1024
-_STANDARD: Final = "-"
+_STANDARD_STREAM: Final = "-"
 
 
 @click.command()
@@ -46,30 +46,33 @@ def cp(
     One of SOURCE and DESTINATION is TASK:PATH, where a service means its first running task, and
     the other a local path, or '-' for a tar archive on standard input or output.
     """
-    far_source = _place(source)
-    far_destination = _place(destination)
-    place = far_source or far_destination
-    if place is None or (far_source and far_destination):
+    remote_source = _place(source)
+    remote_destination = _place(destination)
+    place = remote_source or remote_destination
+    if place is None or (remote_source and remote_destination):
         raise UsageError("give one path as TASK:PATH and the other as a local path")
     task, path = place
     found = find_target(client, task)
-    far = _Container(client.containers, found.container, path, archive)
+    remote = _ContainerPath(client.containers, found.container, path, archive)
     with reaching(client, found):
-        if far_source:
-            _copy_from(far, destination, follow_link=follow_link)
+        if remote_source:
+            _copy_from(remote, destination, follow_link=follow_link)
         else:
-            _copy_to(source, far, follow_link=follow_link)
+            _copy_to(source, remote, follow_link=follow_link)
 
 
 def _place(text: str) -> tuple[str, str] | None:
-    """Read TASK:PATH, None for a local path; a local one with a colon begins with "./" or "/"."""
+    """Split TASK:PATH, or return None for a local path.
+
+    A local path that contains a colon must begin with "./" or "/".
+    """
     task, colon, path = text.partition(":")
     if not colon or not task or task.startswith((".", "/")):
         return None
     return task, path or "/"
 
 
-class _Container(NamedTuple):
+class _ContainerPath(NamedTuple):
     """A path in a container, and whether files keep the numbers of their owners."""
 
     containers: Containers
@@ -86,24 +89,24 @@ class _Container(NamedTuple):
 # -- from a container ------------------------------------------------------------------------
 
 
-def _copy_from(far: _Container, target: str, *, follow_link: bool) -> None:
-    path = far.followed() if follow_link else far.path
-    if target == _STANDARD:
-        for chunk in far.containers.archive(far.id, path):
+def _copy_from(remote: _ContainerPath, target: str, *, follow_link: bool) -> None:
+    path = remote.followed() if follow_link else remote.path
+    if target == _STANDARD_STREAM:
+        for chunk in remote.containers.archive(remote.id, path):
             sys.stdout.buffer.write(chunk)
         return
-    into, name = _local_target(Path(target), target, far.containers.stat(far.id, path), path)
-    chunks = far.containers.archive(far.id, path)
+    into, name = _local_target(Path(target), target, remote.containers.stat(remote.id, path), path)
+    chunks = remote.containers.archive(remote.id, path)
     # a chunk of any size will do: tarfile keeps what it does not need yet
     reader: Any = SimpleNamespace(read=lambda _size: next(chunks, b""))
     with tarfile.open(fileobj=reader, mode="r|") as files:
-        _extract(files, into, name, keep_owner=far.keep_owner)
+        _extract(files, into, name, keep_owner=remote.keep_owner)
 
 
 def _local_target(target: Path, text: str, stat: PathStat, source: str) -> tuple[Path, str | None]:
     """Return the directory to extract into, and the new name of the archive's root.
 
-    The name is None if the archive keeps its own, "" if only the contents are copied.
+    The name is None if the root keeps its name, and "" if only its contents are copied.
 
     Raises:
         StackError: the paths do not fit.
@@ -124,7 +127,11 @@ def _local_target(target: Path, text: str, stat: PathStat, source: str) -> tuple
 
 
 def _extract(files: tarfile.TarFile, into: Path, name: str | None, *, keep_owner: bool) -> None:
-    """Extract an archive whose members all begin with its root's name; nothing leaves `into`."""
+    """Extract an archive into the directory `into`, and refuse members that lead out of it.
+
+    The path of each member begins with the name of the archive's root. `name` replaces that name,
+    unless it is None.
+    """
     files.extraction_filter = lambda member, _: member  # where Python has filters
     for member in files:
         root, _, rest = member.name.partition("/")
@@ -135,7 +142,7 @@ def _extract(files: tarfile.TarFile, into: Path, name: str | None, *, keep_owner
             member.linkname = posixpath.join(first, linked) if linked else first
         if not member.name:
             continue  # the directory is there
-        member.uname = member.gname = ""  # the container's names mean others here
+        member.uname = member.gname = ""  # the container's user names mean other users here
         if not keep_owner:
             member.uid = os.geteuid()
             member.gid = os.getegid()
@@ -151,10 +158,10 @@ def _extract(files: tarfile.TarFile, into: Path, name: str | None, *, keep_owner
 # -- to a container --------------------------------------------------------------------------
 
 
-def _copy_to(source: str, far: _Container, *, follow_link: bool) -> None:
-    if source == _STANDARD:
+def _copy_to(source: str, remote: _ContainerPath, *, follow_link: bool) -> None:
+    if source == _STANDARD_STREAM:
         chunks: Iterable[bytes] = iter(lambda: sys.stdin.buffer.read(_CHUNK_BYTES), b"")
-        far.containers.extract(far.id, far.path, chunks, keep_owner=far.keep_owner)
+        remote.containers.extract(remote.id, remote.path, chunks, keep_owner=remote.keep_owner)
         return
     path = Path(source)
     if follow_link or source.endswith(("/", "/.")):
@@ -162,21 +169,23 @@ def _copy_to(source: str, far: _Container, *, follow_link: bool) -> None:
     if not path.exists() and not path.is_symlink():
         raise StackError(f"{source}: no such file or directory")
     is_directory = path.is_dir() and not path.is_symlink()
-    into, name = _far_target(far, source, is_directory=is_directory)
-    far.containers.extract(far.id, into, _archive(path, name), keep_owner=far.keep_owner)
+    into, name = _container_target(remote, source, is_directory=is_directory)
+    remote.containers.extract(remote.id, into, _archive(path, name), keep_owner=remote.keep_owner)
 
 
-def _far_target(far: _Container, source: str, *, is_directory: bool) -> tuple[str, str]:
+def _container_target(
+    remote: _ContainerPath, source: str, *, is_directory: bool
+) -> tuple[str, str]:
     """Return the directory in the container to extract into, and the name of the archive's root.
 
     Raises:
         StackError: the paths do not fit.
     """
     own_name = Path(os.path.abspath(source)).name  # noqa: PTH100 - a link keeps its name
-    target = far.path
+    target = remote.path
     try:
-        target = far.followed()
-        stat = far.containers.stat(far.id, target)
+        target = remote.followed()
+        stat = remote.containers.stat(remote.id, target)
     except NotFound as error:
         if str(error).startswith(NO_SUCH_CONTAINER):
             raise
@@ -193,7 +202,7 @@ def _far_target(far: _Container, source: str, *, is_directory: bool) -> tuple[st
 
 
 def _archive(path: Path, name: str) -> Iterator[bytes]:
-    """Yield a tar archive of a file or directory, whose root gets a name."""
+    """Yield a tar archive of a file or directory, which is called `name` in the archive."""
     chunks: Queue[bytes | BaseException] = Queue(maxsize=_QUEUED_CHUNKS)
 
     writer: Any = SimpleNamespace(write=lambda data: chunks.put(bytes(data)))

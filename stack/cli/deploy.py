@@ -166,7 +166,7 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
             output.show, prune, is_detached=waiting.is_detached, is_dry=dry_run, ignored=ignored
         )
         connect = functools.partial(api_client, ctx)
-        judge = None  # applies the managers' rules later, if they have not been applied at once
+        judge = None  # set if the managers' rules are applied only once something changes
         if builds:
             from stack.cli.build import built_stack  # other deployments do not need it
 

@@ -32,10 +32,10 @@ _NEWER_NAME = (
 
 
 def deployable(loaded: Loaded, connect: Callable[[], EngineClient], *, strict: bool) -> StackSpec:
-    """Return the stack of a project, and print what is not applied of it.
+    """Return the stack of a project, and warn of the settings that are not applied.
 
     Raises:
-        ComposeError: all that would be refused, or with `strict` not applied, a line for each.
+        ComposeError: settings would be refused, or with `strict` not applied. Each gets a line.
     """
     wanted = with_secret_values(stack_of(loaded, connect, strict=strict), loaded)
     if strict:
@@ -47,7 +47,7 @@ def deployable(loaded: Loaded, connect: Callable[[], EngineClient], *, strict: b
 
 
 def stack_of(loaded: Loaded, connect: Callable[[], EngineClient], *, strict: bool) -> StackSpec:
-    """Translate a project; the cluster is asked only if it mounts paths of its own.
+    """Translate a project; the cluster is asked about paths only if the project mounts some.
 
     The result must pass `with_secret_values` before it is deployed.
 
@@ -93,6 +93,8 @@ def _table_of_selected(whole: StackSpec, used: set[str]) -> PathTable | None:
 
     A directory whose volume is not among the `used` names is not taken over now, so its path keeps
     the record that it had before.
+
+    To take a directory over is to turn an earlier release's bind mount into a volume.
     """
     table = whole.path_table
     if table is None:

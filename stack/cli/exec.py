@@ -61,19 +61,21 @@ def exec_(
         "DetachKeys": detach_keys,
     }
     with reaching(client, found):
-        exec_id = _unpaused(found.name, lambda: containers.create_command(found.container, request))
+        exec_id = _retry_while_paused(
+            found.name, lambda: containers.create_command(found.container, request)
+        )
     if process.detach:
-        _unpaused(found.name, lambda: containers.start_command_detached(exec_id))
+        _retry_while_paused(found.name, lambda: containers.start_command_detached(exec_id))
         return 0
     session = Session(containers, f"exec/{exec_id}", process.has_terminal, detach_keys=detach_keys)
     start = partial(containers.start_command, exec_id, tty=process.has_terminal)
-    if not session.converse(*_unpaused(found.name, start)):
+    if not session.converse(*_retry_while_paused(found.name, start)):
         say("\nthe command keeps running in the background", err=True)
         return 0
     return exit_code(lambda: containers.command(exec_id)) or 0
 
 
-def _unpaused(name: str, request: Callable[[], T]) -> T:
+def _retry_while_paused(name: str, request: Callable[[], T]) -> T:
     """Send a request, and repeat it for two minutes while the container is paused."""
     for attempt in range(_PAUSED_TRIES):
         try:

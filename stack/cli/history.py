@@ -145,7 +145,7 @@ def rollback(
         output.showing_errors(client),
         StackLease.acquire(client, stack, author(), wait_s=wait_s, poller=poller) as lease,
     ):
-        seen = list_ended(client, stack)
+        earlier_failures = list_ended(client, stack)
         request = {"Revision": revision, "Author": author(), "Lease": lease.token}
         with if_unsupported(NotFound(HTTPStatus.NOT_FOUND, _NO_REVISIONS)):
             if with_login:
@@ -159,7 +159,7 @@ def rollback(
         if not waiting.is_detached:
             try:
                 ids = response["Services"]
-                converge(client, stack, ids, seen, waiting, output.show, lease.poller)
+                converge(client, stack, ids, earlier_failures, waiting, output.show, lease.poller)
             except StackError as error:
                 add_way_back(error, client, stack, ())
                 raise
@@ -192,14 +192,16 @@ def wait(client: EngineClient, stack: str, *, waiting: WaitOptions, output: Outp
             services = client.services({"label": stack_label(stack)})
             if not services:
                 raise StackError(f"nothing found in stack: {stack}")
-            seen: set[str] = set()
+            earlier_failures: set[str] = set()
             for service in harmless_rollbacks(client, stack, services):
-                seen |= past_rollback(service)
+                earlier_failures |= past_rollback(service)
                 name = service["Spec"]["Name"]
                 output.show(WarningEvent(message=f"{name}: its last update was rolled back"))
             ids = [service["ID"] for service in services]
             try:
-                converge(client, stack, ids, seen, waiting, output.show, output.poller())
+                converge(
+                    client, stack, ids, earlier_failures, waiting, output.show, output.poller()
+                )
             except StackError as error:
                 add_way_back(error, client, stack, ())
                 raise

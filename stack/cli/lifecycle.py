@@ -53,7 +53,7 @@ def start(client: EngineClient, names: tuple[str, ...], *, waiting: WaitOptions)
     chosen = [one["Name"] for one in _chosen(client, names)]
     all_specs = [service["Spec"] for service in client.services()]
     with_dependencies = in_order(all_specs, chosen)
-    _roll(client, with_dependencies, start_spec, waiting)
+    _update_and_wait(client, with_dependencies, start_spec, waiting)
 
 
 @click.command()
@@ -66,7 +66,7 @@ def restart(client: EngineClient, names: list[str], *, waiting: WaitOptions, ren
     specs = _chosen(client, names, keeps_data=not renew)
     if renew:
         discard_anonymous(client, [one["Name"] for one in specs], _say, Poller(), waiting.timeout_s)
-    _roll(client, specs, restart_spec, waiting)
+    _update_and_wait(client, specs, restart_spec, waiting)
 
 
 def _chosen(client: EngineClient, names: Sequence[str], *, keeps_data: bool = False) -> list[Json]:
@@ -84,15 +84,15 @@ def _chosen(client: EngineClient, names: Sequence[str], *, keeps_data: bool = Fa
     return in_order(one["Spec"] for one in found)
 
 
-def _roll(
+def _update_and_wait(
     client: EngineClient, specs: list[Json], change: Callable[[Json], None], waiting: WaitOptions
 ) -> None:
     """Apply `change` to the spec of each service in turn, and wait until the new tasks run."""
     ids = [client.service(one["Name"])["ID"] for one in specs]
-    seen = list_ended(client, "", ids)
+    earlier_failures = list_ended(client, "", ids)
     for service_id in ids:
         print_warnings(change_service(client, service_id, change))
-    converge(client, "", ids, seen, waiting, output_of().show)
+    converge(client, "", ids, earlier_failures, waiting, output_of().show)
 
 
 def _say_stopped(name: str) -> None:

@@ -102,6 +102,7 @@ class _Source(NamedTuple):
 
 
 def _show(client: EngineClient, sources: list[_Source], shown: _Format) -> None:
+    """Print the logs of all sources: sorted by time, or with --follow as they arrive."""
     since = parse_since(shown.since, client)
 
     def read(source: _Source) -> Iterator[list[LogLine]]:
@@ -115,9 +116,9 @@ def _show(client: EngineClient, sources: list[_Source], shown: _Format) -> None:
             "tail": shown.tail,
             "since": since or None,
         }
-        with client.another() as own:
+        with client.another() as own_client:
             framed = not source.has_terminal
-            yield from own.logs(source.place, query, framed=framed, timestamps=has_times)
+            yield from own_client.logs(source.place, query, framed=framed, timestamps=has_times)
 
     if not shown.follow:
         _print(client, in_order_of_time(chain.from_iterable(map(read, sources))), shown)

@@ -77,7 +77,7 @@ def _trouble(service: Service) -> str:
     if "ReplicatedJob" in mode:
         total = (mode["ReplicatedJob"] or {}).get("TotalCompletions", 1)
         return "" if running or completed >= total else f"{completed}/{total} completed"
-    if "Global" in mode or "GlobalJob" in mode:  # those that have completed are not desired
+    if "Global" in mode or "GlobalJob" in mode:  # DesiredTasks omits completed tasks
         wanted = wanted + completed
         if not wanted:
             return "no tasks"

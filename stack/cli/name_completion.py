@@ -23,7 +23,8 @@ from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.errors import StackError
 
 _TIMEOUT_S = 3.0
-_HARMLESS = re.compile(r"[\w.:/@=+-]+")  # others could run code in a shell; nodes name themselves
+_HARMLESS = re.compile(r"[\w.:/@=+-]+")
+"""Names with other characters could run code in the shell, and a node chooses its own name."""
 
 
 def complete_names(command: click.Command, group: str = "") -> None:
@@ -65,7 +66,7 @@ class _ObjectName(click.types.StringParamType):
     def shell_complete(
         self, ctx: click.Context, param: click.Parameter, incomplete: str
     ) -> list[CompletionItem]:
-        """Query the API for names that are not on the command line yet; without it, offer none."""
+        """Query the API for names that are not on the command line yet; none if that fails."""
         given = ctx.params.get(param.name or "") or ()
         kinds = [kind for kind in self._kinds if kind != "TASK" or "." in incomplete]
         previous = signal.signal(signal.SIGALRM, _time_out)  # interrupts whatever a request awaits

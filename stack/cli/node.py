@@ -60,7 +60,7 @@ def ls(client: EngineClient, *, wanted: Wanted, listing: Listing) -> None:
 
 
 def _notes_of(nodes: Iterable[Node]) -> Iterator[str]:
-    """Why nodes are not ready, notes about those that are, and differing releases of stackd."""
+    """Yield why nodes are not ready, notes on ready nodes, and differing stackd releases."""
     versions: dict[str, list[str]] = {}
     for one in sorted(nodes, key=node_name):
         status = one.get("Status") or {}
@@ -110,7 +110,7 @@ def _row(one: Node, swarm: Json) -> dict[str, object]:
 
 
 def _manager_status(one: Node) -> str:
-    """The state of a manager; for one that is ready but unreachable, also the lag."""
+    """Return a manager's state, with its status message if it is ready but unreachable."""
     manager = one.get("ManagerStatus") or {}
     status = one.get("Status") or {}
     if manager.get("Leader"):
@@ -178,7 +178,7 @@ def update(
         raise UsageError("nothing to change: use --availability, --label-add or --label-rm")
 
     members = {"Availability": availability} if availability else {}
-    _change(client, name, pairs("--label-add", added), removed, **members)
+    _update_node(client, name, pairs("--label-add", added), removed, **members)
     say(name)
 
 
@@ -201,7 +201,7 @@ def demote(client: EngineClient, names: tuple[str, ...]) -> None:
 
 
 def _set_role(client: EngineClient, name: str, role: str) -> None:
-    changed = _change(client, name, {}, Role=role)
+    changed = _update_node(client, name, {}, Role=role)
     say(f"{name}: {'will become' if changed else 'is already'} a {role}")
 
 
@@ -240,9 +240,9 @@ def drain(
     if move_volumes:
         _move_volumes_away(client, found, no_mirror=no_mirror)
     # The warnings are collected first, because a drain gives up some volumes at once.
-    warnings = list(_held_services(_data_on(client, found)))
+    warnings = list(_drain_warnings(_data_on(client, found)))
     for one in found:
-        _change(client, one["ID"], {}, Availability="drain")
+        _update_node(client, one["ID"], {}, Availability="drain")
         say(node_name(one))
     print_warnings(warnings)
     if wait:
@@ -253,13 +253,13 @@ def _move_volumes_away(client: EngineClient, nodes: list[Node], *, no_mirror: bo
     """Pause nodes and move their volumes to others; after a failure, undo the pause."""
     try:
         for one in nodes:  # all first: no volume may move to a node that is drained next
-            _change(client, one["ID"], {}, Availability="pause")
+            _update_node(client, one["ID"], {}, Availability="pause")
         for volume in _data_on(client, nodes).volumes:
             move_volume(client, volume["Name"], source=volume["NodeID"], no_mirror=no_mirror)
     except BaseException:  # also Ctrl-C: services stopped for a move continue where they were
         for one in nodes:
             before = one["Spec"].get("Availability") or "active"
-            _change(client, one["ID"], {}, Availability=before)
+            _update_node(client, one["ID"], {}, Availability=before)
         raise
 
 
@@ -285,8 +285,11 @@ def _data_on(client: EngineClient, nodes: Iterable[Node]) -> _NodeData:
     return _NodeData(volumes=volumes, paths=in_use("Paths"))
 
 
-def _held_services(data: _NodeData) -> Iterator[str]:
-    """Yield a warning for each volume or path that a drain leaves behind, or that holds a task."""
+def _drain_warnings(data: _NodeData) -> Iterator[str]:
+    """Yield a warning for each volume or path that stays behind, or that pins a task to a node.
+
+    Data that is "set aside" stays on its node, but the service no longer uses it.
+    """
     used_volumes = [volume for volume in data.volumes if not volume.get("IsIdle")]
     for one in (*data.paths, *used_volumes):
         name = one["Name"]
@@ -353,7 +356,7 @@ def remove(client: EngineClient, names: tuple[str, ...], *, force: bool) -> None
 
 
 @repeated_if_changed
-def _change(
+def _update_node(
     client: EngineClient, name: str, added: Json, removed: Iterable[str] = (), **members: str
 ) -> bool:
     """Update the labels and other members of a node's spec; return whether that changed it."""
@@ -378,10 +381,10 @@ def _find(client: EngineClient, name: str) -> Node:
     except EngineError as error:
         if AMBIGUOUS not in str(error):
             raise
-        raise StackError(f"{error}; {_choices(client, name)}") from None
+        raise StackError(f"{error}; {_ambiguity_hint(client, name)}") from None
 
 
-def _choices(client: EngineClient, name: str) -> str:
+def _ambiguity_hint(client: EngineClient, name: str) -> str:
     rows = [_row(one, {}) for one in sorted(client.nodes(), key=lambda one: one["ID"])]
     found = [row for row in rows if name == row["Hostname"] or str(row["ID"]).startswith(name)]
     shown = ", ".join(f"{row['ID']} ({row['Hostname']}, {row['Status']})" for row in found)

@@ -1,4 +1,7 @@
-"""``stack node add``, ``node uninstall`` and ``cluster upgrade``: work on hosts through ssh."""
+"""``stack node add``, ``node uninstall`` and ``cluster upgrade``: work on hosts through ssh.
+
+A fleet (`stack.hosts.fleet`) works on several hosts at once, and records which of them failed.
+"""
 
 import os
 import shutil
@@ -112,7 +115,7 @@ def add(
     addresses = dict(map(_with_address, hosts))
     if managers and managers > len(addresses):
         raise UsageError(f"--managers {managers}: more than the number of hosts")
-    client = _cluster(ctx)
+    client = _connect_to_cluster(ctx)
     if client and encrypt is not None and encrypt != is_encrypted(client.cluster()):
         option = "--encrypt" if encrypt else "--no-encrypt"
         raise UsageError(f"{option} is for a new cluster: see 'stack cluster encryption'")
@@ -147,9 +150,9 @@ def uninstall(
     If the nodes have volumes with data, it lists them and changes nothing until you pass --volumes.
     Removing the last manager deletes the cluster. After a failure, run the command again.
     """
-    client = _cluster(ctx)
+    client = _connect_to_cluster(ctx)
     with open_fleet() as fleet, Removal(fleet, client, names, timeout_s) as removal:
-        if removal.name_volumes() and not volumes:
+        if removal.report_data() and not volumes:
             raise StackError("nothing was changed: choose with --volumes move, keep or delete")
         if removal.ends_cluster and volumes == "move":
             raise UsageError("--volumes move: no node stays: see 'stack volume save'")
@@ -179,8 +182,11 @@ def _with_address(text: str) -> tuple[Destination, str]:
         raise UsageError(f"{destination}: {error}") from None
 
 
-def _cluster(ctx: click.Context) -> EngineClient | None:
-    """Connect to the cluster that commands go to; None if they go to a Docker Engine by default."""
+def _connect_to_cluster(ctx: click.Context) -> EngineClient | None:
+    """Connect to the cluster that commands go to, or return None if there is no cluster yet.
+
+    There is none if commands go to a Docker Engine only because the user has named no server.
+    """
     client = api_client(ctx)
     followed = context_of(ctx)
     has_host = bool(given_host(ctx) or os.environ.get("DOCKER_HOST"))
@@ -228,8 +234,8 @@ def open_fleet(*, err: bool = False) -> Fleet:
 
 def _password(role: str) -> str:
     """Return the sudo password of the "managers" or "workers", from a variable or the terminal."""
-    has_own = role == "workers" and _WORKER_VARIABLE in os.environ
-    variable = _WORKER_VARIABLE if has_own else PASSWORD_VARIABLE
+    has_worker_password = role == "workers" and _WORKER_VARIABLE in os.environ
+    variable = _WORKER_VARIABLE if has_worker_password else PASSWORD_VARIABLE
     password = os.environ.get(variable, "")
     if not password and sys.stdin.isatty():
         question = f"Password for sudo on the {role}"
@@ -342,7 +348,7 @@ def _check_release(
 
 
 def _waits_for_restarts(node: Node) -> bool:
-    """Whether the node, if it became the leader, would wait for one that restarts."""
+    """Whether the node is a worker, or as the leader would wait for a restarting node."""
     features = (node.get("Description") or {}).get("Features") or ()
     return "ManagerStatus" not in node or "restart" in features
 

@@ -24,7 +24,7 @@ class Preflight(msgspec.Struct):
 
     output: Callable[[AnyEvent], None]
     prune: bool
-    is_detached: bool  # then nothing is refused for what nodes lack, as a node may come
+    is_detached: bool  # if so, what nodes lack is only a warning, as a node may join later
     is_dry: bool
     ignored: Collection[str]  # IDs of rules
     shown: set[str] = set()
@@ -63,12 +63,12 @@ class Preflight(msgspec.Struct):
     def _judge(
         self, client: EngineClient, wanted: StackSpec, steps: Sequence[Step], verdict: Verdict
     ) -> None:
-        """Show the warnings about the steps, and fail if tasks cannot start for what nodes lack."""
+        """Show the warnings about the steps, and fail if nodes lack what tasks need to start."""
         from stack.check.deploy_warnings import deploy_warnings  # an unchanged stack needs no rules
 
         changed = {step.name for step in steps if _is_changed_service(step)}
         rule_warnings = deploy_warnings(wanted, changed, self.ignored, lambda: len(client.nodes()))
-        refused = {}  # the failure that is certain, by the description of what nodes lack
+        refused = {}  # maps the description of what nodes lack to the failure that it causes
         if not self.is_detached:
             refused = {text: failure for text, failure in verdict.lacks if failure}
         lacks = (text for text, _ in verdict.lacks if text not in refused)
@@ -87,6 +87,6 @@ def _is_changed_service(step: Step) -> bool:
 
 
 def _needs_nodes(step: Step) -> bool:
-    """Whether a step may concern storage or devices; others are spared the trial."""
+    """Whether a step may concern storage or devices. Only such steps need a trial run."""
     text = str(step.request) if _is_changed_service(step) else ""
     return any(word in text for word in ("Mounts", '"device', "GenericResources"))

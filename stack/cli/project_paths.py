@@ -1,6 +1,10 @@
 """Asks the cluster and the disk about the paths that a project mounts, and applies the decision.
 
 `stack.project_files.decision` has the rules. `deployable` loads this only for such projects.
+
+The layout says what each mounted path becomes, such as a volume or a bind mount. Packs hold the
+content of large paths, and are sent to the cluster's registry. To take over a directory is to turn
+it into a volume where it is, on its node.
 """
 
 import base64
@@ -41,7 +45,7 @@ from stack.translate.stack_spec import PathTable, StackSpec, TakeOver
 
 _FORBIDDEN = 403
 _TOO_OLD = 501
-_AWAY = 503
+_NODE_AWAY = 503
 _NEEDS_UPGRADE = "needs this release on all managers: run `stack cluster upgrade`"
 
 
@@ -50,7 +54,7 @@ def stack_with_paths(
 ) -> StackSpec:
     """Translate a project for this cluster, and print what is new about its paths.
 
-    With `is_remote` the result is that of a machine that is not a node.
+    With `is_remote` the project is translated as if this machine were not a node.
 
     Raises:
         ComposeError: a path cannot be deployed, or with `strict` there is a warning.
@@ -108,6 +112,7 @@ def create_paths(wanted: StackSpec) -> None:
 
 
 def _report(layout: Layout, *, strict: bool) -> None:
+    """Print the layout's new notes and warnings in the order of the mounts, or raise its errors."""
     notes = [one for one in dict.fromkeys(layout.notes) if one.is_news]
     order = {one.path.key: number for number, one in enumerate(layout.uses)}
     notes.sort(key=lambda one: order[one.key])
@@ -153,6 +158,10 @@ def _send_packs(client: EngineClient, stack: str, packs: Sequence[Packed]) -> No
 
 
 def _warn_of_bind_mounts(loaded: Loaded) -> None:
+    """Warn that relative paths stay bind mounts, for a server that takes no project files.
+
+    Options and x-stack settings that need such files are refused.
+    """
     uses = [one for one in uses_in(loaded.compose) if one.mount.project and not one.is_on_hosts]
     uses = [one for one in uses if one.is_enabled]
     lack = "the server takes no files of a project, which needs this release on all managers"
@@ -168,6 +177,7 @@ def _warn_of_bind_mounts(loaded: Loaded) -> None:
 
 
 def _facts(client: EngineClient, stack: str) -> Facts:
+    """Ask the cluster about the stack's services, its volumes, and the secrets that fill them."""
     label = stack_label(stack)
     services = client.services({"label": label})
     volumes = client.volumes()
@@ -200,7 +210,7 @@ class _Cluster:
     def __init__(self, client: EngineClient, facts: Facts, *, is_remote: bool) -> None:
         self._client = client
         self._facts = facts
-        self._is_elsewhere = is_remote  # a machine that is no node asks only once
+        self._is_not_a_node = is_remote  # a machine that is no node asks only once
         self._own_nodes: dict[str, Node | str] = {}
         self._inspect = functools.cache(client.node)
 
@@ -209,14 +219,14 @@ class _Cluster:
 
     def own_node(self, path: str) -> Node | str:
         if path not in self._own_nodes:
-            self._own_nodes[path] = "" if self._is_elsewhere else self._ask_for_own_node(path)
+            self._own_nodes[path] = "" if self._is_not_a_node else self._ask_for_own_node(path)
         return self._own_nodes[path]
 
     def _ask_for_own_node(self, path: str) -> Node | str:
         found = None
         with contextlib.suppress(EngineError):  # a token that may only read
             found = own_node(self._client, [path])
-        self._is_elsewhere = found is None
+        self._is_not_a_node = found is None
         if found is not None and path in found.same:
             return Node(found.id, found.name)
         if found is not None and path in found.unknown:
@@ -247,7 +257,7 @@ class _Cluster:
         except EngineError as error:
             if error.status == _TOO_OLD:
                 raise CannotCompare from None
-            if error.status == _AWAY:
+            if error.status == _NODE_AWAY:
                 raise NodeAway from None
             if error.status == _FORBIDDEN:  # the node applies its rule all the same
                 return None

@@ -1,5 +1,6 @@
-"""Prints a remote token with the managers' addresses, opens their firewalls, and tries it.
+"""Prints a remote token, opens the managers' firewalls for it, and tests the token.
 
+A remote token is a deploy token that includes the managers' addresses and key fingerprint.
 `stack.engine.endpoint` reads the text: ``stk_ID_SECRET.FINGERPRINT@HOST+HOST``.
 """
 

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from stack.engine.payloads import Json
     from stack.features.run.request import ServiceOfFiles
 
-_OF_PROJECT = ("down", "stop", "start", "restart", "pull")
+_PROJECT_COMMANDS = ("down", "stop", "start", "restart", "pull")
 
 
 class RootGroup(click.Group):
@@ -62,12 +62,12 @@ class RootGroup(click.Group):
         if rest and (name, rest[0]) in IN_GROUPS:
             hint = IN_GROUPS[name, rest[0]]
             ctx.fail(f"No such command '{name} {rest[0]}'. {sentence(hint)}")
-        if name in _OF_PROJECT and {"-c", "-f", "-p"} & {*rest}:
+        if name in _PROJECT_COMMANDS and {"-c", "-f", "-p"} & {*rest}:
             ctx.fail(f"Name the project before the command: stack -f FILE -p STACK {name}")
         return super().resolve_command(ctx, [name, *rest])
 
     def invoke(self, ctx: click.Context) -> Any:
-        """Run the command; an error that depends on the server gets a note on which was asked."""
+        """Run the command; add to its error which server was asked, if that may matter."""
         try:
             return super().invoke(ctx)
         except StackError as error:

@@ -107,9 +107,10 @@ def _scale(client: EngineClient, name: str, replicas: int) -> None:
 
 
 def _local_volumes(template: Json) -> Iterator[str]:
-    """The volumes that have one name for all tasks, and their data in an engine's directory.
+    """Yield the volumes that have one name for all tasks, but separate data on each node.
 
-    Those of a project's paths are left to the managers, which know whether replicas share them.
+    Volumes for a project's mounted paths are left out. The managers warn of these, as they know
+    whether replicas share them.
     """
     for mount in (template.get("ContainerSpec") or {}).get("Mounts") or ():
         name = mount.get("Source", "")

@@ -209,7 +209,7 @@ def create(  # noqa: PLR0913 - one for each option
     variables = [f"{key}={value}" for one in files for key, value in one.items()]
     variables += changes.added.get("env", ())  # later ones win
     changes = msgspec.structs.replace(changes, added={**changes.added, "env": variables})
-    spec = _resolved(client, changed_spec(spec, changes))
+    spec = _with_file_ids(client, changed_spec(spec, changes))
     spec["Mode"] = _mode(mode, changes.replicas, changes.max_concurrent)
     service_id, warnings = client.create_service(*images.of_one(client, spec, is_new=True))
     print_warnings(warnings)
@@ -266,8 +266,8 @@ def update(  # noqa: PLR0913 - one for each option
             template["ContainerSpec"]["Args"] = read_option("args", shlex.split, arguments)
         if force:
             template["ForceUpdate"] = template.get("ForceUpdate", 0) + 1
-        spec["Mode"] = _counted(service, spec.get("Mode") or {}, changes)
-        spec = _resolved(client, changed_spec(_by_name(client, spec), changes))
+        spec["Mode"] = _with_task_counts(service, spec.get("Mode") or {}, changes)
+        spec = _with_file_ids(client, changed_spec(_with_network_names(client, spec), changes))
         return images.of_one(client, spec, is_new=image is not None)
 
     _apply(client, service, None if is_rollback else new_spec, waiting)
@@ -311,14 +311,14 @@ def _apply(
         waiting.wait(client, found["ID"], seen)
     except NotConverged as error:
         stack = (found["Spec"].get("Labels") or {}).get(NAMESPACE_LABEL)
-        if new_spec is not None and _has_run(client, found, error):
+        if new_spec is not None and _can_roll_back(client, found, error):
             error.add_note(service_rollback(found["Spec"]["Name"]))
         elif stack:
             add_way_back(error, client, stack, [found["ID"]])
         raise
 
 
-def _has_run(client: EngineClient, before: Service, error: NotConverged) -> bool:
+def _can_roll_back(client: EngineClient, before: Service, error: NotConverged) -> bool:
     """Whether a rollback would return to the spec `before` the update, and that spec had worked."""
     if isinstance(error, RolledBack) or update_state(before) in PAUSED:
         return False
@@ -345,8 +345,8 @@ def _mode(mode: str, number: int | None, max_concurrent: int | None) -> Json:
     return {"Global": {}} if mode == "global" else {"GlobalJob": {}}
 
 
-def _counted(service: str, mode: Json, changes: Changes) -> Json:
-    """Change the number of tasks in a mode."""
+def _with_task_counts(service: str, mode: Json, changes: Changes) -> Json:
+    """Apply --replicas and --max-concurrent to `mode` in place, and return it."""
     job = mode.get("ReplicatedJob")
     if changes.replicas is not None:
         if job is not None:
@@ -362,8 +362,8 @@ def _counted(service: str, mode: Json, changes: Changes) -> Json:
     return mode
 
 
-def _resolved(client: EngineClient, spec: Json) -> Json:
-    """Look up the IDs of the secrets and configs that options name."""
+def _with_file_ids(client: EngineClient, spec: Json) -> Json:
+    """Add to `spec`, in place, the IDs of the secrets and configs that options name."""
     container = spec["TaskTemplate"]["ContainerSpec"]
     for member, kind in _ATTACHED:
         for item in container.get(member) or ():
@@ -378,9 +378,9 @@ def _resolved(client: EngineClient, spec: Json) -> Json:
     return spec
 
 
-def _by_name(client: EngineClient, spec: Json) -> Json:
-    """Replace network IDs by names, so that options can refer to them; the API accepts both."""
-    spec.pop("Networks", None)  # a duplicate by old clients
+def _with_network_names(client: EngineClient, spec: Json) -> Json:
+    """Replace network IDs by names in place, so that options can name them. The API takes both."""
+    spec.pop("Networks", None)  # old clients repeat the task's networks here
     networks = spec["TaskTemplate"].get("Networks") or []
     names = {one["Id"]: one["Name"] for one in client.networks()} if networks else {}
     for attachment in networks:

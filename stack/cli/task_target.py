@@ -40,7 +40,7 @@ def find_target(client: EngineClient, text: str) -> Target:
 
     Raises:
         NotFound: there is no such task, or it does not run.
-        StackError: several stacks have it.
+        StackError: several stacks have a service of that name.
     """
     services = client.services()
     service, place = _service_and_place(services, text)
@@ -73,7 +73,7 @@ def reaching(client: EngineClient, target: Target) -> Iterator[None]:
             error.add_note(target.hint)
         elif target.node_id:
             with suppress(StackError):  # such as a node that has left: the first error counts
-                _explain_place(client, target, error)
+                _note_unreachable_node(client, target, error)
         raise
 
 
@@ -92,7 +92,8 @@ def _service_and_place(services: list[Service], text: str) -> tuple[Service | No
     return service, place
 
 
-def _explain_place(client: EngineClient, target: Target, error: NotFound) -> None:
+def _note_unreachable_node(client: EngineClient, target: Target, error: NotFound) -> None:
+    """Add a note to `error` if the task runs on another node than the server that was asked."""
     node = node_name(client.node(target.node_id))
     asked = client.info()["Name"]
     if asked != node:
@@ -104,7 +105,7 @@ def _explain_place(client: EngineClient, target: Target, error: NotFound) -> Non
 
 
 def _stack_hint(client: EngineClient, services: list[Service], name: str) -> str:
-    """Name the tasks of a stack, in case a user has written that; "" if there is no such stack."""
+    """Return a hint with the stack's tasks if `name` is a stack and not a task, else ""."""
     names = {
         one["ID"]: one["Spec"]["Name"]
         for one in services
@@ -128,7 +129,7 @@ def _stack_hint(client: EngineClient, services: list[Service], name: str) -> str
 
 
 def _places(client: EngineClient, task: Task) -> tuple[str, ...]:
-    """Return what may follow the service's name in that of a task."""
+    """Return the possible suffixes of a task's name: its slot, or its node's ID and name."""
     if task.get("Slot"):
         return (str(task["Slot"]),)
     return task["NodeID"], node_name(client.node(task["NodeID"]))

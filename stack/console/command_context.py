@@ -1,6 +1,9 @@
 """Connects commands to the API, and has small things that many commands share.
 
 These are the clock, the parsing of --since and of KEY=VALUE options, and the printing of warnings.
+
+A remote token is a deploy token that includes the managers' addresses. The remembered cluster is
+the default that ``stack node add`` or ``stack cluster use`` has stored on this machine.
 """
 
 from __future__ import annotations
@@ -24,12 +27,13 @@ if TYPE_CHECKING:
     from stack.engine.endpoint import FollowedContext
 
 _IS_REMOTE = "stack.has_remote_token"
+"""The key in click's `meta` that says whether the command connects with a remote token."""
 
 
 def api_client(ctx: click.Context) -> EngineClient:
     """Connect to the API that the user has chosen; the command closes the client.
 
-    `stack.engine.endpoint` finds it.
+    `stack.engine.endpoint` finds the API's address.
     """
     client = new_client(ctx)
     ctx.call_on_close(client.close)
@@ -117,6 +121,7 @@ def add_server_notes(error: StackError, ctx: click.Context) -> None:
 
 
 def _add_managers(error: StackError, ctx: click.Context) -> None:
+    """Ask a worker for the managers' addresses, and add them to `error` as a note."""
     try:
         with new_client(ctx) as client:
             swarm = client.info().get("Swarm") or {}

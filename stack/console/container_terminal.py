@@ -26,7 +26,7 @@ _CHUNK_BYTES: Final = 64 * 1024
 _MAX_WAITING_BYTES: Final = 256 * 1024
 """Standard input is not read while this much input waits to be sent to the command."""
 
-_PASSED: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+_PASSED_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 _INTERRUPTS_TO_QUIT: Final = 3
 """This Ctrl-C ends the client instead of being passed on, in case the command ignores it."""
 
@@ -60,14 +60,14 @@ class Session(NamedTuple):
         stdin = sys.stdin.fileno()
         is_raw = self.has_input and self.has_terminal and sys.stdin.isatty()
         with closing(stream), ExitStack() as undo:
-            resized = self._take_over(undo, is_raw=is_raw)
+            resized = self._set_up_terminal(undo, is_raw=is_raw)
             stream.begin()
-            # TLS may have decrypted more than the head, and the socket would not tell.
+            # TLS may hold decrypted output beyond the HTTP headers, which `select` does not see.
             rest = self._print(early + (stream.read() or b""))
             is_input_open = self.has_input
             while True:
                 sources = [resized, stream.fileno()]
-                # Input that the command does not take waits in its pipe, not here.
+                # While the command reads no input, further input stays in the pipe of stdin.
                 if is_input_open and stream.waiting < _MAX_WAITING_BYTES:
                     sources.append(stdin)
                 ready, _, _ = select.select(sources, [stream] if stream.waiting else [], [])
@@ -89,8 +89,8 @@ class Session(NamedTuple):
                         is_input_open = False
                 stream.flush()
 
-    def _take_over(self, undo: ExitStack, *, is_raw: bool) -> int:
-        """Handle signals, and make the terminal raw if `is_raw`; `undo` gets what reverts that.
+    def _set_up_terminal(self, undo: ExitStack, *, is_raw: bool) -> int:
+        """Install signal handlers, and make the terminal raw if `is_raw`. `undo` reverts both.
 
         Returns a pipe that is readable now, and again after each resize of the terminal.
         """
@@ -111,7 +111,7 @@ class Session(NamedTuple):
 
         handled = [signal.SIGWINCH]
         if self.passes_signals:
-            handled += _PASSED
+            handled += _PASSED_SIGNALS
         elif is_raw:
             handled.append(signal.SIGTERM)
         for kind in handled:

@@ -31,7 +31,7 @@ class ImageOptions(msgspec.Struct, frozen=True):
     with_login: bool
     strict: bool = False  # an unreachable registry is an error
     is_preview: bool = False  # an image that is not built yet is no error
-    may_build: bool = True  # the images that the cluster lacks
+    may_build: bool = True  # images that the cluster lacks may be built
     stores: bool = False  # --store-images: lookups use logins, even if services get none
 
     def logins(self, services: Iterable[Json]) -> dict[str, str]:
@@ -99,9 +99,10 @@ class StackPinning:
         self._local = image_digests.engine_lookup(self._client)
 
     def pinned(self, wanted: StackSpec, observed: ObservedStack) -> StackSpec:
-        """Return the stack with pinned images, and say which of them have a new origin.
+        """Return the stack with pinned images, and print which images come from a new source.
 
-        Warnings name the registries that do not respond.
+        Images that the cluster lacks are first built through `supply`, if that was given. Warnings
+        name the registries that do not respond.
 
         Raises:
             ComposeError: a registry does not respond, and --strict is set.

@@ -1,7 +1,10 @@
 """Connects to any working manager of the remembered cluster, or of the one in a remote token.
 
-`stack.engine.own_cluster` stores the managers. A cluster is recognized by their node IDs. Its own
-ID would not do, because a backup that was restored for a rehearsal has the same one.
+The remembered cluster is this machine's default, whose managers `stack.engine.own_cluster` stores.
+A remote token is a deploy token that includes the managers' addresses.
+
+A cluster is recognized by the node IDs of its managers. The cluster's ID would not do, because a
+backup that was restored for a rehearsal has the same ID.
 """
 
 import os
@@ -48,16 +51,16 @@ class FollowingClient(EngineClient):
             return super().request(method, path, *arguments, **options)
         if method != "GET" and path.startswith("/nodes/"):  # such as a promotion
             with suppress(StackError):
-                self._learn()
+                self._learn_managers()
         return response
 
     def _version(self) -> str:
         """Return the prefix of the API's paths; it is empty until a manager has been chosen."""
         if not self._prefix and not self.is_pinned:
-            self._choose()
+            self._choose_manager()
         return super()._version()
 
-    def _choose(self) -> None:
+    def _choose_manager(self) -> None:
         """Connect to the first manager that has a leader, else to the first host that responds.
 
         That host's error then tells the user what is wrong.
@@ -71,7 +74,7 @@ class FollowingClient(EngineClient):
         for url, found in {one.url: one for one in (first, *others)}.items():
             self.endpoint = replace(found, token=first.token, connect_timeout_s=timeout_s)
             try:
-                if self._learn():
+                if self._learn_managers():
                     break
                 failures.append(f"{url} is not a manager, is locked or has no leader")
                 answering.append(self.endpoint)
@@ -91,7 +94,7 @@ class FollowingClient(EngineClient):
         if self.endpoint.url != first.url:
             say(f"warning: {failures[0]}; going on with {self.endpoint.url}", err=True)
 
-    def _learn(self) -> bool:
+    def _learn_managers(self) -> bool:
         """Remember the managers that the connected one lists; return whether it can list them.
 
         Raises:
@@ -135,8 +138,9 @@ def use_manager(client: EngineClient) -> None:
 def follow_restore(client: EngineClient, nodes: list[Node]) -> None:
     """Make later commands go to a restored cluster, if it replaces the remembered one.
 
-    It does if a remembered manager is among its `nodes`, and no other remembered manager still
-    works. If one does, the restore may be a rehearsal, and nothing is changed.
+    The restored cluster is a replacement if a remembered manager is among its `nodes`, and no other
+    remembered manager still works. If another manager works, the restore may be a rehearsal, and
+    nothing is changed.
     """
     former = remembered_host(None, os.environ)
     url = client.endpoint.url
@@ -155,7 +159,10 @@ def follow_restore(client: EngineClient, nodes: list[Node]) -> None:
 
 
 def find_manager() -> str:
-    """Return a remembered manager that still is one, and learn the others from it; else ""."""
+    """Return the URL of a remembered host that is still a manager, or "".
+
+    Connecting to it also updates the stored list of managers.
+    """
     if url := remembered_host(None, os.environ):
         with suppress(StackError), FollowingClient.at(url) as client:
             return client.endpoint.url if client.info()["Swarm"].get("ControlAvailable") else ""
@@ -170,12 +177,12 @@ def _logins(nodes: list[Node], working: Endpoint) -> dict[str, str]:
     """
     found = {node["ID"]: "" for node in nodes}
     labels = [(node["Spec"].get("Labels") or {}).get(SSH_LABEL, "") for node in nodes]
-    is_own = working.user in {
+    is_added_by_user = working.user in {
         destination.removeprefix("ssh://").rpartition("@")[0] for destination in labels
     }
     for node, label in zip(nodes, labels, strict=True):
         with suppress(UsageError):  # an invalid label must not stop the command that corrects it
             destination = parse_destination(label or f"[{address_of(node)}]:{working.port}")
-            user = destination.user if label and is_own else working.user
+            user = destination.user if label and is_added_by_user else working.user
             found[node["ID"]] = destination._replace(user=user).endpoint.url
     return found

@@ -35,12 +35,12 @@ def find_service(client: EngineClient, name: str, *, in_any_stack: bool = False)
 def service_called(
     services: Sequence[Service], name: str, *, in_any_stack: bool = True
 ) -> Service | None:
-    """Return the service with this name or ID, else the one that the current project calls so.
+    """Return the service with this name or ID, else the current project's with that short name.
 
-    With `in_any_stack` that of another stack will do, unless the user has named the project.
+    With `in_any_stack` a service of another stack will do, unless the user has named the project.
 
     Raises:
-        StackError: several other stacks have it.
+        StackError: several other stacks have a service with that short name.
     """
     for service in services:
         if name in (service["Spec"]["Name"], service["ID"]):

@@ -24,7 +24,8 @@ def remove_stacks(
 ) -> None:
     """Remove stacks one after another, each under its deployment lock.
 
-    Without `keeps_data` the caller removes their volumes next.
+    Without `keeps_data` the caller removes their volumes next. The lock is a `StackLease`, whose
+    `is_kept` says whether the server records stacks and their revisions.
     """
     poller = Poller()
     services = {stack: len(client.services({"label": stack_label(stack)})) for stack in stacks}

@@ -3,6 +3,8 @@
 Every method may raise the errors of `stack.errors`: EngineError for an error response, and
 EngineUnreachable if there is no response. A Docker Engine answers the calls that only `stackd` has
 with NotFound. An update raises OutOfSequence if its `version` is not the current one.
+
+The lease of a stack is its deployment lock, which expires unless its holder renews it.
 """
 
 from __future__ import annotations
@@ -139,7 +141,7 @@ class EngineClient(Connection):
         return self.request("GET", f"/stackyard/images/blobs/{digest}", query)
 
     def push_blob(self, digest: str, offset: int, size: int, data: bytes, push: str) -> Json:
-        """Send a part of a blob for the push of an ID; returns the same as `pushed_blob`."""
+        """Send a part of a blob; `push` is the push's ID. Returns the same as `pushed_blob`."""
         query = {"offset": offset, "size": size, "push": push}
         return self.request("POST", f"/stackyard/images/blobs/{digest}", query, data)
 
@@ -147,7 +149,7 @@ class EngineClient(Connection):
         """Name an image whose blobs were sent, and have the managers copy it.
 
         Returns:
-            The image, and the numbers of Managers, of Copies, and of managers where one is Pending.
+            The image, and the numbers of Managers, of complete Copies, and of Pending copies.
         """
         request = {"Name": name, "Digest": digest}
         return self.request("POST", "/stackyard/images/push", body=request)
@@ -220,7 +222,10 @@ class EngineClient(Connection):
         return self._list(f"/stacks/{quote(stack, safe='')}/revisions")
 
     def stack_revision(self, stack: str, number: int, *, present: bool = False) -> Json:
-        """Return a revision with the specs of its services, and with `present` the current ones."""
+        """Return a revision with the specs of its services.
+
+        With `present` the response also has the specs that the services have now.
+        """
         path = f"/stacks/{quote(stack, safe='')}/revisions/{number}"
         return self.request("GET", path, {"present": "true"} if present else None)
 
@@ -259,7 +264,7 @@ class EngineClient(Connection):
         return self.request("POST", f"/stacks/{quote(stack, safe='')}/rollback", body=request)
 
     def remove_from_stack(self, stack: str, ids: Json, *, prune: bool) -> None:
-        """Remove all these objects of a stack or none; `prune` names that in the audit log."""
+        """Remove these objects of a stack, all or none; `prune` audits that as a prune."""
         path = f"/stacks/{quote(stack, safe='')}/remove"
         self.request("POST", path, {"prune": "true" if prune else None}, ids)
 
@@ -305,8 +310,7 @@ class EngineClient(Connection):
     def audit(self, *, stack: str, since: str, limit: int) -> list[Json]:
         """List entries of the audit log, newest first.
 
-        Only those about a stack, unless that is ""; since a Unix time, unless that is ""; and up to
-        `limit`, unless that is 0.
+        `stack`, `since` (a Unix time) and `limit` narrow the list, unless they are "" or 0.
         """
         return self._list(
             "/stackyard/audit", stack=stack or None, since=since or None, limit=limit or None
@@ -339,7 +343,7 @@ class EngineClient(Connection):
         """Whether the server is stackd, in a cluster or not, and not a Docker Engine."""
         try:
             self.audit(stack="", since="", limit=1)
-        except EngineError as error:  # others come from nodes that are not managers
+        except EngineError as error:  # stackd on a node that is no manager gives other errors
             return not isinstance(error, NotFound)
         return True
 

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 
 NEWEST_API = (1, 50)
 
-_SHOWN = 300  # characters of a response that is not an API error
+_MAX_ERROR_TEXT = 300  # characters of a response that is not an API error
 _ERRORS: Mapping[int, type[EngineError]] = {
     HTTPStatus.NOT_FOUND: NotFound,
     HTTPStatus.CONFLICT: Conflict,
@@ -68,7 +68,7 @@ class Connection:
     def __init__(self, endpoint: Endpoint) -> None:
         self.endpoint = endpoint
         self._prefix = ""
-        self._offered: str | None = None  # the newest version in the server's last response
+        self._offered_version: str | None = None  # the newest version in the server's last response
         self._date = ""  # of the server's last response
         self._date_at_s = 0.0  # when that arrived, by this process's monotonic clock
         self._socket: socket | None = None
@@ -108,7 +108,7 @@ class Connection:
             self._socket = None
 
     def now_s(self) -> float:
-        """Return the server's Unix time, up to a second too early, as its last response had it.
+        """Return the server's Unix time from its last Date header; up to a second too early.
 
         Times of the API are compared with this one: the clock of this machine may differ.
         """
@@ -154,7 +154,7 @@ class Connection:
         try:
             return self._exchange(method, version + path, body, headers)
         except EngineError as error:
-            if not self._is_outdated(version, error.status):
+            if not self._adopt_offered_version(version, error.status):
                 raise
         return self._exchange(method, self._prefix + path, body, headers)
 
@@ -182,8 +182,8 @@ class Connection:
         try:
             with open_socket(self.endpoint) as opened:
                 response = exchange(opened, method, version + target, all_headers)
-                self._offered = response.headers.get("api-version")
-                if self._is_outdated(version, response.status):
+                self._offered_version = response.headers.get("api-version")
+                if self._adopt_offered_version(version, response.status):
                     yield from self.stream(path, query, headers, method=method, timeout_s=timeout_s)
                     return
                 if response.status >= HTTPStatus.BAD_REQUEST:
@@ -229,10 +229,10 @@ class Connection:
         return response, stream
 
     def _version(self) -> str:
-        """The path prefix of the newest API version that both sides support."""
+        """Return the path prefix of the newest common API version; pings the server if unknown."""
         if not self._prefix:
             self._exchange("GET", "/_ping", None, None)
-            self._prefix = _common_version(self._offered)
+            self._prefix = _common_version(self._offered_version)
         if not self._prefix:
             raise EngineUnreachable(
                 f"the server at {self.endpoint.url} is not an Engine API: set another address "
@@ -240,12 +240,13 @@ class Connection:
             )
         return self._prefix
 
-    def _is_outdated(self, version: str, status: int) -> bool:
-        """Whether a request may have failed because of its API version, and another is known now.
+    def _adopt_offered_version(self, version: str, status: int) -> bool:
+        """Switch to the server's current API version, if `version` may have caused a failure.
 
-        The server may have been upgraded or downgraded while the command runs.
+        Returns whether it switched, so that the request should be repeated. The server may have
+        been upgraded or downgraded while the command runs.
         """
-        current = _common_version(self._offered)
+        current = _common_version(self._offered_version)
         if status != HTTPStatus.BAD_REQUEST or not current or current == version:
             return False
         self._prefix = current
@@ -267,7 +268,7 @@ class Connection:
             if reused:
                 failure.add_note("The request was not repeated, as it may have been carried out.")
             raise failure from None
-        self._offered = response.headers.get("api-version")
+        self._offered_version = response.headers.get("api-version")
         self._date = response.headers.get("date", "")
         self._date_at_s = time.monotonic()
         if response.status >= HTTPStatus.BAD_REQUEST:
@@ -306,6 +307,7 @@ class Connection:
         return response, data
 
     def _unreachable(self, error: Exception) -> EngineUnreachable:
+        """Return the error for a failed connection, and forget the negotiated API version."""
         endpoint = self.endpoint
         reason = reason_of(error)
         self._prefix = ""  # another server may answer next
@@ -354,7 +356,7 @@ def _error(status: int, data: bytes) -> EngineError:
         message = json.loads(data)["message"]
     except (ValueError, KeyError, TypeError):
         text = " ".join(data.decode(errors="replace").split())  # perhaps a page of a web server
-        message = text[:_SHOWN] or f"HTTP status {status}"
+        message = text[:_MAX_ERROR_TEXT] or f"HTTP status {status}"
     message = re.sub(_GRPC_PREFIX, "", str(message))
     message = re.sub(_ADVICE, lambda found: f'"stack {_COMMANDS[found[1]]}', message)
     if message == PAGE_NOT_FOUND:

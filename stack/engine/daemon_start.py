@@ -31,14 +31,14 @@ def wait_for_daemon(path: str, timeout_s: float = START_TIMEOUT_S) -> bool:
     """
     pause_s = _RESTART_S if path == STACKD_SOCKET and is_stackd_installed() else 0.0
     began = time.monotonic()
-    seen = began  # when there last was a process that may still come to listen
+    last_seen = began  # when there last was a process that may still come to listen
     is_announced = False
     while not _is_listening(path):
         now = time.monotonic()
         daemons = (one for one in Path("/proc").glob("[0-9]*") if _runs_daemon(one, path))
-        if any(now - began < _ENDING_S or _is_young(one) for one in daemons):
-            seen = now
-        elif now - seen >= pause_s:
+        if any(now - began < _ENDING_S or _has_just_started(one) for one in daemons):
+            last_seen = now
+        elif now - last_seen >= pause_s:
             return _is_listening(path)  # it may have opened the socket in between
         if now - began > timeout_s:
             return False
@@ -74,7 +74,8 @@ def _runs_daemon(process: Path, path: str) -> bool:
     try:
         is_here = (process / "ns/net").readlink() == Path("/proc/self/ns/net").readlink()
     except OSError as error:
-        is_here = isinstance(error, PermissionError)  # root's, seen by one of the socket's group
+        # A member of the socket's group may not read the namespace of root's process.
+        is_here = isinstance(error, PermissionError)
     return is_here and os.path.realpath(_socket_of(words)) == os.path.realpath(path)
 
 
@@ -87,7 +88,7 @@ def _socket_of(words: Sequence[str]) -> str:
     return STACKD_SOCKET
 
 
-def _is_young(process: Path) -> bool:
+def _has_just_started(process: Path) -> bool:
     try:
         fields = (process / "stat").read_text().rpartition(")")[2].split()
     except OSError:

@@ -65,8 +65,9 @@ _ENTRANCE: Final = """<!doctype html>
 <meta charset="utf-8"><meta http-equiv="refresh" content="0;url=/ui/">
 <title>Stackyard</title><p><a href="/ui/">Open the dashboard</a></p>
 """
-"""Leads to the dashboard. A redirect would not do: browsers send no strict cookie after one if the
-link was on another page, as in a terminal that is a web page itself."""
+"""The page that leads to the dashboard. After a redirect, browsers would not send the strict cookie
+if the link was on another site, such as a terminal that is a web page itself.
+"""
 
 
 class DashboardRelay(ThreadingHTTPServer):
@@ -188,7 +189,7 @@ class _Upstream:
 
 
 def _has_ended(idle: socket.socket) -> bool:
-    """Whether the server has closed it: there is something to read, but no response is due."""
+    """Whether the server has closed an idle connection, which makes it readable."""
     return bool(select.select([idle], [], [], 0)[0])
 
 
@@ -257,7 +258,7 @@ class _Handler(BaseHTTPRequestHandler):
             )
         token = parse_qs(address.query).get("key", [""])[0] if address.path == "/ui/" else ""
         if token and self.command == "GET" and self.server.admits(token):
-            return self._let_in()
+            return self._send_cookie()
         if (problem := self._problem()) is not None:
             return self._refuse(*problem)
         if address.path == "/":
@@ -307,7 +308,7 @@ class _Handler(BaseHTTPRequestHandler):
         given = cookie_value(self.headers.get("Cookie", ""), self.server.cookie_name)
         return hmac.compare_digest(given.encode(), self.server.cookie.encode())
 
-    def _let_in(self) -> None:
+    def _send_cookie(self) -> None:
         cookie = (
             f"{self.server.cookie_name}={self.server.cookie}; Path=/; HttpOnly; SameSite=Strict"
         )

@@ -14,7 +14,10 @@ _CHUNK_BYTES = 64 * 1024
 
 
 def dial_at_once() -> None:
-    """Serve the usual ``stack system dial-stdio`` and exit; return if the full command has to."""
+    """Serve ``stack system dial-stdio`` without loading the command line, and exit.
+
+    Returns only if the socket cannot be opened. The full command then handles that case.
+    """
     host = os.environ.get("DOCKER_HOST") or f"unix://{STACKD_SOCKET}"
     with socket.socket(socket.AF_UNIX) as opened:
         error = opened.connect_ex(host.removeprefix("unix://"))

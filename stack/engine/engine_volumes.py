@@ -33,19 +33,22 @@ def engine_archives(engine: Connection, names: Sequence[str], *, is_live: bool) 
                 "command on the host that has it, where 'docker volume ls' lists it"
             ) from None
     without_writers = () if is_live else names
-    _check_unwritten(engine, without_writers)
+    _refuse_writers(engine, without_writers)
     with _reader(engine, names) as container:
         for number in range(len(names)):
             written = ArchiveWriter()
             for chunk in Containers(engine).archive(container, f"{_DIRECTORY}{number}/."):
                 written.add(chunk)
                 yield chunk
-            _check_unwritten(engine, without_writers)
+            _refuse_writers(engine, without_writers)
             yield written.trailer()
 
 
-def _check_unwritten(engine: Connection, names: Sequence[str]) -> None:
-    """Refuse writers rather than pause them: nothing would end the pause if this process died."""
+def _refuse_writers(engine: Connection, names: Sequence[str]) -> None:
+    """Fail if a running container can write to one of the volumes.
+
+    Such a container is not paused, because nothing would end the pause if this process died.
+    """
     if not names:
         return
     for container in engine.request("GET", "/containers/json"):

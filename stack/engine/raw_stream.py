@@ -17,12 +17,12 @@ _CHUNK_BYTES: Final = 64 * 1024
 
 
 class RawStream:
-    """A connection that never blocks once `begin` was called; before, it is like a socket."""
+    """A connection that blocks like a socket until `begin` is called, and never afterwards."""
 
     def __init__(self, opened: socket.socket) -> None:
         self._socket = opened
         self._outgoing = bytearray()
-        self._has_ended = False
+        self._is_shutdown_pending = False
 
     # -- for the head of the response --------------------------------------------------------
 
@@ -64,7 +64,7 @@ class RawStream:
 
     def end(self) -> None:
         """End this direction after what is queued."""
-        self._has_ended = True
+        self._is_shutdown_pending = True
         self.flush()
 
     def flush(self) -> None:
@@ -72,8 +72,8 @@ class RawStream:
         try:
             while self._outgoing:
                 del self._outgoing[: self._socket.send(self._outgoing[:_CHUNK_BYTES])]
-            if self._has_ended:
-                self._has_ended = False
+            if self._is_shutdown_pending:
+                self._is_shutdown_pending = False
                 self._socket.shutdown(socket.SHUT_WR)
         except (BlockingIOError, InterruptedError):
             pass
@@ -92,20 +92,20 @@ class TlsStream(RawStream):
         """
         super().__init__(opened)
         self._incoming = ssl.MemoryBIO()
-        self._sealed = ssl.MemoryBIO()
+        self._encrypted = ssl.MemoryBIO()
         context = tls_context(endpoint)
         host = endpoint.address
-        self._tls = context.wrap_bio(self._incoming, self._sealed, server_hostname=host)
+        self._tls = context.wrap_bio(self._incoming, self._encrypted, server_hostname=host)
         while True:
             try:
                 self._tls.do_handshake()
             except ssl.SSLWantReadError:
-                self._send_sealed()
+                self._send_encrypted()
                 self._receive()
             else:
                 break
         check_fingerprint(endpoint, self._tls.getpeercert(binary_form=True), opened)
-        self._send_sealed()
+        self._send_encrypted()
 
     def recv(self, size: int) -> bytes:
         while True:
@@ -118,7 +118,7 @@ class TlsStream(RawStream):
 
     def sendall(self, data: bytes) -> None:
         self._tls.write(data)
-        self._send_sealed()
+        self._send_encrypted()
 
     def read(self) -> bytes | None:
         try:
@@ -139,12 +139,12 @@ class TlsStream(RawStream):
 
     def write(self, data: bytes) -> None:
         self._tls.write(data)
-        self._outgoing += self._sealed.read()
+        self._outgoing += self._encrypted.read()
 
     def end(self) -> None:
         with suppress(ssl.SSLError):  # the alert is sent; the other side's is still missing
             self._tls.unwrap()
-        self._outgoing += self._sealed.read()
+        self._outgoing += self._encrypted.read()
         self.flush()
 
     def _receive(self) -> None:
@@ -154,8 +154,8 @@ class TlsStream(RawStream):
         else:
             self._incoming.write_eof()
 
-    def _send_sealed(self) -> None:
-        self._socket.sendall(self._sealed.read())
+    def _send_encrypted(self) -> None:
+        self._socket.sendall(self._encrypted.read())
 
 
 def open_stream(endpoint: Endpoint) -> RawStream:

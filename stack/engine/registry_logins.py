@@ -42,16 +42,16 @@ class _Config(msgspec.Struct, rename="camel"):
     creds_store: str | None = None
 
 
-class _GivenLogin(msgspec.Struct, forbid_unknown_fields=True):
+class _VariableLogin(msgspec.Struct, forbid_unknown_fields=True):
     """A login in the variable: user and password, in base64."""
 
     auth: str
 
 
-class _Given(msgspec.Struct, forbid_unknown_fields=True):
+class _VariableValue(msgspec.Struct, forbid_unknown_fields=True):
     """The value of the variable; like Docker's client, ignored if it has other members."""
 
-    auths: dict[str, _GivenLogin] = {}
+    auths: dict[str, _VariableLogin] = {}
 
 
 class RegistryLogins:
@@ -81,7 +81,7 @@ class RegistryLogins:
 
     def login(self, registry: str) -> dict[str, str]:
         """Return the members of the login at a registry; errors as for `encoded`."""
-        if given := self._given.get(registry):
+        if given := self._logins_of_variable.get(registry):
             return {**given, "serveraddress": registry}
         config = self._read()
         helper = (config.cred_helpers or {}).get(registry) or config.creds_store
@@ -93,13 +93,13 @@ class RegistryLogins:
         return {}
 
     @functools.cached_property
-    def _given(self) -> dict[str, dict[str, str]]:
+    def _logins_of_variable(self) -> dict[str, dict[str, str]]:
         """The logins in the variable; like Docker's client, none if any is invalid."""
         text = self._environment.get(VARIABLE)
         if not text:
             return {}
         try:
-            logins = msgspec.json.decode(text, type=_Given).auths
+            logins = msgspec.json.decode(text, type=_VariableValue).auths
             known = {name: _user_and_password(login.auth) for name, login in logins.items()}
             if not all(user and password is not None for user, password in known.values()):
                 raise ValueError

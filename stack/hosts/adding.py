@@ -1,7 +1,12 @@
 """Makes hosts nodes of a cluster: ``stack node add``.
 
 All hosts are checked before one is changed, and the ports are tried before anything is installed
-or joins. Each step looks at what is there, so the same command finishes what an earlier one left.
+or joins. Each step looks at what is there, so running the command again finishes an interrupted
+run.
+
+A newcomer is a named host that is not a node yet. A peer is a node or a newcomer in the port test.
+The sudo rule lets a manager's SSH user reach stackd without a password. The cluster's label of
+pending managers lists the hosts that have yet to join as managers, for a later run.
 """
 
 import contextlib
@@ -37,7 +42,7 @@ class Request(NamedTuple):
     """What the user has asked for."""
 
     addresses: Mapping[Destination, str]  # "" lets the host choose
-    managers: int | None  # so many of the first
+    managers: int | None  # how many of the first hosts become managers
     encrypt: bool
     timeout_s: float
 
@@ -55,7 +60,7 @@ class Addition:
         self.hosts: list[Host] = []
         self._managers: Sequence[Destination] = ()  # the named hosts that get this role
         self._peers: dict[Host, Peer] = {}
-        self._others: list[Peer] = []  # nodes that are ready, and were not named
+        self._other_nodes: list[Peer] = []  # nodes that are ready, and were not named
         self._addresses: list[str] = []  # of all nodes
         self._ports = Ports.of({"Spec": {"Labels": {ENCRYPT_LABEL: str(request.encrypt).lower()}}})
 
@@ -65,10 +70,10 @@ class Addition:
         on_founded: Callable[[Destination], None],
         confirm: Callable[[str], None],
     ) -> str:
-        """Add the hosts to the cluster of `client`; without one, to that of the first host.
+        """Add the hosts to the cluster of `client`, or else to the first host's cluster.
 
-        Hosts that fail are in the fleet's `failures`. `confirm` raises if the user declines.
-        Returns a description of the cluster.
+        That cluster is founded if the first host has none. Hosts that fail are in the fleet's
+        `failures`. `confirm` raises if the user declines. Returns a description of the cluster.
 
         Raises:
             StackError: the cluster refuses, or there is none as the first host has failed.
@@ -88,13 +93,13 @@ class Addition:
             if client is None and memberships.get(first, {}).get("ControlAvailable"):
                 client = closing.enter_context(self._client_of(first))
                 on_founded(first.destination)
-            self._look(client, memberships)
+            self._inspect_hosts(client, memberships)
             try:
-                self._try_ports(is_founding=client is None)
+                self._copy_package_and_test_ports(is_founding=client is None)
                 self._fleet.each(self._newcomers(), self._install)
                 if client is None:
-                    self._fleet.each([first], self._found)
-                    self._require(first)
+                    self._fleet.each([first], self._found_cluster)
+                    self._abort_if_failed(first)
                     client = closing.enter_context(self._client_of(first))
                     change_pending_managers(client, host_names(self._managers[1:]).union)
                     on_founded(first.destination)
@@ -121,8 +126,8 @@ class Addition:
         fleet.managers.update(self._managers)
         self.hosts = fleet.connect(named)
 
-    def _look(self, client: EngineClient | None, memberships: Mapping[Host, Json]) -> None:
-        """Check the hosts and find their addresses; changes nothing."""
+    def _inspect_hosts(self, client: EngineClient | None, memberships: Mapping[Host, Json]) -> None:
+        """Check the hosts and record them as peers with their addresses. No host is changed."""
         nodes = client.nodes() if client else []
         if client:
             self._ports = Ports.of(client.cluster())
@@ -143,11 +148,11 @@ class Addition:
 
         if client is None:
             self._fleet.each(self.hosts[:1], look)
-            self._require(self.hosts[0])
+            self._abort_if_failed(self.hosts[0])
             anchor = self._peers[self.hosts[0]].address
         self._fleet.each([host for host in self.hosts if host not in self._peers], look)
         ready = [node for node in nodes if node["Status"]["State"] == "ready"]
-        self._others = [known[node["ID"]] for node in ready if not known[node["ID"]].host]
+        self._other_nodes = [known[node["ID"]] for node in ready if not known[node["ID"]].host]
         self._addresses = [peer.address for peer in known.values()]
         self._refuse_taken_addresses({known[node["ID"]].address: node_name(node) for node in ready})
         if client and self._newcomers():
@@ -166,14 +171,14 @@ class Addition:
 
     def _connect_others(self, destinations: Mapping[str, Destination]) -> None:
         """Log in to the nodes that were not named, to open their firewalls and test their ports."""
-        reached = [peer for peer in self._others if peer.node_id in destinations]
+        reached = [peer for peer in self._other_nodes if peer.node_id in destinations]
         hosts = self._fleet.connect(destinations[peer.node_id] for peer in reached)
         for peer, host in zip(reached, hosts, strict=True):
-            if host not in self.hosts:  # else it was set up anew, and its node is not down yet
+            if host not in self.hosts:  # else it was reinstalled, and its old node is not down yet
                 peer.host = host
                 self._peers[host] = peer
 
-    def _try_ports(self, *, is_founding: bool) -> None:
+    def _copy_package_and_test_ports(self, *, is_founding: bool) -> None:
         """Copy the package to the newcomers, open firewalls, and fail hosts with closed ports."""
         fleet = self._fleet
         for host, directory in fleet.each(self._newcomers(), self._packages.bring).items():
@@ -183,7 +188,7 @@ class Addition:
         if not newcomers:
             return
         members = [peer for peer in self._peers.values() if peer.node_id]
-        members += [peer for peer in self._others if not peer.host]
+        members += [peer for peer in self._other_nodes if not peer.host]
         for peer in members:
             if peer.host in fleet.failures:
                 peer.host = None
@@ -205,10 +210,10 @@ class Addition:
             if warning:
                 host.say(f"warning: {warning}")
         if is_founding:
-            if len(members) == 1 and len(arrivals) > 1:  # the fault may well be the first one's
+            if len(members) == 1 and len(arrivals) > 1:  # the first host may well be at fault
                 for host in fleet.working(self.hosts[:1]):
                     fleet.fail(host, HostError("no other host can reach it"))
-            self._require(self.hosts[0])
+            self._abort_if_failed(self.hosts[0])
 
     def _open_firewall(self, host: Host) -> None:
         peer = self._peers[host]
@@ -221,6 +226,7 @@ class Addition:
             host.say(f"{opened[0]}: opened {ports} to {', '.join(others)}")
 
     def _install(self, host: Host) -> None:
+        """Install the distribution's packages that a host lacks, and start stackd there."""
         if missing := sorted({*step(host, "missing").split()}):
             host.say(f"installing from the distribution: {' '.join(missing)}")
             try:
@@ -234,7 +240,7 @@ class Addition:
         for warning in warnings[:_SHOWN_WARNINGS]:
             host.say(warning)
 
-    def _found(self, host: Host) -> None:
+    def _found_cluster(self, host: Host) -> None:
         """Initialize a new cluster on its first host."""
         peer = self._peers[host]
         options = _address_options(peer)
@@ -248,8 +254,11 @@ class Addition:
         peer.node_id = str(membership(host).get("NodeID"))
 
     def _withdraw_failed(self) -> None:
-        """Take back package and rules of hosts that do not join; all, if there is no cluster."""
-        has_cluster = self._others or any(peer.node_id for peer in self._peers.values())
+        """Remove the package and the firewall rules of the newcomers that have failed.
+
+        If no cluster was founded, that applies to all newcomers.
+        """
+        has_cluster = self._other_nodes or any(peer.node_id for peer in self._peers.values())
         gone = {
             host: peer
             for host, peer in self._peers.items()
@@ -266,6 +275,7 @@ class Addition:
                     step(host, "close_firewall", *addresses)
 
     def _join_all(self, client: EngineClient) -> None:
+        """Join the managers one at a time, then the workers, and wait until all are ready."""
         tokens = client.cluster()["JoinTokens"]
         before = client.nodes()
         managers = [node["ManagerStatus"]["Addr"] for node in before if node.get("ManagerStatus")]
@@ -290,8 +300,8 @@ class Addition:
         )
 
     def _finish(self, client: EngineClient, host: Host, swarm: Json, before: list[Node]) -> None:
+        """Give a joined host's node its SSH label and role, and wait until it is ready."""
         # A host must not pass for an older node: the label decides who gets the unlock key.
-        """Give a joined host's node its label and role, and wait until it is ready."""
         others = {node["ID"] for node in before} - {self._peers[host].node_id}
         node = node_of(host, swarm, [one for one in client.nodes() if one["ID"] not in others])
         if node is None:
@@ -299,7 +309,7 @@ class Addition:
         role = "manager" if self._is_manager(host) else node["Spec"]["Role"]
         change_spec(client, node["ID"], {SSH_LABEL: str(host.destination)}, Role=role)
         if role == "manager":
-            self._allow_login(host)
+            self._add_sudo_rule(host)
             if any(token.get("Fingerprint") for token in client.tokens()):
                 open_token_port(host, self._peers[host].address)
 
@@ -313,10 +323,12 @@ class Addition:
         host.say(f"ready: {role} {node_name(node)} at {self._peers[host].address}")
 
     def _client_of(self, host: Host) -> EngineClient:
-        self._allow_login(host)
+        """Return a client for a manager's API, after adding the sudo rule if that is needed."""
+        self._add_sudo_rule(host)
         return EngineClient(host.destination.endpoint)
 
-    def _allow_login(self, host: Host) -> None:
+    def _add_sudo_rule(self, host: Host) -> None:
+        """Let the SSH user manage the cluster without a password, if sudo asks for one."""
         if not host.has_password:
             return
         if file := step(host, "allow_login"):
@@ -328,7 +340,7 @@ class Addition:
     def _newcomers(self) -> list[Host]:
         return [host for host in self._fleet.working(self.hosts) if not self._peers[host].node_id]
 
-    def _require(self, first: Host) -> None:
+    def _abort_if_failed(self, first: Host) -> None:
         """End the command if the host that founds the cluster has failed."""
         if first in self._fleet.failures:
             raise StackError(f"no cluster was made, as its first host {first.name} has failed")
@@ -338,7 +350,7 @@ def _address_options(peer: Peer) -> list[str]:
     """Return the options of ``stack cluster init`` and ``join`` that name a host's address.
 
     A public address may belong to a router in front of the host, so it is named for the data path
-    too. A private one is not, and the node refuses it unless it is the host's own.
+    too. A private address is only advertised, and the node refuses it unless the host has it.
     """
     options = ["--advertise-addr", peer.address]
     if ipaddress.ip_address(peer.address).is_global:

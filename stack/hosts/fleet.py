@@ -37,7 +37,7 @@ class Fleet:
             may_ask: whether ssh may ask on the terminal, as for a passphrase.
         """
         self.failures: dict[Host, StackError] = {}
-        # These get the managers' password, so a host's own claim to be one does not count.
+        # These hosts get the managers' password, so a host's claim to be a manager does not count.
         self.managers: set[Destination | None] = set()
         self._report = report
         self._password_of = functools.cache(password)
@@ -83,9 +83,11 @@ class Fleet:
         return [self._hosts[one] for one in wanted]
 
     def locate(self, client: EngineClient, nodes: Sequence[Node]) -> dict[str, Destination]:
-        """Return how nodes are reached, by ID, where that is known; note which are `managers`.
+        """Return the known SSH destinations by node ID, and add those of managers to `managers`.
 
-        The node that `client` talks to is reached in the same way, others as their label says.
+        The node that `client` talks to is reached the way `client` reaches it, and the others as
+        their labels say. This also pins `client` to that node, so that it does not switch to
+        another manager.
         """
         found: dict[str, Destination] = {}
         for node in nodes:
@@ -107,7 +109,7 @@ class Fleet:
     def each(
         self, hosts: Iterable[Host], work: Callable[[Host], _Result], *, at_once: int = AT_ONCE
     ) -> dict[Host, _Result]:
-        """Do some work on those of the hosts that have not failed; return the results of the rest.
+        """Run `work` on the hosts that have not failed yet, and return the successful results.
 
         A `StackError` of the work is reported as that host's failure.
         """

@@ -60,7 +60,7 @@ _SCRIPT_TIMEOUT_S: Final = 300
 """The default for scripts; those that install or copy something pass a longer time."""
 
 _SUDO_PADDING: Final = " " * 8192
-"""Follows the password, because sudo-rs before 0.2.7 discards so much of its input."""
+"""Follows the password, because sudo-rs before 0.2.7 discards this much of its input."""
 
 
 class Finished(NamedTuple):
@@ -97,7 +97,7 @@ class Host:
 
     @property
     def has_password(self) -> bool:
-        """Whether sudo needs one."""
+        """Whether sudo needs a password."""
         return bool(self._password)
 
     def say(self, text: str) -> None:
@@ -131,7 +131,7 @@ class Host:
             "-oServerAliveInterval=5",
             "-oServerAliveCountMax=4",
         )
-        # It ends with its input, and so with this process.
+        # `cat` ends when its input does, so the connection ends with this process.
         command = ["ssh", *_ALWAYS, *options, *self._target(), f"echo '{_MARK}'; exec cat"]
         self._connection = process = _start(command, errors=subprocess.STDOUT)
         assert process.stdout is not None
@@ -205,7 +205,7 @@ class Host:
         whole = f"{_PRELUDE}set -- {shlex.join(values)}\n{script}"
         encoded = base64.b64encode(whole.encode()).decode()
         padding = _SUDO_PADDING if self.has_password else ""
-        # `_READER` skips its input up to the mark, runs the next line, and leaves it the rest.
+        # `_READER` skips its input up to the mark, and runs the next line, which reads the rest.
         head = f"{self._password}\n{padding}\n{_MARK}\n{encoded}\n"
         command = f"{self._sudo} sh -c '{_READER}'"
         code, output, errors = self._shell(command, head.encode(), data, timeout_s)
@@ -242,7 +242,8 @@ class Host:
         """Run a command line on the host, as the user who has logged in."""
         if self.destination == THIS_HOST:
             return self._call(["sh", "-c", command], head, data, timeout_s)
-        # Without the connection ssh would make another, by other rules for host keys.
+        # ProxyCommand=false keeps ssh from making a new connection if the shared one is lost, as
+        # that would follow other rules for host keys.
         shared = ("-S", f"{self._directory}/ssh", "-oControlMaster=no", "-oProxyCommand=false")
         done = self._call(
             ["ssh", *_ALWAYS, *shared, *self._target(), command], head, data, timeout_s
@@ -265,7 +266,7 @@ class Host:
             except BaseException as error:  # also Ctrl-C
                 process.kill()
                 process.wait()
-                self.close()  # it has the pipes too
+                self.close()  # the shared connection holds the pipes open too
                 if isinstance(error, subprocess.TimeoutExpired):
                     raise HostError(f"a step has not ended after {timeout_s:.0f} s") from None
                 raise

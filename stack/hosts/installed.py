@@ -20,7 +20,7 @@ _UNIT: Final = "/etc/systemd/system/stackd.service"
 _INSTALL_TIMEOUT_S: Final = 600
 """``stackd install`` waits for both services, which may have a large state to load."""
 
-# It goes on if the connection breaks, as it may have restarted only one of the services.
+# The script goes on if the connection breaks, as it may have restarted only one of the services.
 _INSTALL: Final = """
 trap '' HUP PIPE
 said=$(flock /etc/stackyard "$1/bin/stackd" install 2>&1) || fail "$(echo "$said" |
@@ -88,9 +88,9 @@ class Installed(NamedTuple):
             return ""
 
     def remove_older_packages(self, directory: str) -> None:
-        """Remove unpacked packages but the one in `directory`, the one before, and those in use."""
+        """Remove unpacked packages, except `directory`, the previous package and those in use."""
         before = str(PurePosixPath(self.programs).parent)
-        if before != directory:  # else an earlier run was here, and the one before is not known
+        if before != directory:  # else an earlier run has upgraded it: the previous is unknown
             self.host.run(_REMOVE_OTHERS, directory, before)
 
 
@@ -98,7 +98,8 @@ def installed_on(host: Host, node_id: str) -> Installed:
     """Read the installation of a host; changes nothing.
 
     Raises:
-        HostError: there is none, or the host is not that node: nodes report their own addresses.
+        HostError: there is no installation, or the host is not the node `node_id`. That is
+            checked because nodes report their own addresses.
     """
     command, _, record = host.run(_RECORD, _UNIT).partition("\n")
     try:

@@ -22,7 +22,7 @@ _SAFE_MANAGERS: Final = 3
 def change_spec(
     client: EngineClient, node_id: str, labels: Mapping[str, str], **members: str
 ) -> None:
-    """Set labels and members of a node's spec, also while it reports; "" removes a label."""
+    """Set labels and members of a node's spec, retrying on conflicts; "" removes a label."""
 
     def update() -> None:
         node = client.node(node_id)
@@ -84,7 +84,7 @@ def choose_managers(
 
 
 def host_names(destinations: Iterable[Destination]) -> set[str]:
-    """Return hosts as `PENDING_LABEL` lists them: the next run may log in as another user."""
+    """Return hosts for `PENDING_LABEL`: without users, as the next run may log in as another."""
     return {str(one._replace(user="")) for one in destinations}
 
 

@@ -64,7 +64,7 @@ class Package(NamedTuple):
 
     @property
     def directory(self) -> str:
-        """Its place on a host; another build of the same version has another."""
+        """The package's directory on a host, which differs between builds of one version."""
         return f"/opt/stackyard-{self.version}-{self.digest[:_DIGEST_LENGTH]}"
 
 
@@ -77,7 +77,7 @@ class Packages:
         Raises:
             UsageError: there is none, one is invalid, or their versions differ.
         """
-        paths = [Path(file) for file in files] if files else _own()
+        paths = [Path(file) for file in files] if files else _own_packages()
         self._packages = [_read(path) for path in paths]
         versions = sorted({package.version for package in self._packages})
         if len(versions) > 1:
@@ -153,7 +153,7 @@ class Packages:
         return archive
 
 
-def _own() -> list[Path]:
+def _own_packages() -> list[Path]:
     """Return the package that this command runs from, or those that were built in its clone."""
     root = Path(sys.prefix).parent
     version = package_version()

@@ -80,17 +80,17 @@ class Probe:
                 self._readers[self._socket(port, _number_of(port))] = port
             except OSError:
                 self._busy.append(port)
-        self._readers[self._link()] = "link"
+        self._readers[self._link_socket()] = "link"
 
     def run(self) -> dict[str, Any]:
         """Send and listen until all has arrived, or the time is over."""
         ports = [port for port in self._order["ports"] if "udp" in port or port not in self._busy]
         awaited = {f"{sender} {port}" for sender in self._order["senders"] for port in ports}
-        calls = {target for target in self._order["targets"] if "tcp" in target}
+        tcp_targets = {target for target in self._order["targets"] if "tcp" in target}
         rounds_left = _LAST_ROUNDS
         end = time.monotonic() + self._order["seconds"]
         while rounds_left and time.monotonic() < end:
-            if awaited <= self._heard and calls <= self._connected:
+            if awaited <= self._heard and tcp_targets <= self._connected:
                 rounds_left -= 1
             for target in set(self._order["targets"]) - self._connected - {*self._calls.values()}:
                 with contextlib.suppress(OSError):
@@ -114,7 +114,7 @@ class Probe:
             made.listen(_BACKLOG)
         return made
 
-    def _link(self) -> socket.socket:
+    def _link_socket(self) -> socket.socket:
         """A socket for the packets with the word as they arrive, before any firewall."""
         link = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, socket.htons(self._ip.ether_type))
         word = int.from_bytes(self._order["word"][:4].encode(), "big")  # BPF compares four bytes
@@ -163,7 +163,8 @@ class Probe:
         text = data.partition(f"{self._order['word']} ".encode())[2].decode(errors="replace")
         if port == "link":
             self._seen[text] = socket.inet_ntop(self._family, data[self._ip.source])
-        # A node drops packets of hosts that have not joined yet, so there the link has to do.
+        # A node drops packets of hosts that have not joined yet. On a node, a packet therefore
+        # counts as heard once it is seen on the link.
         if port != "link" or self._order["is_node"]:
             self._heard.add(text)
 

@@ -1,6 +1,7 @@
 """Tests the cluster's ports between hosts, and reports which of them are closed.
 
-`stack.hosts.port_probe` is the program that sends and listens on each host.
+`stack.hosts.port_probe` is the program that sends and listens on each host. A newcomer is a host
+that is not a node yet, and so has no `node_id`.
 """
 
 from __future__ import annotations
@@ -21,9 +22,9 @@ from stack.hosts.steps import step
 
 CONTROL: Final = "2377/tcp"
 VOLUMES: Final = "2378/tcp"
-"""Tried only towards newcomers: a node may need it for a transfer just then."""
+"""The port of volume transfers. It is tested only on newcomers, as a node may be using it."""
 
-_SECONDS: Final = 15
+_PROBE_TIMEOUT_S: Final = 15
 """How long a probe waits for packets; the others may start late, over a slow connection."""
 
 _DEFAULT_DATA_PORT: Final = 4789
@@ -49,7 +50,11 @@ class Peer:
 
 
 class Ports(NamedTuple):
-    """The UDP ports of a cluster, as ``4789/udp``."""
+    """The UDP ports of a cluster, as ``4789/udp``.
+
+    `needed` carries the cluster's default kind of network, encrypted or plain, and `optional`
+    carries the other kind.
+    """
 
     needed: str
     optional: str
@@ -92,9 +97,11 @@ class PortCheck:
             "is_node": bool(peer.node_id),
             "word": self._word,
             "ports": [*self._ports] if peer.node_id else [CONTROL, VOLUMES, *self._ports],
-            "targets": [f"{to.address} {port}" for to in others for port in self._tried(peer, to)],
+            "targets": [
+                f"{to.address} {port}" for to in others for port in self._tested_ports(peer, to)
+            ],
             "senders": [other.address for other in others if other.host],
-            "seconds": _SECONDS,
+            "seconds": _PROBE_TIMEOUT_S,
         }
         program = Path(__file__).with_name("port_probe.py").read_text()
         printed = step(peer.host, "python", peer.directory, program, json.dumps(order))
@@ -127,7 +134,7 @@ class PortCheck:
                 on_link = arrivals[to].seen if to in arrivals else {}
                 if error := self._nat_error(source, to, on_link):
                     return error, ""
-                for port in self._lost(source, to, arrivals):
+                for port in self._blocked_ports(source, to, arrivals):
                     text = f"{port} from {source.address} to {to.address}"
                     if f"{source.address} {port}" in on_link:
                         text += " by its own firewall"
@@ -156,7 +163,7 @@ class PortCheck:
             " HOST=ADDRESS"
         )
 
-    def _tried(self, source: Peer, to: Peer) -> list[str]:
+    def _tested_ports(self, source: Peer, to: Peer) -> list[str]:
         """Return the ports that are tested from one peer to another."""
         ports = []
         if not to.node_id:  # the probe of a newcomer listens on both
@@ -167,11 +174,13 @@ class PortCheck:
             ports += self._ports
         return ports
 
-    def _lost(self, source: Peer, to: Peer, arrivals: Mapping[Peer, Arrivals]) -> Iterator[str]:
+    def _blocked_ports(
+        self, source: Peer, to: Peer, arrivals: Mapping[Peer, Arrivals]
+    ) -> Iterator[str]:
         """Yield the tested ports on which nothing has got through from one peer to another."""
         if source not in arrivals:  # no probe has run there
             return
-        for port in self._tried(source, to):
+        for port in self._tested_ports(source, to):
             if "tcp" in port:
                 if f"{to.address} {port}" not in arrivals[source].connected:
                     yield port

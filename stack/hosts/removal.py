@@ -48,12 +48,12 @@ class Removal:
         nodes = client.nodes() if client else []
         self._destinations = fleet.locate(client, nodes) if client else {}
         self.hosts = fleet.connect(self._destination(name, nodes) for name in names)
-        found = fleet.each(self.hosts, lambda host: self._node(host, nodes))
+        found = fleet.each(self.hosts, lambda host: self._find_node(host, nodes))
         self._nodes = {host: node for host, node in found.items() if node}
         self._staying = [node for node in nodes if node not in self._nodes.values()]
         self._volumes: dict[Host, list[str]] = {}
         self._moved: dict[Host, list[str]] = {}  # their old copies are deleted
-        self._spare: dict[Host, list[str]] = {}  # backups of volumes that a ready node has
+        self._deletable_backups: dict[Host, list[str]] = {}  # of volumes that a ready node has
         self._own_id = client.info()["Swarm"]["NodeID"] if client else ""
         self._successor: Destination | None = None
         self.ends_cluster = bool(nodes) and not self._staying
@@ -69,18 +69,21 @@ class Removal:
         if self._client and self._successor:
             self._client.close()
 
-    def name_volumes(self) -> bool:
-        """Show the volumes with data that the hosts have of the cluster; return whether any has."""
+    def report_data(self) -> bool:
+        """Print the volumes, paths and backups on the hosts; return whether data is at stake.
+
+        This also records the volumes and the deletable backups of each host, which `run` needs.
+        """
         listed = self._client.volumes() if self._client else {"Volumes": []}
         needed: list[str] = []  # backups and paths whose data may exist on no other host
 
-        def name(host: Host) -> list[str]:
+        def report(host: Host) -> list[str]:
             node_id = self._nodes[host]["ID"] if host in self._nodes else None
-            needed.extend(self._name_backups(host, listed, node_id))
-            needed.extend(_name_paths(host, listed, node_id))
-            return _name_volumes_with_data(host, listed, node_id)
+            needed.extend(self._report_backups(host, listed, node_id))
+            needed.extend(_report_paths(host, listed, node_id))
+            return _report_volumes_with_data(host, listed, node_id)
 
-        self._volumes = self._fleet.each(self.hosts, name)
+        self._volumes = self._fleet.each(self.hosts, report)
         return any(self._volumes.values()) or bool(needed)
 
     def run(
@@ -93,7 +96,7 @@ class Removal:
 
         Args:
             volumes: "move", "keep" or "delete".
-            move: moves the volume of a name away from the node of an ID.
+            move: takes a volume's name and a node's ID, and moves the volume off that node.
             on_other_manager: is told where commands have to go from now on; None for nowhere.
         """
         fleet = self._fleet
@@ -117,10 +120,13 @@ class Removal:
 
         fleet.each(self.hosts, lambda host: self._uninstall(host, deletes_all=volumes == "delete"))
 
-    def _name_backups(self, host: Host, listed: Json, node_id: str | None) -> list[str]:
-        """Show what becomes of a host's backups; return the volumes whose last it may have."""
-        spare = _spare_backups(listed, node_id)
-        self._spare[host] = list(spare)
+    def _report_backups(self, host: Host, listed: Json, node_id: str | None) -> list[str]:
+        """Print what becomes of a host's backups, and record which may be deleted.
+
+        Returns the volumes whose last backup may be on this host.
+        """
+        spare = _deletable_backups_on(listed, node_id)
+        self._deletable_backups[host] = list(spare)
         for volume, older in spare.items():
             if older:
                 host.say(f"uninstalling deletes its older backups of volume {volume} ({older})")
@@ -135,7 +141,7 @@ class Removal:
         if volumes:
             for directory in step(host, "remove_volumes", *volumes).splitlines():
                 host.say(f"directory {directory} stays as it is")
-        backups = step(host, "backups").split() if deletes_all else self._spare[host]
+        backups = step(host, "backups").split() if deletes_all else self._deletable_backups[host]
         step(host, "remove_backups", *backups)
         kept = apt_step(host, "uninstall", patience_s=self._timeout_s)
         host.say(f"uninstalled; {kept[:_MAX_LEFTOVER_TEXT]}" if kept else "uninstalled")
@@ -151,8 +157,8 @@ class Removal:
             return self._destinations[named[0]]
         return parse_destination(name)
 
-    def _node(self, host: Host, nodes: Sequence[Node]) -> Node | None:
-        """The host's node, also one that has left and is still listed."""
+    def _find_node(self, host: Host, nodes: Sequence[Node]) -> Node | None:
+        """Return the host's node, even if the host has left the cluster and is still listed."""
         swarm = membership(host)
         for node in nodes:
             is_there = self._destinations.get(node["ID"]) == host.destination
@@ -236,7 +242,7 @@ class Removal:
         return checked_address(address) if address else ""
 
 
-def _name_paths(host: Host, listed: Json, node_id: str | None) -> list[str]:
+def _report_paths(host: Host, listed: Json, node_id: str | None) -> list[str]:
     """Show and return the paths of bind mounts in which services have data on a node."""
     paths = [one for one in listed.get("Paths", ()) if one["NodeID"] == node_id and one["Services"]]
     for path in paths:
@@ -247,7 +253,7 @@ def _name_paths(host: Host, listed: Json, node_id: str | None) -> list[str]:
     return [path["Name"] for path in paths]
 
 
-def _name_volumes_with_data(host: Host, listed: Json, node_id: str | None) -> list[str]:
+def _report_volumes_with_data(host: Host, listed: Json, node_id: str | None) -> list[str]:
     """Show and return those of a host's volumes with data that belong to the cluster."""
     services_of = {
         volume["Name"]: volume["Services"]
@@ -274,7 +280,7 @@ def _require_majority(staying: Sequence[Node]) -> None:
         )
 
 
-def _spare_backups(listed: Json, node_id: str | None) -> dict[str, int]:
+def _deletable_backups_on(listed: Json, node_id: str | None) -> dict[str, int]:
     """Return the volumes whose backups on a node may be deleted, as a ready node has their data.
 
     Each comes with the number of its older backups on that node.

@@ -58,7 +58,7 @@ def open_token_port(host: Host, address: str) -> None:
 
 
 def membership(host: Host) -> Json:
-    """Return what a host says of its cluster, as ``Swarm`` of ``GET /info``; {} if it has none."""
+    """Return ``Swarm`` of a host's ``GET /info``, or {} if the host is in no cluster."""
     try:
         swarm = json.loads(step(host, "membership") or "{}")
         return {} if swarm.get("LocalNodeState", "inactive") == "inactive" else dict(swarm)
@@ -101,7 +101,7 @@ def checked_address(text: str) -> str:
     """Return an IP address in its usual form.
 
     Raises:
-        HostError: it is none.
+        HostError: the text is not an IP address.
     """
     try:
         return str(ipaddress.ip_address(text.replace("%", " ")))  # a zone may be any text

@@ -86,7 +86,7 @@ class Upgrade:
             host = self._hosts[one.id].host
             self._hosts[one.id] = installed_on(host, one.id)
             self._packages.fitting(host)
-            if one.is_manager and self._silence_of(one):
+            if one.is_manager and self._why_silent(one):
                 self._broken.add(one.id)
                 self._due[one.id] = one
 
@@ -98,7 +98,7 @@ class Upgrade:
         return steps(self._due.values(), self._batch, self._broken)
 
     def bring(self) -> None:
-        """Unpack the package on all hosts that are due, beside what runs.
+        """Unpack the package on all hosts that are due, beside the running release.
 
         Raises:
             StackError: that failed on one.
@@ -135,22 +135,24 @@ class Upgrade:
 
     @contextlib.contextmanager
     def rarer_heartbeats(self, *, is_needed: bool) -> Iterator[None]:
-        """Keep a leader that does not wait for a restart from replacing the node's tasks.
+        """Lengthen the period of heartbeats within the block, if `is_needed`.
 
-        At the end the period is the usual one, also if an earlier run has left it long.
+        Otherwise a leader of an early release would take a restarting node for down, and replace
+        its tasks. Afterwards the usual period is restored, even if an earlier run has lengthened
+        it.
 
         Raises:
             StackError: it cannot be changed.
         """
         try:
-            usual_ns = self._set_period(is_long=True) if is_needed else 0
+            usual_ns = self._set_heartbeat_period(is_long=True) if is_needed else 0
             if usual_ns:
                 time.sleep(2 * usual_ns / _SECOND_NS)  # nodes learn it with a heartbeat
             yield
         except BaseException as error:  # also Ctrl-C
             self._timeout_s = min(self._timeout_s, _GIVING_UP_S)
             try:
-                self._set_period(is_long=False)
+                self._set_heartbeat_period(is_long=False)
             except StackError:
                 if is_needed and isinstance(error, StackError):
                     raise StackError(
@@ -158,7 +160,7 @@ class Upgrade:
                         " this manager stays away, name another with -H"
                     ) from error
             raise
-        self._set_period(is_long=False)
+        self._set_heartbeat_period(is_long=False)
 
     def _connect(self, members: list[Member], nodes: list[Node], user: str) -> None:
         """Log in to the hosts of `members`; `user` is for those that have no recorded login."""
@@ -176,7 +178,10 @@ class Upgrade:
             self._hosts[one.id] = Installed(host, programs="", socket="")  # `survey` reads these
 
     def _next_step(self) -> list[Member]:
-        """Wait until the next nodes may restart; another manager may lead by then."""
+        """Wait until the next group of nodes may restart, and return it.
+
+        The group is chosen anew at each poll, because another manager may lead by then.
+        """
         group: list[Member] = []
 
         def why_not() -> str:
@@ -199,7 +204,7 @@ class Upgrade:
         installed = self._hosts[one.id]
         version = self._packages.version
         installed.replace_by(self._directories[one.id])
-        well_since: dict[str, float] = {}  # by `processes`, so that a restart begins anew
+        well_since: dict[str, float] = {}  # keyed by `processes`, so a restart resets the time
 
         def why_not() -> str:
             processes = installed.processes()
@@ -229,10 +234,10 @@ class Upgrade:
         """Return why managers do not answer, by ID; none is asked if only workers are due."""
         if not any(one.is_manager for one in self._due.values()):
             return {}
-        reasons = {one.id: self._silence_of(one, self._unlock_key) for one in self._managers}
+        reasons = {one.id: self._why_silent(one, self._unlock_key) for one in self._managers}
         return {node_id: reason for node_id, reason in reasons.items() if reason}
 
-    def _silence_of(self, manager: Member, unlock_key: str = "") -> str:
+    def _why_silent(self, manager: Member, unlock_key: str = "") -> str:
         """Return why a manager does not answer on its own host, "" if it does."""
         try:
             self._hosts[manager.id].ask_manager(unlock_key)
@@ -240,8 +245,11 @@ class Upgrade:
             return f"manager {manager.name} does not answer: {error}"
         return ""
 
-    def _set_period(self, *, is_long: bool) -> int:
-        """Lengthen or restore the period of heartbeats; return the one before if it has changed."""
+    def _set_heartbeat_period(self, *, is_long: bool) -> int:
+        """Lengthen or restore the period of heartbeats.
+
+        Returns the former period in nanoseconds, or 0 if nothing had to change.
+        """
         before_ns = 0
 
         def change() -> str:

@@ -57,8 +57,9 @@ def member_of(node: Node) -> Member:
 def steps(due: Iterable[Member], batch: int, broken: Collection[str] = ()) -> list[list[Member]]:
     """Return the groups of nodes that restart together, in their order.
 
-    Managers come one at a time, the leader last, so that it changes once. Those with an ID in
-    `broken` come first, as the others must not restart without them.
+    Managers come one at a time, and the leader last, so that the leadership changes only once.
+    `broken` has the IDs of managers that do not answer. They come first, as the others must not
+    restart without them.
     """
     nodes = sorted(due, key=lambda one: (one.id not in broken, one.role == "leader", one.name))
     workers = [one for one in nodes if not one.is_manager]

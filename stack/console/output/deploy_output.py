@@ -115,7 +115,7 @@ class LiveView(Output):
         self._began = self._drawn_at = now()
         super().__init__()
         self._services: dict[str, tuple[ServiceEvent, float]] = {}  # each with its time
-        self._drawn = 0  # the number of lines on the screen that the next drawing replaces
+        self._drawn_lines = 0  # the number of lines on the screen that the next drawing replaces
 
     def show(self, event: AnyEvent) -> None:
         """Show an event."""
@@ -127,11 +127,11 @@ class LiveView(Output):
             case FillEvent() if event.percent < 100:  # before any service has a line
                 columns, _ = terminal.size()
                 say(shortened(terminal.one_line(line_of(event)), _line_width(columns)))
-                self._drawn = 1
+                self._drawn_lines = 1
                 self._drawn_at = math.inf  # so that `tick` leaves the line alone
             case AddressEvent() | FailureEvent() | EndEvent():
                 self._draw(is_last=True)
-                self._drawn = 0  # so that it is not erased
+                self._drawn_lines = 0  # so that it is not erased
                 self._services.clear()
                 super().show(event)
             case _:
@@ -140,14 +140,14 @@ class LiveView(Output):
 
     def tick(self) -> None:
         """Draw the lines again when their seconds have changed."""
-        if self._drawn and self._now() - self._drawn_at >= 1:
+        if self._drawn_lines and self._now() - self._drawn_at >= 1:
             self._erase()
             self._draw()
 
     def _erase(self) -> None:
-        if self._drawn:
-            sys.stdout.write(f"\x1b[{self._drawn}A\x1b[J")
-            self._drawn = 0
+        if self._drawn_lines:
+            sys.stdout.write(f"\x1b[{self._drawn_lines}A\x1b[J")
+            self._drawn_lines = 0
 
     def _draw(self, *, is_last: bool = False) -> None:
         width, height = terminal.size()
@@ -157,7 +157,7 @@ class LiveView(Output):
             lines[height - 2 :] = [f"and {len(lines) - height + 2} more services"]
         for line in lines:
             say(line)
-        self._drawn = len(lines)
+        self._drawn_lines = len(lines)
 
     def _line(self, name: str, now: float, width: int) -> str:
         event, since = self._services[name]

@@ -56,7 +56,7 @@ _MODES = {"Global": "global", "ReplicatedJob": "replicated job", "GlobalJob": "g
 
 
 def _counts(mode: Json, status: ServiceStatus | None) -> str:
-    """Running and desired tasks; for a job or another one-shot, also the completed ones."""
+    """Running and desired tasks; for a service that runs to completion, also completed ones."""
     if not status:
         return ""
     counts = f"{status['RunningTasks']}/{status['DesiredTasks']}"
@@ -87,9 +87,10 @@ def _port_of(port: Json) -> _Port:
 
 
 def show_tasks(client: EngineClient, tasks: Iterable[Task], listing: Listing) -> None:
-    """Print tasks, sorted by name, the newest of each slot first, in a table with older ones below.
+    """Print tasks sorted by name. In a table, the older tasks of a slot stand below its newest.
 
-    Tasks with the same creation time are sorted by desired state, as some were replaced at once.
+    A task may be replaced at once, so among tasks with the same creation time those that are to
+    shut down come last.
     """
     tasks = sorted(
         tasks,

@@ -10,8 +10,8 @@ from stack.console.terminal import BOLD, GREEN, RED, YELLOW, ellipsis, paint, te
 
 _GAP = 3
 _NARROW_GAP = 2
-_LEAST = {"ID": 99, "NAME": 13, "HOSTNAME": 13, "VOLUME NAME": 13, "ERROR": 12}
-_LEAST_OTHER = 7
+_MIN_WIDTHS = {"ID": 99, "NAME": 13, "HOSTNAME": 13, "VOLUME NAME": 13, "ERROR": 12}
+_DEFAULT_MIN_WIDTH = 7
 """The least widths of columns; IDs stay whole, since commands take them."""
 
 _SHORT_HEADINGS = {
@@ -77,7 +77,7 @@ def _short_age(text: str) -> str:
 def fitted(widths: Sequence[int], headings: Sequence[str], available: int) -> list[int]:
     """Return widths whose sum is `available` if possible: the widest columns give way first."""
     least = [
-        min(wide, _LEAST.get(heading, _LEAST_OTHER))
+        min(wide, _MIN_WIDTHS.get(heading, _DEFAULT_MIN_WIDTH))
         for wide, heading in zip(widths, headings, strict=True)
     ]
     found = list(widths)

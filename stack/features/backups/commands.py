@@ -1,6 +1,8 @@
 """``stack backup``: lists, runs, verifies, restores and removes the backups of volumes.
 
 `stack.features.backups.offsite` and `stack.features.backups.cluster` have its two subgroups.
+
+A backup is stale if backup runs no longer update it; the API then has ``IsRenewed`` false.
 """
 
 from collections.abc import Callable, Sequence
@@ -32,7 +34,7 @@ _volumes_argument = click.argument("names", nargs=-1, required=True, metavar="VO
 
 def _id_option(verb: str) -> Callable[[Callable[..., None]], Callable[..., None]]:
     def check(_context: click.Context, _option: click.Parameter, value: str | None) -> str:
-        if value is not None and not value.isalnum():  # an empty one must not mean all
+        if value is not None and not value.isalnum():  # an empty ID must not mean all backups
             raise click.BadParameter(f"{value!r} is not an ID from 'stack backup ls'")
         return value or ""
 

@@ -1,4 +1,7 @@
-"""``stack backup offsite``: manages the off-site destination, and restores volumes from it."""
+"""``stack backup offsite``: manages the off-site destination, and restores volumes from it.
+
+The API calls off-site backups "elsewhere", and their snapshots "generations".
+"""
 
 import os
 from pathlib import Path
@@ -46,7 +49,7 @@ credential_options = option_group(
 )
 snapshot_option = text_option("--snapshot ID", "Off-site snapshot to use. Default: the newest.")
 FORMER_OPTIONS = {"token_normalize_func": lambda name: {"generation": "snapshot"}.get(name, name)}
-"""Settings for a command with `snapshot_option`, so that it accepts the former name too."""
+"""Settings with which a command accepts --generation, the former name of --snapshot."""
 
 
 def ask_destination(

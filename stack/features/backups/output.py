@@ -1,6 +1,8 @@
 """Formats backups and restore tests for ``stack backup ls`` and ``stack volume ls``.
 
 They are the members ``Copies`` and ``Proof`` in the response of ``GET /stackyard/volumes``.
+In an entry of ``Copies``, ``Kept`` has each node's newest backup, ``Older`` the other backups on
+nodes, and ``Elsewhere`` the off-site backup. ``IsRenewed`` says that backup runs still update it.
 """
 
 from collections.abc import Iterator, Sequence
@@ -16,11 +18,11 @@ _COLUMNS = table_columns(
     "Volume", "Location", "TakenAt=TAKEN", "Size", "State", "Verified", "ID", "KeptAs=KEPT AS"
 )
 _NOT_ENOUGH = "not enough"  # a stack would need more than these backups to come back
-_LIMITS = {"healthy": "", "started": " (no health check)", "checksums": " (files only)"}
+_TEST_CAVEATS = {"healthy": "", "started": " (no health check)", "checksums": " (files only)"}
 """What a restore test could not check, by how far it got."""
 
 _WORDS = {word: word for word in ("backups", "off-site", "stale")}
-_WORDS_IN_DATA = {"backups": "copies", "off-site": "elsewhere", "stale": "old"}
+_WORDS_FOR_PROGRAMS = {"backups": "copies", "off-site": "elsewhere", "stale": "old"}
 """Programs read the JSON and the templates of ``stack volume ls``, so these keep their words."""
 
 
@@ -107,8 +109,11 @@ def all_backups(backups: Json) -> list[Json]:
 def add_backups(
     rows: list[Json], listed: Sequence[Json], blank: Json, node: str, listing: Listing, now_s: float
 ) -> None:
-    """Give the first row of each volume its backups; a volume that is gone gets a `blank` row."""
-    words = _WORDS if listing.form in ("table", "markdown") else _WORDS_IN_DATA
+    """Add the backups of each volume to its first row in `rows`, which is changed in place.
+
+    For a volume that is gone but has backups, a copy of the `blank` row is appended.
+    """
+    words = _WORDS if listing.form in ("table", "markdown") else _WORDS_FOR_PROGRAMS
     unshown = {backups["Name"]: backups for backups in listed}
     for row in rows:
         found = unshown.pop(row["Name"], None)
@@ -140,7 +145,7 @@ def verified_text(test: Json | None, now_s: float) -> str:
         return ""
     worked = ""
     if "WorkedAt" in test:
-        worked = age(test["WorkedAt"], now_s) + _LIMITS[test["Reached"]]
+        worked = age(test["WorkedAt"], now_s) + _TEST_CAVEATS[test["Reached"]]
     if test["Error"]:
         return f"FAILED {age(test['At'], now_s)}; worked {worked or 'never'}"
     return worked

@@ -66,7 +66,7 @@ def encryption_summary(client: EngineClient) -> Iterator[str]:
     labels = (client.info()["Swarm"].get("Cluster") or {}).get("Spec", {}).get("Labels") or {}
     port = labels.get(ENCRYPTION_PORT_LABEL, DEFAULT_ENCRYPTION_PORT)
     new = ", and every new network" if labels.get(ENCRYPT_LABEL, "false") != "false" else ""
-    has_token = bool(client.endpoint.token)  # it may not see the port, nor the nodes' keys
+    has_token = bool(client.endpoint.token)  # a deploy token may see neither port nor keys
     where = "" if has_token else f" on UDP port {port}"
     yield f"Encrypted with WireGuard{where}: {_named(encrypted)}{new}"
     if plain := [one["Name"] for one in networks if not one.get("Encryption")]:

@@ -38,7 +38,7 @@ _STOP_TIMEOUT_S: Final = 60.0
 _COLUMNS = {"Address": "ADDRESS", "Target": "TARGET", "Issuer": "ISSUER", "Expires": "EXPIRES"}
 
 
-def _several(flag: str, metavar: str, text: str, *default: str) -> Any:
+def _repeated(flag: str, metavar: str, text: str, *default: str) -> Any:
     text += " Repeatable."
     return click.option(flag, multiple=True, metavar=metavar, default=default, help=text)
 
@@ -65,10 +65,10 @@ def proxy() -> None:
         "which browsers do not trust. Default: Let's Encrypt.",
     ),
     click.option("--ca-root", default="", metavar="FILE", help="Root certificate of --ca."),
-    _several("--certificate", "FILE", "Your own certificate, with chain and key in one PEM file."),
-    _several("--behind", "CIDR", "Load balancer addresses trusted to report client IPs."),
-    _several("--header", "NAME", "Forward this header despite a '_' or '.'; may end in *."),
-    _several("--constraint", "EXPRESSION", f"Where to run. Default: {ON_MANAGERS}.", ON_MANAGERS),
+    _repeated("--certificate", "FILE", "Your own certificate, with chain and key in one PEM file."),
+    _repeated("--behind", "CIDR", "Load balancer addresses trusted to report client IPs."),
+    _repeated("--header", "NAME", "Forward this header despite a '_' or '.'; may end in *."),
+    _repeated("--constraint", "EXPRESSION", f"Where to run. Default: {ON_MANAGERS}.", ON_MANAGERS),
     click.option(
         "--image", default=IMAGE, metavar="IMAGE", help=f"Image of Caddy. Default: {IMAGE}."
     ),

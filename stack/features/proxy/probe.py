@@ -17,7 +17,7 @@ from stack.engine_api.proxy import PROBE_PATH, UP_AGAIN
 _CONNECT_S: Final = 3.0
 _RESPONSE_S: Final = 10.0
 _RENEW_OWN_S: Final = 14 * 86_400
-"""A user's own certificate is reported so long before it expires, as nothing renews it."""
+"""A user's own certificate is reported this long before it expires, as nothing renews it."""
 
 _AT_ONCE: Final = 32
 """So many routes are tested at a time, as each may wait for several time limits."""

@@ -29,7 +29,7 @@ _HOST: Final = "{http.regexp.name.1}"
 _LOCAL: Final = "127.0.0.1:2020"
 """The address of the server that only Caddy itself and the health check use."""
 
-_CLAIMS: Final = ("Forwarded", "X-Forwarded-*", "X_Forwarded_*", "X_Real_IP")
+_ADDRESS_HEADERS: Final = ("Forwarded", "X-Forwarded-*", "X_Forwarded_*", "X_Real_IP")
 """The headers with which a client could claim another address."""
 
 _MAX_HEADER_BYTES: Final = 64 * 1024
@@ -78,7 +78,7 @@ def proxy_project(options: ProxyOptions, cluster_id: str, replicas: int) -> byte
         "image": options.image,
         "entrypoint": ["caddy", "run", "--config", "/entry.json"],
         "labels": {proxy.FILES_LABEL: "1"},
-        # With an IPv6 address of its own it sees those of clients.
+        # With an IPv6 address of its own, Caddy sees the IPv6 addresses of clients.
         "ports": [f"{address}:{port}:{port}" for port in _PORTS for address in _ADDRESSES],
         "read_only": True,
         "environment": {"XDG_DATA_HOME": "/dev/shm"},  # noqa: S108
@@ -128,7 +128,7 @@ def _public_servers(options: ProxyOptions, cluster_id: str) -> Json:
     """Return the servers of ports 80 and 443."""
     balancers = [str(ipaddress.ip_network(network)) for network in options.behind]
     from_balancer = {"remote_ip": {"ranges": balancers}}
-    drop_claims = _route({"not": [from_balancer]}, _headers(delete=_CLAIMS))
+    drop_claims = _route({"not": [from_balancer]}, _headers(delete=_ADDRESS_HEADERS))
     preparations = [_close_at_shutdown(), _lower_case_host(), drop_claims]
     not_found = _route({}, _response(_NOT_FOUND, "no service has this name and path\n"))
 
@@ -153,7 +153,7 @@ def _public_servers(options: ProxyOptions, cluster_id: str) -> Json:
 
 
 def _close_at_shutdown() -> Json:
-    """Return the route that makes clients leave their connections before an ending task does."""
+    """Return the route that tells clients to close their connections while Caddy shuts down."""
     return _route(
         {"vars": {"{http.shutting_down}": ["true"]}},
         {"handler": "headers", "response": {"set": {"Connection": ["close"]}, "deferred": True}},
@@ -206,7 +206,7 @@ def _serve_domain() -> Json:
     paths = ["".join(groups[:length]) for length in range(MAX_PATH_PARTS, -1, -1)]
     has_route_file = _exists(*(f"/routes/{_HOST}/{path}=*" for path in paths))
     follow_path = _route(split_path, _then(_route(has_route_file, _follow_route_file())))
-    return _if_known("host", _then(_password(), follow_path))
+    return _if_known("host", _then(_password_check(), follow_path))
 
 
 def _follow_route_file() -> Json:
@@ -231,7 +231,7 @@ def _follow_route_file() -> Json:
     )
 
 
-def _password() -> Json:
+def _password_check() -> Json:
     """Return the route that answers 401 for a protected domain, unless the login has a file."""
     as_file_name = _headers(replace={"Authorization": [{"search": "/", "replace": "_"}]})
     login = _matches(
@@ -255,7 +255,7 @@ def _password() -> Json:
 def _forward(**transport: object) -> Json:
     """Return the handler that passes a request to the address that the pattern "to" has matched."""
     client = dict.fromkeys(("X-Forwarded-For", "X-Real-IP"), ("{http.vars.client_ip}",))
-    # The cluster balances and drains connections, so each request has its own.
+    # The cluster balances and drains connections, so each request gets a new connection.
     transport |= {"protocol": "http", "keep_alive": {"enabled": False}, "compression": False}
     return {
         "handler": "reverse_proxy",

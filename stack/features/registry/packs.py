@@ -1,6 +1,7 @@
 """Sends the packs of a project's large mounted paths to the managers.
 
-The built-in registry stores them like an image: the packs are its blobs, and a manifest lists them.
+Packs hold the content of such a path. The built-in registry stores them like an image: the packs
+are its blobs, and a manifest lists them.
 """
 
 import re
@@ -29,21 +30,23 @@ def send_packs(
     packs: Sequence[Packed],
     notify: Callable[[str], None] = show_progress,
 ) -> None:
-    """Send what the managers lack. They keep it for an hour, and then while a secret names it.
+    """Send the packs that the managers lack.
+
+    The managers keep a pack for an hour, and after that for as long as a secret names it.
 
     Raises:
         StackError: a file has changed since it was packed, or the managers have no room.
     """
     for packed in packs:
         try:
-            _send(client, packed, notify)
-            _name(client, stack, packed, notify)
+            _send_missing_blobs(client, packed, notify)
+            _register_manifest(client, stack, packed, notify)
         except EngineError as error:
             error.args = (f"{packed.shown} cannot be stored on the managers: {error.args[0]}",)
             raise
-    # Naming them again restarts their hour, however long the later ones have taken to send.
+    # Registering the earlier packs again restarts their hour, however long the rest has taken.
     for packed in packs[:-1]:
-        _name(client, stack, packed, notify)
+        _register_manifest(client, stack, packed, notify)
 
 
 def has_packs(client: EngineClient, labels: Mapping[str, str]) -> bool:
@@ -61,7 +64,9 @@ def has_packs(client: EngineClient, labels: Mapping[str, str]) -> bool:
         return True  # a token that may only read could not send them either
 
 
-def _send(client: EngineClient, packed: Packed, notify: Callable[[str], None]) -> None:
+def _send_missing_blobs(
+    client: EngineClient, packed: Packed, notify: Callable[[str], None]
+) -> None:
     blobs = {one.digest: one for one in packed.blobs}
     with closing(BlobSender(client, notify)) as sender:
         lacking = [one for one in blobs.values() if sender.size_of(one.digest) is None]
@@ -77,7 +82,9 @@ def _send(client: EngineClient, packed: Packed, notify: Callable[[str], None]) -
                 shown_at_s = time.monotonic()
 
 
-def _name(client: EngineClient, stack: str, packed: Packed, notify: Callable[[str], None]) -> None:
+def _register_manifest(
+    client: EngineClient, stack: str, packed: Packed, notify: Callable[[str], None]
+) -> None:
     """Register a manifest under its digest instead of a tag, so that it replaces no other."""
     digest = packed.labels[PACKS_LABEL]
     repository = REPOSITORIES + "-".join(re.findall(r"[a-z0-9]+", stack.lower()))

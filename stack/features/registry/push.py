@@ -59,28 +59,28 @@ class BlobSender:
         self._notify = notify
         self._id = os.urandom(_PUSH_ID_BYTES).hex()  # the server tells pushes apart by it
         self._shared = client
-        self._sharing = Lock()
+        self._shared_lock = Lock()
         self._clients: LifoQueue[EngineClient] = LifoQueue()
         for _ in range(CONNECTIONS):
             self._clients.put(client.another())
-        self._refusal: EngineError | None = None  # the server has then removed what was sent
+        self._refusal: EngineError | None = None  # after one, the server has removed what was sent
         self.sent_bytes = 0
 
     def close(self) -> None:
-        """Close the connections but the shared one."""
+        """Close all connections except the command's own, which is shared."""
         while not self._clients.empty():
             self._clients.get().close()
 
     def size_of(self, digest: str) -> int | None:
-        """Return the size of a blob that the cluster has, None if it has not all of it."""
-        with self._sharing:
-            found = _patiently(lambda: self._shared.pushed_blob(digest, push=self._id))
+        """Return the size of a blob that the cluster has, None if it is missing or partial."""
+        with self._shared_lock:
+            found = _retrying(lambda: self._shared.pushed_blob(digest, push=self._id))
         return found["Received"] if found["Complete"] else None
 
     def reserve(self, digest: str, size: int) -> None:
         """Let the server refuse a blob that does not fit, before it is downloaded."""
-        with self._sharing:
-            _patiently(lambda: self._shared.push_blob(digest, 0, size, b"", self._id))
+        with self._shared_lock:
+            _retrying(lambda: self._shared.push_blob(digest, 0, size, b"", self._id))
 
     def send(self, digest: str, size: int, content: BinaryIO) -> None:
         """Send what the cluster lacks of a blob.
@@ -97,7 +97,7 @@ class BlobSender:
 
     def _send(self, digest: str, size: int, content: BinaryIO) -> None:
         with self._client_for(size) as client:
-            state = _patiently(lambda: client.pushed_blob(digest, push=self._id))
+            state = _retrying(lambda: client.pushed_blob(digest, push=self._id))
             if state["Received"] and not state["Complete"]:
                 received = format_size(state["Received"])
                 self._notify(f"{short_digest(digest)}: continuing at {received}")
@@ -107,13 +107,14 @@ class BlobSender:
                 offset = state["Received"]
                 content.seek(offset)
                 chunk = content.read(CHUNK_BYTES)
-                state = _patiently(lambda: client.push_blob(digest, offset, size, chunk, self._id))  # noqa: B023 (called at once)
+                state = _retrying(lambda: client.push_blob(digest, offset, size, chunk, self._id))  # noqa: B023 (called at once)
                 self.sent_bytes += max(0, state["Received"] - offset)
 
     @contextmanager
     def _client_for(self, size: int) -> Iterator[EngineClient]:
+        """Lend the shared connection for a small blob, and a separate one for a large blob."""
         if size <= CHUNK_BYTES:
-            with self._sharing:
+            with self._shared_lock:
                 yield self._shared
             return
         client = self._clients.get()
@@ -123,8 +124,8 @@ class BlobSender:
             self._clients.put(client)
 
 
-class _NoSender(BlobSender):
-    """Drops blobs. It says which ones the cluster has, as a manifest may depend on that."""
+class _DryRunSender(BlobSender):
+    """Discards blobs, but still reports which the cluster has, as a manifest may depend on that."""
 
     def __init__(self, client: EngineClient) -> None:
         super().__init__(client, lambda _: None)
@@ -178,7 +179,7 @@ def as_if_pushed(
 ) -> dict[str, Distribution]:
     """Return what `push_images` would, and change nothing in the cluster."""
     found = {}
-    with PushRegistry(_NoSender(client)) as registry:
+    with PushRegistry(_DryRunSender(client)) as registry:
         for image in images:
             manifest = _push(engine, registry, image)
             found[image] = Distribution(digest_of(manifest), _platforms(engine, image, manifest))
@@ -197,7 +198,7 @@ def _platforms(engine: LocalEngine, image: str, manifest: bytes) -> tuple[Json, 
     return tuple(
         {"Architecture": architecture, "OS": system}
         for architecture, system in dict.fromkeys(pairs or [engine.platform(image)])
-        if architecture and architecture != "unknown"  # which attestations have
+        if architecture and architecture != "unknown"  # attestations have "unknown"
     )
 
 
@@ -233,7 +234,7 @@ def name_image(
     shown = shown or image
     deadline_s = time.monotonic() + COPY_FOR_S
     while True:
-        found = _patiently(lambda: client.push_image(image, digest))
+        found = _retrying(lambda: client.push_image(image, digest))
         if found["Copies"] * 2 > found["Managers"]:
             for warning in found.get("Warnings") or ():
                 notify(f"warning: {shown}: {warning}")
@@ -246,7 +247,7 @@ def name_image(
             return found
 
 
-def _patiently(request: Callable[[], Json]) -> Json:
+def _retrying(request: Callable[[], Json]) -> Json:
     """Send a request, and repeat it for `RETRY_FOR_S` while the server cannot be reached."""
     deadline_s = time.monotonic() + RETRY_FOR_S
     while True:

@@ -60,7 +60,7 @@ class PushRegistry(ThreadingHTTPServer):
         self.target = target
         self.error: StackError | None = None  # why a blob could not be sent
         self.manifests: dict[str, bytes] = {}  # by "name:tag"
-        self.was_reached = False  # by anybody
+        self.was_reached = False  # whether anybody has connected
         self._password = secrets.token_urlsafe(_PASSWORD_BYTES)
         self.directory = tempfile.TemporaryDirectory(prefix="stack-push-")
         login = base64.b64encode(f"{_USER}:{self._password}".encode()).decode()
@@ -180,7 +180,7 @@ class _Handler(BaseHTTPRequestHandler):
         except StackError as error:
             self.server.error = error
             is_refusal = isinstance(error, EngineError) and not isinstance(error, Unavailable)
-            # Engines give up after the first status, and try again after the second.
+            # Engines give up after 403, and try again after 500.
             self._respond(HTTPStatus.FORBIDDEN if is_refusal else HTTPStatus.INTERNAL_SERVER_ERROR)
         else:
             place = f"/v2/blobs/{digest}"

@@ -44,7 +44,7 @@ def store_images(client: EngineClient, steps: Sequence[Step]) -> None:
 
 
 def _store(client: EngineClient, name: str, digest: str) -> None:
-    """Copy an image for the platforms that the server asks for, unless it has the image already."""
+    """Copy an image for the platforms that the server asks for, unless it is already stored."""
     try:
         platforms = client.pushed_blob(digest, f"{name}@{digest}").get("StoreFor")
     except EngineError as error:

@@ -1,7 +1,8 @@
 """``stack run``: runs a command once, in a new container with the settings of a service.
 
 `stack.features.run.request` chooses those settings, and the managers drop what a one-off task must
-not have. This module starts the task, renews its lease, and connects the terminal to it.
+not have. This module starts the task, and connects the terminal to it. The task has a lease:
+the managers stop it unless this client keeps renewing that lease.
 """
 
 import shlex
@@ -91,7 +92,7 @@ def run(
             _refuse_second_server(client, spec["Name"], container)
         task = _wait(client, path, "ready")
         if not process.detach:
-            return _attend(client, path, task, has_terminal=process.has_terminal)
+            return _attach_until_exit(client, path, task, has_terminal=process.has_terminal)
         say(_wait(client, path, "running")["Name"])
         keeps_running = True
         return 0
@@ -147,7 +148,7 @@ def _refuse_second_server(client: EngineClient, name: str, container: Json) -> N
         )
 
 
-def _attend(client: EngineClient, path: str, task: Json, *, has_terminal: bool) -> int:
+def _attach_until_exit(client: EngineClient, path: str, task: Json, *, has_terminal: bool) -> int:
     """Attach before the start, so that no output is lost, and return the exit code."""
     container = task["Status"]["ContainerStatus"]["ContainerID"]
     containers = client.containers
@@ -169,7 +170,7 @@ def _wait(client: EngineClient, path: str, until: str) -> Json:
     """Return the task once it has reached a state or exited, and say what it waits for."""
     last_shown = ""
     while True:
-        task = _ask(client, path, until)
+        task = _poll_task(client, path, until)
         if _has_reached(task, until):
             return task
         if "NodeID" in task and client.node(task["NodeID"])["Status"]["State"] == "down":
@@ -199,7 +200,7 @@ def _has_reached(task: Json, wanted_state: str) -> bool:
     return False
 
 
-def _ask(client: EngineClient, path: str, until: str) -> Json:
+def _poll_task(client: EngineClient, path: str, until: str) -> Json:
     """Return the task; the leader delays its response for a while if it is not yet `until`."""
     for _ in range(_RETRIES):
         with suppress(EngineUnreachable, Unavailable):
@@ -209,6 +210,7 @@ def _ask(client: EngineClient, path: str, until: str) -> Json:
 
 
 def _renew(client: EngineClient, path: str, is_over: threading.Event) -> None:
+    """Renew the task's lease until `is_over` is set; a failed renewal is ignored."""
     with client:
         while not is_over.wait(_RENEWAL_S):
             with suppress(StackError):

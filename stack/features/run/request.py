@@ -1,7 +1,7 @@
 """Chooses the settings of a one-off task: those of the deployed service, or of the compose files.
 
-Reading the files is the work of the commands that deploy, which lie above the features. So the root
-command hands it down as its context's object, a `FromFiles`.
+The code that reads the files is in `stack.cli`, which a feature must not import. So the root
+command passes a `FromFiles` function as the object of click's context.
 """
 
 import sys
@@ -48,7 +48,7 @@ def run_request(
     build: bool,
     with_login: bool,
 ) -> Json:
-    """Return a deployment of one service, and start the stopped services that it depends on."""
+    """Return the request for one service, and start the stopped services that it depends on."""
     services = client.services()
     stack = ""
     with suppress(UsageError):

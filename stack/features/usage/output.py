@@ -52,7 +52,7 @@ class ScreenLine(NamedTuple):
 
 
 def columns_of(by: str, rows: Sequence[Json]) -> Mapping[str, str]:
-    """Return the columns for a grouping; hosts have others than the tasks on a node."""
+    """Return the columns for a grouping; rows of whole hosts have columns of their own."""
     if by == "task":
         return _TASK_COLUMNS
     return _HOST_COLUMNS if rows and "Cores" in rows[0] else _GROUP_COLUMNS

@@ -1,4 +1,8 @@
-"""``stack volume``: manages the named volumes of all nodes."""
+"""``stack volume``: manages the named volumes of all nodes.
+
+The API lists a volume once for each node that has it. Its ``Use`` is "data" where a service has its
+data, "copy" for an old copy that a move has left behind, and "own" otherwise.
+"""
 
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
@@ -267,7 +271,7 @@ def _listed(found: Iterable[Listed]) -> str:
 def remove_volumes(
     client: EngineClient, found: Iterable[Listed], *, is_spare: bool = False
 ) -> None:
-    """Remove as many as possible, and fail if some are left."""
+    """Remove as many of the listed volumes and paths as possible, and fail if some are left."""
     errors = []
     for one in found:
         name = one["Name"]

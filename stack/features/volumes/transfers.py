@@ -1,6 +1,7 @@
 """``stack volume move``, ``save`` and ``load``: transfer data between nodes and archives.
 
 A plain tar archive gets a checksum here, so nodes unpack only one kind of archive.
+A mirror is a local copy of a volume on its node, from which the data is read for a transfer.
 """
 
 import contextlib
@@ -43,7 +44,7 @@ from stack.engine_api.volume_archive import (
 from stack.errors import EngineUnreachable, NotFound, StackError, Unavailable, UsageError
 
 _ATTEMPTS = 5
-"""How often a move is begun at most. So many changes of the leader need a person's attention."""
+"""How often a move is begun at most. More changes of the leader need a person's attention."""
 
 _JOB_ID_BYTES = 16
 """The client chooses the ID of a job that saves; so many random bytes cannot be guessed."""
@@ -89,7 +90,7 @@ def move_volume(
 ) -> None:
     """Move a volume and print the steps; begin again if the leader changes.
 
-    Without a `node`, the leader takes the one with the fewest tasks among those with room. A
+    Without a `node`, the leader chooses the node with the fewest tasks among those with room. A
     volume that has left the node with the ID `source` meanwhile stays where it is.
     """
     poller = Poller()
@@ -165,17 +166,17 @@ def save(
         "job": job_id,
     }
     with contextlib.ExitStack() as opened:
-        files = [opened.enter_context(_written(place)) for place in _places(names, output)]
+        files = [opened.enter_context(_open_output(place)) for place in _places(names, output)]
         archives = opened.enter_context(contextlib.closing(_archives(client, names, query)))
         try:
             for number, data in split_archives(archives, len(names)):
                 files[number].write(data)
         except (DamagedArchive, EngineUnreachable) as error:
-            reason = _job(client, job_id).get("Error")
+            reason = _job_status(client, job_id).get("Error")
             if isinstance(error, EngineUnreachable) and not reason:
                 raise
             raise StackError(f"volume {shown} was not saved: {reason or error}") from None
-    for step in _job(client, job_id).get("Steps", ()):
+    for step in _job_status(client, job_id).get("Steps", ()):
         say(f"{shown}: {step}", err=True)
 
 
@@ -201,7 +202,7 @@ def _places(names: tuple[str, ...], output: str | None) -> list[str | None]:
     return [f"{output}/{Path(name).name}.tar" if is_directory else output for name in names]
 
 
-def _job(client: EngineClient, job_id: str) -> Json:
+def _job_status(client: EngineClient, job_id: str) -> Json:
     """Return what the leader knows of a job; nothing if the leader has changed."""
     try:
         return client.volume_job(job_id)
@@ -210,7 +211,7 @@ def _job(client: EngineClient, job_id: str) -> Json:
 
 
 @contextlib.contextmanager
-def _written(output: str | None) -> Iterator[IO[bytes]]:
+def _open_output(output: str | None) -> Iterator[IO[bytes]]:
     """Open a file, or standard output."""
     if output is None:
         yield sys.stdout.buffer
@@ -286,10 +287,10 @@ def plain_chunks(file: io.BufferedReader) -> Iterator[bytes]:
     """Iterate over a tar archive, which may be compressed with gzip, and then over its checksum.
 
     Raises:
-        DamagedArchive: it is none, or is cut off.
+        DamagedArchive: the data is not a tar archive, or is cut off.
     """
     source = gzip.GzipFile(fileobj=file) if file.peek(1).startswith(b"\x1f") else file
-    root = tarfile.TarInfo(".")  # as of a new volume, unless the archive describes its root too
+    root = tarfile.TarInfo(".")  # like a new volume's root; the archive may override it
     root.type = tarfile.DIRTYPE
     root.mode = 0o755
     root.mtime = int(now_s())

@@ -81,7 +81,7 @@ def test_a_backup_that_may_be_the_last_is_named_and_goes_only_when_asked(
     cluster: Cluster, volumes: str, left: str
 ) -> None:
     run = cluster.removal()
-    assert run.name_volumes()
+    assert run.report_data()
     assert [line.split()[4] for line in cluster.said] == ["b", "c"]
     run.run(volumes, lambda *_: None, lambda _: None)
     assert not cluster.fleet.failures
@@ -98,7 +98,7 @@ def test_older_backups_and_paths_are_named_and_the_one_before_a_shrinking_stays(
     listed["Paths"] = [{"Name": "/srv", "NodeID": "h2", "Services": ["db"]}]
     monkeypatch.setattr(cluster, "volumes", lambda: listed)
     run = cluster.removal()
-    run.name_volumes()
+    run.report_data()
     is_spare = kept_as == "daily"
     assert ("deletes its older backups of volume a (1)" in cluster.said[0]) == is_spare
     assert "path /srv has data of db" in cluster.said[-1]
