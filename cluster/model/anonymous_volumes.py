@@ -30,13 +30,13 @@ from stack.engine_api.anonymous_volumes import (
 from stack.engine_api.backup_policy import BackupPolicy
 from stack.engine_api.host_paths import is_within, normal_path
 
-_NUMBERED: Final = re.compile("[1-9][0-9]{0,8}")
+_SLOT_NUMBER: Final = re.compile("[1-9][0-9]{0,8}")
 
 
 def anonymous_mounts(
     service: Service, slot: int = 1, spec: TaskSpec | None = None
 ) -> tuple[Mount, ...]:
-    """Return the mounts of a slot's anonymous volumes, with its present spec or with a task's."""
+    """Return the mounts of a slot's anonymous volumes, under `spec` or the service's spec."""
     targets = service.anonymous_targets.get(slot, ())
     template = spec or service.spec.task_template
     return _mounts(template, service.spec.name, service.spec.labels, slot, targets)
@@ -49,7 +49,7 @@ def anonymous_mounts_of(task: Task) -> tuple[Mount, ...]:
 
 
 def with_anonymous(service: Service, recorded: Mapping[str, AnonymousVolume]) -> Service:
-    """Return a service with those of the cluster's anonymous volumes that belong to its slots."""
+    """Return a service with its `anonymous_targets` set from the cluster's `recorded` volumes."""
     targets: dict[int, tuple[str, ...]] = {}
     if service.spec.mode_name == "replicated":
         owner = stack_of(service.spec.labels), service.spec.name
@@ -65,7 +65,7 @@ def as_anonymous(volume: NodeVolume) -> AnonymousVolume | None:
     The result is None for other volumes, and for those of tasks without a numbered slot.
     """
     slot = volume.labels.get(SLOT_LABEL, "")
-    if not _NUMBERED.fullmatch(slot) or not is_anonymous(volume.name, volume.labels):
+    if not _SLOT_NUMBER.fullmatch(slot) or not is_anonymous(volume.name, volume.labels):
         return None
     return AnonymousVolume(
         stack=stack_of(volume.labels),
@@ -95,9 +95,10 @@ def _mounts(
 
 
 def _policy_at(target: str, mounts: Sequence[Mount]) -> BackupPolicy:
-    """Return a policy with which an anonymous volume's files go wherever the other volumes go.
+    """Return an anonymous volume's backup policy, combined from those of the other mounts.
 
-    One that lies in a volume with a dump gets none: the dump has its data.
+    A volume whose target lies within a volume with a dump gets no backups, because the dump
+    contains its data.
     """
     wanted = [policy for policy in map(policy_of, mounts) if policy.is_wanted]
     dumped = (normal_path(mount.target) for mount in mounts if policy_of(mount).dump)

@@ -14,8 +14,8 @@ class PlainEndpoint(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     `id` is the attachment's ID. `name` is the container's name, `aliases` are further names in this
     network only. `has_resolvers` is as in `network_view.TaskEndpoint`. `network_id` and `address`
-    are the present ones, also if they were not allocated by the dispatcher. `address6` is the IPv6
-    address without a prefix length, if it has one.
+    are what the container has now, even if the dispatcher has not allocated them. `address6` is the
+    IPv6 address without a prefix length, if it has one.
     """
 
     id: TaskId

@@ -20,7 +20,7 @@ MAX_REFUSALS_OF_TOKEN: Final = 50
 """Number of denied requests kept for one deploy token."""
 
 MAX_CHANGES: Final = 50
-"""Changes that one entry names; it only counts the others."""
+"""Number of changes that one entry lists; further changes are only counted."""
 
 
 class Author(ObjectStruct, frozen=True, kw_only=True, gc=False):

@@ -105,10 +105,10 @@ class RootCa(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
 
 class RootRotation(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """A new root CA that signs certificates already, while nodes still trust the old one.
+    """A new root CA that already signs certificates, while nodes still trust the old root.
 
     `cross_signed_pem` is the new root's key certified by the old root, so that nodes that trust the
-    old one accept certificates of the new one.
+    old root accept certificates of the new root.
     """
 
     root: RootCa
@@ -122,8 +122,8 @@ class RootRotation(ObjectStruct, frozen=True, kw_only=True, gc=False):
 class RetiredRoot(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """An old root CA, for nodes that were offline during the rotation and trust only this one.
 
-    It has its own certificate, the next root's key certified by it, and the time at which the last
-    certificate that it has signed expires.
+    `cert_pem` is the old root's certificate, and `cross_signed_pem` the next root's key certified
+    by the old root. At `until` the last certificate that the old root has signed expires.
     """
 
     cert_pem: str
@@ -193,7 +193,7 @@ class Cluster(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="cluster", 
         return generation_of(self.last_raft_id)
 
     def begun_anew(self, generation: int) -> Cluster:
-        """Return the cluster in a new generation with one manager."""
+        """Return the cluster with its Raft IDs reset to the first ID of a new generation."""
         return msgspec.structs.replace(self, last_raft_id=first_id(generation))
 
     @property

@@ -11,7 +11,7 @@ from cluster.model.ids import ID_LENGTH, NodeId, id_from_int
 from cluster.model.spec_struct import ObjectStruct
 
 FEATURE: Final = "containers"
-"""What a node reports if it accepts requests for its tasks' containers."""
+"""The feature that a node reports if it accepts requests for its tasks' containers."""
 
 Reach = Literal["reads", "enters"]
 """Whether a request only shows a container, or gets into it or changes it."""
@@ -84,7 +84,7 @@ def is_privileged(command: Mapping[str, Any]) -> bool:
 def exec_id_on(node_id: NodeId, exec_id: str) -> str:
     """Return an ID from which every manager knows the node of a command.
 
-    It has hexadecimal digits only, like the engine's, of which it is a continuation.
+    It is the engine's ID followed by the node's ID, and has only hexadecimal digits.
     """
     return f"{exec_id}{int(node_id, 36):0{_NODE_DIGITS}x}"
 

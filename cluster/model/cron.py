@@ -74,7 +74,7 @@ def schedule_problem(schedule: str) -> str:
 
 @functools.lru_cache(maxsize=_CACHED_SCHEDULES)
 def runs_a_minute(schedule: str) -> int:
-    """Return how many times a schedule has in a minute that has any; 0 if it is invalid."""
+    """Return how often a schedule is due in its first active minute; 0 if it is invalid."""
     count = 0
     with suppress(ValueError):
         first = next_time(schedule, Timestamp(-1))
@@ -86,7 +86,7 @@ def runs_a_minute(schedule: str) -> int:
 
 
 def from_swarm_cronjob(schedule: str) -> str:
-    """Rewrite a valid schedule so that it has the days that swarm-cronjob's library gives it.
+    """Rewrite a valid schedule so that it runs on the same days as under swarm-cronjob.
 
     There ``*/2`` restricts a day field as a list does, so either field may match, and steps through
     the week end on Saturday.
@@ -123,7 +123,7 @@ def _next_s(fields: str, zone: tzinfo, after_s: int) -> int:
 
     try:
         for moment in CronSim(fields, datetime.fromtimestamp(after_s, zone)):
-            if moment.timestamp() > after_s:  # in a repeated hour it begins with the first pass
+            if moment.timestamp() > after_s:  # in a repeated hour, cronsim starts in the first pass
                 return int(moment.timestamp())
     except (CronSimError, TypeError, AssertionError) as error:  # the last two for "5L/2"
         problem = str(error).lower() if isinstance(error, CronSimError) else "bad day-of-week"

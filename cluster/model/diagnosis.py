@@ -99,7 +99,7 @@ class NetworkDiagnosis(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
 
 class TaskLimits(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """The size of a task's log if that has no limit, and its hard limit of open files, or 0."""
+    """The size of a task's unlimited log, and the task's hard limit of open files; else 0."""
 
     log_bytes: int = 0
     open_files: int = 0
@@ -145,7 +145,8 @@ def finding(
 ) -> Finding:
     """Return a problem of a node, of the node that has a volume, or of none.
 
-    It needs a `topic` if more than the numbers in its `headline` can change while it lasts.
+    The `topic` identifies the problem over time. By default it is the `headline` of the text
+    without numbers, so pass a topic if other words of the headline can change.
     """
     node_id = NodeId("")
     name = ""

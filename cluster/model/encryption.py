@@ -1,8 +1,8 @@
 """Network encryption: which networks use it, and the WireGuard status that a node reports.
 
-A network is encrypted if its VNI has `ENCRYPTED_VNI` set. Managers of every release store and send
-that number, and no kernel makes a vxlan device with it: so a node of a release without encryption
-cannot join such a network in plain text, whichever manager leads.
+A network is encrypted if its VNI (vxlan ID) has the bit `ENCRYPTED_VNI` set. Managers of every
+release store and send that number, and no kernel makes a vxlan device with it: so a node of a
+release without encryption cannot join such a network in plain text, whichever manager leads.
 """
 
 import binascii
@@ -92,7 +92,7 @@ def encryption_port(cluster_labels: Labels) -> int:
 
 
 def key_bytes(text: str) -> bytes:
-    """Decode a key; return nothing if the text is not the one way to write a key."""
+    """Decode a key; return b"" unless the text is a key in canonical base64."""
     try:
         key = binascii.a2b_base64(text)
     except ValueError:

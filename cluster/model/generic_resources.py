@@ -8,8 +8,9 @@ The device requests of a task, such as for GPUs, become such resources. A reques
 for certain names reserves them. A request for all devices of a kind reserves none: the container
 gets all devices of the node, also those that others use.
 
-A requested name may be an index from 0, as `nvidia-smi` shows it. Of named devices it stands for
-the one at that place in the node's list. Of counted ones it reserves one under that index.
+A requested name may be an index from 0, as `nvidia-smi` shows it. If the node has named devices,
+the index means the device at that place in the node's list. If it has only a number of devices, the
+task reserves one of them under that index.
 """
 
 from __future__ import annotations
@@ -48,7 +49,7 @@ class GenericPool:
 
     def __init__(self, resources: Iterable[GenericResource] = ()) -> None:
         self._declared = tuple(resources)
-        self._indexes: frozenset[tuple[str, str]] = frozenset()  # taken ones, after their kind
+        self._indexes: frozenset[tuple[str, str]] = frozenset()  # the taken (kind, index) pairs
         amounts = amounts_of(self._declared)
         self.numbers: dict[str, int] = dict(amounts.numbers)
         self.names: dict[str, tuple[str, ...]] = dict(amounts.names)
@@ -85,7 +86,7 @@ class GenericPool:
             free = [name for name in self._names_with(kind, allowed) if name not in wanted]
             chosen = sorted((*wanted, *free[:number]))
             taken += [_named(kind, name) for name in chosen]
-            self._drop_names(kind, chosen)
+            self._reserve_names(kind, chosen)
             counted = number - min(number, len(free))
             if counted:
                 taken.append(_discrete(kind, counted))
@@ -96,7 +97,7 @@ class GenericPool:
         """Subtract the resources of an existing task."""
         amounts = amounts_of(resources)
         for kind, names in amounts.names.items():
-            self._drop_names(kind, names)
+            self._reserve_names(kind, names)
         for kind, number in amounts.numbers.items():
             self.numbers[kind] = self.numbers.get(kind, 0) - number
 
@@ -110,6 +111,7 @@ class GenericPool:
         return {name if name in names else by_index.get(name, name) for name in amounts.names[kind]}
 
     def _is_free_index(self, kind: str, name: str) -> bool:
+        """Whether `name` is the index of a counted device that no task has reserved by index."""
         if not _INDEX.fullmatch(name) or (kind, name) in self._indexes:
             return False
         return int(name) < amounts_of(self._declared).numbers.get(kind, 0)
@@ -120,7 +122,8 @@ class GenericPool:
             return own
         return (*own, *(name for name in allowed.names.get(kind, ()) if name not in own))
 
-    def _drop_names(self, kind: str, gone: Collection[str]) -> None:
+    def _reserve_names(self, kind: str, gone: Collection[str]) -> None:
+        """Remove names from the free resources. An index of counted devices lowers their number."""
         for name in gone:
             if self._is_free_index(kind, name):
                 self._indexes |= {(kind, name)}

@@ -1,8 +1,8 @@
 """The hooks of a service: what runs before its container starts, after that, and before it stops.
 
-Each `pre_start` step has a container of its own.  For the executor that is the container of a task
-that `step_task` derives from the real one, so a step gets its networks, files and checks in the
-same way.  `post_start` and `pre_stop` run in the container of the task.
+Each `pre_start` step has a container of its own.  `step_task` derives a task for that container
+from the real task, so the executor gives a step its networks, files and checks like any task.
+`post_start` and `pre_stop` run in the container of the task.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -33,7 +33,7 @@ T = TypeVar("T", bound=msgspec.Struct)
 
 _SUFFIX: Final = ".pre_start."
 _TEMPLATE: Final = ("ContainerSpec", "LogDriver", "Resources")
-_OF_THE_SERVICE: Final = ("Configs", "Env", "Healthcheck", "Secrets")
+_INHERITED_MEMBERS: Final = ("Configs", "Env", "Healthcheck", "Secrets")
 """Members of ``ContainerSpec`` that a step cannot replace."""
 
 
@@ -89,8 +89,7 @@ def is_step(task_id: TaskId) -> bool:
 class Run(NamedTuple):
     """A container that nodes run for a service: its own, or that of a `pre_start` step.
 
-    `name` is for messages. `spec` is the service's with the settings of this container in place of
-    its own.
+    `name` is for messages. `spec` is the service's spec with the settings of this container.
     """
 
     name: str
@@ -100,8 +99,8 @@ class Run(NamedTuple):
 def runs_of(spec: ServiceSpec) -> Iterator[Run]:
     """Yield everything that nodes run for a service.
 
-    Who judges a service judges each of these alike, so that none is a way around a rule.
-    `post_start` and `pre_stop` run in the first, and are among its extensions.
+    Code that checks a service must check each of these, or a step could bypass a rule.
+    `post_start` and `pre_stop` run in the service's own container, which is yielded first.
 
     Raises:
         InvalidArgument: the settings of a step are invalid.
@@ -122,7 +121,7 @@ def step_spec(spec: TaskSpec, step: PreStartStep) -> TaskSpec:
     _check_members("template", step.template, _TEMPLATE)
     container = spec.container
     changes: Mapping[str, Any] = step.template.get("ContainerSpec") or {}
-    for name in _OF_THE_SERVICE:
+    for name in _INHERITED_MEMBERS:
         if name in changes:
             raise InvalidArgument(f"template.ContainerSpec.{name}: a step has that of its service")
     _check_members("template.ContainerSpec", changes, ContainerSpec.__struct_encode_fields__)

@@ -26,8 +26,9 @@ FEATURE: Final = "ipv6"
 """Marks a node that gives containers IPv6 addresses; see `NodeDescription.features`."""
 
 VNIS: Final = range(0x80000, 0x100000)
-"""The numbers of networks with IPv6. Older releases accepted ``EnableIPv6`` without effect, and
-gave none of these: such a network stays without IPv6, as its containers have no address."""
+"""The vxlan IDs of networks with IPv6. Older releases accepted ``EnableIPv6`` without effect, and
+gave out none of these IDs. Such a network stays without IPv6, as its containers have no address.
+"""
 
 NAMED: Final = "/ipv6"
 """Follows a network's name in `TaskExtensions.addresses`, for the task's IPv6 address."""
@@ -46,7 +47,7 @@ class Ipv6Subnet(ObjectStruct, frozen=True, kw_only=True, gc=False):
     is_alone: bool = False
 
     def address_of(self, ipv4: str) -> str:
-        """Return the IPv6 address of the member with an IPv4 address; neither has a length."""
+        """Return the IPv6 address for a member's IPv4 address; both without a prefix length."""
         return _computed(self.ip_range, ipv4)
 
     def ipv4_of(self, address: str, ipv4_subnet: str) -> str:

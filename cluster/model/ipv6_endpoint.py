@@ -10,13 +10,18 @@ from cluster.model.network_view import ADDRESS6_OPTION, NO_IPV4_OPTION
 
 _WITHOUT_IPV4_SINCE: Final = (1, 48)
 """The API version of Docker Engine 28. Older engines forward DNS queries over IPv4 only, so their
-containers keep an IPv4 address in every network; without IPv4 it reaches the resolver alone."""
+containers keep an IPv4 address in every network. In an IPv6-only network that address reaches only
+the resolver.
+"""
 
 
 def ipv6_options(
     ipv6: Ipv6Subnet | None, ipv4: str, named: str, api_version: tuple[int, int]
 ) -> dict[str, str]:
-    """Return the driver options of the endpoint with an IPv4 address, and a named IPv6 address."""
+    """Return the driver options that give an endpoint its IPv6 address.
+
+    That address is `named` if the user has chosen one, and else computed from `ipv4`.
+    """
     if ipv6 is None:
         return {}
     address = named or ipv6.address_of(ipv4.partition("/")[0])

@@ -7,7 +7,10 @@ from stack.engine_api.backup_policy import BackupPolicy, policy_in
 
 
 def policy_of(mount: Mount) -> BackupPolicy:
-    """Return the policy of a mount; earlier releases have stored any label unchecked."""
+    """Return the backup policy of a mount, or the default policy if its label is invalid.
+
+    Earlier releases have stored such labels without checking them.
+    """
     try:
         policy = policy_in(mount.volume_options.labels if mount.volume_options else None)
     except msgspec.DecodeError:

@@ -85,5 +85,8 @@ class Network(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="network", 
 
     @property
     def is_encrypted(self) -> bool:
-        """Whether its traffic between nodes is; an earlier release only stored the option."""
+        """Whether its traffic between nodes is encrypted.
+
+        The spec's option does not tell, because an earlier release stored it without effect.
+        """
         return self.allocation is not None and is_encrypted(self.allocation.vni)

@@ -68,8 +68,8 @@ class PeerNode(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """A node that the receiving one may exchange packets with, or that node itself.
 
     `index` is a number from 1 to 65535 that is unique among the members; `address` is the IP
-    address for other nodes, and `public_key` its key for WireGuard, "" if the leader has none. It
-    changes to `next_public_key` at any moment.
+    address for other nodes, and `public_key` its key for WireGuard, "" if the leader has none.
+    During a rotation the node may switch to `next_public_key` at any moment.
     """
 
     index: int
@@ -166,7 +166,7 @@ def as_ipv6(network: NetworkView) -> NetworkView:
 
 
 def by_family(network: NetworkView) -> tuple[NetworkView, ...]:
-    """Return a network once for each IP version that it carries, with the addresses of that."""
+    """Return a network once for each IP version that it carries, with that version's addresses."""
     if network.ipv6 is None:
         return (network,)
     return (network, as_ipv6(network)) if network.has_ipv4 else (as_ipv6(network),)
@@ -177,8 +177,9 @@ class PublishedPort(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     `host_ips` limits it to these addresses, on nodes that have them. Without `keeps_source` the
     server sees the address of the ingress node instead of the client's. `allow` is as in
-    `PortExtensions`. Nodes of the first release know neither that nor `addresses`, which takes the
-    place of `host_ips` if it is set: so `host_ips` is what these nodes may open to all.
+    `PortExtensions`. If `addresses` is set, it takes the place of `host_ips`. Nodes of the first
+    release know neither `allow` nor `addresses`, so `host_ips` has only the addresses that those
+    nodes may open to everybody.
     """
 
     protocol: Protocol
@@ -231,5 +232,5 @@ class NodeView(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     @property
     def all_networks(self) -> tuple[NetworkView, ...]:
-        """The networks, and last that of published ports."""
+        """The networks, followed by the ingress network if there is one."""
         return self.networks if self.ingress is None else (*self.networks, self.ingress.network)

@@ -48,19 +48,19 @@ def difference(old: NodeView | None, new: NodeView) -> ViewChange:
     """Return the difference from `old` to `new`."""
     before = {network.id: network for network in old.networks} if old else {}
     nodes, removed_nodes = _nodes_difference(old.nodes if old else (), new.nodes)
-    were = _addresses(old)
-    are = _addresses(new)
+    old_ips = _addresses(old)
+    new_ips = _addresses(new)
     ingress = None
     if new.ingress is not None:
-        was = old.ingress.network if old is not None and old.ingress is not None else None
-        ingress = _network_difference(was, new.ingress.network)
+        old_ingress = old.ingress.network if old is not None and old.ingress is not None else None
+        ingress = _network_difference(old_ingress, new.ingress.network)
     return ViewChange(
         header=_header(new),
         is_complete=old is None,
         nodes=nodes,
         removed_nodes=removed_nodes,
-        node_addresses=dict(are.items() - were.items()) if are is not were else {},
-        removed_addresses=tuple(were.keys() - are.keys()) if are is not were else (),
+        node_addresses=dict(new_ips.items() - old_ips.items()) if new_ips is not old_ips else {},
+        removed_addresses=tuple(old_ips.keys() - new_ips.keys()) if new_ips is not old_ips else (),
         networks=tuple(
             _network_difference(before.get(network.id), network)
             for network in new.networks
@@ -91,7 +91,8 @@ def merge(old: NodeView | None, change: ViewChange) -> NodeView:
 def only_adds_backends(old: NodeView, change: ViewChange) -> bool:
     """Return whether a change brings nothing but serving tasks to networks that the node has.
 
-    Not so for the ingress network: users try a published port as soon as its task runs.
+    A change of the ingress network never counts, because users try a published port as soon as its
+    task runs.
     """
     known = {network.id for network in old.networks}
     header = replace(_header(old), revision=change.header.revision)
@@ -115,11 +116,13 @@ def _merge_ingress(old: NodeView | None, change: ViewChange) -> IngressView | No
     ingress = change.header.ingress
     if ingress is None or change.ingress is None:
         return None
-    was = old.ingress.network if old is not None and old.ingress is not None else None
+    old_ingress = old.ingress.network if old is not None and old.ingress is not None else None
     addresses = {**_addresses(old), **change.node_addresses}
     for index in change.removed_addresses:
         addresses.pop(index, None)
-    return replace(ingress, network=_merge_network(was, change.ingress), node_addresses=addresses)
+    return replace(
+        ingress, network=_merge_network(old_ingress, change.ingress), node_addresses=addresses
+    )
 
 
 def _addresses(view: NodeView | None) -> Mapping[int, str]:
@@ -170,7 +173,7 @@ def _network_difference(old: NetworkView | None, new: NetworkView) -> NetworkCha
 
 
 def _unshared(old: tuple[T, ...], new: tuple[T, ...]) -> tuple[tuple[T, ...], tuple[T, ...]]:
-    """Return both without the objects that they share at their start and their end.
+    """Return `old` and `new` without the identical objects at their start and their end.
 
     A manager's views share the endpoints that have not changed, so few are left to compare.
     """

@@ -77,8 +77,8 @@ class NodeStatus(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The last status of a node that the dispatcher observed.
 
     `addr` is the IP address to which other nodes send the traffic of networks; see `Node.address`.
-    With `has_left` the node is down for good: its host can only join again as another one. With
-    `has_outage` it reports itself that its engine does not respond.
+    With `has_left` the node is down for good: its host can only join again as another node. With
+    `has_outage` the node itself reports that its engine does not respond.
     """
 
     state: NodeState = "unknown"
@@ -124,7 +124,7 @@ class Node(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="node", tag_fi
     ingress_address: str = ""  # its address in the ingress network
     volumes: tuple[NodeVolume, ...] | None = None  # None until it has reported them
     is_unreported: bool = False  # it has not reported them since the cluster was restored
-    # Of volumes of other nodes; reported with `volumes`.
+    # The backups that it keeps of other nodes' volumes; reported together with `volumes`.
     backups: tuple[VolumeBackup, ...] = msgspec.field(default=(), name="copies")
 
     @property
@@ -167,7 +167,7 @@ class Node(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="node", tag_fi
 
     @property
     def full_disks(self) -> tuple[str, ...]:
-        """A directory on each of its disks that is down to the reserve."""
+        """A directory on each of its disks that is nearly full."""
         return self.description.full_disks if self.description else ()
 
     @property

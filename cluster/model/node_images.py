@@ -11,7 +11,7 @@ from cluster.model.spec_struct import ObjectStruct
 class UsedImages(NamedTuple):
     """The images that services need now, and those that only a rollback would.
 
-    Each `spare` one has the encoded login at its registry, "" for none.
+    `spare` maps each image for a rollback to its encoded registry login, or to "".
     """
 
     needed: frozenset[str]
@@ -19,7 +19,7 @@ class UsedImages(NamedTuple):
 
     @property
     def all(self) -> frozenset[str]:
-        """Both."""
+        """The needed and the spare images."""
         return self.needed.union(self.spare)
 
 
@@ -33,7 +33,7 @@ class ImagesOrder(ObjectStruct, frozen=True, kw_only=True, gc=False):
     used: tuple[str, ...] = ()
     prune: bool = False
     spare: tuple[str, ...] = ()
-    pull: tuple[str, ...] = ()  # instead of all that, with `auth`; older nodes only count
+    pull: tuple[str, ...] = ()  # pull these with `auth` instead; older nodes only count
     auth: RegistryAuth | None = None
 
 

@@ -16,7 +16,11 @@ PathState = Literal["present", "missing", "unknown"]
 
 
 class PathsOrder(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """Absolute paths to look for, and for some the `stack.engine_api.path_identity` of a client."""
+    """Absolute paths for a node to look up.
+
+    `identities` says what some of these paths are on a client (`stack.engine_api.path_identity`),
+    so that the node can tell whether it has the same files.
+    """
 
     id: str = ""
     paths: tuple[str, ...] = ()
@@ -24,7 +28,7 @@ class PathsOrder(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
 
 class PathsReport(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """A state for each path of the order, and the paths that are the very files of the client."""
+    """A state for each path of the order, and the paths that are the same as the client's."""
 
     states: tuple[PathState, ...] = ()
     same: tuple[str, ...] = ()

@@ -23,7 +23,7 @@ class ObservedContainer(ObjectStruct, frozen=True, kw_only=True, gc=False):
     phase: Phase = "created"
     health: Health = "none"  # without a health check
     has_start_period: bool = False  # of its health check, from the spec or from the image
-    has_volume: bool = False  # that it writes to, or that its image declares
+    has_volume: bool = False  # it writes to a volume, or its image declares one
     pid: int = 0  # of its first process, 0 unless it runs
     exit_code: int | None = None
     cause: str = ""  # why it ended, beyond the exit code

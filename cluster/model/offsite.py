@@ -55,12 +55,14 @@ class Saved(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
 
 class Offsite(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """The setting of a cluster; written by `cluster.features.backups.rules.offsite`.
+    """A cluster's off-site settings; written by `cluster.features.backups.rules.offsite`.
 
-    `line` is the time from which this cluster writes there, 0 after a restore. Snapshots carry
-    it, or the later time at which a volume got other data, and only those of the present line are
-    ever removed. `keep` has restic's rules, such as {"daily": 7}. `older_nodes` still get the
-    credentials, as their release needs them; it is None if an older leader has stored the setting.
+    A line is a series of snapshots, identified by the time at which it began. `line` is when this
+    cluster began to write to the destination, and 0 after a restore. A snapshot carries that time,
+    or the later time at which its volume's data was replaced. Only snapshots of the present line
+    are ever removed. `keep` has restic's rules, such as {"daily": 7}. `older_nodes` still get the
+    credentials, as their release needs them; the member is None if an older leader has stored the
+    setting.
     """
 
     destination: Destination
@@ -76,7 +78,7 @@ class Offsite(ObjectStruct, frozen=True, kw_only=True, gc=False):
         return f"Offsite({self.destination!r})"
 
     def for_node(self, name: str) -> Destination:
-        """Return the repository of a volume with a password that opens no other one."""
+        """Return the repository of a volume with a password that opens no other repository."""
         password = hmac.new(self.key.encode(), name.encode(), "sha256").hexdigest()
         return replace(self.destination.repository(name), password=password)
 

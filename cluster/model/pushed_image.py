@@ -32,9 +32,9 @@ _PREFIX: Final = "token "  # of the author, if it is a deploy token
 class PushedImage(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """A name under which an image was pushed, and the digest of its manifest.
 
-    What a deploy token has pushed counts for its `stacks` only, which the record keeps: the token
-    may be removed. Managers of older releases drop that member; until a newer one has added it
-    again, `author` still says which token it was.
+    An image that a deploy token has pushed applies only to that token's `stacks`. The record stores
+    them, because the token may be removed. Managers of older releases drop that member. Until a
+    newer manager has added it again, `author` still names the token.
 
     Records of several managers are merged by taking the later of both timestamps, and the stacks of
     both, so that their order does not matter.
@@ -47,7 +47,7 @@ class PushedImage(ObjectStruct, frozen=True, kw_only=True, gc=False):
     size_bytes: int = 0
     author: str = ""
     platforms: tuple[Platform, ...] = ()
-    stacks: tuple[str, ...] = ()  # as a token names them, with *; of an administrator none
+    stacks: tuple[str, ...] = ()  # the token's patterns; empty if an administrator pushed it
 
     @property
     def token(self) -> str:
@@ -61,7 +61,7 @@ class PushedImage(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     @property
     def is_packs(self) -> bool:
-        """Whether it is no image, but the packs of a project's large path."""
+        """Whether it is no image, but the content of a project's large mounted path."""
         return self.name.startswith(REPOSITORIES) and self.is_stored
 
     @property
@@ -70,10 +70,10 @@ class PushedImage(ObjectStruct, frozen=True, kw_only=True, gc=False):
         return self.pushed_at > self.removed_at
 
     def cleaned(self) -> PushedImage:
-        """Return a small record that can be shown, whatever this one contains.
+        """Return the record with a valid name, and without invalid or excess platforms.
 
-        Earlier releases took any text as a name. Nobody finds such an image by it any more, but
-        services may run the image.
+        Earlier releases took any text as a name. Such an image can no longer be found by its name,
+        but services may still run it.
         """
         name = self.name
         platforms = self.platforms

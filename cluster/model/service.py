@@ -35,10 +35,10 @@ from stack.engine_api.well_known import STOPPED_CONSTRAINT, STOPPED_LABEL
 class TaskExtensions(ExtensionStruct, frozen=True, kw_only=True, gc=False):
     """The settings of a task that the Engine API has no member for.
 
-    They come from the service's extension label (`stack.engine_api.extensions.Extensions`). The
-    task has them as typed members, so that agents do not parse the label, and a changed setting
-    replaces tasks. `addresses` are the task's fixed addresses by network name, for the allocator;
-    the agent applies all others.
+    They come from the service's extension label, which holds such settings as JSON
+    (`stack.engine_api.extensions.Extensions`). The task has them as typed members, so that agents
+    do not parse the label, and a changed setting replaces tasks. `addresses` are the task's fixed
+    addresses by network name, for the allocator; the agent applies all others.
     """
 
     container: ContainerExtensions = ContainerExtensions()
@@ -63,7 +63,7 @@ FailureAction = Literal["pause", "continue", "rollback"]
 DEFAULT_RESTART_DELAY_NS = 5 * SECOND_NS
 DEFAULT_MONITOR_NS = 5 * SECOND_NS
 DEFAULT_STOP_GRACE_PERIOD_NS = 10 * SECOND_NS
-_STOPPED_DIGITS: Final = 3  # nothing checks the label, and work is done for each slot
+_STOPPED_DIGITS: Final = 3  # the label is unchecked, and each slot costs work
 
 
 class RestartPolicy(SpecStruct, frozen=True, kw_only=True, gc=False):
@@ -287,11 +287,12 @@ class Service(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="service", 
 
     Writers: `spec`, `previous_spec`, `spec_version` the API's commands, and the rolling update
     when it rolls back; `update_status` the rolling update, and the command that begins a
-    rollback; `job_iteration` and `job_began_at` the commands; the credentials as the specs they
-    belong to; `endpoint` the commands for ports, the allocator for addresses; `timetable` the
-    commands and the reconciler of schedules, which also counts the iterations of such a service;
-    `follows_storage` and `shares_paths` the transaction that stores a spec; `anonymous_targets`
-    that one and `cluster.locality.anonymous`; `nodes_with_paths` a deployment.
+    rollback; `job_iteration` and `job_began_at` the commands; the credentials whoever writes the
+    spec they belong to; `endpoint` the commands for ports, the allocator for addresses; `timetable`
+    the commands and the reconciler of schedules, which also counts the iterations of such a
+    service; `follows_storage` and `shares_paths` the transaction that stores a spec;
+    `anonymous_targets` that transaction and `cluster.locality.anonymous`; `nodes_with_paths` a
+    deployment.
     """
 
     id: ServiceId
@@ -312,7 +313,11 @@ class Service(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="service", 
     nodes_with_paths: tuple[NodeId, ...] = ()  # that had its absolute paths, if not all nodes did
 
     def login_for(self, spec: ServiceSpec, former: RegistryAuth | None) -> RegistryAuth | None:
-        """Return the login for a rollback to `spec`; its `former` one may have expired."""
+        """Return the registry login for a rollback to `spec`.
+
+        The current login is preferred if the registry is the same, as the `former` login may have
+        expired.
+        """
         is_same = registry_host(spec.image) == registry_host(self.spec.image)
         return (self.registry_auth if is_same else None) or former
 
@@ -336,7 +341,7 @@ def task_extensions(
 
 
 def numbers_of(port: PortConfig | PortExtensions) -> tuple[int, int, str]:
-    """Return what a port in a service's spec and the settings that belong to it have in common."""
+    """Return target port, published port and protocol, which match a port to its settings."""
     if isinstance(port, PortConfig):
         return port.target_port, port.published_port, port.protocol or "tcp"
     return port.target, port.published, port.protocol

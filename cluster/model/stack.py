@@ -47,7 +47,8 @@ class Rollout(ObjectStruct, frozen=True, kw_only=True, gc=False):
     If it fails, all services return to the revision `former`. If that is 0, there was none, and the
     objects of the deployment are removed. `began_at` is when the present state began,
     `steady_since` when all services had started (0 if not), or when it succeeded. `failure`,
-    `reason` and `task_id` describe a failure. The surplus objects are removed after success.
+    `reason` and `task_id` describe a failure. The `surplus_` objects are no longer in the stack's
+    files, and are removed after success.
     """
 
     revision: int
@@ -69,7 +70,7 @@ class Rollout(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     @property
     def is_pruning(self) -> bool:
-        """Whether it succeeded and surplus networks wait for tasks of removed services."""
+        """Whether it succeeded ("held"), and its surplus networks still wait to be removed."""
         return self.state == "held" and bool(self.surplus_networks)
 
     @property

@@ -52,7 +52,10 @@ class TaskStatus(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
 
 class Stay(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """Keeps a task of a removed service, with its names and virtual IPs, for removed dependents."""
+    """Keeps the task of a removed service running while its removed `dependents` still stop.
+
+    The service's names and virtual IPs stay with the task.
+    """
 
     dependents: tuple[ServiceId, ...] = ()
     virtual_ips: tuple[VirtualIp, ...] = ()
@@ -67,7 +70,7 @@ class OneOff(ObjectStruct, frozen=True, kw_only=True, gc=False):
     is_detached: bool = False
     ends_with_stack: bool = False  # its stack had services when it was created
     is_sole_writer: bool = False  # it has the command of a service whose data takes one writer
-    shares_paths: bool = False  # as that service
+    shares_paths: bool = False  # copied from that service
     has_service: bool = False  # that service was deployed when the task was created
 
 
@@ -105,9 +108,9 @@ class Task(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="task", tag_fi
     networks: tuple[NetworkAttachment, ...] = ()  # its addresses, released when it ends
     default_log_driver: Driver | None = None  # of the cluster, if its spec has none
     steps: tuple[int, ...] = ()  # the numbers, from 0, of the `pre_start` steps that it runs
-    stay: Stay | None = None  # it counts while the task is wanted
+    stay: Stay | None = None  # applies only while the task is wanted
     one_off: OneOff | None = None
-    anonymous_targets: tuple[str, ...] = ()  # of the anonymous volumes with data of its slot
+    anonymous_targets: tuple[str, ...] = ()  # where its slot has data in anonymous volumes
 
     @property
     def is_of_job(self) -> bool:

@@ -36,7 +36,7 @@ class Run(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
 
 class Timetable(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """What a service has while the cluster follows its schedule."""
+    """The next time and the recent runs of a service whose schedule the cluster follows."""
 
     schedule: str = ""  # from which `next_at` was calculated
     next_at: Timestamp = Timestamp(0)  # 0 while it is paused, or has a `problem`
@@ -63,12 +63,12 @@ class Timetable(ObjectStruct, frozen=True, kw_only=True, gc=False):
         return last if last is not None and last.outcome != "completed" else None
 
     def with_run(self, run: Run) -> Timetable:
-        """Return the timetable with a new run, or with a new state of the one with its number."""
+        """Return the timetable with `run` added, or in place of the run with the same number."""
         if run.number and any(one.number == run.number for one in self.runs):
             runs = [run if one.number == run.number else one for one in self.runs]
         else:
             runs = [*self.runs, run]
-        if len(runs) > KEPT_RUNS:  # skipped ones never push out the one that they waited for
+        if len(runs) > KEPT_RUNS:  # drop the oldest run, unless it is the last that was started
             del runs[1 if runs[0] == self.last_started else 0]
         succeeded_at = run.ended_at if run.outcome == "completed" else self.succeeded_at
         return replace(self, runs=tuple(runs), succeeded_at=succeeded_at)
@@ -84,7 +84,7 @@ class Schedule(NamedTuple):
 
 
 def schedule_of(labels: Labels) -> Schedule | None:
-    """Return the schedule in the labels of a service; the own key comes first."""
+    """Return the schedule in the labels of a service; our own key precedes swarm-cronjob's."""
     if own := schedule_in(labels):
         return Schedule(own)
     if labels.get(f"{CRONJOB}enable") not in _TRUE:

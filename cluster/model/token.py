@@ -1,6 +1,7 @@
 """Deploy tokens: credentials that can only deploy certain stacks, or that can only read.
 
-`cluster.commands.tokens` creates and authenticates them.
+`cluster.commands.tokens` creates and authenticates them. A remote token also includes the managers'
+addresses and key fingerprint, so that a pipeline needs nothing else to connect.
 """
 
 from __future__ import annotations
@@ -42,12 +43,13 @@ READ_ONLY: Final = "read-only"
 
 _DISABLED: Final = "disabled:"
 _READER: Final = "reader:"
-"""Before the digest of a read-only token: managers of releases that do not know the kind find that
-no secret matches it, and so refuse its holder instead of taking him for one who deploys."""
+"""The prefix of a read-only token's digest. For managers of releases without read-only tokens no
+secret matches such a digest, so they refuse the token instead of letting it deploy.
+"""
 
 
 class RemoteKey(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """The TLS key that managers use on the port for remote tokens; all of these have the same."""
+    """The TLS key that managers use on the port for remote tokens, which all share this key."""
 
     certificate_pem: str
     key_pem: str

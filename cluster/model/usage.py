@@ -16,7 +16,7 @@ FEATURE: Final = "usage"
 
 STEP_S: Final = 15
 LONG_STEP_S: Final = 120
-"""Nodes keep a mean for each step: for the short ones an hour long, for the long ones a day."""
+"""Nodes keep the mean of each short step for an hour, and of each long step for a day."""
 
 SHORT_HISTORY_S: Final = 3600
 LONG_HISTORY_S: Final = 24 * 3600
@@ -137,7 +137,7 @@ class UsageCounters(ObjectStruct, frozen=True, kw_only=True, gc=False):
 class UsageTimes(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The times of a history: `count` steps from `start`, in seconds since 1970.
 
-    `start` is a multiple of `step_s`, and that one of `STEP_S`.
+    `start` is a multiple of `step_s`, which is a multiple of `STEP_S`.
     """
 
     start: int

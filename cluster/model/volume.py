@@ -2,6 +2,9 @@
 
 A volume with the local driver exists on each node separately. `volume_mounts` says which tasks need
 the data of one, and `cluster.locality.places` where they may run.
+
+The home of a volume is the node that has its current data. A mirror is a local copy of a volume,
+from which transfers and backups read while the containers run on.
 """
 
 from collections.abc import Mapping
@@ -23,7 +26,7 @@ BACKUPS_FEATURE: Final = "copies"
 """What a node reports if it makes and keeps backups."""
 
 UNWRITTEN: Final = ("given", "empty")
-"""The contents of a volume in which nothing is lost."""
+"""The values of `content` for a volume that no container has written to."""
 
 DUMP_FILE: Final = "dump"
 PENDING_DUMP: Final = ".stackyard-dump"  # beside a volume's data, until that is restored from it
@@ -78,15 +81,19 @@ class VolumeHold(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     @property
     def is_open(self) -> bool:
-        """Whether tasks still run that are bound to the volume and would continue after a stop."""
+        """Whether the hold names no node, and so stops no tasks.
+
+        Tasks that are bound to the volume and have a restart policy other than "none" may still be
+        placed.
+        """
         return not self.node_id
 
 
 class VolumeBackup(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """A complete backup of a volume that a node keeps: the data from `same_since` to `taken_at`.
 
-    The leader lets `taken_at` only grow, whatever its clock does. Volumes of one run get the
-    same. `digest` is that of `cluster.features.backups.node.checksums`.
+    The leader lets `taken_at` only grow, whatever its clock does. The volumes of one backup run get
+    the same `taken_at`. `digest` is that of `cluster.features.backups.node.checksums`.
     """
 
     volume: str
@@ -118,7 +125,10 @@ class FrozenVolume(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
 
 class RestoreTest(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """The last restore test of a volume; from `worked_at` on, the last one that worked."""
+    """The last restore test of a volume.
+
+    `at` and `error` describe the last test. The other members describe the last test that passed.
+    """
 
     at: Timestamp = Timestamp(0)
     error: str = ""
@@ -157,8 +167,8 @@ class VolumeHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
     doubt: HomeDoubt | None = None
     hold: VolumeHold | None = None
     former_nodes: tuple[NodeId, ...] = msgspec.field(default=(), name="copies")
-    generation: int = 0  # when this data was first backed up; tells it from replaced data
-    mark: str = ""  # tells the volume's directory from one that was made anew
+    generation: int = 0  # when this data was first backed up; differs for replaced data
+    mark: str = ""  # distinguishes the volume's directory from a recreated directory
     origin: VolumeBackup | None = None  # the backup that the data was restored from
     keepers: tuple[NodeId, ...] = ()  # the nodes that backups were sent to
     backup_error: str = msgspec.field(default="", name="copy_error")  # of the last backup run
@@ -180,7 +190,8 @@ class AnonymousVolume(ObjectStruct, frozen=True, kw_only=True, gc=False):
 class PathHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The node on which a service has the data of a writable bind mount.
 
-    It outlives the service, as the data does. Until it `is_used`, no task has run there with it.
+    It outlives the service, as the data does. `is_used` says that a task has run there with the
+    mount.
     """
 
     stack: str
@@ -192,7 +203,7 @@ class PathHome(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
 
 class Measures(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """The bytes of some volumes of a node, and how many more its disk takes."""
+    """The sizes of some volumes of a node, and the room that is left on its disk."""
 
     sizes: Mapping[str, _Bytes] = {}
     room_bytes: _Bytes = 0

@@ -36,8 +36,8 @@ def mounted_volumes(
 ) -> Iterator[MountedVolume]:
     """Yield the named local volumes among the mounts of a task; not those that may begin empty.
 
-    Names that depend on the node or on the single task are left out: each has its own volume.
-    `labels` are those of the service.
+    Names that depend on the node or the single task are left out, as each node or task then has its
+    own volume. `labels` are those of the service.
     """
     for mount in filter(has_own_data, mounts):
         found = lasting_name(
@@ -50,11 +50,11 @@ def mounted_volumes(
 def lasting_name(
     source: str, *, slot: int, service_id: str, service_name: str, labels: Labels
 ) -> MountedVolume | None:
-    """Fill the source of a mount; None if it depends on the node or on the single task."""
+    """Expand a mount's source; None if the name depends on the node or on the single task."""
     if "{{" not in source:
         return MountedVolume(source, is_of_slot=False)
     values = {".Service.ID": service_id, ".Service.Name": service_name, ".Task.Slot": str(slot)}
-    return _simple_name(source, values) or _other_name(source, values, labels)
+    return _simple_name(source, values) or _general_name(source, values, labels)
 
 
 def _simple_name(source: str, values: Mapping[str, str]) -> MountedVolume | None:
@@ -63,7 +63,7 @@ def _simple_name(source: str, values: Mapping[str, str]) -> MountedVolume | None
     return None if "{{" in name else MountedVolume(name, is_of_slot=".Task.Slot" in source)
 
 
-def _other_name(source: str, values: Mapping[str, str], labels: Labels) -> MountedVolume | None:
+def _general_name(source: str, values: Mapping[str, str], labels: Labels) -> MountedVolume | None:
     """Fill any template; None if the name depends on the node or on the single task.
 
     What a name depends on is found by trial: by whether it changes with those values.
@@ -98,16 +98,17 @@ def volumes_of(task: Task, only: Mount | None = None) -> Iterator[MountedVolume]
 def volumes_of_service(service: Service) -> frozenset[str]:
     """Return the names of a service's local volumes, for each of its slots.
 
-    A service that is scaled to 0 still needs those of its first one.
+    A service that is scaled to 0 still needs the volumes of its first slot.
     """
     slots = slots_of(service)
     return frozenset(volume.name for slot in slots for volume in volumes_of_slot(service, slot))
 
 
 def slots_of(service: Service) -> Sequence[int]:
-    """Return the slots that may differ in their storage, without a look at tasks; at least one.
+    """Return the slots whose storage may differ, judged by the service alone; at least one.
 
-    Those of a service that is stopped count too.
+    If all slots have the same storage, slot 1 stands for all. A stopped service counts with the
+    replicas that it had before.
     """
     spec = service.spec
     if spec.is_global or not (service.anonymous_targets or _has_templates(spec)):
@@ -245,6 +246,7 @@ def _has_templates(spec: ServiceSpec) -> bool:
 
 
 def _role(mount: Mount) -> str:
+    """Return what the volume's label declares it to be, such as `SCRATCH` or `SHARED`."""
     return _labels(mount).get(VOLUME_LABEL, "")
 
 

@@ -1,4 +1,9 @@
-"""The stored values and constants of failover, and of restoring volumes from backups."""
+"""The stored values and constants of failover, and of restoring volumes from backups.
+
+A lease is the leader's permission for a node to keep running containers on volumes with
+`failover_after`. To set a volume aside is to keep it under another name, after it was recovered on
+another node.
+"""
 
 from typing import Annotated, Final
 
@@ -19,7 +24,7 @@ LEASE_VOLUMES: Final = 5000
 
 
 class LeftVolume(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """A volume that was recovered without its node, where it gets the name `aside` in time."""
+    """A volume left on a lost node after a recovery; that node later renames it to `aside`."""
 
     name: str
     node_id: NodeId
@@ -28,6 +33,6 @@ class LeftVolume(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
 
 class Lease(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """The volumes with which a node asks to go on, and in the response those with which it may."""
+    """The volumes that a node asks to keep using; in the response, those that it may use."""
 
     volumes: Annotated[frozenset[str], msgspec.Meta(max_length=LEASE_VOLUMES)] = frozenset()

@@ -1,7 +1,7 @@
 """Validates a task's container, its mounts and files, and its resources.
 
-`services` applies them to a service and to each of its steps. Problems never show the value of an
-environment variable.
+`services` applies these rules to a service and to each of its `pre_start` steps. Problems never
+show the value of an environment variable.
 """
 
 import re
@@ -105,7 +105,7 @@ def _of_variable(place: str, text: str) -> Iterator[Problem]:
 
 
 def _of_mount_templates(place: str, mount: Mount) -> Iterator[Problem]:
-    """Check the templates of a mount, and its target, which may begin with one."""
+    """Check the templates of a mount, and its target, which may begin with a template."""
     yield from _of_template(f"{place}.Source", mount.source)
     yield from _of_template(f"{place}.Target", mount.target)
     if (volume := mount.volume_options) is not None:

@@ -2,7 +2,7 @@
 
 Each rule stands for a refusal by both Docker Engine 20.10 and 28, their runtime, or the executor;
 tests ask both engines. What only some engines or nodes refuse is left to them. Earlier releases
-have accepted these settings, so a service that has one may keep it (`services`).
+have accepted these settings, so a service that has such a setting may keep it (`services`).
 """
 
 from collections.abc import Iterator
@@ -47,10 +47,10 @@ _ULIMITS: Final = (
     "rss", "rtprio", "rttime", "sigpending", "stack",
 )  # fmt: skip
 
-_OWN_SYSCTLS: Final = (
+_PER_CONTAINER_SYSCTLS: Final = (
     "fs.mqueue.", "kernel.domainname", "kernel.msg", "kernel.sem", "kernel.shm",
 )  # fmt: skip
-"""How those begin that each container has for itself, among the ones of fs, kernel and vm."""
+"""The prefixes of the sysctls in fs, kernel and vm that each container has for itself."""
 
 _SECURITY_OPTIONS: Final = (
     "apparmor", "disable", "label", "no-new-privileges", "seccomp", "systempaths",
@@ -59,16 +59,16 @@ _SECURITY_OPTIONS: Final = (
 
 _PROPAGATIONS: Final = ("private", "rprivate", "shared", "rshared", "slave", "rslave")
 _VOLUME_OPTIONS: Final = ("device", "o", "size", "type")
-_LOG_FILES: Final = ("json-file", "local")
+_FILE_LOG_DRIVERS: Final = ("json-file", "local")
 _LOG_OPTIONS: Final = (
     "cache-compress", "cache-disabled", "cache-max-file", "cache-max-size", "compress", "env",
     "env-regex", "labels", "labels-regex", "max-buffer-size", "max-file", "max-size", "mode", "tag",
 )  # fmt: skip
-"""Those of the driver json-file; local has some of them."""
+"""The options of the log driver json-file. The driver local has some of them."""
 
 
 def engine_problems(template: TaskSpec) -> Iterator[Problem]:
-    """Yield what keeps every task of a template from starting; it has its `extensions`."""
+    """Yield what keeps every task of a template from starting. Its `extensions` must be set."""
     container = template.container
     assert template.extensions is not None
     settings = template.extensions.container
@@ -138,7 +138,7 @@ def _of_sysctls(
         return
     of_the_node = ("fs.", "kernel.", "vm.", *(("net.",) if is_in_host_network else ()))
     for name in container.sysctls or ():
-        if name.startswith(of_the_node) and not name.startswith(_OWN_SYSCTLS):
+        if name.startswith(of_the_node) and not name.startswith(_PER_CONTAINER_SYSCTLS):
             text = f"{shown(name)} applies to the whole node: set it there, and leave it out here"
             yield f"{CONTAINER}.Sysctls[{name!r}]", text
 
@@ -224,7 +224,7 @@ def _of_volume(place: str, mount: Mount) -> _Found:
 
 
 def _of_logging(driver: Driver) -> _Found:
-    if driver.name not in _LOG_FILES:
+    if driver.name not in _FILE_LOG_DRIVERS:
         return
     for name, value in (driver.options or {}).items():
         place = f"TaskTemplate.LogDriver.Options[{name!r}]"

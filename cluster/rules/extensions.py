@@ -1,7 +1,7 @@
 """Decodes the service label that carries settings which the Engine API has no member for.
 
-Unlike a body of the Engine API its JSON is taken exactly: the names are ours, and a member that
-this version does not know is an error, because dropping it would run another application.
+Unlike a body of the Engine API, the label's JSON is decoded strictly. A member that this version
+does not know is an error, because without it the service would run differently than intended.
 """
 
 import types
@@ -48,7 +48,7 @@ def decode_extensions(labels: Mapping[str, str]) -> Extensions:
 
 
 def member_problems(tree: Any, kind: Any, place: str) -> Iterator[Problem]:
-    """Tell of members that a structure does not have, and of words that are not allowed.
+    """Yield a problem for each unknown member, and for each word that is not allowed.
 
     The conversion of `tree` to `kind` reports other wrong types.
     """

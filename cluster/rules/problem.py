@@ -29,9 +29,9 @@ _SHOWN: Final = 40
 class Problem(msgspec.Struct, frozen=True):
     """What is wrong with the member of a request at `place`, such as ``EndpointSpec.Ports[0]``.
 
-    `text` has the value, unless that may be secret, and the way out. `message` is the API's error
-    where that is not place and text. With `may_stay` an earlier release has accepted it, so that a
-    service that has it already can be updated.
+    `text` names the value, unless that may be secret, and the remedy. `message` replaces the API's
+    usual error "PLACE: TEXT". `may_stay` marks a setting that an earlier release has accepted: a
+    service that already has the setting can still be updated.
 
     `subject` is the kind and name of the object with which `message` begins, if it does so.
     `bad_name` is the name that the problem is about, if that has a wrong form.
@@ -60,7 +60,7 @@ class Problem(msgspec.Struct, frozen=True):
 
 
 def unplaced(place: str, text: str, kind: Kind = "invalid") -> Problem:
-    """Return a problem of which the API's error does not name the place, as Docker Swarm's."""
+    """Return a problem whose API error omits the place, as Docker Swarm's error does."""
     return Problem(place, text, kind, message=text)
 
 

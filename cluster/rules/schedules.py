@@ -16,7 +16,7 @@ from cluster.rules.problem import Problem
 
 
 def schedule_problems(schedule: str) -> Iterator[Problem]:
-    """Yield what is wrong with the own key."""
+    """Yield what is wrong with the value of ``x-stack.schedule``."""
     if schedule:
         from cluster.model.cron import schedule_problem  # `stack` starts faster without it
 
@@ -25,7 +25,7 @@ def schedule_problems(schedule: str) -> Iterator[Problem]:
 
 
 def request_problem(request: object) -> str:
-    """Return the `label_problem` of a service in the API's JSON; "" if that is invalid."""
+    """Return the `label_problem` of a service in the API's JSON; "" if the JSON is invalid."""
     try:
         return label_problem(msgspec.convert(request, ServiceSpec))
     except msgspec.ValidationError:

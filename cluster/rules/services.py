@@ -6,6 +6,9 @@ setting that the cluster does not support is rejected, not dropped.
 
 `containers` has the rules of the container, `engine_limits` what an engine would refuse.
 `cluster.commands.service_validation` adds what depends on the cluster's state.
+
+The extension label is a service label whose JSON holds the settings that the Engine API has no
+member for. A step is a `pre_start` step, which runs in a container of its own.
 """
 
 import re
@@ -77,7 +80,8 @@ _NAME: Final = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9_.-]*[a-zA-Z0-9])?")
 def service_problems(spec: ServiceSpec, former: ServiceSpec | None = None) -> Iterator[Problem]:
     """Yield the problems of a spec whose values `value_checks` has checked.
 
-    `former` is the service's present spec: what an earlier release has accepted there may stay.
+    `former` is the service's present spec. A problem with `may_stay` is not reported if `former`
+    has it too, as an earlier release has accepted that setting.
     """
     kept: set[str] | None = None
     for problem in _problems(spec, former):
@@ -448,7 +452,7 @@ def _of_hooks(extensions: Extensions, template: TaskSpec) -> Iterator[Problem]:
 
 
 def _of_step(place: str, step: PreStartStep, template: TaskSpec) -> Iterator[Problem]:
-    """Check a step as a service with its settings; those of the service have been checked."""
+    """Check a step's own settings like a service's. The inherited ones are checked already."""
     from cluster.model.hooks import step_spec  # `stack` starts faster without it
 
     for member, text in setting_problems(step.container):

@@ -2,7 +2,7 @@
 
 `services` calls this module first. Names have the form that Docker Engines accept; the limits are
 far above what a service needs, and keep managers from work that grows faster than the request. An
-earlier release may have accepted what they refuse.
+earlier release may have accepted what these rules refuse.
 """
 
 import re
@@ -79,7 +79,7 @@ def form_problems(value: object, place: str = "") -> Iterator[Problem]:
 
 
 def _names(part: msgspec.Struct) -> Iterator[tuple[str, str, Form]]:
-    """Yield the names in a part of a spec, each after its member; those with templates too."""
+    """Yield member, name and required form for each name in a part of a spec."""
     match part:
         case Mount(type="volume"):
             options = part.volume_options

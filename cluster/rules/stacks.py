@@ -18,10 +18,10 @@ from cluster.rules.value_checks import readable, value_problems
 
 Json = Mapping[str, Any]
 Found = Iterator[tuple[str, int, Problem]]
-"""Problems, each after the kind of its object and the number of that among the requests."""
+"""Triples of an object's kind, its index among the requests of that kind, and a problem."""
 
-_MOST_OF_ONE: Final = 100
-"""Problems of one object; a range of ports may have one for each port."""
+_MAX_PROBLEMS_PER_OBJECT: Final = 100
+"""The limit is needed because a range of ports may have a problem for each port."""
 
 
 def stack_problems(requests: Mapping[str, Iterable[Json]], present: Iterable[Json] = ()) -> Found:
@@ -30,7 +30,7 @@ def stack_problems(requests: Mapping[str, Iterable[Json]], present: Iterable[Jso
     `present` are the specs of the stack's services in the cluster.
     """
     former = {spec["Name"]: spec for spec in present}
-    misnamed: set[str] = set()  # not told again for each service that uses them
+    misnamed: set[str] = set()  # not reported again for each service that uses them
     networks: dict[int, NetworkSpec] = {}
     services: dict[int, ServiceSpec] = {}
     for kind, trees in requests.items():
@@ -43,7 +43,7 @@ def stack_problems(requests: Mapping[str, Iterable[Json]], present: Iterable[Jso
                 yield kind, number, Problem(place, text)
                 continue
             for problems in (value_problems(spec), _problems(spec, former.get(spec.name))):
-                for _, problem in zip(range(_MOST_OF_ONE), problems, strict=False):
+                for _, problem in zip(range(_MAX_PROBLEMS_PER_OBJECT), problems, strict=False):
                     if problem.place == "Name":
                         misnamed.add(spec.name)
                     if problem.bad_name not in misnamed:
@@ -97,7 +97,7 @@ def _of_ports(services: Mapping[int, ServiceSpec]) -> Found:
 
 
 class _GivenSubnet(NamedTuple):
-    """A subnet, with the positions of its network in the stack and of its entry in that."""
+    """A subnet, with the index of its network in the stack and its index in ``IPAM.Config``."""
 
     subnet: Any  # of `ipaddress`, which is imported late
     network_number: int

@@ -28,7 +28,7 @@ def storage_problems(spec: ServiceSpec) -> Iterator[Problem]:
     for number, mount in enumerate(mounts_of(spec.task_template)):
         if not is_shared(mount):
             continue
-        if text := _against_sharing(spec, mount):
+        if text := _why_not_shareable(spec, mount):
             place = f"{CONTAINER}.Mounts[{number}].VolumeOptions.Labels.{VOLUME_LABEL}.shared"
             yield Problem(place, text, "limit")
     try:
@@ -65,7 +65,7 @@ def project_problems(settings: ContainerExtensions, container: ContainerSpec) ->
             yield Problem(f"{place}.volume", text)
 
 
-def _against_sharing(spec: ServiceSpec, mount: Mount) -> str:
+def _why_not_shareable(spec: ServiceSpec, mount: Mount) -> str:
     """Return why the tasks of a service cannot share a volume on one node; "" if they can."""
     driver = mount.volume_options.driver_config if mount.volume_options is not None else None
     if not mount.source or any(part in mount.source for part in (".Node.", ".Task.")):

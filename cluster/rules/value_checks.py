@@ -1,8 +1,8 @@
 """Checks the numbers and strings of decoded payloads against limits that hold for every member.
 
-Python's integers are unbounded, but clients, written in Go, read them into 32 or 64 bits: one
-larger number would keep them from reading any list that contains it. A NUL character ends a string
-for the kernel, so no container could be created with it.
+Python's integers are unbounded, but clients, written in Go, read them into 32 or 64 bits: a single
+larger number would keep those clients from reading any list that contains it. A NUL character ends
+a string for the kernel, so no container could be created with it.
 
 This module matches text of msgspec.
 """
