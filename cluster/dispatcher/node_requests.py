@@ -87,13 +87,16 @@ class NodeRequests:
         """Receive responses, and notice lost nodes, until cancelled."""
         async with self._store.subscribe() as feed, TaskGroup() as group:
             self._group = group
-            async for committed in feed:
-                for change in committed.changes:
-                    item = change.item
-                    if isinstance(item, Node) and (
-                        isinstance(change, Deleted) or item.status.state == "down"
-                    ):
-                        self._lose(item)
+            try:
+                async for committed in feed:
+                    for change in committed.changes:
+                        item = change.item
+                        if isinstance(item, Node) and (
+                            isinstance(change, Deleted) or item.status.state == "down"
+                        ):
+                            self._lose(item)
+            finally:
+                self._group = None  # a group that is ending takes no more tasks
 
     @asynccontextmanager
     async def open(

@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import AsyncIterator
 from contextlib import aclosing
 from pathlib import Path
 
 import pytest
 
 from cluster.dispatcher.node_requests import NodeRequests
-from cluster.errors import FailedPrecondition
+from cluster.errors import FailedPrecondition, NotFound
 from cluster.features.volumes.steps import Measure
 from cluster.model.container_request import FEATURE as CONTAINERS
 from cluster.model.ids import NodeId
 from cluster.model.node_step import NodeStep
 from cluster.model.volume import FEATURE
-from cluster.rpc.messages import Empty, LineOrder
+from cluster.rpc.messages import Empty, LineOrder, ResponsePart
 from cluster.task_group import TaskGroup
 from tests.support.builders import counting_ids, make_node
 from tests.support.identities import credentials
@@ -62,3 +63,28 @@ async def test_a_request_whose_line_was_dead_is_ordered_on_a_new_one(tmp_path: P
         await asyncio.sleep(0)
         with pytest.raises(FailedPrecondition, match="it has arrived"):
             await requests.carry_out(node, Measure(volumes=()), timeout_s=20)
+
+
+async def test_a_request_that_is_fetched_after_the_manager_has_stopped_is_refused() -> None:
+    async def order_line(_: NodeId) -> None:
+        raise AssertionError("the node has a line")
+
+    async def open_request() -> None:
+        async with requests.open(node, Measure(volumes=())):
+            pass
+
+    async def parts() -> AsyncIterator[ResponsePart]:
+        yield ResponsePart(id=order.id)
+
+    node = make_node("a", features=(CONTAINERS, FEATURE))
+    identity = credentials(node.id, "worker").identity
+    requests = NodeRequests(MemoryStore(node), order_line, counting_ids("o"))
+    async with TaskGroup() as group, aclosing(requests.line(identity, Empty())) as orders:
+        serving = group.create_task(requests.run())
+        opening = group.create_task(open_request())
+        order = await anext(orders)
+        serving.cancel()
+        await asyncio.wait([serving])
+        with pytest.raises(NotFound, match="the request has ended"):
+            await anext(requests.fetch(identity, parts()))
+        opening.cancel()
