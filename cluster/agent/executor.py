@@ -91,7 +91,7 @@ class TaskController(Protocol):
         """Return the last lines of the health check that failed last, "" if there are none."""
 
     async def passes_early(self) -> bool:
-        """Run the health check ahead of the engine until it passes; False leaves it to that."""
+        """Repeat the health check until it passes. False means: wait for the engine's checks."""
 
     async def is_initialising(self) -> bool:
         """Whether only the temporary server of a database has passed the health check."""
@@ -124,7 +124,7 @@ class Executor(Protocol):
         """Wait until the controllers know their containers, also after an outage of the engine."""
 
     def controller(self, task: Task, on_change: Callable[[], None]) -> TaskController:
-        """Return the controller of a task, which may have one at a time.
+        """Return a new controller for a task. A task may have only one at a time.
 
         Args:
             task: as assigned; what the container is made from never changes.
@@ -136,8 +136,8 @@ class Executor(Protocol):
     ) -> AsyncGenerator[list[LogLine], None]:
         """Iterate over the log of a task's container, as many lines at a time as have arrived.
 
-        Until that has started, it is the log of the newest `pre_start` step. A followed log has
-        those of all steps first, and ends if the task is not wanted before that.
+        Until the container has started, the log is that of the newest `pre_start` step. A followed
+        log begins with the logs of all steps, and ends early if `is_wanted` turns False meanwhile.
 
         Raises:
             NotFound: from the iterator: the task has no container.

@@ -27,7 +27,7 @@ _BROKEN_CHECK: Final = re.compile(
     r"|(?::|command|executable file) not found(?: in | \||$)|exec failed"
     r"|(?:invalid|illegal|unrecognized|unknown) option|\b[Uu]sage: "
 )
-"""What a check prints that cannot run at all; ``|| exit 1`` often hides its exit code."""
+"""The output of a check that cannot run at all; ``|| exit 1`` often hides its exit code."""
 
 _IF_SLOW: Final = "if the start is only slow, raise healthcheck.start_period"
 _ADVICE: Final = {  # by whether the check is the image's, and whether time may help

@@ -19,31 +19,35 @@ CALL_EVERY: Final = 30
 class HeartbeatTurns:
     """Decides which heartbeats of a session are calls.
 
-    The others take a tenth of the time (`cluster.rpc.heartbeat_connection`), and do not wait behind
-    the calls of other nodes. So the first is no call, nor is the one after a call that was late.
-    After one of them has failed, all are calls for a while.
+    A call is a gRPC request. The other heartbeats use a plain connection
+    (`cluster.rpc.heartbeat_connection`): they take a tenth of the time, and do not wait behind the
+    calls of other nodes. So the first heartbeat is not a call, nor is the one after a late call.
+    After a heartbeat on the plain connection has failed, all are calls for a while.
     """
 
     def __init__(self) -> None:
-        self._skips = CALL_EVERY - 1  # how many may follow without a call
-        self._calls = 0  # how many must follow as calls
+        self._skips_left = CALL_EVERY - 1  # how many may follow without a call
+        self._calls_due = 0  # how many must follow as calls
 
     def may_skip_call(self) -> bool:
-        """Return whether to try the next one without a call."""
-        if self._calls or not self._skips:
+        """Return whether to try the next heartbeat without a call.
+
+        After True the attempt counts as failed, until `skipped_call` records its success.
+        """
+        if self._calls_due or not self._skips_left:
             return False
-        self._calls = CALL_EVERY  # unless it succeeds
+        self._calls_due = CALL_EVERY  # unless it succeeds
         return True
 
     def skipped_call(self) -> None:
         """Record that it succeeded without a call."""
-        self._skips -= 1
-        self._calls = 0
+        self._skips_left -= 1
+        self._calls_due = 0
 
     def called(self, *, is_late: bool = False) -> None:
         """Record that a call succeeded, or got no response in time."""
-        self._calls = 0 if is_late else max(0, self._calls - 1)
-        self._skips = 0 if self._calls else CALL_EVERY - 1
+        self._calls_due = 0 if is_late else max(0, self._calls_due - 1)
+        self._skips_left = 0 if self._calls_due else CALL_EVERY - 1
 
 
 async def send_heartbeat(

@@ -95,12 +95,12 @@ class LocalState:
         finally:
             if self._dirty.is_set():
                 with contextlib.suppress(OSError):
-                    self._write(*self._next())
+                    self._write(*self._encode_current())
 
     async def _write_once(self) -> None:
         self._dirty.clear()
         try:
-            await asyncio.to_thread(self._write, *self._next())
+            await asyncio.to_thread(self._write, *self._encode_current())
         except OSError as error:
             if error.strerror != self._failure:  # once, as the log may be on that disk
                 path = str(self._path)
@@ -111,7 +111,7 @@ class LocalState:
         else:
             self._failure = None
 
-    def _next(self) -> tuple[int, bytes]:
+    def _encode_current(self) -> tuple[int, bytes]:
         """Return the number of the current state, and the state encrypted."""
         assert self._current is not None
         self._encoded += 1

@@ -63,14 +63,14 @@ class NodeLines:
         self._held: dict[asyncio.Task[None], str] = {}  # lines, and where they lead
 
     def receive(self, orders: tuple[LineOrder, ...]) -> None:
-        """Queue the new ones of the leader's orders."""
+        """Queue the leader's orders to open lines, except those seen before."""
         for order in orders:
             if order.id not in self._known:
                 self._known = (*self._known, order.id)[-_KEPT_ORDERS:]
                 self._orders.put_nowait(order)
 
     def follow(self, managers: Iterable[str]) -> None:
-        """End the lines to those that are managers no more; they must not reach anything."""
+        """Note the managers' addresses, and close the lines to former managers."""
         former = self._managers
         self._managers = frozenset(managers)
         for line, addr in self._held.items():
@@ -116,7 +116,7 @@ class NodeLines:
         """Receive the manager's data, until it ends the request, and send the response.
 
         Raises:
-            ClusterError: the end.
+            ClusterError: always, when the request has ended.
         """
         sent: BoundedStream[bytes] = BoundedStream(MAX_PARTS)
         async with TaskGroup() as group:
@@ -153,7 +153,11 @@ class NodeLines:
         await exchange.send(last)
 
     async def _step(self, step: NodeStep, sent: BoundedStream[bytes], exchange: Exchange) -> None:
-        """Carry out a step; it may cancel its own sending, which would end the whole exchange."""
+        """Carry out a step on a volume, and send its output to the manager.
+
+        The output goes through a queue: a step may cancel its sending, and cancelling a send on
+        `exchange` itself would end the whole exchange.
+        """
         result: BoundedStream[bytes] = BoundedStream(2)
 
         async def carry_out() -> None:

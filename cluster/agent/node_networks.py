@@ -1,9 +1,10 @@
 """Keeps this node's view of the cluster's networks, and has ``stack-netd`` apply it.
 
-The managers send changes of the view (`worker` passes them on). ``stack-netd``, the network
-process, always gets the complete view, until it has applied it; then the managers get an
-acknowledgement. Containers are created only when their networks are applied, and stopped only when
-no node sends connections to them any more.
+The view is all that the node must know of the networks. A task is drained once no node opens
+connections to it. The managers send changes of the view (`worker` passes them on). ``stack-netd``,
+the network process, always gets the complete view, until it has applied it; then the managers get
+an acknowledgement. Containers are created only when their networks are applied, and stopped only
+when no node sends connections to them any more.
 """
 
 import asyncio
@@ -23,7 +24,7 @@ from cluster.task_group import TaskGroup, wait_at_most
 RETRY_PAUSE_S = 2.0
 
 PACE_S = 0.25
-"""After a view, so long are those collected that only add backends: tasks start in bursts."""
+"""Views that only add backends are collected for this long, because tasks start in bursts."""
 
 READY_TIMEOUT_S = 30.0
 """How long a task waits for its networks before its status reports the delay; then it retries."""
@@ -36,7 +37,7 @@ leader, that have just stopped responding; it is long enough for busy ones.
 """
 
 LEAVING_DRAIN_TIMEOUT_S = 2.0
-"""The same while the node leaves: the managers inform the other nodes, but no longer this one."""
+"""The same limit while the node leaves: the managers then no longer tell it of drained tasks."""
 
 LAST_CLIENTS_S = 0.3
 """How long a drained task continues to run.
@@ -46,7 +47,7 @@ resolved a task's own address may be about to connect.
 """
 
 GUARD_ATTEMPTS = 40
-"""An engine reports the end of a container before it has released its ports."""
+"""Guards are retried, as an engine reports the end of a container before it frees its ports."""
 
 Acknowledge = Callable[[int, tuple[NetworkId, ...]], Awaitable[None]]
 """Acknowledges to the manager the view of a revision, except for these networks."""
@@ -86,7 +87,7 @@ class NodeNetworks:
         self._settling_due = asyncio.Event()
         self._drained: dict[TaskId, asyncio.Event] = {}
         self._drain_timeout_s = DRAIN_TIMEOUT_S
-        self._changed = asyncio.Event()
+        self._apply_due = asyncio.Event()
         self._is_urgent = asyncio.Event()
         self._progress = asyncio.Event()
 
@@ -108,7 +109,7 @@ class NodeNetworks:
             self._has_lost_networks = True
         if before is None or not only_adds_backends(before, change):
             self._is_urgent.set()
-        self._changed.set()
+        self._apply_due.set()
 
     def forget(self, task_id: TaskId) -> None:
         """Drop a task that was removed from the node."""
@@ -196,7 +197,7 @@ class NodeNetworks:
         async with TaskGroup() as group:
             group.create_task(self._watch())
             group.create_task(self._remove_when_due())
-            group.create_task(self._settle())
+            group.create_task(self._acknowledge_when_settled())
             await self._apply_changes()
 
     async def _watch(self) -> None:
@@ -207,10 +208,10 @@ class NodeNetworks:
             except ClusterError:
                 await asyncio.sleep(RETRY_PAUSE_S)
             else:
-                self._changed.set()
+                self._apply_due.set()
 
     async def _apply_changes(self) -> None:
-        await self._adopt()
+        await self._load_applied_view()
         while True:
             if not await self._wait_changed():
                 continue
@@ -221,7 +222,7 @@ class NodeNetworks:
             is_available = self.is_available()
             self._was_available = self._was_available or is_available
             if self._was_available and not (is_available and await self._apply(view)):
-                self._changed.set()
+                self._apply_due.set()
                 await asyncio.sleep(RETRY_PAUSE_S)
                 continue
             self._is_unsent = not is_available
@@ -235,7 +236,7 @@ class NodeNetworks:
                 self._removal_due.set()
             await wait_at_most(PACE_S, self._is_urgent.wait())
 
-    async def _settle(self) -> None:
+    async def _acknowledge_when_settled(self) -> None:
         """Acknowledge applied views when no client connects to withdrawn tasks any more.
 
         This runs beside `_apply_changes`, so that the next view need not wait for it.
@@ -284,8 +285,8 @@ class NodeNetworks:
             self._progress.clear()
             await self._progress.wait()
 
-    async def _adopt(self) -> None:
-        """Start from the view of the process, which may have run longer than this one."""
+    async def _load_applied_view(self) -> None:
+        """Load the view that ``stack-netd`` has applied, perhaps before this process started."""
         if not self.is_available():
             return
         with log.warning_on(ClusterError, event="the network process does not respond"):
@@ -293,6 +294,7 @@ class NodeNetworks:
         self._progress.set()
 
     async def _apply(self, view: NodeView) -> bool:
+        """Send a view to ``stack-netd`` and store its problems; return False if that failed."""
         try:
             problems = await self._process.put_view(view)
         except ClusterError as error:
@@ -313,10 +315,10 @@ class NodeNetworks:
         must_retry = self._is_unsent or bool(failed)
         try:
             async with asyncio.timeout(RETRY_PAUSE_S if must_retry else None):
-                await self._changed.wait()
+                await self._apply_due.wait()
         except TimeoutError:
             return self.is_available()
-        self._changed.clear()
+        self._apply_due.clear()
         return True
 
     async def _remove_when_due(self) -> None:

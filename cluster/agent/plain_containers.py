@@ -63,7 +63,7 @@ class PlainContainers:
         request = AttachRequest(network=network, address=address, address6=address6)
         attached = await self._session.call(methods.ATTACH, request, timeout_s=REQUEST_TIMEOUT_S)
         try:
-            return await self._ready(attached)
+            return await self._prepare_network(attached)
         except BaseException:
             await self.release(attached.attachment_id)
             raise
@@ -108,7 +108,8 @@ class PlainContainers:
                     await self._engine.wait_plain_change()
                 is_due = False
 
-    async def _ready(self, attached: AttachResponse) -> PlainAttachment:
+    async def _prepare_network(self, attached: AttachResponse) -> PlainAttachment:
+        """Wait for an attachment's network, create it on the engine, and return the attachment."""
         if not self._networks.is_available():
             raise FailedPrecondition(
                 "this node cannot join containers to the cluster's networks: stack-netd does not "
@@ -134,8 +135,8 @@ class PlainContainerMonitor:
         self._engine = engine
         self.create_network = create_network
         self._changed = asyncio.Event()
-        self._tasks: set[str] = set()  # containers, until they are removed
-        self._members: set[str] = set()  # the same, plain ones that have been in a network
+        self._tasks: set[str] = set()  # IDs of the containers of tasks, until they are removed
+        self._members: set[str] = set()  # IDs of plain containers that have been in a network
         # The engine reports a connection before its listing contains it.
         self._connected: set[str] = set()
 

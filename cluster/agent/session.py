@@ -4,6 +4,10 @@ In a session `worker` gets its assignments, and the manager gets heartbeats (`he
 (`reporter`) and logs (`log_publisher`). The worker does not depend on it: without a session, tasks
 keep running as they were last assigned.
 
+A cluster is crowded if it has many nodes. Its nodes do not all return to a new leader at once: each
+waits a random time, its turn. A generation is a period in the cluster's history, and a new one
+begins with a restore or a forced new start.
+
 This module matches text of OpenSSL.
 """
 
@@ -184,7 +188,7 @@ class Session:
         self._times = times
         self.generation = generation
         self.note = ""  # shown to users with the node; `wait_unreachable` returns if it changes
-        self.is_bound: Callable[[], bool] = lambda: False  # to its generation, as a manager of it
+        self.is_bound: Callable[[], bool] = lambda: False  # a manager must keep its generation
         self._is_outdated = False  # the known managers are of an older generation
         self._next_addr = ""
         self._addr_now = ""
@@ -193,7 +197,7 @@ class Session:
         self._opened: _OpenSession | None = None
         self._is_leaving = False
         self._leaving = asyncio.Lock()  # held while this node says goodbye
-        self._had_opened = True  # whether the last attempt opened a session; True before the first
+        self._last_attempt_opened = True  # whether it opened a session; True before the first
         self._period_s = 0.0  # of heartbeats; the more nodes a manager has, the longer
         self._is_crowded = False  # the leader has reported that the cluster has many nodes
         self.spread_s = 0.0  # the time over which many nodes spread their return to a new leader
@@ -201,10 +205,10 @@ class Session:
         self._turn_s = 0.0  # how long to wait once a manager can be reached again
         self._is_urgent = asyncio.Event()  # ends that wait
         self._failures: dict[tuple[str, str], int] = {}  # by address and reason, since a session
-        self._outage_s: float | None = None  # since when the engine does not respond
+        self._outage_since_s: float | None = None  # since when the engine does not respond
         self._reported_outage = ""  # the reason that the managers know
         self._error: ClusterError | None = None  # why there is no session
-        self._closed_s = self._clock.monotonic_s()  # since when
+        self._closed_since_s = self._clock.monotonic_s()  # since when
 
     @property
     def is_open(self) -> bool:
@@ -214,7 +218,7 @@ class Session:
     @property
     def problem(self) -> str:
         """Why there has been no session for a while, as a predicate of the node; "" otherwise."""
-        closed_s = self._clock.monotonic_s() - self._closed_s
+        closed_s = self._clock.monotonic_s() - self._closed_since_s
         if self.is_open or self._error is None or closed_s < self._times.shown_after_s:
             return ""
         text = f"has had no connection to the managers for {closed_s:.0f} s"
@@ -242,7 +246,7 @@ class Session:
             began_s = self._clock.monotonic_s()
             error = await self._run_session(addr)
             if (
-                self._had_opened
+                self._last_attempt_opened
                 and self._clock.monotonic_s() - began_s >= self._times.stable_after_s
             ):
                 failures = 0
@@ -266,23 +270,29 @@ class Session:
         elif isinstance(error, TurnedAway) and addr == self._reported_leader:
             self._reported_leader = ""  # it is tried once more, before another manager is asked
         elif not isinstance(error, DescriptionChanged):
-            self._next_addr = self._after(addr)
+            self._next_addr = self._manager_after(addr)
 
     async def _choose_turn(self, addr: str, error: ClusterError) -> None:
-        """Spread the return of many nodes to a new leader, and their retries at a busy one."""
+        """Set `_turn_s`, a random wait before the next registration, in a crowded cluster.
+
+        That spreads the return of the nodes to a new leader, and their retries at a busy one.
+        """
         if not self.spread_s or isinstance(error, EngineOutage | DescriptionChanged):
             return
-        if self._had_opened:
+        if self._last_attempt_opened:
             self._last_leader = addr
         is_redirected = isinstance(error, LeaderRedirect) and error.leader_addr
         if addr == self._last_leader and await self._is_leader_lost(addr, error):
             self._last_leader = ""
             self._turn_s = self.spread_s * self._rng.random()
-        elif not (self._had_opened or is_redirected or isinstance(error, NotConnected)):
+        elif not (self._last_attempt_opened or is_redirected or isinstance(error, NotConnected)):
             self._turn_s = self.spread_s * self._rng.uniform(_SHORTEST_TURN_SHARE, 1.0)
 
     async def _is_leader_lost(self, addr: str, error: ClusterError) -> bool:
-        """Whether the sessions of all nodes have ended; a leader that stays waits less long."""
+        """Whether the manager at `addr` is no longer leader, or cannot be reached.
+
+        Only then may a node wait for its turn: a leader that stays marks it down sooner.
+        """
         if isinstance(error, NotLeader):
             return True
         try:
@@ -298,7 +308,11 @@ class Session:
             return (
                 TURNED_AWAY_PERIODS * self._period_s * self._rng.uniform(_SHORTEST_PAUSE_SHARE, 1.0)
             )
-        if self._is_crowded and self._had_opened and not isinstance(error, DescriptionChanged):
+        if (
+            self._is_crowded
+            and self._last_attempt_opened
+            and not isinstance(error, DescriptionChanged)
+        ):
             return SPREAD_PERIODS * self._period_s * self._rng.random()
         limit_s = self._times.pause_limit_s(error, self._response_timeout_s())
         grown_s = _doubled(self._times.min_pause_s, times=failures - 1)
@@ -373,7 +387,7 @@ class Session:
             What the next attempt depends on: the outage, or the manager's error.
         """
         reason = str(outage)
-        lasted_s = self._clock.monotonic_s() - (self._outage_s or 0.0)
+        lasted_s = self._clock.monotonic_s() - (self._outage_since_s or 0.0)
         is_restarting = lasted_s < self._times.outage_after_s
         if is_restarting or not addr or reason == self._reported_outage:
             return outage
@@ -392,7 +406,7 @@ class Session:
 
     def _log_failure(self, addr: str, error: ClusterError) -> None:
         """Log why there is no session: a new reason at once, the same one occasionally."""
-        if self._had_opened:
+        if self._last_attempt_opened:
             self._failures.clear()
             log.warning("session ended", manager=addr, error=str(error))
             return
@@ -407,7 +421,7 @@ class Session:
         learned = (manager.addr for manager in self._worker.managers)
         return list(dict.fromkeys((*learned, *self._seeds)))
 
-    def _after(self, addr: str) -> str:
+    def _manager_after(self, addr: str) -> str:
         """Return the known manager that follows `addr` in a circle, "" if none is known."""
         known = self._known_addrs()
         if not known:
@@ -439,8 +453,8 @@ class Session:
 
     async def _run_session(self, addr: str) -> ClusterError:
         """Run one session until it ends, and return the reason."""
-        had_opened = self._had_opened
-        self._had_opened = False
+        had_opened = self._last_attempt_opened
+        self._last_attempt_opened = False
         if not addr:
             return Unavailable("no address of a manager is known")
         causes: list[ClusterError] = []
@@ -463,10 +477,11 @@ class Session:
             if self._opened is not None:
                 self._opened = None
                 self._error = None
-                self._closed_s = self._clock.monotonic_s()
+                self._closed_since_s = self._clock.monotonic_s()
         return causes[0]
 
     async def _open(self, link: NodeChannel, description: NodeDescription) -> None:
+        """Register with a manager, and run the session until an error ends it."""
         note = self.note
         request = SessionRequest(
             description=description,
@@ -491,7 +506,7 @@ class Session:
             raise SessionEnded from error
         self._handle_message(first)
         self._opened = _OpenSession(link, first.session_id)
-        self._had_opened = True
+        self._last_attempt_opened = True
         self._reported_outage = ""
         self._timeouts.clear()
         self._is_urgent.clear()
@@ -515,7 +530,7 @@ class Session:
             self._is_outdated = True
 
     def _check_generation(self, message: SessionMessage) -> None:
-        """Reject managers of an older generation, which may still run after a restore.
+        """Adopt a newer generation, and reject managers of an older one, as after a restore.
 
         Earlier releases do not send their generation. They are accepted if they made this node a
         manager, or if a manager of the newest generation has named them.
@@ -655,13 +670,14 @@ class Session:
                 await asyncio.sleep(self._times.engine_retry_s)
 
     async def _describe(self) -> NodeDescription:
+        """Describe the node, and record when an outage of its engine begins or ends."""
         try:
             description = await self._node.describe()
         except ClusterError as error:
-            if self._outage_s is None:
-                self._outage_s = self._clock.monotonic_s()
+            if self._outage_since_s is None:
+                self._outage_since_s = self._clock.monotonic_s()
             raise EngineOutage(str(error)) from error
-        self._outage_s = None
+        self._outage_since_s = None
         return description
 
 

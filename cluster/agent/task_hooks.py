@@ -1,8 +1,8 @@
 """Runs the hooks of one task, in their order; `task_runner` decides when.
 
-A hook that has succeeded is not run again: the task's status counts those that have.  If this
-process ends while a `pre_start` step runs, the next one waits for the same container.  A
-`post_start` or `pre_stop` hook is run again then, as its end was not observed.
+A hook that has succeeded is not run again: the task's status counts the successes. If this process
+ends while a `pre_start` step runs, the next process waits for the same container.  A `post_start`
+or `pre_stop` hook is run again then, as its end was not observed.
 """
 
 import asyncio
@@ -36,7 +36,7 @@ class HookFailed(ClusterError):
 def has_post_start(task: Task, done: int) -> bool:
     """Whether `post_start` hooks are left when `done` hooks have succeeded.
 
-    The restore of a dump precedes them, and counts as one if there are none.
+    The restore of a dump precedes the hooks. If the task has none, the restore counts as a hook.
     """
     number = len(extensions_of(task.spec).post_start) or int(_may_restore(task))
     return number > 0 and done < len(task.steps) + number
@@ -90,7 +90,7 @@ class TaskHooks:
             report(len(task.steps) + position + 1, "")
 
     async def run_pre_stop(self, task: Task) -> None:
-        """Run the `pre_stop` hooks; one that fails, or takes too long, keeps nothing running.
+        """Run the `pre_stop` hooks. A failure or a timeout does not prevent the stop.
 
         Raises:
             Unavailable: retry.

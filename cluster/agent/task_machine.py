@@ -153,7 +153,7 @@ def _cases(
 
 
 TABLE: Mapping[_Case, Step] = {
-    # A container that is further on than the state was started by an agent that ended before it
+    # A container may be ahead of the observed state: an agent started it, and ended before it
     # could save the state.
     **_cases(
         observed=(ObservedState.BEFORE_READY,),

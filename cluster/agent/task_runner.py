@@ -2,6 +2,9 @@
 
 `worker` has a runner for each assigned task. The runner calls a `TaskController` (`executor`),
 which controls the task's container.
+
+An early check is a health check that the agent runs before the engine's first one is due. A task
+that passes it counts as running, but is unconfirmed until the engine's own check passes.
 """
 
 import asyncio
@@ -39,7 +42,7 @@ OnStatus = Callable[[TaskId, TaskStatus], None]
 
 
 class TaskRunner:
-    """Runs one task, until that is dismissed and its container is removed."""
+    """Runs one task, until the task is dismissed and its container is removed."""
 
     def __init__(
         self,
@@ -82,7 +85,7 @@ class TaskRunner:
 
     @property
     def is_at_work(self) -> bool:
-        """Whether its container runs and is to go on, or has done the work of a job."""
+        """Whether the task is wanted, and its container runs or has completed a job."""
         container = self._controller.container
         if container is None or not self.task.is_wanted or self.status.is_unhealthy:
             return False
@@ -92,7 +95,7 @@ class TaskRunner:
 
     @property
     def is_ending(self) -> bool:
-        """Whether its container is to end, and still runs or may."""
+        """Whether the task must stop or has ended, while its container may still run."""
         container = self._controller.container
         if self.ended.is_set() or (self.task.is_wanted and not self.status.state.is_terminal):
             return False
@@ -121,8 +124,8 @@ class TaskRunner:
         """Run the task until it is dismissed and its container is removed."""
         try:
             await self._examine()
-            while not (self._next() is Step.IDLE and self._is_dismissed):
-                await self._take(self._next())
+            while not (self._next_step() is Step.IDLE and self._is_dismissed):
+                await self._take(self._next_step())
             self._controller.close()
         except Exception as bug:  # a bug with one task must not end the others
             log.exception("task runner failed", task=self.task.id)
@@ -153,7 +156,7 @@ class TaskRunner:
             except ClusterError as error:
                 await self._pause("examine", error)
 
-    def _next(self) -> Step:
+    def _next_step(self) -> Step:
         return next_step(
             self.status.state,
             self.task.desired_state,
@@ -165,14 +168,14 @@ class TaskRunner:
     async def _take(self, step: Step) -> None:
         """Take one step, or wait if that is the step, and report what follows from it."""
         self._wake.clear()
-        self._confirm()
+        self._confirm_early_check()
         for report in reports_before(step, self.status.state):
             self._report(report)
         output = ""
         if step is Step.STOP_UNHEALTHY:
             if self.status.state is TaskState.RUNNING and not self.status.is_unhealthy:
                 self._amend(is_unhealthy=True)  # so that it gets no new connections while it stops
-            output = await self._controller.check_output()  # later checks fail for the stop
+            output = await self._controller.check_output()  # the stop makes later checks fail
             output = with_advice(output, self.task, self.status)
         if step is Step.AWAIT_HEALTH:
             await run_beside(self._await_health(), self._check_early())
@@ -216,7 +219,7 @@ class TaskRunner:
 
     async def _await_health(self) -> None:
         """Report why a slow start is not healthy yet, until another step is due."""
-        while self._next() is Step.AWAIT_HEALTH:
+        while self._next_step() is Step.AWAIT_HEALTH:
             self._wake.clear()
             status = self.status  # an early check may pass meanwhile
             is_slow = starting_s(status, self._clock.now()) >= FIRST_LOOK_S
@@ -231,21 +234,25 @@ class TaskRunner:
     async def _check_early(self) -> None:
         """Report the task as running if its check passes before the engine has noticed."""
         passes = self.status.state is TaskState.STARTING and await self._controller.passes_early()
-        if passes and self._next() is Step.AWAIT_HEALTH:
+        if passes and self._next_step() is Step.AWAIT_HEALTH:
             self.status = msgspec.structs.replace(self.status, is_unconfirmed=True)
             self._report(Report(TaskState.RUNNING, "started", ""))
             self._wake.set()
 
-    def _confirm(self) -> None:
-        """Report when the engine agrees with an early check: an update is watched from then."""
+    def _confirm_early_check(self) -> None:
+        """Report that the engine's health check has passed, if only an early check had so far.
+
+        A rolling update monitors the task from that time on.
+        """
         status = self.status
         container = self._controller.container
-        is_open = status.is_unconfirmed and status.state is TaskState.RUNNING
-        if is_open and container is not None and container.health == "healthy":
+        awaits_confirmation = status.is_unconfirmed and status.state is TaskState.RUNNING
+        if awaits_confirmation and container is not None and container.health == "healthy":
             ahead_ns = max(0, self._clock.now() - status.timestamp) if container.pid else 0
             self._amend(is_unconfirmed=False, head_start_ns=ahead_ns)
 
     async def _act(self, step: Step) -> ClusterError | None:
+        """Carry out a step on the controller; return its error, or None if it has succeeded."""
         try:
             match step:
                 case Step.PREPARE:

@@ -37,9 +37,10 @@ CALL_TIMEOUT_S: Final = 10.0
 RETRY_S: Final = 1.0
 OLD_MANAGER_RETRY_S: Final = 15.0
 REPORT_EVERY_S: Final = 120.0
-"""Some homes are recorded with reports, so one comes even if nothing has changed.
+"""A report is sent even without changes, as the leader records some volumes' nodes from it.
 
-The workers of a large cluster repeat no empty report: each costs a round trip between the managers.
+The workers of a large cluster do not repeat an empty report, as each report costs a round trip
+between the managers.
 """
 
 SETTLE_S: Final = 0.2
@@ -192,7 +193,7 @@ def within_limit(report: VolumesReport) -> VolumesReport:
 
 
 def _within(entries: Mapping[str, str], budget: int) -> Mapping[str, str]:
-    """Keep the needed entries, and the shortest ones of the others."""
+    """Shorten labels or options to `budget` characters: keep the needed, then the shortest."""
     if sum(len(name) + len(value) for name, value in entries.items()) <= budget:
         return entries
     kept = {name: value[:_LONGEST_NEEDED] for name, value in entries.items() if name in _NEEDED}

@@ -14,9 +14,9 @@ What the worker guarantees:
 - Without a session nothing changes: tasks keep running as they were last assigned.
 - Cancelling `run` leaves the containers as they are. The next process adopts them.
 - A task that is no longer assigned is stopped, and its container is removed. If it is assigned
-  again meanwhile, the new runner starts when the old one has ended. So does a task with one of
-  its volumes: the managers forget removed tasks of a node that is down, and cannot wait for them.
-  The next process continues both the stop and the wait.
+  again meanwhile, the new runner starts when the old one has ended. A task that takes over one of
+  its volumes waits too: the managers forget removed tasks of a node that is down, and cannot wait
+  for them. After a restart of this process, both the stop and the wait continue.
 - No container starts while one that it replaces still writes to its storage (`former_writers`).
 - After each complete set, and after each start, containers without an assigned task are removed.
   This includes tasks that were removed while this process did not run.
@@ -83,7 +83,10 @@ class Worker:
         return self.tasks.get(task_id)
 
     async def running_tasks(self, timeout_s: float) -> frozenset[TaskId]:
-        """Return the tasks that are at work; as last known, if the engine takes longer to say."""
+        """Return the wanted tasks whose containers run, or have completed a job.
+
+        If the engine does not answer within `timeout_s`, the last known statuses decide.
+        """
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 if self._runners:
@@ -129,7 +132,7 @@ class Worker:
         if message.is_complete:
             self._sweep_due.set()
         if difference.started or difference.updated or difference.removed:
-            self._changed()
+            self._save_soon()
 
     def log(self, task: Task, options: LogOptions) -> AsyncGenerator[list[LogLine], None]:
         """Read a task's log, as `Executor.log` does."""
@@ -148,7 +151,7 @@ class Worker:
         """Save the addresses of the managers."""
         if managers and tuple(managers) != self.managers:
             self.managers = tuple(managers)
-            self._changed()
+            self._save_soon()
 
     async def drop_all(self, timeout_s: float) -> None:
         """Stop and remove every container, as the node leaves the cluster; `run` must be running.
@@ -163,7 +166,7 @@ class Worker:
         self.tasks = {}
         self.managers = ()
         self._files.forget()
-        self._changed()
+        self._save_soon()
         leaving = tuple(self._leaving.values())
         try:
             async with asyncio.timeout(timeout_s):
@@ -209,6 +212,7 @@ class Worker:
                 raise Unavailable(f"waiting: {other.task.name} still writes to {storage}")
 
     async def _drive(self, runner: TaskRunner, formers: Sequence[TaskRunner]) -> None:
+        """Run a task to its end, after the `formers` that it has to wait for have ended."""
         for former in formers:
             await former.ended.wait()
         await runner.run()
@@ -216,7 +220,7 @@ class Worker:
         self._networks.forget(task_id)
         if self._leaving.get(task_id) is runner:
             del self._leaving[task_id]
-            self._changed()
+            self._save_soon()
 
     def _dismiss(self, task_id: TaskId) -> None:
         runner = self._runners.pop(task_id)
@@ -230,9 +234,9 @@ class Worker:
     def _on_status(self, task_id: TaskId, status: TaskStatus) -> None:
         if task_id in self._runners:
             self.reporter.report(task_id, status)
-            self._changed()
+            self._save_soon()
 
-    def _changed(self) -> None:
+    def _save_soon(self) -> None:
         self._local_state.changed(self._current_state)
 
     def _current_state(self) -> SavedState:
@@ -285,7 +289,7 @@ def _is_ahead(other: TaskRunner, task: Task) -> bool:
 
 
 def _must_follow(task: Task, leaving: TaskRunner) -> bool:
-    """Whether a task that was removed is the same one, or may still write to its storage."""
+    """Whether `task` must wait for a leaving task: the same task, or a writer of its storage."""
     if leaving.task.id == task.id:
         return True
     return not leaving.status.state.is_terminal and bool(common_storage(task, leaving.task))

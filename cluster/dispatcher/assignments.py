@@ -82,9 +82,9 @@ class Assignments:
         is_complete = self._sequence == 0
         if is_complete:
             self._changed = _first_tasks(state.tasks_of_node(self._node_id))
-        tasks, removed = self._task_changes(state)
+        tasks, removed = self._take_task_changes(state)
         secrets, removed_secrets = self._secrets.changes(state)
-        secrets = self._fitting(secrets, removed_secrets)
+        secrets = self._take_secrets_that_fit(secrets, removed_secrets)
         configs, removed_configs = self._configs.changes(state)
         logins, removed_logins = self._logins.changes(state)
         sent_view = self._view
@@ -115,7 +115,9 @@ class Assignments:
         self._sequence += 1
         return message
 
-    def _fitting(self, new: Iterable[Secret], removed: Iterable[SecretId]) -> tuple[Secret, ...]:
+    def _take_secrets_that_fit(
+        self, new: Iterable[Secret], removed: Iterable[SecretId]
+    ) -> tuple[Secret, ...]:
         """Return the secrets for this message, and keep the other archives for the next."""
         self._unsent.update((secret.id, secret) for secret in new)
         for secret_id in removed:
@@ -130,8 +132,10 @@ class Assignments:
                     archive_bytes += len(secret.spec.data)
         return tuple(fitting)
 
-    def _task_changes(self, state: ClusterState) -> tuple[tuple[Task, ...], tuple[TaskId, ...]]:
-        """Return the tasks to send, and those to remove."""
+    def _take_task_changes(
+        self, state: ClusterState
+    ) -> tuple[tuple[Task, ...], tuple[TaskId, ...]]:
+        """Return the tasks to send and those to remove, and record them as sent."""
         tasks = []
         removed = []
         for task_id in sorted(self._changed):
@@ -152,6 +156,7 @@ class Assignments:
     def _view_change(
         self, sent: NodeView | None, wanted: NodeView | None, revision: int
     ) -> ViewChange | None:
+        """Return the change of the view, if any, and advance `view_revision` for it."""
         if wanted is None or sent == wanted:
             return None
         self.view_revision = max(revision, self.view_revision + 1)
@@ -184,7 +189,7 @@ class _Needed(Generic[K, V]):
                     self._users[key] = users
 
     def changes(self, state: ClusterState) -> tuple[tuple[V, ...], tuple[K, ...]]:
-        """Return what to send, and what to remove."""
+        """Return what to send and what to remove, and record that as sent."""
         new = []
         removed = []
         for key in sorted(self._changed):
@@ -201,7 +206,7 @@ class _Needed(Generic[K, V]):
 
 
 def _first_tasks(tasks: list[Task]) -> set[TaskId]:
-    """Return the complete set, without the largest replaced tasks if these would crowd it."""
+    """Return the tasks of the first message; the largest of a bulky history are left out."""
     history = (task for task in tasks if task.status.state.is_terminal and not task.is_wanted)
     sizes = sorted((len(msgspec.msgpack.encode(task)), task.id) for task in history)
     fitting = bisect(list(accumulate(size for size, _ in sizes)), _HISTORY_BYTES)
@@ -209,7 +214,11 @@ def _first_tasks(tasks: list[Task]) -> set[TaskId]:
 
 
 def _for_node(state: ClusterState, task: Task) -> Task:
-    """Return a task as its node gets it."""
+    """Return a task as its node gets it.
+
+    A one-off task loses its login. A service that ``stack`` has deployed gets `KEEPS_LABEL`, with
+    which the node keeps the data of its anonymous volumes.
+    """
     if task.one_off:  # nodes store tasks, which must not hold a login
         task = replace(task, one_off=OneOff(is_sole_writer=task.one_off.is_sole_writer))
     if is_deployed_by_stack(state, task.service_name, task.service_labels):

@@ -137,7 +137,7 @@ def _ipv6_address(
 
 
 def _checked(state: ClusterState, network_id: NetworkId, endpoint: PlainEndpoint) -> PlainEndpoint:
-    """Return a reported endpoint, without an IPv6 address that is not the node's to give."""
+    """Return a reported endpoint, without its IPv6 address if that is invalid or taken."""
     network = state.network(network_id)
     known = state.attachments.get(endpoint.id)
     if not endpoint.address6 or (known is not None and known.endpoint == endpoint):

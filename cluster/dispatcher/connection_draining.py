@@ -2,8 +2,8 @@
 
 Before a task is stopped, the network views mark it as draining, which takes it out of the load
 balancers. Once every node in its networks has acknowledged such a view or is down, the task is
-drained, and its own node may stop it; `cluster.agent.node_networks` limits how long that one waits.
-This is kept in memory only: a new leader asks all nodes again.
+drained, and its own node may stop it; `cluster.agent.node_networks` limits that node's wait. This
+is kept in memory only: a new leader asks all nodes again.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -47,7 +47,7 @@ class ConnectionDraining:
             task = change.item
             if not isinstance(task, Task):
                 continue
-            # one serves again if its node was down and has returned with it
+            # A task serves again if its node was down and has returned with it.
             if isinstance(change, Deleted) or task.status.state.is_terminal or task.is_serving:
                 self._known.pop(task.id, None)
                 self._done.discard(task.id)
@@ -77,6 +77,7 @@ class ConnectionDraining:
         return frozenset(task_id for task_id in self._done if self._known[task_id] == node_id)
 
     def _begin(self, tasks: Iterable[Task], state: ClusterState) -> None:
+        """Begin to drain those of `tasks` that run but must stop, grouped by their networks."""
         began: dict[tuple[NetworkId, ...], list[Task]] = {}
         for task in tasks:
             is_stopping = task.status.state is TaskState.RUNNING and not task.is_serving

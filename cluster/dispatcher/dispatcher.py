@@ -107,7 +107,7 @@ LINE_TIMEOUT_S: Final = 10.0
 
 _POLL_INTERVAL_S: Final = 1.0
 _SHORTEST_DELAY_S: Final = 0.2
-"""A manager that keeps calls waiting for less than this keeps up."""
+"""A shorter delay of this manager does not extend the nodes' deadlines."""
 
 _LOGGED_DELAY_S: Final = 1.0
 
@@ -116,8 +116,8 @@ _REGISTRATION_GROUPS: Final = 400
 
 _PEERS_AT_ONCE: Final = 10
 _PEERS_A_SECOND: Final = 50
-"""Nodes that learn of changed peers; without a limit a thousand that join would cause a million
-messages. Each is also acknowledged, and costs the manager about as much as five heartbeats."""
+"""The rate at which nodes learn of changed peers. Without a limit, a thousand joining nodes would
+cause a million messages. Each costs the manager about five heartbeats, with its acknowledgement."""
 
 _PEERS_PAUSE_A_NODE_S: Final = 0.001
 """The pause between two rounds, so that nodes that join together share one message."""
@@ -353,7 +353,7 @@ class Dispatcher:
 
     async def order_line(
         self,
-        caller: NodeIdentity | None,  # noqa: ARG002 - every manager may, this one without a call
+        caller: NodeIdentity | None,  # noqa: ARG002 - any manager may call; None is this one
         request: LineRequest,
     ) -> Empty:
         """Have a node open a line to a manager; return after some seconds, or when cancelled.
@@ -428,7 +428,7 @@ class _Term:
             if node is not None and is_restarting(node):
                 self._grant_restart(node)
                 continue
-            self._await_return(node_id, spread_s(self._store.view(), node))
+            self._expect_return(node_id, spread_s(self._store.view(), node))
             if node is not None and node.manager_status is not None:  # it may have led
                 self._suspect_restart(node)
 
@@ -486,7 +486,7 @@ class _Term:
         return session
 
     async def await_restart(self, node_id: NodeId) -> None:
-        """Give a node time to restart its stackd; a new leader finds that in its status."""
+        """Give a node time to restart its stackd, and store that in its status for a new leader."""
 
         def work(tx: Transaction) -> list[NodeId]:
             node = tx.state.node(node_id)
@@ -502,7 +502,7 @@ class _Term:
                 log.info("waiting for a node's stackd to start again", node=node_id)
 
     def note_hangup(self, session: Session) -> None:
-        """Note that the stream of a session has ended."""
+        """Note that a node has closed its session's stream, perhaps because stackd restarts."""
         node = self._store.view().node(session.node_id)
         with contextlib.suppress(NotFound):  # this manager has ended it
             if node is not None and self.session_of(node.id, session.id):
@@ -532,9 +532,12 @@ class _Term:
     ) -> None:
         """Mark nodes down whose deadline has passed; those that are shut out get a new one.
 
-        While a node is overdue, each round waits in the queues in which its heartbeat or
-        registration would wait: those of calls and of writes. Only the sleep between two rounds
-        counts as silence, so a slower manager waits longer, and every round gets nearer to the end.
+        A node is shut out if its silence may be this manager's fault.
+
+        While a node is overdue, each round first waits in the queues of calls and of writes, where
+        the node's heartbeat or registration might be stuck. Only the sleep between two rounds
+        counts as silence. So a slower manager waits longer, but every round gets closer to the
+        deadline.
         """
         while True:
             now_s = self._clock.monotonic_s()
@@ -565,7 +568,7 @@ class _Term:
             judged_at_s = now_s
         late = self._heartbeats.take_late(judged_at_s, period_s)
         for node_id in filter(is_shut_out, late):
-            self._await_return(node_id)
+            self._expect_return(node_id)
         return [node_id for node_id in late if node_id not in self._heartbeats]
 
     async def mark_down(
@@ -675,7 +678,7 @@ class _Term:
             self.restarts.forget(node.id)
             self._end_session(node.id, not_a_member(node.id))
         else:
-            self._watch(node)
+            self._expect_if_new(node)
         self.update_drained()  # nodes that are down or gone do not matter
         if node.manager_status is not None:
             self._managers.add(node.id)
@@ -686,7 +689,7 @@ class _Term:
         elif node.id in self._sessions:
             self._sessions[node.id].node_changed.set()
 
-    def _watch(self, node: Node) -> None:
+    def _expect_if_new(self, node: Node) -> None:
         """Give a node that has just joined time to register."""
         current = self._store.view().node(node.id)
         if (
@@ -694,18 +697,20 @@ class _Term:
             and current.status.state == "unknown"
             and node.id not in self._heartbeats
         ):
-            self._await_return(node.id)
+            self._expect_return(node.id)
 
-    def _await_return(self, node_id: NodeId, extra_s: float = 0.0) -> None:
+    def _expect_return(self, node_id: NodeId, extra_s: float = 0.0) -> None:
         now_s = self._clock.monotonic_s()
         self._heartbeats.expect_return(node_id, now_s, self._beat_period_s(), extra_s)
 
     def _grant_restart(self, node: Node) -> None:
+        """Extend a node's deadline to the grace period of a restart, and probe its host."""
         period_s = max(self._beat_period_s(), restarts.GRACE_S / RETURN_FACTOR)
         self._heartbeats.expect_return(node.id, self._clock.monotonic_s(), period_s)
         self.restarts.watch(node, has_grace=True)
 
     def _suspect_restart(self, node: Node) -> None:
+        """Probe the host of a node that is too old to announce a restart of its stackd."""
         if not node.supports(ANNOUNCES_RESTART):
             self.restarts.watch(node, has_grace=False)
 

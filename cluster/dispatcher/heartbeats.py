@@ -55,12 +55,16 @@ class _Watched(msgspec.Struct, kw_only=True, gc=False):
     session_id: str  # "" for a node that has not registered yet
     heard_s: float
     deadline_s: float
-    extra_s: float = 0.0  # for how long it may put off each attempt to register
+    extra_s: float = 0.0  # for how long the node may delay each attempt to register
     spared_s: float = 0.0  # see `SPARE_PERIODS`
     is_extended: bool = False  # its deadline was extended once
 
     def spare(self, most_s: float, now_s: float, period_s: float) -> None:
-        """Extend the deadline, but not beyond the time to register again."""
+        """Extend the deadline by at most `most_s`.
+
+        It ends no later than the time that a node gets to register again, counted from `now_s`. All
+        extensions of one silence together are limited by `SPARE_PERIODS` and `SPARE_ATTEMPTS`.
+        """
         missing_s = now_s + _return_s(period_s) + self.extra_s - self.deadline_s
         left_s = SPARE_PERIODS * period_s + SPARE_ATTEMPTS * self.extra_s - self.spared_s
         spare_s = max(0.0, min(most_s, missing_s, left_s))
@@ -131,8 +135,9 @@ class Heartbeats:
     def take_late(self, now_s: float, period_s: float) -> list[NodeId]:
         """Return the nodes whose deadline has passed, sorted, and stop watching them.
 
-        If many have been silent for half of their time, each late one gets the full time once more.
-        While many return, the others may be waiting at another manager, and keep their time too.
+        It may extend deadlines first. If many nodes have been silent for half of their time, each
+        late node gets the full time once more. While many nodes register, those without a session
+        get more time too, as they may be waiting at another manager.
         """
         returned = len(self._returned)
         self._returned = set()
@@ -156,7 +161,7 @@ class Heartbeats:
         return silent >= max(MANY_AT_ONCE, MUCH_AT_ONCE * len(self._nodes))
 
     def _extend_once(self, late: list[NodeId], deadline_s: float) -> list[NodeId]:
-        """Give late nodes a new deadline; return those that have had one before, and stay late."""
+        """Give late nodes a new deadline; return those already extended, which stay late."""
         still_late = []
         for node_id in late:
             watched = self._nodes[node_id]
@@ -184,7 +189,7 @@ class Heartbeats:
     def excuse(self, lost_s: float, now_s: float, period_s: float, extra_s: float = 0.0) -> None:
         """Extend all deadlines, as this manager has kept the nodes waiting for the last `lost_s`.
 
-        After a long delay they may have hung up or been turned away, and get time to register.
+        After a long delay the nodes may have lost their connections, so they get time to register.
         """
         for watched in self._nodes.values():
             watched.deadline_s += min(lost_s, now_s - watched.heard_s)

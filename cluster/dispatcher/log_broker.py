@@ -1,9 +1,9 @@
 """Collects the logs of tasks from their nodes for readers on this manager.
 
 Every node with a session keeps a stream of orders open here. A reader's order goes to the nodes of
-the tasks, which send lines until the reader has enough for now. A node that is not available is
-named in a line of the log and does not block the reader. If the log is followed, it continues after
-the last line when the node returns.
+the tasks, which send lines until the reader's buffer is full. A node that is not available is named
+in a line of the log and does not block the reader. If the log is followed, it continues after the
+last line when the node returns.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from stack.engine_api.log_frames import STDERR
 
 FULL_LINES: Final = 4_000
 FULL_BYTES: Final = 1 << 19
-"""A reader with so many unread lines or bytes needs no more for now."""
+"""A reader's buffer is full with this many unread lines or bytes."""
 
 READER_TIMEOUT_S: Final = 5.0
 """How long a node's call waits for a slow reader before the node has to call again."""
@@ -300,7 +300,7 @@ def _tasks(selection: LogSelection, state: ClusterState) -> list[Task]:
 def _is_to_start(task: Task) -> bool:
     """Whether a task is only prepared: the engine would end its log instead of following it.
 
-    Its node follows the `pre_start` steps first.
+    A task with `pre_start` steps does not count, because its node follows their logs first.
     """
     return task.status.state < TaskState.RUNNING and not task.steps
 

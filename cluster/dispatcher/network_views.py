@@ -1,11 +1,16 @@
 """Computes what each node must know of the cluster's networks, and which nodes a change affects.
 
-The endpoints of services and tasks are cached, and a change recomputes only those that it concerns.
-The view of a network is assembled from them once, and shared by all its nodes.
+That is the node's view. The endpoints of services and tasks are cached, and a change recomputes
+only those that it concerns. The view of a network is assembled from them once, and shared by all
+its nodes.
 
-Two nodes are peers if they share a network, if they are neighbours, which the doctor probes, or if
-one is a hub. A hub has a task that any node may send to: in the ingress network, or behind a port
-with ``x-allow: cluster``. A peer arrives in the same view as the first route to it.
+Two nodes are peers if they share a network, if they are neighbours, or if one is a hub. Neighbours
+are close to each other in the ring of node indexes, and the doctor probes the paths between them. A
+hub has a task that any node may send to: in the ingress network, or behind a port with
+``x-allow: cluster``. A peer arrives in the same view as the first route to it.
+
+A node has moved if its index, addresses or keys have changed. A plain container is one that is
+attached to a network without being a task.
 """
 
 from bisect import insort
@@ -98,7 +103,7 @@ class NetworkViews:
         self._nodes = {node.id: node for node in state.nodes}  # as of their last move
         self._ring = sorted(self._peers)  # the indexes, in which neighbours are found
         # The following are caches.
-        self._known: dict[NodeId | None, _Peers] = {}  # by node, and for all hubs under None
+        self._peers_cache: dict[NodeId | None, _Peers] = {}  # by node, and for all hubs under None
         self._ports: tuple[PublishedPort, ...] | None = None
         self._behind_proxy: tuple[tuple[ServiceId, int], ...] | None = None
         for task in state.tasks:
@@ -128,14 +133,14 @@ class NetworkViews:
                 case Attachment() as attachment:
                     networks.add(attachment.network_id)
                     nodes.add(attachment.node_id)
-                    self._known.clear()
+                    self._peers_cache.clear()
                 case Service() as service:
                     old = before.service(service.id)
                     new = state.service(service.id)
                     networks |= self._update_service(old, new)
                 case Network() as network:
                     networks.add(network.id)
-                    self._known.clear()
+                    self._peers_cache.clear()
                 case Node() as node:
                     if _index_of(before, node.id) != _index_of(state, node.id):
                         tasks.update((task.id, node.id) for task in state.tasks_of_node(node.id))
@@ -155,11 +160,15 @@ class NetworkViews:
             network_now = state.network(network_id)
             is_all = is_all or (network_now is not None and network_now.spec.ingress)
             nodes |= self.nodes_in(network_id)
-        moved = [one for one in changed_nodes if _place_of(before, one) != _place_of(state, one)]
+        moved = [
+            one
+            for one in changed_nodes
+            if _peer_facts_of(before, one) != _peer_facts_of(state, one)
+        ]
         return AffectedNodes(
             nodes=frozenset(nodes.union(moved, *map(self._partners_of, moved))),
             is_all=is_all or _OPEN_TO_NODES in networks,
-            later=self._move(moved, before) if moved else frozenset(),
+            later=self._record_moves(moved, before) if moved else frozenset(),
         )
 
     def _apply_task(self, task_id: TaskId, node_id: NodeId, before: ClusterState) -> set[NetworkId]:
@@ -168,7 +177,7 @@ class NetworkViews:
         altered = self._update_task(task_id, before.task(task_id))
         joined_or_left = joined_before.symmetric_difference(self._networks_on.get(node_id, ()))
         if joined_or_left:
-            self._known.clear()
+            self._peers_cache.clear()
         return altered | joined_or_left
 
     def nodes_in(self, network_id: NetworkId) -> set[NodeId]:
@@ -199,9 +208,9 @@ class NetworkViews:
             encryption_port=wireguard_port,
         )
 
-    def _move(self, moved: list[NodeId], before: ClusterState) -> frozenset[NodeId]:
-        """Record nodes that have joined, left or moved; return the others that have them near."""
-        self._known.clear()
+    def _record_moves(self, moved: list[NodeId], before: ClusterState) -> frozenset[NodeId]:
+        """Record nodes that have joined, left or moved; return their neighbours (all for a hub)."""
+        self._peers_cache.clear()
         near: set[int] = set()
         for old in filter(None, map(peer_of, map(before.node, moved))):
             near |= neighbours(self._ring, old.index)
@@ -225,10 +234,10 @@ class NetworkViews:
         )
         knows_all = self._is_hub(node.id) or len(self.state.nodes) in network_sizes
         key = None if knows_all else node.id
-        if key not in self._known:
+        if key not in self._peers_cache:
             indexes = self._ring if knows_all else self._indexes_known_to(node)
-            self._known[key] = self._peers_at(indexes)
-        return self._known[key]
+            self._peers_cache[key] = self._peers_at(indexes)
+        return self._peers_cache[key]
 
     def _indexes_known_to(self, node: Node) -> list[int]:
         """Return the indexes of a node's neighbours and partners, in ascending order."""
@@ -303,9 +312,9 @@ class NetworkViews:
         return networks
 
     def _update_removed(self, tasks: Iterable[Task | None]) -> set[NetworkId]:
-        """Keep the removed services of these tasks in their networks while tasks of them stay.
+        """Keep a removed service in its networks while it has active tasks; return the networks.
 
-        A one-off task gets a service of its own name, from which the name server knows its stack.
+        A one-off task gets a stand-in service with the task's name, which tells DNS its stack.
         """
         networks: set[NetworkId] = set()
         by_service = {
@@ -320,13 +329,13 @@ class NetworkViews:
     def _network(self, state: ClusterState, network: Network) -> NetworkView:
         view = self._networks.get(network.id)
         if view is None:
-            view = self._built(state, network)
+            view = self._build_network(state, network)
             if network.spec.ingress and any(map(attrgetter("address6"), view.tasks)):
                 view = replace(view, ipv6=_ingress_ipv6(network))
             self._networks[network.id] = view
         return view
 
-    def _built(self, state: ClusterState, network: Network) -> NetworkView:
+    def _build_network(self, state: ClusterState, network: Network) -> NetworkView:
         assert network.allocation is not None
         endpoints = self._tasks.get(network.id, {})
         addresses = {endpoint.address for endpoint in endpoints.values()}
@@ -427,7 +436,7 @@ def _index_of(state: ClusterState, node_id: NodeId) -> int:
     return 0 if node is None or node.status.state == "down" else node.network_index
 
 
-def _place_of(state: ClusterState, node_id: NodeId) -> object:
+def _peer_facts_of(state: ClusterState, node_id: NodeId) -> object:
     """Return what other nodes know of a node."""
     node = state.node(node_id)
     return node and (node.network_index, node.status.addr, node.ingress_address, node.wireguard)
@@ -533,8 +542,8 @@ def _with_owners_only(
 ) -> dict[TaskId, TaskEndpoint]:
     """Leave out tasks whose IPv4 or IPv6 address another task has at the moment.
 
-    A fixed address passes from one task to the next. The new one is prepared while the old one
-    serves or drains, or serves already when a lost node returns.
+    A fixed address passes from one task to the next. The new task may be prepared while the old one
+    still serves or drains. It may also serve already when a lost node returns with the old one.
     """
     address_of = attrgetter(member)
     owners: dict[str, TaskId] = {}
@@ -602,7 +611,7 @@ def _service(service: Service, network_id: NetworkId) -> ServiceEndpoint:
 def _aliases(service: Service, network_id: NetworkId) -> tuple[str, ...]:
     """Return a service's aliases in a network, its name in its stack last.
 
-    Nodes recognize the stack by that (`cluster.network.names.dns_records`).
+    Nodes recognize the stack by that last alias (`cluster.network.names.dns_records`).
     """
     networks = service.spec.task_template.networks
     aliases = next((joined.aliases for joined in networks if joined.target == network_id), ())

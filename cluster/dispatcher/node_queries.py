@@ -30,7 +30,7 @@ class Response(msgspec.Struct, Generic[T], frozen=True, kw_only=True):
 
 
 def why_missing(node: Node, timeout_s: float) -> str:
-    """Return why there is no response from a node, after the subject "it"."""
+    """Return why there is no response from a node, as a clause that begins with "it"."""
     if node.status.state != "ready":
         return f"it is {node.status.state}"
     return f"it did not respond within {timeout_s:.0f} s"

@@ -38,7 +38,11 @@ class Restarts:
         begin_grace: Callable[[NodeId], Awaitable[None]],
         end_grace: Callable[[NodeId], Awaitable[None]],
     ) -> None:
-        """Watch no node; the callbacks say that its host responds, and that it no longer does."""
+        """Start without nodes.
+
+        `begin_grace` is called when the host of a node without a grace period responds. `end_grace`
+        is called when a host that has responded stops doing so.
+        """
         self._responds = responds
         self._begin_grace = begin_grace
         self._end_grace = end_grace
@@ -75,6 +79,6 @@ class Restarts:
             if has_responded and not responds:
                 await self._end_grace(node.id)
             elif responds and not has_grace:
-                await self._begin_grace(node.id)  # which watches it anew
+                await self._begin_grace(node.id)  # this calls `watch`, which ends this loop
             has_responded = responds
             await asyncio.sleep(_PROBE_EVERY_S)

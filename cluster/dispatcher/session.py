@@ -84,7 +84,7 @@ class Session:
             self._failed = frozenset(failed)
 
     def has_applied(self, state_revision: int, networks: Iterable[NetworkId]) -> bool:
-        """Whether these of the node's networks are at least as new as a state.
+        """Whether the node has applied `networks` as they were at `state_revision`, or later.
 
         A view has the revision of the state from which it was made. While views change all the
         time, an applied view counts even if another one was sent since.
@@ -146,7 +146,7 @@ def session_message(
 
 
 def spread_s(state: ClusterState, node: Node | None = None) -> float:
-    """Return for how long a node may put off its return to a new leader, which waits for that."""
+    """Return how long a node may delay its return to a new leader; the leader allows for that."""
     if len(state.nodes) <= CROWDED_NODES or (node and node.manager_status):
         return 0.0
     managers = state.nodes.each("manager", "")

@@ -31,7 +31,8 @@ def in_leaders_time(
     """Return reports with the leader's times; `ahead_ns` is how far the node's clock is ahead.
 
     Updates and restarts compare them with the leader's time: a clock that is behind would make a
-    new task look as if it had run for a while. Less than a second is the time on the way.
+    new task look as if it had run for a while. A difference below a second is ignored, as it may be
+    the time in transit.
     """
     if abs(ahead_ns) < SECOND_NS:
         return updates
@@ -49,9 +50,9 @@ def in_leaders_time(
 class StatusWriter:
     """Groups reports into store updates; without load a report is written at once.
 
-    All that arrive during one write go into the next. That alone makes no batches where calls get
-    to their handlers one at a time. So each write is followed by a pause that grows with the
-    cluster: none below 20 nodes, 0.1 s with 2,000.
+    All that arrive during one write go into the next. That alone makes no batches when calls reach
+    their handlers one at a time. So each write is followed by a pause that grows with the cluster:
+    none below 20 nodes, 0.1 s with 2,000.
     """
 
     def __init__(self, store: ClusterStore) -> None:
@@ -87,17 +88,17 @@ class StatusWriter:
             while True:
                 await self._wake.wait()
                 batch = self._take()
-                if not await self._wrote(batch):
+                if not await self._try_write(batch):
                     for report in batch:  # an invalid one must not block the others
-                        await self._wrote([report])
+                        await self._try_write([report])
                 pause_s = len(self._store.view().nodes) * _PAUSE_A_NODE_S
                 if pause_s >= _SHORTEST_PAUSE_S:
                     await asyncio.sleep(pause_s)
         finally:
             self._has_ended = True
-            _settle(batch + self._waiting, NotLeader("this manager is no longer leader"))
+            _notify_senders(batch + self._waiting, NotLeader("this manager is no longer leader"))
 
-    async def _wrote(self, batch: Sequence[_Report]) -> bool:
+    async def _try_write(self, batch: Sequence[_Report]) -> bool:
         """Write reports and notify their senders; return False to retry them one by one."""
         try:
             await self._store.update(functools.partial(_apply, batch))
@@ -106,9 +107,9 @@ class StatusWriter:
         except ClusterError as error:
             if len(batch) > 1 and not isinstance(error, Unavailable):
                 return False
-            _settle(batch, error)
+            _notify_senders(batch, error)
         else:
-            _settle(batch, None)
+            _notify_senders(batch, None)
         return True
 
     def _take(self) -> list[_Report]:
@@ -131,14 +132,14 @@ def _apply(batch: Sequence[_Report], tx: Transaction) -> None:
         for update in updates:
             task = tx.state.task(update.task_id)
             if task is not None and _is_allowed(task, update):
-                observe(tx, task, _fit(update.status, task, tx.now))
+                observe(tx, task, _sanitized_status(update.status, task, tx.now))
 
 
-def _fit(status: TaskStatus, task: Task, now: Timestamp) -> TaskStatus:
+def _sanitized_status(status: TaskStatus, task: Task, now: Timestamp) -> TaskStatus:
     """Return a reported status with limited size, and a time between the task's last one and now.
 
-    A status from the future would delay updates and restarts until then. One that is reported again
-    keeps its time, though the node's clock may have been set since.
+    A status from the future would delay updates and restarts until then. A repeated status keeps
+    its time, though the node's clock may have been set since.
     """
     status = truncated_status(status, task)
     again = replace(status, timestamp=task.status.timestamp)
@@ -157,7 +158,7 @@ def _is_allowed(task: Task, update: TaskStatusUpdate) -> bool:
     return old == new or may_move(Writer.AGENT, old, new)
 
 
-def _settle(
+def _notify_senders(
     batch: Sequence[_Report],
     error: ClusterError | None,
 ) -> None:

@@ -3,9 +3,9 @@
 `cluster.api` passes clients' requests on through it.  `engine` uses it for the streams (events,
 logs, pulls), and makes the other calls with the docker SDK.
 
-An engine can be replaced by another release while this process runs.  Its version is therefore
-valid only while an idle connection stays open that was opened before the version was requested:
-the engine accepts connections in order, and closes them when it ends.
+An engine can be replaced by another release while this process runs.  So the client opens an idle
+connection before it requests the version, and trusts the version only while that connection stays
+open. The engine accepts connections in order, and closes them when it ends.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from cluster.errors import InvalidArgument, Unavailable
 
 REQUEST_TIMEOUT_S: Final = 30.0
 _VERSION_TIMEOUT_S: Final = 2.0  # a hanging engine must not delay responses of the cluster
-_HANG_S: Final = 1.0  # after a timeout: one response needs the version several times
+_HANG_S: Final = 1.0  # pause after a timeout, as one response needs the version several times
 _HEADERS_NOT_ADDED: Final = ("Accept", "Accept-Encoding", "User-Agent", "Content-Type")
 _MAX_HEADER_BYTES: Final = 256 * 1024
 _OLDEST_WHERE_UNKNOWN: Final = "1.12"
@@ -75,7 +75,7 @@ class RunningEngine(NamedTuple):
         return True
 
     def forget(self) -> None:
-        """Count it as ended."""
+        """Close the idle connection, so that this run of the engine counts as ended."""
         if self.connection is not None:
             self.connection.close()
 
@@ -265,12 +265,15 @@ class EngineClient:
             raise unreachable(str(self.socket), error) from error
 
     def notice_version(self, newest: str) -> None:
-        """Compare the version that a response names: another one is of another engine."""
+        """Forget the known engine if a response names another API version: it was replaced."""
         if newest and self._running is not None and newest != str(self._running.newest):
             self._running.forget()
 
     async def _running_or_hanging(self) -> RunningEngine | None:
-        """Return what `_running_or_last` does, at once if the engine has just let it time out."""
+        """Return the running engine, or the last known one if the engine does not answer.
+
+        For `_HANG_S` after a timeout, the last known engine is returned without asking.
+        """
         loop = asyncio.get_running_loop()
         began_s = loop.time()
         if began_s < self._hangs_until_s:

@@ -164,8 +164,8 @@ class Engine:
     ) -> tuple[int, bytes]:
         """Run a command in a container; return its exit code and the end of its output.
 
-        `payload` is the body of ``POST /containers/ID/exec``, with the output attached. With
-        `write`, that gets the standard output, and the result has only the errors.
+        `payload` is the body of ``POST /containers/ID/exec``, with the output attached. If `write`
+        is given, it gets the standard output, and the result has only the standard error.
 
         The command goes on if the caller is cancelled. `on_created` gets its ID, for `exec_pid`.
 
@@ -350,7 +350,7 @@ class Engine:
     async def origin_source(self) -> OriginSource:
         """Return how the engine tells where images come from.
 
-        It is asked once per start, as it runs three programs for its answer.
+        The result is cached until the engine restarts, as ``/info`` makes it run three programs.
         """
         if self._origins is None or self._origins[0].has_ended():
             await self.info()
@@ -373,7 +373,7 @@ class Engine:
     async def remove_unfinished_pulls(self) -> None:
         """Remove the layers that containerd's store keeps for hours after a pull was broken off.
 
-        Every prune does that; this one matches no image.
+        Any prune of images removes them, so this one uses a filter that matches no image.
         """
         none = {"label": "com.stackyard.no-image"}
         await self._sdk.call(lambda sdk: sdk.prune_images(none))  # type: ignore[no-untyped-call]
@@ -392,7 +392,7 @@ class Engine:
         path = "/images/create?" + urlencode({"fromImage": name, "tag": tag or "latest"})
         headers = {"X-Registry-Auth": encode_header(auth).decode()}
         async with self._pulls:
-            await self.running()  # with the patience of a call, as a busy engine answers late
+            await self.running()  # with the long timeout of calls, as a busy engine answers late
             async with self._client.chunks("POST", path, headers=headers) as chunks:
                 async for line in lines_of(chunks):
                     if failure := _pull_failure(_decoded(line)):

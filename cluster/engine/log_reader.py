@@ -53,7 +53,7 @@ class LogReader:
     def batches(self, data: bytes) -> Iterator[list[LogLine]]:
         """Add bytes as `feed` does, and make only a batch of lines at a time.
 
-        Short lines take many times their bytes, until they are read.
+        That bounds the memory: as objects, short lines take many times the size of their text.
         """
         lines: list[LogLine] = []
         size = 0

@@ -45,7 +45,7 @@ class _Applied(msgspec.Struct):
     """The response to a view: what of it could not be applied, by network."""
 
     problems: dict[str, str] = {}
-    has_ipv6: bool = False  # an older process passes over a network's IPv6 without a word
+    has_ipv6: bool = False  # an older process silently ignores a network's IPv6
 
 
 class NetworkProcessFailure(ClusterError):

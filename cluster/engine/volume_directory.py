@@ -7,7 +7,7 @@ volume's data acts on the link, so the directory stays as it is.
 A single file cannot be linked so. It is copied, and a link beside the data names the original
 until the first task starts: a task with the former bind mount may write to it until then.
 
-All functions but `data_directory` block.
+All functions but `data_directory` block. Their argument `top` is the result of `data_directory`.
 """
 
 import contextlib
@@ -112,7 +112,7 @@ def forget_source(top: Path) -> None:
 
 
 def detach(top: Path) -> None:
-    """Put a volume's link out of the way, so that the engine removes it; none can mount it then."""
+    """Rename a volume's link, so that the engine can remove the volume, and cannot mount it."""
     if top.is_symlink():
         top.rename(top.with_name(_DETACHED))
 
@@ -124,7 +124,7 @@ def attach_again(top: Path) -> None:
 
 
 def mark_of(directory: Path) -> str:
-    """Return what tells a directory from an earlier one of its name, or one on another disk."""
+    """Return a directory's inode number and generation, which change if it is replaced."""
     version = bytearray(8)
     with closing_descriptor(_opened(directory)) as descriptor:
         with contextlib.suppress(OSError):  # numbers of inodes are used again, with a new version
@@ -141,7 +141,7 @@ def _original_link(top: Path) -> Path | None:
 
 @contextlib.contextmanager
 def _locked_original(top: Path) -> Iterator[Path | None]:
-    """Yield the link to the original; no copy may land on a file that a task has begun to use."""
+    """Yield the link to the original under a lock, so that no copy replaces a file in use."""
     if _original_link(top) is None:
         yield None
         return

@@ -1,9 +1,9 @@
 """Moves the data in the engine's own anonymous volumes to the named volumes of their slots.
 
-A container has such volumes if an earlier release created it, or if it is older than the first
-deployment of its service by ``stack``. The container keeps running, and its data moves when it has
-stopped. Until then `node_volumes` reports each volume under its future name. `slot_volumes` calls
-this module while it holds the slot's lock.
+This move is called adoption. A container has such volumes if an earlier release created it, or if
+it is older than the first deployment of its service by ``stack``. The container keeps running, and
+its data moves when it has stopped. Until then `node_volumes` reports each volume under its future
+name. `slot_volumes` calls this module while it holds the slot's lock.
 """
 
 import contextlib
@@ -45,7 +45,11 @@ class Adoptions:
         return [volume for volumes in self._running.values() for volume in volumes]
 
     async def look_after(self, task: Task) -> list[Json]:
-        """Adopt the volumes of a task's container once it has stopped; return those that wait."""
+        """Adopt the volumes of a task's container if it has stopped.
+
+        Return the volumes that cannot be adopted yet because the container still runs. They are
+        listed in `unadopted` until a later call.
+        """
         waiting: list[Json] = []
         try:
             container = await self._engine.inspect(task.container_name)
@@ -65,7 +69,10 @@ class Adoptions:
         return waiting
 
     async def _volumes_of(self, task: Task, container: Json) -> dict[str, Json]:
-        """Return the volumes by their targets, each with a record of what the image gave it."""
+        """Return the container's anonymous volumes by target, with their future names and labels.
+
+        It also stores, beside each volume, a record of the files that came from the image.
+        """
         targets = slot_targets(container["HostConfig"], container["Config"].get("Volumes") or ())
         found: dict[str, Json] = {}
         for mount in container["Mounts"] or ():
@@ -77,11 +84,14 @@ class Adoptions:
                 found[target] = {**volume, "Name": name, "Labels": labels}
         tops = {target: data_directory(volume) for target, volume in found.items()}
         with contextlib.suppress(NotFound):  # without its image, all files count as written
-            await self._record(task, container, tops)
+            await self._record_image_files(task, container, tops)
         return found
 
-    async def _record(self, task: Task, container: Json, tops: dict[str, Path]) -> None:
-        """Find out what the image gave, by letting it give the same once more."""
+    async def _record_image_files(self, task: Task, container: Json, tops: dict[str, Path]) -> None:
+        """Record which files came from the image, for each directory in `tops` without a record.
+
+        The volumes may have changed since, so the engine copies the image's files into new ones.
+        """
         lacking = [one for one in tops if not await to_end(slot_files.has_record, tops[one])]
         if not lacking:
             return
@@ -92,6 +102,7 @@ class Adoptions:
                 await to_end(slot_files.record, tops[target], image, points, like=fresh[target])
 
     async def _adopt(self, task: Task, target: str, volume: Json) -> None:
+        """Move the data into the slot's named volume, if a container has written any."""
         name = volume["Name"]
         top = data_directory(volume)
         if await is_written(top):

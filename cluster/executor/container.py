@@ -139,11 +139,11 @@ class ContainerController:
         self._engine = node.engine
         self._monitor = node.monitor
         self._files = node.files
-        self._changed = asyncio.Event()
+        self._container_changed = asyncio.Event()
         self.unapplied: dict[str, str] = {}  # see `VolumeFills.make_ready`
         self._steps: dict[int, ContainerController] = {}
-        self._checks_early = False  # only the process that starts it sees its storage before
-        # Whether its container may have the slot's newest data in the engine's anonymous volumes.
+        self._checks_early = False  # needs a look at the storage before the container starts
+        # Whether the container may have the slot's newest data in the engine's anonymous volumes.
         self._may_hand_over = self.task.is_wanted or not self.task.status.state.is_terminal
         self._monitor.listen(self.task.id, self._on_container_change)
 
@@ -165,16 +165,16 @@ class ContainerController:
     def update(self, task: Task) -> None:
         if keeps_anonymous(task.service_labels) and not keeps_anonymous(self.task.service_labels):
             self.task = msgspec.structs.replace(self.task, service_labels=task.service_labels)
-            self._offer_volumes()
+            self._request_adoption()
 
-    def _offer_volumes(self) -> None:
+    def _request_adoption(self) -> None:
         """Have the engine's own anonymous volumes adopted, if the container may have any."""
         if self._may_hand_over and self.container and self.container.phase in _STARTED:
             self._node.slots.inherit(self.task)
 
     async def examine(self) -> None:
         await self._monitor.wait_synced()
-        self._offer_volumes()
+        self._request_adoption()
         self._node.slots.tidy_soon(self.task)
         self._node.hooks.value.follow(self.task, self.container)
         if self.container is None or self.container.phase in _WITHOUT_FILES:
@@ -185,12 +185,12 @@ class ContainerController:
     async def prepare(self) -> None:
         if not self._exists():
             await self._node.hooks.value.prepare(self.task)
-        await self._make()
+        await self._create_if_missing()
         # last, so that the image is there when the wait ends
         await check_former_writers(self._engine, self.task, self._id())
 
-    async def _make(self) -> None:
-        joined = await self._joined_networks()
+    async def _create_if_missing(self) -> None:
+        joined = await self._ensure_networks()
         endpoints = further_endpoints(self.task, joined)
         if self._exists():
             await self._node.engine_networks.join(self._id(), endpoints)
@@ -210,7 +210,7 @@ class ContainerController:
             templates = TemplateContext(self.task, node)
             has_subpaths = api_version >= HAS_SUBPATHS
             self._node.fills.mount_parts(self.task, templates, host, has_subpaths=has_subpaths)
-            host.setdefault("Mounts", []).extend(await self._write_files(node))
+            host.setdefault("Mounts", []).extend(await self._write_task_files(node))
             await self._create_with_image(payload, api_version)
             await self._node.engine_networks.join(self._id(), endpoints)
         except Unavailable:
@@ -219,8 +219,8 @@ class ContainerController:
             self._discard_files()
             raise
 
-    async def _joined_networks(self) -> list[JoinedNetwork]:
-        """Return the task's networks, which then exist on this node's engine.
+    async def _ensure_networks(self) -> list[JoinedNetwork]:
+        """Create the task's networks on this node's engine if they are missing, and return them.
 
         Raises:
             FailedPrecondition: ``stack-netd`` does not run on this node.
@@ -250,6 +250,7 @@ class ContainerController:
         return joined
 
     async def _create_with_image(self, payload: dict[str, Any], api_version: ApiVersion) -> None:
+        """Create the container, and pull its image first if the pull policy calls for that."""
         image = str(payload["Image"])
         pull_policy = extensions_of(self.task.spec).pull_policy
         if pull_policy == "always":
@@ -321,8 +322,8 @@ class ContainerController:
             return 0, ""
         on_begin()
         while self._runs() and self.container is not None and self.container.health == "starting":
-            self._changed.clear()
-            await self._changed.wait()
+            self._container_changed.clear()
+            await self._container_changed.wait()
         return await self._node.hooks.value.restore(self.task, self._id())
 
     async def is_lost(self) -> bool:
@@ -361,14 +362,14 @@ class ContainerController:
     async def wait_end(self) -> None:
         """Wait until the container does not run."""
         while self._runs():
-            self._changed.clear()
-            await self._changed.wait()
+            self._container_changed.clear()
+            await self._container_changed.wait()
 
     async def start(self) -> None:
         container_id = self._id()
         node = await self._node.describe()
         if not self._files.has(self.task.id):  # the machine has been restarted since `prepare`
-            await self._write_files(node)
+            await self._write_task_files(node)
         if self._files.rules.has_labels and self._files.has(self.task.id):
             label = (await self._engine.inspect(container_id)).get("MountLabel")
             if label:
@@ -384,6 +385,11 @@ class ContainerController:
         await self._monitor.refresh(self.task.id, container_id)
 
     async def _fill_and_start(self, container_id: str, node: NodeDescription) -> None:
+        """Deliver the project's files to the volumes, and start the container.
+
+        It first decides on early health checks. They are off if the storage is still empty, because
+        a database that is initialising may pass them too soon.
+        """
         self._checks_early = (self.task.service_labels or {}).get(EARLY_CHECKS_LABEL) != "false"
         if self._checks_early and self.task.spec.container.mounts:
             inspected = await self._engine.inspect(container_id)
@@ -395,7 +401,7 @@ class ContainerController:
         try:
             await self._engine.start(container_id)
         except ClusterError as error:
-            if not isinstance(error, Unavailable):  # then it may start yet
+            if not isinstance(error, Unavailable):  # after that error it may still start
                 await self._drop_guards(container_id)
                 self._node.hooks.value.end(self.task.id)
             with contextlib.suppress(ClusterError):  # the engine may have set an exit code
@@ -465,14 +471,14 @@ class ContainerController:
         return self._steps[number]
 
     def _on_container_change(self) -> None:
-        self._changed.set()
+        self._container_changed.set()
         self._node.hooks.value.follow(self.task, self.container)
         if self.container is not None and self.container.phase in _WITHOUT_FILES:
             self._discard_files()
             self._node.slots.tidy_soon(self.task)
         self._on_change()
 
-    async def _write_files(self, node: NodeDescription) -> list[dict[str, Any]]:
+    async def _write_task_files(self, node: NodeDescription) -> list[dict[str, Any]]:
         """Write the task's secrets, configs and project files to memory; return their mounts."""
         source = self._node.source
         plain = mounted_files(self.task, node, source)
@@ -503,6 +509,7 @@ class ContainerController:
         return container_id
 
     async def _create_named(self, payload: dict[str, Any], api_version: ApiVersion) -> str:
+        """Create the container. If the task already has one of that name, return its ID."""
         name = self.task.container_name
         try:
             return await self._engine.create(name, payload, api_version)

@@ -1,8 +1,9 @@
 """Checks managers' requests for task containers, such as ``exec``, and sends them to the engine.
 
-`cluster.agent.node_lines` receives them. They come from another node, so nothing of them reaches
-the engine as it is: here method and path are looked up, the container's labels are checked, and the
-engine's request is composed anew. ``stackd --forbid exec`` leaves only what shows a container.
+`cluster.agent.node_lines` receives them. They come from another node, so they are never passed on
+unchanged. This module looks up the method and path, checks the container's labels, and builds a new
+request for the engine. With ``stackd --forbid exec`` it accepts only requests that show a
+container.
 """
 
 import re
@@ -88,7 +89,10 @@ class ContainerAccess:
     async def _forward(
         self, request: ContainerRequest, sent: AsyncIterator[bytes]
     ) -> AbstractAsyncContextManager[Answer]:
-        """Connect to a port of the container; without an upgrade only check that it is allowed."""
+        """Connect to a port of the container.
+
+        A request without an upgrade only asks whether that is allowed, and gets the engine's ping.
+        """
         port = re.fullmatch(r"port=([1-9][0-9]{0,4})", request.query)
         if not port or int(port[1]) > _HIGHEST_PORT:
             query = request.query[:_SHOWN_TEXT]
@@ -129,9 +133,9 @@ class ContainerAccess:
         return f"{path}?{request.query}" if request.query else path
 
     def _checked_body(self, request: ContainerRequest) -> bytes:
-        """Return the body for the engine; only commands have one.
+        """Return the body for the engine. Only requests to create or start an exec keep theirs.
 
-        Old versions of the API take a container's settings when it is started.
+        Other bodies are dropped, as old versions of the API accept container settings with a start.
         """
         if request.exec_id and request.action == "start":
             return request.body

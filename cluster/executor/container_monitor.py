@@ -1,6 +1,6 @@
 """Keeps the state of this cluster's containers current, from the engine's events.
 
-`container` reads the state of its task's container here, and `executor` removes leftovers by it.
+`container` reads the state of its task's container here, and `executor` finds leftovers here.
 
 The event stream is opened first and the containers are listed after that, so that no change is
 missed in between. The same happens after each break, because an engine does not repeat the events
@@ -48,12 +48,12 @@ class ContainerMonitor:
         self._containers: dict[TaskId, ObservedContainer] = {}
         self._listeners: dict[TaskId, Callable[[], None]] = {}
         self._numbers = itertools.count(1)
-        self._changes: dict[TaskId, int] = {}  # number of the last change, by task
+        self._last_change: dict[TaskId, int] = {}  # number of the last change, by task
         self._out_of_memory: set[TaskId] = set()
         self._stopped: set[TaskId] = set()  # see `ObservedContainer.is_stopped`
         self._listing_due = asyncio.Event()
         self._is_current = asyncio.Event()
-        self._is_away = asyncio.Event()
+        self._is_unreachable = asyncio.Event()
         self._started: dict[TaskId, str] = {}  # containers to inspect, by task
         self._inspection_due = asyncio.Event()
 
@@ -70,7 +70,7 @@ class ContainerMonitor:
 
     async def wait_unreachable(self) -> None:
         """Wait until the event stream breaks; return at once while there is none."""
-        await self._is_away.wait()
+        await self._is_unreachable.wait()
 
     def listen(self, task_id: TaskId, on_change: Callable[[], None]) -> None:
         """Call `on_change` whenever the state of a task's container has changed."""
@@ -100,14 +100,17 @@ class ContainerMonitor:
         self._notify(task_id)
 
     def forget(self, task_id: TaskId, on_change: Callable[[], None] | None = None) -> None:
-        """Drop a task, unless its listener is no longer `on_change`: the task came back."""
+        """Stop listening for a task, and drop its state unless its container still exists.
+
+        Nothing happens if the listener is no longer `on_change`: the task has been assigned again.
+        """
         if self._listeners.get(task_id) != on_change:
             return
         self._listeners.pop(task_id, None)
         container = self._containers.get(task_id)
         if container is None or container.phase == "removed":
             self._containers.pop(task_id, None)
-            self._changes.pop(task_id, None)
+            self._last_change.pop(task_id, None)
             self._stopped.discard(task_id)
 
     async def refresh(self, task_id: TaskId, container: str) -> None:
@@ -117,17 +120,17 @@ class ContainerMonitor:
             Unavailable: the engine cannot be reached.
             ClusterError: the engine cannot inspect it.
         """
-        change = self._changes.setdefault(task_id, 0)
+        change = self._last_change.setdefault(task_id, 0)
         try:
             inspected = inspected_container(await self._engine.inspect(container))
         except NotFound:
-            if self._changes.get(task_id) == change:
+            if self._last_change.get(task_id) == change:
                 self._mark_removed(task_id)
             return
-        if self._changes.get(task_id) != change:
+        if self._last_change.get(task_id) != change:
             known = self._containers.get(task_id)
             if known is None:
-                if task_id in self._changes:  # the event had no state to apply to
+                if task_id in self._last_change:  # the event had no state to apply to
                     await self.refresh(task_id, container)
                 return
             inspected = _merged(inspected, known)
@@ -137,23 +140,23 @@ class ContainerMonitor:
         filters = {"type": ["container"], "label": [self._label]}
         loop = asyncio.get_running_loop()
         pause_s = MIN_PAUSE_S
-        is_away_known = False
+        is_outage_logged = False
         while True:
             was_opened = False
             began_s = loop.time()
             try:
                 async with self._engine.events(filters) as events:
                     was_opened = True
-                    self._is_away.clear()
+                    self._is_unreachable.clear()
                     log.info("following the engine's events")
                     self._listing_due.set()
                     async for event in events:
                         self._on_event(event)
             except ClusterError as error:
-                if was_opened or not is_away_known:
+                if was_opened or not is_outage_logged:
                     log.warning("lost the event stream of the engine", error=str(error))
-            is_away_known = True
-            self._is_away.set()
+            is_outage_logged = True
+            self._is_unreachable.set()
             self._is_current.clear()
             if was_opened and loop.time() - began_s >= STABLE_AFTER_S:
                 pause_s = MIN_PAUSE_S
@@ -166,7 +169,7 @@ class ContainerMonitor:
             await self._listing_due.wait()
             self._listing_due.clear()
             try:
-                await self._list()
+                await self._sync_with_list()
             except ClusterError as error:  # whatever the reason, it may pass
                 log.warning("cannot list containers, retrying", error=str(error))
                 await asyncio.sleep(MAX_PAUSE_S)
@@ -174,15 +177,16 @@ class ContainerMonitor:
             else:
                 self._is_current.set()
 
-    async def _list(self) -> None:
-        before = dict(self._changes)
+    async def _sync_with_list(self) -> None:
+        """List all containers, mark missing ones as removed, and inspect those that may differ."""
+        before = dict(self._last_change)
         known = set(self._containers)
         listed = {
             TaskId(entry["Labels"][TASK_ID_LABEL]): entry
             for entry in await self._engine.list_containers({"label": [self._label, TASK_ID_LABEL]})
         }
         for task_id in known - set(listed):
-            if self._changes.get(task_id) == before.get(task_id):
+            if self._last_change.get(task_id) == before.get(task_id):
                 self._mark_removed(task_id)
         async with TaskGroup() as group:
             for task_id, entry in listed.items():
@@ -202,6 +206,7 @@ class ContainerMonitor:
         self._listing_due.set()
 
     async def _inspect(self, task_id: TaskId, container_id: str) -> bool:
+        """Refresh the state of a container; return False if the engine could not inspect it."""
         try:
             await self.refresh(task_id, container_id)
         except ClusterError as error:
@@ -240,7 +245,7 @@ class ContainerMonitor:
         elif action == "create" and container is None and task_id:
             self._put(task_id, ObservedContainer(container_id=container_id))
         elif container is None:
-            if task_id in self._changes and not action.startswith("exec_"):
+            if task_id in self._last_change and not action.startswith("exec_"):
                 self._count_change(task_id)  # its first inspection may be under way
         elif container.container_id != container_id:
             return
@@ -276,7 +281,7 @@ class ContainerMonitor:
             self._notify(task_id)
 
     def _count_change(self, task_id: TaskId) -> None:
-        self._changes[task_id] = next(self._numbers)
+        self._last_change[task_id] = next(self._numbers)
 
     def _notify(self, task_id: TaskId) -> None:
         if (listener := self._listeners.get(task_id)) is not None:

@@ -22,7 +22,7 @@ _VARIABLES: Final = (
     ("USER_ID", "GROUP_ID"),
     ("UID", "GID"),
 )
-"""By these, images that start as root learn which user to become."""
+"""Environment variables that tell an image which starts as root which user to switch to."""
 
 _READER: Final = "stackyard-image-reader"  # one name, so that crashes leave one container at most
 _REMEMBERED: Final = 1000  # results in the cache; it is emptied when it is full
@@ -38,9 +38,11 @@ class _Row(NamedTuple):
 
 
 class User(NamedTuple):
-    """Who works with a mounted path, and who gets it if it is private, in the host's numbers.
+    """The users that need to own a mounted path, with their IDs on the host.
 
-    They differ where a container starts as root, and only its image's volumes show whom it becomes.
+    `of_data` works with the path's data. `of_keys` gets the path if others may not read it, as with
+    a private key. The two differ if the container starts as root and only the owner of its image's
+    volumes shows which user it switches to.
     """
 
     of_data: Owner
@@ -62,7 +64,8 @@ class ContainerUsers:
     ) -> dict[str, User]:
         """Return the user for each target of an inspected container.
 
-        For a container of root, who is `root` on the host, that is the owner in the image.
+        If the container runs as root, the user is the owner of the target in the image. `root` has
+        the host's IDs of the container's root.
         """
         user = container["Config"].get("User")
         variables = container["Config"].get("Env") or ()
@@ -96,6 +99,7 @@ class ContainerUsers:
 
     @contextlib.asynccontextmanager
     async def _reader(self, image: str) -> AsyncIterator[None]:
+        """Keep a container of the image, never started, from which its files can be read."""
         payload = {"Image": image, "Entrypoint": ["none"], "Labels": self._labels}
         try:
             with contextlib.suppress(NotFound):

@@ -1,7 +1,11 @@
 """Finds what containers have written to a volume, by comparing it with its `Record`.
 
-`fill_rules` uses it to decide which files may be delivered. The volume is read through a
+A delivery copies the project's files into a volume, and the record lists the delivered files.
+`fill_rules` uses this module to decide which files may be delivered. The volume is read through a
 `VolumeView`, and only as far as each answer needs.
+
+"Theirs" means made, changed or deleted by containers. A file is "named after" another if its name
+extends the other's, as ``app.db-wal`` does ``app.db``. Such files may belong together.
 """
 
 import bisect
@@ -27,7 +31,7 @@ CACHE: Final = "__pycache__"
 
 _REPOSITORY: Final = ".git"
 _TEMPLATES: Final = (".example", ".sample", ".dist", ".template")
-"""``.env.example`` is named after ``.env``, but no program takes it for a part of that."""
+"""``.env.example`` is named after ``.env``, but the two files do not belong together."""
 
 _EMPTY_FILE: Final = Delivered(digest_of("file"), size_bytes=0)
 
@@ -39,7 +43,7 @@ class VolumeView(Protocol):
     """What a volume has; no method follows a link."""
 
     place: str
-    """Tells the volume's directory from those that a move, a load or a restore makes."""
+    """Identifies the volume's directory. It changes with a move, a load or a restore."""
 
     is_users_own: bool
     """It is a directory of the host that was taken over in place, and always counts as written."""
@@ -51,7 +55,7 @@ class VolumeView(Protocol):
         """Whether what is at a path has the digest of `delivered`."""
 
     def names(self, directory: str) -> Iterator[tuple[str, Kind]]:
-        """Yield what a directory has, in any order; nothing if it is none."""
+        """Yield the entries of a directory in any order, or nothing if it is not a directory."""
 
 
 class _Survey(NamedTuple):
@@ -65,7 +69,10 @@ class _Survey(NamedTuple):
 
 
 class ContainerWrites:
-    """Answers for one moment; the paths that are `disregarded` are about to be overwritten."""
+    """The writes of containers at one moment: answers are cached.
+
+    Paths in `disregarded` do not count, because they are about to be overwritten.
+    """
 
     def __init__(
         self, record: Record, volume: VolumeView, disregarded: Collection[str] = ()
@@ -82,7 +89,10 @@ class ContainerWrites:
             self._recorded_in[parent_of(path)].append(path)
 
     def content(self, without: Collection[str] = ()) -> Content:
-        """Return what the volume has outside some parts; it stops at the first write."""
+        """Return whether the volume is empty, has only delivered files ("given"), or is written.
+
+        The paths in `without`, and all below them, are ignored.
+        """
         files = {p: one for p, one in self._record.files.items() if not lies_in(p, without)}
         has_found = any(one.source == "found" for one in files.values())
         if has_found or self._record.has_leftovers or self._volume.is_users_own:
@@ -101,7 +111,7 @@ class ContainerWrites:
         return "empty" if all(one.is_directory for one in files.values()) else "given"
 
     def in_the_way(self, path: str, origin: Origin) -> list[str]:
-        """Return some of the containers' files that forbid to write or remove a path."""
+        """Return some of the containers' files that prevent writing or removing a path."""
         if self.is_theirs(path, origin):
             return [path]
         if above := [one for one in directories_above(path) if self._is_their_directory(one)]:
@@ -133,7 +143,7 @@ class ContainerWrites:
         return [one for one in (*shorter, *longer) if one != path and self.is_theirs(one, origin)]
 
     def has_written_in(self, directory: str) -> bool:
-        """Whether a directory has anything that a container may have written, directly in it."""
+        """Whether containers may have written a direct entry of a directory."""
         return any(self._survey(directory))
 
     def is_mount_point(self, path: str) -> bool:

@@ -300,7 +300,7 @@ def _filled(
 
 
 def _is_tmpfs_with_options(mount: Mount) -> bool:
-    """Whether it needs ``HostConfig.Tmpfs``: in a mount engines take exec and noexec at most."""
+    """Whether a mount must go into ``HostConfig.Tmpfs``, as ``Mounts`` allows only (no)exec."""
     options = mount.tmpfs_options
     return mount.type == "tmpfs" and options is not None and bool(options.options)
 

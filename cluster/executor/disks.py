@@ -1,7 +1,7 @@
 """Measures the free space on this node's disks, and lists its mounts of network file systems.
 
-`cluster.model.room` says how much must stay free. A node reports a disk with less free space as
-nearly full, and `images` pulls only while the reserve is left.
+The reserve is the space that must stay free (`cluster.model.room`). A node reports a disk with less
+free space as nearly full, and `images` pulls only while the reserve is left.
 """
 
 import asyncio
@@ -61,7 +61,7 @@ class Disk(NamedTuple):
 def engine_directories(info: Mapping[str, Any]) -> tuple[str, ...]:
     """Return where an engine keeps its data, from its ``/info``.
 
-    With containerd's image store and the host's containerd, images are not in the engine's own.
+    With containerd's image store and the host's containerd, images lie in containerd's directory.
     """
     found = [str(info["DockerRootDir"])] if info.get("DockerRootDir") else []
     has_store = any(value == CONTAINERD_STORE for _, value in info.get("DriverStatus") or ())
@@ -71,7 +71,7 @@ def engine_directories(info: Mapping[str, Any]) -> tuple[str, ...]:
 
 
 def measure(directories: Iterable[str]) -> list[Disk]:
-    """Return each disk once, by the first directory on it; blocks."""
+    """Measure the disks of some directories, each once and named by its first directory; blocks."""
     found: dict[int, Disk] = {}
     for directory in directories:
         try:
@@ -87,9 +87,10 @@ def measure(directories: Iterable[str]) -> list[Disk]:
 
 
 def nearly_full(disks: Iterable[Disk], reported: Collection[str] = ()) -> list[Disk]:
-    """Return the disks without their reserve.
+    """Return the disks that have less free space than their reserve.
 
-    Those that were `reported` need more: each change is a write to the managers' log.
+    A disk already `reported` as full needs `RELIEF` times as much. That keeps its state from
+    flapping, as each change is a write to the managers' log.
     """
     return [
         disk
@@ -101,7 +102,7 @@ def nearly_full(disks: Iterable[Disk], reported: Collection[str] = ()) -> list[D
 async def wait_full(before: Sequence[Disk], *, slack_bytes: int) -> Disk:
     """Wait until a disk is down to its reserve, and return it as it was `before`.
 
-    `slack_bytes` may be taken in any case.
+    A disk counts only once it has lost more than `slack_bytes` since `before`.
     """
     known = {disk.directory: disk for disk in before}
     while True:
@@ -116,7 +117,7 @@ def network_mounts(table: str) -> tuple[str, ...]:
 
     A bind mount from there has the same data on every node with the share, so it pins no task.
 
-    The root does not count, as each host without a disk has one of its own. Nor do the engine's
+    ``/`` does not count, as each diskless host has its own root file system. Nor do the engine's
     volumes, which come and go with containers.
     """
     types = {}  # a later mount hides an earlier one
@@ -129,5 +130,5 @@ def network_mounts(table: str) -> tuple[str, ...]:
 
 
 def read_network_mounts() -> tuple[str, ...]:
-    """Return those of this host."""
+    """Return this host's directories on network file systems."""
     return network_mounts(MOUNTS_FILE.read_bytes().decode(errors="replace"))

@@ -31,7 +31,7 @@ _PAUSE_DIVISOR: Final = 5
 """A pause grows by a fifth of the time waited so far, so a slow start is checked less often."""
 
 _GAP_S: Final = 1.0
-"""A check must end so long before the engine's next one, and have so much time to spare."""
+"""The gap between an early check and the engine's next one, and the margin on its duration."""
 
 _KILL_PAUSE_S: Final = _GAP_S / 2  # between the attempts to kill a check that is over its time
 _DEFAULTS_S: Final = {"Interval": 30, "Timeout": 30, "StartPeriod": 0, "StartInterval": 5}
@@ -68,7 +68,7 @@ async def passes_early(engine: Engine, container: str, fixed_pause_s: float) -> 
 
 
 def next_check_s(inspected: Json, version: ApiVersion) -> float:
-    """Return the earliest Unix time of the engine's next check; it is past while that runs."""
+    """Return the earliest Unix time of the engine's next check, a past time while it runs."""
     state = inspected["State"]
     check = inspected["Config"]["Healthcheck"]
     started = state["StartedAt"]
@@ -102,7 +102,7 @@ async def _passes(engine: Engine, inspected: Json, limit_s: float) -> bool:
     container = inspected["Id"]
     created = list[str]()
 
-    async def kill() -> None:  # the engine has no request for that
+    async def kill() -> None:  # the engine's API cannot kill an exec
         with contextlib.suppress(ClusterError, OSError):
             pid = await engine.exec_pid(created[0]) if created else 0
             if container in await asyncio.to_thread(Path(f"/proc/{pid}/cgroup").read_text):

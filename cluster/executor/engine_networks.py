@@ -76,7 +76,7 @@ class EngineNetworks:
         """Create the engine's network unless it exists.
 
         Returns:
-            Its name on the engine: the network's own, unless the engine cannot remove a former one.
+            Its name on the engine. It has a suffix if an old network of that name is stuck.
 
         Raises:
             FailedPrecondition: a network that no cluster created has the name.
@@ -129,7 +129,7 @@ class EngineNetworks:
     async def join(self, container_id: str, endpoints: Mapping[str, dict[str, Any]]) -> None:
         """Connect a container to the networks that it has not joined.
 
-        It has not been started. `endpoints` are its settings by the network's name on the engine.
+        The container has not been started. `endpoints` maps the engine's network names to settings.
 
         Raises:
             ClusterError: the engine rejects the request.

@@ -106,7 +106,7 @@ class DockerExecutor:
         # Each feature that runs containers of its own adds their IDs, so that `sweep` leaves them.
         self.spared: list[Container[TaskId]] = []
         self.engine_directory = ""  # the engine's own directory, once it was described
-        self.directories: tuple[str, ...] = ()  # that one, and others with its data
+        self.directories: tuple[str, ...] = ()  # all directories with the engine's data
         self._described: tuple[RunningEngine, NodeDescription] | None = None
         self._describing = asyncio.Lock()
 
@@ -149,39 +149,45 @@ class DockerExecutor:
     async def log(
         self, task: Task, options: LogOptions, is_wanted: Callable[[], bool]
     ) -> AsyncGenerator[list[LogLine], None]:
-        async with aclosing(self._logged(task, options, is_wanted)) as containers:
+        async with aclosing(self._log_sources(task, options, is_wanted)) as containers:
             async for one in containers:
                 async with aclosing(read_log(self._engine, one, options)) as chunks:
                     async for lines in chunks:
                         yield lines
 
-    async def _logged(
+    async def _log_sources(
         self, task: Task, options: LogOptions, is_wanted: Callable[[], bool]
     ) -> AsyncGenerator[Task, None]:
-        """Yield the steps and the task whose logs are read, each after the log before has ended."""
-        steps = [step_task(task, number) for number in task.steps] if self._is_created(task) else []
+        """Yield the task and its `pre_start` steps whose logs are to be read, in order.
+
+        The caller reads each log to its end before it asks for the next. A log that is not followed
+        is that of one container only.
+        """
+        steps = (
+            [step_task(task, number) for number in task.steps] if self._is_unstarted(task) else []
+        )
         if not steps or not options.is_followed:
             yield next((one for one in reversed(steps) if self._monitor.container(one.id)), task)
             return
         for step in (*steps, task):
-            if not await self._starts(step, task, is_wanted) or step is task:
+            if not await self._wait_started(step, task, is_wanted) or step is task:
                 break
             yield step
             container = self._monitor.container(step.id)
             if container is not None and container.exit_code:
                 break
-        if not self._is_created(task):
+        if not self._is_unstarted(task):
             yield task
 
-    async def _starts(self, step: Task, task: Task, is_wanted: Callable[[], bool]) -> bool:
+    async def _wait_started(self, step: Task, task: Task, is_wanted: Callable[[], bool]) -> bool:
         """Wait until a step has started; return False if its task no longer waits for that."""
-        while self._monitor.container(step.id) is None or self._is_created(step):
-            if not self._is_created(task) or not is_wanted():
+        while self._monitor.container(step.id) is None or self._is_unstarted(step):
+            if not self._is_unstarted(task) or not is_wanted():
                 return False
             await asyncio.sleep(STEP_PAUSE_S)
         return True
 
-    def _is_created(self, task: Task) -> bool:
+    def _is_unstarted(self, task: Task) -> bool:
         """Whether the container of a task has not started yet."""
         container = self._monitor.container(task.id)
         return container is not None and container.phase == "created"
@@ -226,7 +232,7 @@ async def remove_cluster(
 ) -> None:
     """Remove what the engine has of a cluster; what cannot be removed is logged.
 
-    A node that leaves usually does that with its agent, which a locked manager does not have.
+    Usually the agent does that when its node leaves, but a locked manager runs no agent.
     """
     networks = EngineNetworks(engine, cluster_id)
     with log.warning_on(ClusterError, event="cannot remove all of the cluster from the engine"):

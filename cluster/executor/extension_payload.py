@@ -33,7 +33,7 @@ def newer_settings(container: ContainerExtensions) -> Iterator[tuple[str, ApiVer
 
 
 def config_settings(container: ContainerExtensions, api_version: ApiVersion) -> Json:
-    """Return members beside ``HostConfig``."""
+    """Return the members of the request that lie outside ``HostConfig``."""
     is_container_wide = api_version < ENDPOINTS_HAVE_MACS
     return kept(
         Domainname=container.domainname,
@@ -98,7 +98,7 @@ def host_ips(task: Task, target: int, published: int, protocol: str) -> tuple[st
 
 
 def port_guards(task: Task) -> tuple[PortGuard, ...]:
-    """Return who may reach those of a task's ports in mode host that are not open to all."""
+    """Return the allowed sources of each host-mode port of a task that restricts them."""
     return tuple(
         PortGuard(
             protocol=port.protocol,

@@ -11,7 +11,7 @@ from stack.engine_api.project_files import Entry
 
 _FILE_BITS: Final = 0o777
 _DIRECTORY_BITS: Final = 0o777 | stat.S_ISVTX | stat.S_ISGID
-"""An archive may come from any token, so no program runs with the rights of its owner."""
+"""Files never get setuid or setgid, as any holder of a deploy token can send an archive."""
 
 
 class Owner(NamedTuple):
@@ -26,7 +26,11 @@ class Owner(NamedTuple):
 
 
 class Access(NamedTuple):
-    """The mode of a file, and its owner in the containers' numbers if access depends on that."""
+    """The mode of a file, and its owner with the IDs that containers see.
+
+    `owner` is None if access does not depend on it. `is_deployers` says that the owner is the user
+    who ran the deployment.
+    """
 
     mode: int = 0o644
     owner: Owner | None = None
@@ -39,12 +43,15 @@ class Access(NamedTuple):
 
     @property
     def goes_to_user(self) -> bool:
-        """Whether the user of a container that mounts this very path gets it, as for a key."""
+        """Whether a container that mounts exactly this path gets it for its user, as with a key."""
         return self.is_private and (self.owner is None or self.is_deployers)
 
 
 def access_of(entry: Entry) -> Access:
-    """Return the access to an entry. As a rule others may not write, or MySQL would ignore it."""
+    """Return the mode and owner of an entry.
+
+    By default only the owner may write: MySQL ignores a configuration file that all may write.
+    """
     is_directory = entry.kind == "directory"
     owner = Owner(*entry.owner) if entry.owner else None
     if entry.mode is not None:

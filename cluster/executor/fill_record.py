@@ -1,7 +1,10 @@
 """Defines the record of the files that a volume has received from the project, and its encoding.
 
-`fill_rules` bases its decisions on the record, and `volume_files` stores it with the volume. Paths
-are relative to the volume's top directory, whose own path is "".
+Copying those files into the volume is called a delivery. `fill_rules` bases its decisions on the
+record, and `volume_files` stores it with the volume.
+
+Paths are relative to the volume's top directory, whose own path is "". A part is a path in the
+volume that a task delivers, with all below it.
 """
 
 import hashlib
@@ -28,13 +31,13 @@ _DIGEST_BYTES: Final = 8
 Source = Literal["project", "first fill", "found"]
 """Who has put a file into the volume.
 
-One that was "found" there was equal to the project's, but a container may have written it. One of a
-"first fill" comes from a record of format 1, which promised never to remove it.
+A "found" file was already there and equal to the project's, so a container may have written it. A
+"first fill" file comes from a record of format 1, which promised never to remove it.
 """
 
 
 def digest_of(kind: str, content: bytes = b"") -> bytes:
-    """Return what tells files apart. Modes do not count, as containers set them as they start."""
+    """Return the digest of a file. It omits the mode, which containers change when they start."""
     return short_digest(kind, hashlib.sha256(content).digest())
 
 
@@ -47,7 +50,7 @@ DIRECTORY: Final = digest_of("directory")
 
 
 class Delivered(NamedTuple):
-    """A file, link or directory as the project had it; format 1 has not kept its size."""
+    """A file, link or directory as it was delivered. The size is None in records of format 1."""
 
     digest: bytes
     size_bytes: int | None = None
@@ -75,7 +78,7 @@ class Stamp(NamedTuple):
     created_at: int = 0
 
     def is_before(self, last: "Stamp") -> bool:
-        """Whether a task has an earlier spec than `last`; a rollback makes a later one.
+        """Whether this stamp's spec is older than that of `last`. A rollback counts as newer.
 
         The revisions of another cluster, or from before a restore of this one, do not count.
         """
@@ -97,7 +100,10 @@ class Obeyed(NamedTuple):
 
 
 class Record(msgspec.Struct, omit_defaults=True, tag_field="format", tag=2):
-    """What a volume has got. Containers can change it, so it decides about that volume alone."""
+    """The files that were delivered to a volume.
+
+    Containers can tamper with the record, so it must never affect anything outside that volume.
+    """
 
     files: dict[str, Delivered] = {}
     stamps: dict[str, Stamp] = {}  # for each part, of the task that brought its present files
@@ -148,7 +154,7 @@ def encoded(record: Record) -> bytes:
 
 
 def decoded(data: bytes) -> Record:
-    """Return a stored record; an empty one for anything else, which loses no file."""
+    """Decode a stored record. Invalid data gives an empty record, which puts no file at risk."""
     try:
         plain = zlib.decompressobj().decompress(data, MOST_RECORD_BYTES)
         stored = msgspec.msgpack.decode(plain, type=Record | _RecordOfFormat1)
@@ -166,7 +172,7 @@ def is_inside(path: str) -> bool:
 
 
 def lies_in(path: str, parts: Collection[str]) -> bool:
-    """Whether a path is one of some others, or lies below one."""
+    """Whether a path equals one of `parts`, or lies below one."""
     if not parts:
         return False
     return "" in parts or path in parts or any(one in parts for one in directories_above(path))

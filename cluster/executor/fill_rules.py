@@ -1,12 +1,17 @@
 """Decides what a delivery of the project's files does to the volume of one of its paths.
 
-`volume_files` carries the `Plan` out, or answers a client's question with it. The rule:
+A delivery copies the files of an archive into the volume, and the `Record` lists the files that
+were delivered before. A part is a path in the volume that an archive covers, "" for all of it. A
+`Stamp` identifies the task that delivered a part. A change is withheld if it is not made because
+containers have written there.
+
+`volume_files` carries the `Plan` out, or reports it to a client. The rules:
 
 1. While no container has written, the volume becomes exactly the project's state. An archive
    without files removes nothing.
 2. Afterwards, files that git does not track never arrive and are never removed.
-3. The other changes arrive all together, or not at all if `container_writes` finds something of the
-   containers in the way of one of them.
+3. The other changes arrive all together, or not at all if `container_writes` finds a file of the
+   containers in the way of any of them.
 4. A change that the volume already has is accepted, but the file may still be a container's.
 5. An `Overwrite` lifts all that, once, for its paths.
 """
@@ -43,7 +48,7 @@ Changes = dict[str, Delivered | None]
 class Delivery(NamedTuple):
     """The archive for the project's `path`, brought at the time `now` by the task with `stamp`.
 
-    Without a stamp it is later than all tasks, as a deployment that is yet to be made.
+    Without a stamp it counts as newer than all tasks, like a deployment that is yet to be made.
     """
 
     archive: Archive
@@ -58,7 +63,7 @@ class Plan(msgspec.Struct, kw_only=True):
     Attributes:
         changes: what is to be written or removed.
         forced: the paths that are changed whatever a container does meanwhile.
-        blocked: the withheld changes that have something in their own way.
+        blocked: the withheld changes with an obstacle. The others are withheld along with them.
         untracked: the new or changed files that are passed over, as git does not track them.
     """
 
@@ -106,7 +111,7 @@ def files_of(entries: Iterable[Entry], top: str) -> dict[str, Entry]:
 
 
 class _Planner:
-    """Works out one plan: `_files` is the record's list as it will be."""
+    """Works out one plan. `_files` starts as the record's files, and ends as the new record's."""
 
     def __init__(self, record: Record, volume: VolumeView, delivery: Delivery) -> None:
         self._record = record
@@ -123,18 +128,18 @@ class _Planner:
         self._overwritten: set[str] = set()
 
     def plan(self) -> Plan:
-        self._overwrite()
+        self._plan_overwrite()
         free: Changes = {}
         careful: Changes = {}
-        for path, wanted in self._differences().items():
+        for path, wanted in self._collect_differences().items():
             if self._is_free(path):
                 free[path] = wanted
             elif self._origin(path) != "untracked":
                 careful[path] = wanted
             elif wanted and not wanted.is_directory:
                 self._plan.untracked[path] = wanted
-        self._make(free)
-        self._make_all_or_none(self._without_accepted(careful))
+        self._add_changes(free)
+        self._add_all_or_none(self._accept_present_files(careful))
         self._accept_nothing_beside_conflicts()
         self._keep_needed_directories()
         self._plan.record = self._new_record()
@@ -171,13 +176,13 @@ class _Planner:
 
     @cached_property
     def _order(self) -> Overwrite | None:
-        """The user's order to overwrite, if it holds now and for this data."""
+        """The user's order to overwrite, unless it has expired or is meant for other data."""
         order = self._delivery.archive.overwrite
         if order is None or self._delivery.now > order.until:
             return None
         return order if order.place in {"", self._volume.place} else None
 
-    def _overwrite(self) -> None:
+    def _plan_overwrite(self) -> None:
         """Make the paths of the user's order exactly what the project has."""
         forced = self._plan.forced = set(self._forced_paths())
         changes: Changes = {}
@@ -196,9 +201,10 @@ class _Planner:
                 self._files[path] = wanted
             else:
                 changes[path] = wanted
-        self._make(changes)
+        self._add_changes(changes)
 
     def _forced_paths(self) -> Iterator[str]:
+        """Yield the paths that the order to overwrite covers, unless it was already obeyed."""
         order = self._order
         if order is None:
             return
@@ -216,8 +222,12 @@ class _Planner:
             paths.update(one for one in above if self._volume.kind(one) != "directory")
         yield from (path for path in paths if self._is_in_scope(path) and not lies_in(path, done))
 
-    def _differences(self) -> Changes:
-        """Return what the project has changed since the last delivery, and note new origins."""
+    def _collect_differences(self) -> Changes:
+        """Return the project's changes since the last delivery, except for the forced paths.
+
+        It also updates `_files`: it stores new origins, and drops the "first fill" files that the
+        project no longer has, so that they stay in the volume.
+        """
         differences: Changes = {}
         for path, wanted in self._wanted.items():
             last = self._files.get(path)
@@ -236,9 +246,10 @@ class _Planner:
         return {path: one for path, one in differences.items() if path not in self._plan.forced}
 
     def _is_free(self, path: str) -> bool:
-        """Whether no container has written to the volume, or to the rest that is new to it.
+        """Whether a path can be changed without checks, because no container has written there.
 
-        The service of one part may start and write before the service of the whole volume does.
+        The service of one part may start and write before the service of the whole volume does. So
+        for a path outside the parts in use, only writes outside those parts count.
         """
         if not self._used_parts or lies_in(path, self._used_parts):
             return self._is_unwritten
@@ -257,8 +268,11 @@ class _Planner:
     def _is_rest_unwritten(self) -> bool:
         return self._before.content(without=self._used_parts) != "written"
 
-    def _without_accepted(self, changes: Changes) -> Changes:
-        """Note the files that the volume has as the project does, and the directories of those."""
+    def _accept_present_files(self, changes: Changes) -> Changes:
+        """Accept the changes that the volume already has, and return the other changes.
+
+        Accepted files, and the directories above them, enter `_files` without being written.
+        """
         accepted = {
             path: wanted
             for path, wanted in changes.items()
@@ -275,11 +289,17 @@ class _Planner:
         return {path: one for path, one in changes.items() if path not in accepted}
 
     def _is_worth_a_start(self, path: str, accepted: Delivered) -> bool:
-        """Whether a file was edited in place, or must be recorded so that later edits arrive."""
+        """Whether an accepted file is reported as changed, so that a task starts and records it.
+
+        That holds if it was edited in place, or must be recorded so that later edits arrive.
+        """
         return path in self._files or self._volume.is_users_own or accepted.origin == "tracked"
 
     def _accept_nothing_beside_conflicts(self) -> None:
-        """Leave a file to the containers that is only equal, beside one that they have changed."""
+        """Drop newly accepted files from the record if their directory has a blocked change.
+
+        Such a file equals the project's, but is left to the containers.
+        """
         contested = set(map(parent_of, self._plan.blocked))
         for path, one in list(self._files.items()) if contested else ():
             is_new = path not in self._record.files and one.source == "found"
@@ -294,8 +314,8 @@ class _Planner:
     def _is_new_content(self, path: str, wanted: Delivered) -> bool:
         return path not in self._files or self._files[path].digest != wanted.digest
 
-    def _make_all_or_none(self, differences: Changes) -> None:
-        """Make changes in a volume with data, unless something is in the way of one of them."""
+    def _add_all_or_none(self, differences: Changes) -> None:
+        """Plan changes to a volume with data, or withhold all of them if any is blocked."""
         record = replace(self._record, files=dict(self._files))
         writes = ContainerWrites(record, self._volume, self._plan.forced)
         changes: Changes = {}
@@ -321,18 +341,19 @@ class _Planner:
             self._plan.withheld = [*self._plan.blocked, *sorted(files)]
             self._plan.in_the_way = sorted(obstacles)
             return
-        self._make(changes)
+        self._add_changes(changes)
         for path in given_up:
             del self._files[path]
 
     def _is_worth_writing(self, path: str, wanted: Delivered, writes: ContainerWrites) -> bool:
-        """Whether it is more than other access to something that containers have taken over."""
+        """Whether to make a change. A mere change of access is skipped where containers wrote."""
         if wanted.is_directory and self._volume.kind(path) == "directory":
             is_theirs = bool(path) and writes.is_theirs(path, "")
             return not is_theirs and not writes.has_written_in(path)
         return self._is_new_content(path, wanted) or not writes.is_theirs(path, wanted.origin)
 
     def _in_the_way(self, path: str, changes: Changes, writes: ContainerWrites) -> list[str]:
+        """Return the containers' files that block the change of a path, if any."""
         wanted = changes[path]
         kind = self._volume.kind(path)
         if wanted is None and kind != "file":
@@ -346,13 +367,13 @@ class _Planner:
         return writes.in_the_way(path, self._origin(path))
 
     def _origin(self, path: str) -> Origin:
-        """Return what git says of a path; of one that the project lacks, what it said last."""
+        """Return whether git tracks a path. For a deleted path, return the recorded answer."""
         if path in self._wanted and self._is_newly_tracked(path):
             return ""
         return (self._wanted.get(path) or self._files[path]).origin
 
     def _is_newly_tracked(self, path: str) -> bool:
-        """Whether git has got a file together with a change, as when local data is committed."""
+        """Whether an untracked file is now tracked and changed, as when local data is committed."""
         last = self._record.files.get(path)
         wanted = self._wanted[path]
         was_untracked = last is not None and last.origin == "untracked"
@@ -361,7 +382,8 @@ class _Planner:
     def _is_directory(self, path: str) -> bool:
         return (self._wanted.get(path) or self._files[path]).is_directory
 
-    def _make(self, changes: Mapping[str, Delivered | None]) -> None:
+    def _add_changes(self, changes: Mapping[str, Delivered | None]) -> None:
+        """Add changes to the plan, and update `_files` to match."""
         self._plan.changes |= changes
         for path, wanted in changes.items():
             last = self._files.pop(path, None)
@@ -416,7 +438,11 @@ class _Planner:
         )
 
     def _new_stamps(self) -> dict[str, Stamp]:
-        """Stamp the parts if they change; a task that only repeats them overtakes no other."""
+        """Return the stamps of the new record.
+
+        The parts get this task's stamp only with their first delivery or a change. So a task that
+        brings the same files again does not block the deliveries of older tasks.
+        """
         stamps = self._record.stamps
         stamp = self._delivery.stamp
         is_first = bool(self._entries) and not all(lies_in(part, stamps) for part in self._parts)

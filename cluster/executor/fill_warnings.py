@@ -1,6 +1,7 @@
 """Words the warning in a task's status about changes of the project that were not delivered.
 
-`volume_fills` calls it with the plan of each volume.
+A delivery copies the project's files into a volume. It withholds changes where containers have
+written. `volume_fills` calls this module with the plan of each volume.
 """
 
 import posixpath

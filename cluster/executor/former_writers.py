@@ -30,34 +30,39 @@ _STARTED: Final = [*_LIVE, "exited"]
 async def check_former_writers(engine: Engine, task: Task, container_id: str) -> None:
     """Check that the created container of a task would not be the second writer of a volume.
 
-    A container that joins a volume of the service, as one for backups does, stops no task. That of
-    the same service in the compose project with the stack's name always does. For a bind mount,
-    and for a directory or file that a volume has taken over, it is the service of that name in the
-    project that has the path.
+    Any other writer of a volume blocks the task, unless the volume may be shared, as with a backup
+    container that joins it. The same service in a compose project with the stack's name blocks the
+    task even then.
+
+    A bind mount, or a host path that a volume has taken over, is blocked only by the service of the
+    same name in the compose project to which the path belongs.
 
     Raises:
         Unavailable: the task must wait; the text says what to stop.
     """
-    volumes = sorted(_written(await engine.inspect(container_id))) if has_volumes(task) else []
+    volumes = (
+        sorted(_writable_volumes(await engine.inspect(container_id))) if has_volumes(task) else []
+    )
     for volume in volumes:
         writers = [
             one
             for one in await engine.list_containers({"volume": [volume], "status": _LIVE})
-            if CLUSTER_LABEL not in (one.get("Labels") or {}) and volume in _written(one)
+            if CLUSTER_LABEL not in (one.get("Labels") or {}) and volume in _writable_volumes(one)
         ]
         if writers and await _may_be_shared(engine, task, volume):
             writers = [one for one in writers if _service_name(one) == task.service_name]
-        await _wait_for(engine, writers, f"volume {volume}")
+        await _check_no_writers(engine, writers, f"volume {volume}")
     paths = [one.source for one in mounts_of(task.spec) if one.type == "bind" and not one.read_only]
-    paths += await _taken_over(engine, volumes)
+    paths += await _taken_over_paths(engine, volumes)
     name = task.service_name.removeprefix(f"{stack_of(task.service_labels)}_")
     filters = {"label": [f"{_SERVICE_LABEL}={name}"], "status": _LIVE}
     namesakes = await engine.list_containers(filters) if paths else []
     for path in map(normal_path, paths):
-        await _wait_for(engine, [one for one in namesakes if _keeps_data(one, path)], path)
+        await _check_no_writers(engine, [one for one in namesakes if _keeps_data(one, path)], path)
 
 
-async def _wait_for(engine: Engine, writers: list[dict[str, Any]], storage: str) -> None:
+async def _check_no_writers(engine: Engine, writers: list[dict[str, Any]], storage: str) -> None:
+    """Raise `Unavailable` if there are writers, so that the agent waits and tries again."""
     if writers:
         names = sorted(min(w.get("Names") or [w["Id"]], key=len).lstrip("/") for w in writers)
         host = (await engine.info())["Name"]
@@ -67,7 +72,7 @@ async def _wait_for(engine: Engine, writers: list[dict[str, Any]], storage: str)
         )
 
 
-async def _taken_over(engine: Engine, volumes: list[str]) -> list[str]:
+async def _taken_over_paths(engine: Engine, volumes: list[str]) -> list[str]:
     """Return the directories and files of the host in which the data of these volumes lives."""
     paths = []
     for name in volumes:
@@ -111,6 +116,6 @@ def _service_name(container: dict[str, Any]) -> str:
     return f"{labels.get(_PROJECT_LABEL, '')}_{labels.get(_SERVICE_LABEL, '')}"
 
 
-def _written(container: dict[str, Any]) -> set[str]:
+def _writable_volumes(container: dict[str, Any]) -> set[str]:
     mounts = container.get("Mounts") or ()
     return {mount["Name"] for mount in mounts if mount.get("RW") and mount.get("Name")}

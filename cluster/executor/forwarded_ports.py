@@ -10,7 +10,7 @@ from cluster.errors import Unavailable
 from cluster.open_files import is_reserved
 
 EnterNetwork = Callable[[str], AbstractContextManager[None]]
-"""Has the calling thread in the network namespace at a path."""
+"""Moves the calling thread into the network namespace at a path, until the context ends."""
 
 _CONNECT_TIMEOUT_S: Final = 5.0
 

@@ -1,8 +1,8 @@
 """Removes images from the local engine that nothing uses and that can be pulled again.
 
-An image stays if the leader names it, or if a container has it, running or not. Containers of tasks
-that have ended do not count: they go with their image. Images that were built, imported or loaded
-on this node stay too, with a name or without: no other place may have them.
+An image stays if the leader names it, or if a container uses it, running or not. Containers of
+tasks that have ended do not count, and are removed along with their image. Images that were built,
+imported or loaded on this node stay too, named or not, as there may be no other copy.
 """
 
 import asyncio

@@ -31,9 +31,9 @@ class ImageFiles:
     async def copied(
         self, container: Json, targets: Iterable[str], uncopied: Container[str]
     ) -> AsyncIterator[dict[str, Path]]:
-        """Give, by target, the files of the new volumes that an inspected container would get.
+        """Yield, by target, a directory with the files that the container's image has there.
 
-        Those of `uncopied` are empty. Whatever the directories hold at the end is removed.
+        The directories of targets in `uncopied` are empty. All are removed when the context ends.
         """
         mounts = [
             {"Type": "volume", "Target": one, "VolumeOptions": {"NoCopy": one in uncopied}}

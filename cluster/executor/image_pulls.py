@@ -20,7 +20,7 @@ from stack.engine_api.phrases import NO_ROOM_FOR_IMAGE
 from stack.engine_api.well_known import FREE_SPACE
 
 SLACK_BYTES: Final = 16 << 20
-"""What tasks may write meanwhile, and what a pull may take that only confirms an image."""
+"""Space that may go during a pull on a full disk: tasks write, and checking an image needs some."""
 
 REMEMBERED_S: Final = 600.0
 """An image that did not fit is not tried again for so long, unless more is free."""
@@ -48,7 +48,7 @@ class ImagePulls:
         self._has_leftovers = False
 
     async def pull(self, name: str, encoded_auth: str | None, *, image: str) -> None:
-        """Pull what the engine calls `name`, and users `image`.
+        """Pull an image. `name` is its name for the engine, and `image` its name in messages.
 
         Raises:
             NoRoom: it does not fit; nothing of it is left.
@@ -69,7 +69,7 @@ class ImagePulls:
         is_alone = not self._running
         self._running += 1
         try:
-            await self._watched(name, encoded_auth, image, disks)
+            await self._pull_watching_disks(name, encoded_auth, image, disks)
         except NoRoom as error:
             log.warning("an image does not fit", image=image, disk=str(error.disk))
             if is_alone and self._running == 1:  # else another one may have taken the room
@@ -82,7 +82,11 @@ class ImagePulls:
             if self._has_leftovers:
                 await self.remove_leftovers()
 
-    async def _watched(self, name: str, auth: str | None, image: str, disks: list[Disk]) -> None:
+    async def _pull_watching_disks(
+        self, name: str, auth: str | None, image: str, disks: list[Disk]
+    ) -> None:
+        """Pull an image, and abort with `NoRoom` when a disk is down to its reserve."""
+
         async def watch() -> None:
             raise NoRoom(image, await wait_full(disks, slack_bytes=SLACK_BYTES))
 
@@ -94,7 +98,7 @@ class ImagePulls:
             raise
 
     async def remove_leftovers(self) -> None:
-        """Remove the layers of pulls that were broken off, once no other pull needs its own."""
+        """Remove the layers of pulls that were broken off, unless another pull is running."""
         if not self._running:
             self._has_leftovers = False
             with contextlib.suppress(ClusterError):

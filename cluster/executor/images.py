@@ -208,7 +208,7 @@ class Images:
         return name
 
     async def _record(self, image: str) -> None:
-        """Record that an image was pulled, if the engine does not."""
+        """Record that an image was pulled, unless the engine records that itself."""
         if "@" in image:
             return
         with contextlib.suppress(ClusterError):  # the pull has succeeded in any case
@@ -270,7 +270,7 @@ def has_same_registry(task: Task, step: Task) -> bool:
 
 
 def image_user(task: Task) -> ServiceId:
-    """Return what uses the image of a task: its service, or one of the steps of that."""
+    """Return the key for refreshing a task's image: the service's ID, plus a step's number."""
     if not is_step(task.id):
         return task.service_id
     return ServiceId(f"{task.service_id}.{task.id.rpartition('.')[2]}")

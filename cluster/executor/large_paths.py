@@ -1,7 +1,8 @@
 """Opens the files of a project's archive, which are in the archive or in packs on the managers.
 
-`stack.engine_api.packs` describes the packs, and the registry provides them as `Blobs`. A pack is
-fetched only when one of its files is read, and nothing is written to a disk.
+A pack is an encrypted chunk of the files of a large path (`stack.engine_api.packs`). The registry
+provides the packs as `Blobs`. A pack is fetched only when one of its files is read, and nothing is
+written to a disk.
 """
 
 import asyncio
@@ -84,7 +85,7 @@ class OpenedFiles:
         self._content_of = functools.lru_cache(_KEPT_PACKS)(fetcher.content_in_thread)
 
     def open(self, entry: Entry) -> BinaryIO:
-        """Open a file, whose entry may have got another name. Read it outside the event loop.
+        """Open a file, even if its entry was renamed. Read it outside the event loop.
 
         Each pack is fetched once if files are read in the order of the entries. Reading raises:
 

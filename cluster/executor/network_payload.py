@@ -2,7 +2,7 @@
 
 `engine_networks` sends the first. `container` sends the second, for the first network as a part of
 the container-create request. The engine's driver for these networks is ``stack-netd``, the node's
-network process. It resolves names, so aliases are left out, and the engine manages no addresses:
+network process. As it resolves names, aliases are left out, and the engine manages no addresses:
 the address is an option of the endpoint.
 """
 

@@ -115,8 +115,8 @@ def check_policy(
 ) -> None:
     """Check a container-create request.
 
-    Of the networks that the task is in, `networks` are the cluster's, by their names on the engine;
-    it joins `further` ones after its creation.
+    `networks` has the engine's names of the task's cluster networks, which are always allowed.
+    `further` has the networks that the container joins after its creation.
 
     Raises:
         PermissionDenied: this node forbids a setting; the message names it and a fix.
@@ -125,7 +125,7 @@ def check_policy(
         return
     host = payload["HostConfig"]
     joined = [name for name in (host["NetworkMode"], *further) if name not in networks]
-    for word, what in (*_of_networks(joined), *_reaches(host)):
+    for word, what in (*_network_accesses(joined), *_node_accesses(host)):
         if word in forbidden:
             raise PermissionDenied(
                 f"this node forbids {what} (stackd --forbid {word}): remove it from the service, "
@@ -133,7 +133,7 @@ def check_policy(
             )
 
 
-def _of_networks(names: Collection[str]) -> Iterator[tuple[str, str]]:
+def _network_accesses(names: Collection[str]) -> Iterator[tuple[str, str]]:
     for name in names:
         if name == "bridge":
             yield "bridge", "the engine's own bridge, which services without networks get"
@@ -143,12 +143,12 @@ def _of_networks(names: Collection[str]) -> Iterator[tuple[str, str]]:
             yield "host-namespaces", f"the network {name}"
 
 
-def _reaches(host: Json) -> Iterator[tuple[str, str]]:
+def _node_accesses(host: Json) -> Iterator[tuple[str, str]]:
     """Yield the settings that give access to the node, each after the word that forbids it."""
     if host.get("Privileged"):
         yield "privileged", "privileged containers"
     for mount in host.get("Mounts", ()):
-        if reach := _reach_of(mount):
+        if reach := _exposed_by(mount):
             yield "host-binds", reach
     for option in host.get("SecurityOpt", ()):
         if option.replace(":", "=", 1) not in _CONFINING:
@@ -164,7 +164,7 @@ def _reaches(host: Json) -> Iterator[tuple[str, str]]:
             yield _WORD_OF.get(name, "privileged"), f"HostConfig.{name}{_shown(value)}"
 
 
-def _reach_of(mount: Json) -> str:
+def _exposed_by(mount: Json) -> str:
     """Name what a mount may expose of the node, "" for nothing."""
     if mount["Type"] not in {"tmpfs", "volume"}:
         return f"the {mount['Type']} mount of {mount.get('Source', '')}"

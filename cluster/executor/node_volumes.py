@@ -2,6 +2,9 @@
 
 `volume_contents` says whether containers have written to them, and `adoptions` adds those that are
 still anonymous. It also checks the volumes of a task before its container is made.
+
+A plain container is one that is not a task. A writer is a running plain container with a writable
+mount of a volume, or of the host directory that a volume has taken over as its data.
 """
 
 import asyncio
@@ -33,12 +36,12 @@ from stack.engine_api.volume_options import VolumeSettings, difference, is_other
 from stack.engine_api.well_known import SERVICE_ID_LABEL
 
 MAX_VOLUMES: Final = 5000
-"""Managers store them; see `fair_share`."""
+"""The most volumes in a report, which the managers store; see `fair_share`."""
 
 MAX_WRITERS: Final = 3
 WRITER_CHANGES: Final = 10
 WRITER_PERIOD_S: Final = 600.0
-"""So many changes of writers count in this time: each is a write to the managers' log."""
+"""At most `WRITER_CHANGES` are reported in this time, as each is a write to the managers' log."""
 
 _SINCE_FILE: Final = "volumes-compared"  # empty; the time of its last change counts
 _ANONYMOUS: Final = re.compile("[0-9a-f]{64}")
@@ -70,7 +73,7 @@ class NodeVolumes:
         self._contents = VolumeContents()
         self._in_place: tuple[NodeVolume, ...] = ()  # those with a directory, as last listed
         self._writing: dict[str, _Writer] | None = None  # by container; events keep it current
-        self._changed_s: deque[float] = deque(maxlen=WRITER_CHANGES)
+        self._reported_at_s: deque[float] = deque(maxlen=WRITER_CHANGES)
 
     async def list(self) -> tuple[NodeVolume, ...]:
         """Return all named volumes, sorted by name.
@@ -92,7 +95,7 @@ class NodeVolumes:
         self._in_place = tuple(one for one in volumes if one.directory)
         writing = await self._list_writers() if self._writing is None else self._writing
         writers = sorted(writing.values(), key=lambda one: one.name)
-        return fair_share(replace(one, writers=_names(writers, one)) for one in volumes)
+        return fair_share(replace(one, writers=_writer_names(writers, one)) for one in volumes)
 
     async def watch(self, on_change: Callable[[], None]) -> NoReturn:
         """Call `on_change` for the changes that the engine knows nothing of, until cancelled."""
@@ -156,21 +159,21 @@ class NodeVolumes:
         after = writing.get(container)
         if after == before or not (self._is_shown(before) or self._is_shown(after)):
             return False
-        return self._counts()
+        return self._take_report_allowance()
 
     def _is_shown(self, writer: _Writer | None) -> bool:
-        """Whether a report names a writer; most bind mounts are of no volume's directory."""
+        """Whether a writer appears in reports. Most bind mounts do not touch any volume's data."""
         if writer is None:
             return False
         return bool(writer.volumes) or any(map(writer.writes_to, self._in_place))
 
-    def _counts(self) -> bool:
-        """Whether a change of the writers is reported at once: not if they change all the time."""
+    def _take_report_allowance(self) -> bool:
+        """Count a change of the writers and return True, unless there were too many recently."""
         now_s = asyncio.get_running_loop().time()
-        is_often = len(self._changed_s) == WRITER_CHANGES
-        if is_often and now_s - self._changed_s[0] < WRITER_PERIOD_S:
+        is_often = len(self._reported_at_s) == WRITER_CHANGES
+        if is_often and now_s - self._reported_at_s[0] < WRITER_PERIOD_S:
             return False
-        self._changed_s.append(now_s)
+        self._reported_at_s.append(now_s)
         return True
 
     async def _inspect_writer(self, container: str) -> _Writer | None:
@@ -216,7 +219,7 @@ def _writer(name: str, container: Mapping[str, Any]) -> _Writer | None:
     return _Writer(name.removeprefix("/"), volumes, paths) if volumes or paths else None
 
 
-def _names(writers: Iterable[_Writer], volume: NodeVolume) -> tuple[str, ...]:
+def _writer_names(writers: Iterable[_Writer], volume: NodeVolume) -> tuple[str, ...]:
     return tuple(one.name for one in writers if one.writes_to(volume))[:MAX_WRITERS]
 
 
@@ -227,9 +230,10 @@ def _directories(volumes: Iterable[Mapping[str, Any]]) -> dict[str, str]:
 
 
 def compared_since_s(state_dir: Path) -> float:
-    """Return the Unix time until which a release ran here that did not compare volumes, or 0.
+    """Return the Unix time since which this node compares the options of volumes with mounts.
 
-    The first call notes it, and must come before the agent saves its tasks in `state_dir`.
+    It is 0 if the node has never run an earlier release, which did not compare them. The first call
+    stores the time, and must come before the agent saves its tasks in `state_dir`.
     """
     path = state_dir / _SINCE_FILE
     try:
@@ -247,9 +251,11 @@ async def check_volumes(
 ) -> None:
     """Refuse to create a container if a volume here would lead it to other data than it asks for.
 
-    A service that has run here with the same request goes on, as earlier releases did not compare.
-    So does one that has no container left to tell, if the volume is from before `since_s`. The
-    diagnosis names both. `stack` is that of the service, "" for none.
+    There are two exceptions, because earlier releases did not compare options. A service may go on
+    if one of its containers here has the same mount. It may also go on if it has no container left
+    and the volume is older than `since_s`. The doctor reports both cases.
+
+    `stack` is that of the service, "" for none.
 
     Raises:
         FailedPrecondition: a volume has other options, or its directory is gone.
@@ -272,7 +278,7 @@ async def check_volumes(
             continue
         service_id = payload["Labels"][SERVICE_ID_LABEL]
         is_old = described(volume).created_at < since_s * SECOND_NS
-        if is_other_data(actual, wanted) and not await _has_had(
+        if is_other_data(actual, wanted) and not await _has_used_same_options(
             engine, service_id, mount, guess=is_old
         ):
             if actual.labels.get(_STACK_LABEL, "") != stack:
@@ -281,7 +287,7 @@ async def check_volumes(
         log.warning("a volume has other options than a task asks for", volume=name, has=text)
 
 
-async def _has_had(
+async def _has_used_same_options(
     engine: Engine, service_id: str, mount: Mapping[str, Any], *, guess: bool
 ) -> bool:
     """Whether a container of a service has asked for a volume with the same driver and options.

@@ -80,7 +80,8 @@ def failed_check(response: dict[str, Any]) -> str:
 def without_secrets(output: str, variables: Iterable[str], contents: Iterable[bytes]) -> str:
     """Return the output of a check without the container's secrets, as managers store errors.
 
-    These are the lines of `contents`, and values of `variables` with ``PASS`` or ``KEY`` in names.
+    Secrets are the lines of `contents`, and values of `variables` with ``PASS`` or ``KEY`` in
+    names.
     """
     pairs = (one.partition("=") for one in variables)
     hidden = {value for name, _, value in pairs if redacted_option("x", name) == HIDDEN}

@@ -1,6 +1,7 @@
 """Does the blocking work on one volume of a project's path, for `volume_fills`.
 
-`volume_files` delivers the files, and `volume_owners` lets the container's user work with them.
+`volume_files` delivers the files, that is, copies them from the project into the volume.
+`volume_owners` lets the container's user work with them. A part is a subpath of the volume.
 """
 
 import ctypes
@@ -30,7 +31,7 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 class Use(NamedTuple):
-    """A mount of a volume; its part is mounted at `place`, if there is one."""
+    """A mount of a volume. With a `place`, this process bind-mounts the subpath there."""
 
     subpath: str = ""
     writes: bool = True
@@ -84,7 +85,10 @@ class PathVolume(NamedTuple):
         return plan
 
     def withdraw(self, stamp: Stamp, earlier: Stamp) -> bool:
-        """Let tasks from `earlier` on deliver where a task has; return whether there is a place."""
+        """Replace a task's `stamp` in the record by an `earlier` one; return whether it was there.
+
+        Older tasks, from `earlier` on, may then deliver their files to those parts again.
+        """
         with locked_volume(self.top, self.root) as volume:
             stamps = volume.record.stamps
             parts = [part for part, last in stamps.items() if last.is_of_same_task(stamp)]
@@ -92,6 +96,7 @@ class PathVolume(NamedTuple):
         return bool(parts)
 
     def _prepare(self, volume: VolumeFiles, use: Use) -> None:
+        """Bind-mount a part if necessary, and give the container's user access to it."""
         with volume.tree.opened(use.subpath) as part:
             if use.place is not None:
                 _bind(Path(name_of(part)), use.place)
@@ -103,7 +108,7 @@ class PathVolume(NamedTuple):
 
 
 def _leave_to_dump(volume: VolumeFiles, files: Mapping[str, Entry]) -> Plan:
-    """Give a volume that waits for its dump only what is needed to mount it, without content."""
+    """Create only the mounted paths, empty, in a volume that is to be restored from a dump."""
     for path in volume.record.mounted & files.keys():
         volume.provide(path, replace(files[path], content=b"", stored=None), inline_content)
         volume.record.files[path] = delivered(files[path])

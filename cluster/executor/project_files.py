@@ -90,7 +90,7 @@ def _inner_mounts(mount: ProjectFile, is_file: Mapping[str, bool]) -> Iterator[t
 
 
 def _add_mount_point(tree: dict[str, Entry], path: str, *, is_file: bool) -> None:
-    """Add what the engine cannot create in a read-only directory, and git does not keep."""
+    """Add a missing mount point to a tree, as the engine cannot create it in a read-only mount."""
     above = tree[""]
     for name in path.split("/"):
         if above.kind != "directory":

@@ -39,14 +39,14 @@ async def write_files(
         async with opened_archives(task, source, targets, blobs, READ_ONLY_OF_TASK) as archives:
             return await in_thread(partial(_write, task, plain, archives, files), archives)
     except BaseException:
-        files.discard(task.id)  # or the next attempt might take a part for the whole
+        files.discard(task.id)  # or the next attempt might use the incomplete files
         raise
 
 
 async def give_private_files(
     task: Task, container_id: str, engine: Engine, files: TaskFiles, users: ContainerUsers
 ) -> None:
-    """Give a created container's user the private files that are mounted by themselves."""
+    """Make a created container's user the owner of each private file that has its own mount."""
     if private := files.private_mounts(task.id):
         container = await engine.inspect(container_id)
         root = files.rules.root_of(task)

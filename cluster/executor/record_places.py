@@ -1,8 +1,11 @@
 """Keeps the `fill_record` of a volume on the disk, for `volume_files`. Everything here blocks.
 
-The record is an extended attribute of the volume's top directory: programs do not see it, and
-transfers and backups keep it. One that is too large for that is a hidden file. A directory that was
-taken over in place is the user's own, so its record lies in the engine's directory of the volume.
+The record lists the files that the volume has received from the project. It is an extended
+attribute of the volume's top directory: programs do not see it, and transfers and backups keep it.
+A record that is too large for an attribute is a hidden file.
+
+A volume may use a directory of the host as its data. That directory is the user's own, so the
+record then lies in the engine's directory of the volume.
 """
 
 import contextlib
@@ -38,7 +41,9 @@ class RecordPlace:
         self._tree = tree
         self._stored = b""
         with contextlib.suppress(OSError):
-            self._stored = self._beside().read_bytes() if tree.is_users_own else self._inside()
+            self._stored = (
+                self._path_outside().read_bytes() if tree.is_users_own else self._read_inside()
+            )
 
     def read(self) -> Record:
         """Return the stored record, an empty one for none."""
@@ -58,7 +63,7 @@ class RecordPlace:
             raise OSError(errno.EFBIG, f"{error}: mount fewer files") from error
         if self._tree.is_users_own:
             with closing_descriptor(os.open(self._top.parent, os.O_RDONLY)) as directory:
-                _write_file(VolumeTree(directory), self._beside().name, data)
+                _write_file(VolumeTree(directory), self._path_outside().name, data)
         elif self._set_attribute(data):
             with contextlib.suppress(OSError):
                 os.unlink(RECORD_FILE, dir_fd=self._tree.top)
@@ -69,12 +74,15 @@ class RecordPlace:
         os.fsync(self._tree.top)
         self._stored = data
 
-    def _beside(self) -> Path:
-        """Return a name for this directory alone, as the volume may take over another one."""
+    def _path_outside(self) -> Path:
+        """Return the path of the record for a user's own directory.
+
+        Its name has a hash of that directory's path, as the volume may later take over another one.
+        """
         directory = hashlib.sha256(bytes(self._top.readlink())).hexdigest()[:_HASH_DIGITS]
         return self._top.with_name(f"{RECORD_FILE}-{directory}")
 
-    def _inside(self) -> bytes:
+    def _read_inside(self) -> bytes:
         with contextlib.suppress(OSError):
             return os.getxattr(self._tree.top, ATTRIBUTE)
         with self._tree.reading(RECORD_FILE) as file:

@@ -17,9 +17,9 @@ class SharedCalls(Generic[T]):
         self._calls: dict[Hashable, _Call[T]] = {}
 
     async def call(self, key: Hashable, work: Callable[[], Awaitable[T]]) -> T:
-        """Return the result of `work`, or of that in progress for the key.
+        """Return the result of `work`, or of the call that is in progress for the same key.
 
-        If that one fails or is cancelled, the next caller does its own.
+        If that call fails or is cancelled, the next caller runs its own `work`.
         """
         call = self._calls.setdefault(key, _Call())
         call.callers += 1

@@ -1,7 +1,11 @@
 """Exchanges the data directory of a slot's volume, without losing a directory that has data.
 
 `slot_volumes` and `adoptions` call it while they hold the lock of the slot. `slot_files` does the
-work on the disk, and explains what a former directory is.
+work on the disk.
+
+A directory is written if it differs from the files that the image gave it. A former directory is
+one that was replaced while a container still ran with it. To set data aside is to keep it in a new
+volume with another name.
 """
 
 import asyncio
@@ -46,15 +50,17 @@ class SlotDirectory:
         return await is_written(self.top)
 
     async def users(self) -> list[Json]:
-        """Return the containers of tasks that run with that directory."""
+        """Return the running task containers that use the present directory, not a former one."""
         formers = await to_end(slot_files.formers_of, self.top)
         return [one for one in await self._running() if one["Id"] not in formers]
 
     async def settle(self, *, has_failed: bool = False) -> None:
         """Bring back or remove the former directories, as far as running containers allow.
 
-        One that is written or in use comes back if the present one has no user and no data. With
-        `has_failed`, its data is that of a task that never came to run, and gives way too.
+        A former directory that is written or in use becomes the present one again, if the present
+        one is unused and unwritten. `has_failed` says that the task which got the present directory
+        never came to run. Its data then does not keep a running container's directory from
+        returning.
         """
         for container_id, former in (await to_end(slot_files.formers_of, self.top)).items():
             runs = any(one["Id"] == container_id for one in await self._running())
@@ -67,7 +73,10 @@ class SlotDirectory:
             await to_end(slot_files.remove_former, self.top, former)
 
     async def keep(self, other: Path) -> None:
-        """Take the data of an unused directory, if it has any; set it aside if there is no room."""
+        """Move the data of an unused directory, if it is written, into this volume.
+
+        If this volume is in use or written, the data is set aside in a new volume instead.
+        """
         if not await is_written(other):
             return
         if not await self.users() and not await self.is_written():

@@ -5,7 +5,7 @@ written, and so do files without a record. Owners and modes are not compared, as
 them. `slot_volumes` decides when the files are replaced.
 
 A container that still runs at that time keeps its directory, which becomes a *former* one beside
-the data. So two containers never share files of which one may become the first writer.
+the data. So the old and the new container never share files that either may begin to write.
 
 All functions block. Their argument `top` is the directory with the files of a volume.
 """
@@ -40,7 +40,7 @@ _SYNCED_ONE_BY_ONE: Final = 100
 
 
 class Given(msgspec.Struct, frozen=True, kw_only=True):
-    """What an image gave a volume. `mount_points` may exist or not, unless they have content."""
+    """A summary of the files that an image gave a volume. Empty `mount_points` are not counted."""
 
     image: str
     mount_points: frozenset[str]
@@ -74,7 +74,7 @@ def own_content(top: Path) -> Content:
 
 
 def given_to(top: Path) -> Given | None:
-    """Return the record of a directory if that is as the image gave it, else None."""
+    """Return the record of a directory if its files are still those of the image, else None."""
     try:
         given = msgspec.json.decode(top.with_name(_RECORD).read_bytes(), type=Given)
         found = _described(top, given.image, given.mount_points, given.entries)
@@ -111,7 +111,7 @@ def has_record(top: Path) -> bool:
 
 
 def note_made(top: Path) -> None:
-    """Note that a volume was made for a task, so that it is spare even if that never starts."""
+    """Give a new volume an empty record, so that it is cleaned up even if its task never starts."""
     if not has_record(top) and _is_empty(top):
         record(top, "", frozenset())
 
@@ -157,7 +157,7 @@ def remove_former(top: Path, former: Path) -> None:
 
 @contextlib.contextmanager
 def _locked(top: Path, kind: int) -> Iterator[None]:
-    """Keep a report from seeing files together with the record of other ones."""
+    """Lock a volume, so that no reader sees an exchange of files and record half done."""
     with closing_descriptor(os.open(top.parent, os.O_RDONLY | os.O_DIRECTORY)) as descriptor:
         fcntl.flock(descriptor, kind)
         yield
@@ -184,7 +184,7 @@ def _is_empty(top: Path) -> bool:
 
 
 def _described(top: Path, image: str, mount_points: Set[str], most: int | None = None) -> Given:
-    """Describe a directory, but give up after `most` entries; their order does not matter."""
+    """Count and hash the entries of a directory, in any order. Stop after more than `most`."""
     entries = 0
     total = 0  # the XOR of the hashes of all entries
     for line in _lines(top, mount_points):
@@ -221,7 +221,7 @@ def _entries(top: Path) -> Iterator[tuple[str, os.DirEntry[str]]]:
 
 
 def _facts(entry: os.DirEntry[str], *, is_mount_point: bool) -> str:
-    """Return what a write to anything but a directory changes, "" if it cannot hold data."""
+    """Return the metadata that changes when a file or link is written; "" if it holds no data."""
     if entry.is_symlink():
         return f"link {Path(entry.path).readlink()}"
     status = entry.stat(follow_symlinks=False)

@@ -29,7 +29,7 @@ def slot_targets(host: Json, image_targets: Iterable[str]) -> list[str]:
 
 
 def with_slot_volumes(payload: Json, task: Task, slots: Mapping[str, int]) -> Json:
-    """Return a create request that has, at each of some targets, the volume of that slot.
+    """Return a create request that mounts a slot's volume at each target; `slots` is by target.
 
     The engine copies nothing into these: the former task may still use them.
     """
@@ -50,7 +50,10 @@ def slot_labels(task: Task, slot: int, target: str) -> dict[str, str]:
 
 
 def possible_slots(task: Task) -> tuple[int, ...]:
-    """Return the slots whose volumes a task may have; a run does not know its service's mode."""
+    """Return the slots whose volumes a task may have.
+
+    A task of ``stack run`` does not know whether its service is global, which would mean slot 0.
+    """
     return (task.slot, 0) if task.one_off else (task.slot,)
 
 

@@ -1,16 +1,18 @@
 """Keeps what the tasks of a slot write to anonymous volumes and to the VOLUMEs of their images.
 
 `container` calls it. A task of a service that ``stack`` has deployed gets named volumes there
-(`slot_mounts`). What happens to one is decided when the container starts, as the former task may
-write for the first time while it stops:
+(`slot_mounts`). A volume is written if it differs from the files that the image gave it. What
+happens to a volume is decided when the container starts, as the former task may write for the first
+time while it stops:
 
 - A written volume stays as it is, and the task waits until no other task runs with it.
-- Any other gets the files of the task's image (`image_files`). A task that still runs with it keeps
-  its directory (`slot_directory`).
+- Any other volume gets the files of the task's image (`image_files`). A task that still runs with
+  it keeps its directory (`slot_directory`).
 
 A `pre_start` step has the volumes of its task. A task of ``stack run`` gets new anonymous ones, as
-in Compose, but a written one that nobody uses is mounted, so that its data can be repaired.
-A volume without data is removed once no container refers to it.
+in Compose, but a written one that nobody uses is mounted, so that its data can be repaired. A
+volume without data is removed once no container refers to it. To adopt is to move the data of an
+older container's anonymous volumes into the slot's volumes (`adoptions`).
 """
 
 import asyncio
@@ -65,7 +67,7 @@ class SlotVolumes:
         self._images = ImageFiles(engine, cluster_id)
         self.adoptions = Adoptions(engine, self._images)
         self._inherited: dict[TaskId, Task] = {}  # whose containers may have volumes to adopt
-        self._changed: set[TaskId] = set()  # those of them that `run` has to look at
+        self._to_check: set[TaskId] = set()  # those of them that `run` has to look at
         self._locks = WeakValueDictionary[str, asyncio.Lock]()
         self._is_due = asyncio.Event()
 
@@ -90,7 +92,7 @@ class SlotVolumes:
         return with_slot_volumes(payload, task, dict.fromkeys(targets, task.slot))
 
     async def _to_repair(self, task: Task, targets: list[str]) -> dict[str, int]:
-        """Return those targets of a run where a slot has data that no task uses, with the slot."""
+        """Return the slot for each target of a one-off task whose volume is written and unused."""
         found: dict[str, int] = {}
         for target in targets:
             for slot in possible_slots(task):
@@ -117,7 +119,7 @@ class SlotVolumes:
             yield
             return
         async with self._locked(task):
-            with _explained(task):
+            with _wrapping_os_errors(task):
                 await self._make_ready(task, container, names)
             yield
 
@@ -137,7 +139,7 @@ class SlotVolumes:
             users = await directory.users()
             if await directory.is_written():
                 if users and not is_step(task.id):  # a step works beside them, as on named volumes
-                    raise _waiting(_task_name(users[0]), name)
+                    raise _waiting_error(_task_name(users[0]), name)
                 continue
             given = await to_end(slot_files.given_to, directory.top)
             if users or given is None or given.image != owner["Image"]:
@@ -164,14 +166,17 @@ class SlotVolumes:
                 await to_end(slot_files.trade, directory.top, fresh[target])
 
     async def _adopt_before(self, task: Task, names: Mapping[str, str]) -> None:
-        """Adopt what former containers of the slot have, or wait for them if it is written."""
+        """Adopt the anonymous volumes of the slot's earlier containers.
+
+        It raises `Unavailable` if such a container still runs with a written volume in `names`.
+        """
         for former in list(self._inherited.values()):
             if (former.service_name, former.slot) != (task.service_name, task.slot):
                 continue
             for volume in await self._adopt(former):
                 is_needed = volume["Name"] in names.values() and not is_step(task.id)
                 if is_needed and await is_written(data_directory(volume)):
-                    raise _waiting(former.name, volume["Name"])
+                    raise _waiting_error(former.name, volume["Name"])
 
     def inherit(self, task: Task) -> None:
         """Note that a task's container may have the engine's own anonymous volumes."""
@@ -197,10 +202,13 @@ class SlotVolumes:
         return waiting
 
     async def take_back(self, task: Task) -> None:
-        """Give a task that runs on its directories back, as its successor never came to run."""
+        """Undo the exchange of directories for a task that never came to run.
+
+        Its predecessor, which may still run, gets its directories back as those of the volumes.
+        """
         if task.one_off or not keeps_anonymous(task.service_labels):
             return
-        with contextlib.suppress(NotFound), _explained(task):
+        with contextlib.suppress(NotFound), _wrapping_os_errors(task):
             names = slot_volumes_of(task, await self._engine.inspect(task.container_name))
             async with self._locked(task):
                 for name in names.values():
@@ -210,7 +218,7 @@ class SlotVolumes:
     def tidy_soon(self, task: Task) -> None:
         """Note that a task's container was found, has ended or was removed."""
         if task.id in self._inherited:
-            self._changed.add(task.id)
+            self._to_check.add(task.id)
         if keeps_anonymous(task.service_labels):
             self._is_due.set()
 
@@ -229,13 +237,13 @@ class SlotVolumes:
 
     async def _tidy(self) -> None:
         """Adopt the volumes of changed containers, and remove unused ones without data."""
-        changed = self._changed
-        self._changed = set()
+        changed = self._to_check
+        self._to_check = set()
         try:
             for task in [task for task in self._inherited.values() if task.id in changed]:
                 await self.release(task)
         except ClusterError:
-            self._changed |= changed
+            self._to_check |= changed
             raise
         kept = list(filter(is_slot_volume, await self._engine.list_volumes()))
         unused = await self._engine.unused_volumes() if kept else ()
@@ -284,7 +292,7 @@ def _owners_name(step: Task) -> str:
 
 
 def _check_owner(task: Task, volume: Json) -> None:
-    """Refuse a volume that only has the name: stacks "a" and "a_b" can have a service "a_b_c"."""
+    """Refuse a foreign volume of the same name: stacks "a" and "a_b" can both have "a_b_c"."""
     stack = stack_of(volume.get("Labels"))
     is_of_other = stack not in ("", stack_of(task.service_labels))
     if is_of_other or not is_own(volume["Driver"], volume.get("Options")):
@@ -300,9 +308,9 @@ def _task_name(container: Json) -> str:
     return name.lstrip("/").rpartition(".")[0]
 
 
-def _waiting(writer: str, volume: str) -> Unavailable:
+def _waiting_error(writer: str, volume: str) -> Unavailable:
     return Unavailable(f"waiting: {writer or 'a task of stack run'} {STILL_WRITES} {volume}")
 
 
-def _explained(task: Task) -> contextlib.AbstractContextManager[None]:
+def _wrapping_os_errors(task: Task) -> contextlib.AbstractContextManager[None]:
     return FailedPrecondition.wraps(f"cannot prepare the anonymous volumes of {task.name}", OSError)

@@ -66,7 +66,7 @@ async def in_thread(work: Callable[[], T], archives: Archives) -> T:
         for files in archives.values():
             files.abort()
         await asyncio.wait({running})  # a transfer takes a volume when its task has ended
-        running.exception()  # asyncio would log one that nobody has asked for
+        running.exception()  # or asyncio would log that the exception was never retrieved
         raise
 
 

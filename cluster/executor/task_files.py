@@ -139,7 +139,10 @@ class TaskFiles:
 
     @contextlib.contextmanager
     def _new_tmpfs(self, directory: Path, size_bytes: int) -> Iterator[Path]:
-        """Yield a name for it that leads to no disk, even if it is discarded meanwhile."""
+        """Mount a tmpfs at `directory`, and yield a path to it through ``/proc/self/fd``.
+
+        Writes to that path cannot reach a disk, even if the tmpfs is unmounted meanwhile.
+        """
         with self._mounting:
             self._root.mkdir(mode=0o700, parents=True, exist_ok=True)
             directory.mkdir(mode=0o700)
@@ -250,7 +253,7 @@ def _private_mounts(files: Sequence[Mounted]) -> dict[str, str]:
 
 
 def _write_tree(top: Path, tree: MountedTree, root: Owner) -> None:
-    """Write entries with their access; those without an owner of their own are root's."""
+    """Write a tree's entries with their modes and owners. The default owner is `root`."""
     for entry in tree.entries:
         path = top / entry.path
         access = access_of(entry)

@@ -104,7 +104,7 @@ class Staging:
             os.rename(name, last_name, src_dir_fd=self._directory, dst_dir_fd=directory)
 
     def write_into(self, path: str, on_begin: Callable[[], None]) -> None:
-        """Write into a file that running containers have mounted: they would not see a new one."""
+        """Overwrite a file in place, as containers that mount it would not see a replacement."""
         with (
             VolumeTree(self._directory).reading(self._names.pop(path)) as content,
             self._tree.opened(path) as descriptor,
@@ -113,7 +113,7 @@ class Staging:
             room = os.fstatvfs(file.fileno())
             needed_bytes = os.fstat(content.fileno()).st_size + _SPARE_BLOCKS * room.f_frsize
             if room.f_bfree * room.f_frsize < needed_bytes:
-                raise OSError(errno.ENOSPC, "")  # while the file is whole
+                raise OSError(errno.ENOSPC, "")  # fail before the file is damaged
             on_begin()
             shutil.copyfileobj(content, file)
             file.truncate()
@@ -129,14 +129,15 @@ class Staging:
     ) -> None:
         """Set the owner and the mode of the open file that is to be at `path`.
 
-        Those that containers have chosen stay, unless the project has changed its own since the
-        `last` delivery. `present` is the status of what is at the path now.
+        An owner or mode that containers have set stays, unless the project has changed that setting
+        since `last`, the file as it was last copied from the project. `present` is the status of
+        what is at the path now.
         """
         with self._tree.parent(path) as (directory, _):
             parent = os.fstat(directory)
         access = wanted.access
         owner = access.owner.on_host(self._root) if access.owner else _owner_of(parent)
-        mode = access.mode if access.owner else _shared(access.mode, present or parent)
+        mode = access.mode if access.owner else _with_group_write(access.mode, present or parent)
         if present is not None and last is None and not wanted.is_directory:
             owner = _owner_of(present)
         if present is not None and last is not None:
@@ -162,7 +163,7 @@ def make_directory(tree: VolumeTree, path: str) -> None:
         parent = os.fstat(directory)
         with closing_descriptor(os.open(name, ENTER, dir_fd=directory)) as made:
             os.fchown(made, *_owner_of(parent))
-            os.fchmod(made, _shared(0o755, parent))
+            os.fchmod(made, _with_group_write(0o755, parent))
 
 
 def remove(tree: VolumeTree, path: str) -> None:
@@ -177,7 +178,7 @@ def remove(tree: VolumeTree, path: str) -> None:
 
 
 def write_out(tree: VolumeTree, paths: list[str]) -> None:
-    """Wait until those of some files and directories that exist are on the disk."""
+    """Flush files and directories to the disk, and skip those that do not exist."""
     if len(paths) > _SYNCED_ONE_BY_ONE:
         if _libc.syncfs(tree.top):
             raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
@@ -201,7 +202,7 @@ def _owner_of(status: os.stat_result) -> Owner:
     return Owner(status.st_uid, status.st_gid)
 
 
-def _shared(mode: int, like: os.stat_result) -> int:
+def _with_group_write(mode: int, like: os.stat_result) -> int:
     """Return a mode with which the group may write if it may write to `like`."""
     if not mode & stat.S_IRGRP:
         return mode

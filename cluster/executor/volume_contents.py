@@ -1,8 +1,8 @@
 """Watches whether containers have written to the volumes of paths and of slots.
 
-`node_volumes` reports what it finds. A volume that is not written is looked at again and again, a
-large one less often. A written one is looked at only when it is mounted or unmounted, so a file
-that comes and goes changes no report while its task runs.
+`node_volumes` reports what it finds. An unwritten volume is checked periodically, and less often if
+it is large. A written volume is checked only when it is mounted or unmounted, so a file that comes
+and goes changes no report while its task runs.
 """
 
 import asyncio
@@ -47,7 +47,7 @@ class _Watched:
     content: Content = ""
     place: str = ""  # see `_place_of`
     due_s: float = 0.0  # on the monotonic clock
-    is_stirred: bool = False  # it was mounted or unmounted since the last look began
+    was_remounted: bool = False  # it was mounted or unmounted since the last look began
 
 
 class VolumeContents:
@@ -74,7 +74,7 @@ class VolumeContents:
     def look_soon(self, name: str | None = None) -> None:
         """Look at a volume that may have changed in any way, or at all of them."""
         for key in self._watched if name is None else self._watched.keys() & {name}:
-            self._watched[key].is_stirred = True
+            self._watched[key].was_remounted = True
             self._wake.set()
 
     def forget(self, name: str) -> None:
@@ -90,9 +90,9 @@ class VolumeContents:
             await asyncio.sleep(GATHER_S)
             self._wake.clear()
             now_s = time.monotonic()
-            due = [one for one in self._watched.values() if one.is_stirred or one.due_s <= now_s]
+            due = [one for one in self._watched.values() if one.was_remounted or one.due_s <= now_s]
             for one in due:
-                one.is_stirred = False
+                one.was_remounted = False
             async with self._looking:
                 has_changed = await asyncio.to_thread(_look, due) if due else False
                 if has_changed:
@@ -109,7 +109,7 @@ def _look(due: list[_Watched]) -> bool:
     for one in due:
         began_s = time.thread_time()
         place = _place_of(one.volume)
-        content = content_now(one.volume) or one.content  # a long delivery hides it
+        content = content_now(one.volume) or one.content  # "" while the volume is locked
         pause_s = (time.thread_time() - began_s) * PAUSE_PER_WORK
         pause_s = min(max(pause_s, SHORTEST_PAUSE_S), LONGEST_PAUSE_S)
         one.due_s = math.inf if content == "written" else time.monotonic() + pause_s
@@ -120,7 +120,7 @@ def _look(due: list[_Watched]) -> bool:
 
 
 def _place_of(volume: Json) -> str:
-    """Return what changes when a transfer or a take-over replaces the data; no event says that."""
+    """Return a value that changes when the data directory is replaced; no event reports that."""
     top = data_directory(volume)
     try:
         return f"{top.lstat().st_ino} {source_of(top)}"

@@ -1,5 +1,8 @@
 """Delivers a project's files to a volume as `fill_rules` decides, and reports what a volume holds.
 
+To deliver is to copy the files from the project's archive into the volume. The record lists the
+delivered files, so that the writes of containers can be told from them.
+
 `volume_tree` reads the files, `volume_changes` writes them, and `record_places` keeps the record.
 All functions block, and raise `OSError`. Their argument `top` is the directory with the files of a
 volume.
@@ -46,9 +49,9 @@ _LOCK_PAUSE_S: Final = 0.05
 
 
 def content_of(top: Path) -> Content:
-    """Return what a volume has; "" while a delivery keeps it for more than two seconds."""
+    """Return what a volume holds, or "" if a delivery keeps it locked for over two seconds."""
     with closing_descriptor(os.open(top.parent, os.O_RDONLY)) as lock:
-        if not _locks_soon(lock):
+        if not _try_shared_lock(lock):
             return ""
         with _opened(top, Owner()) as files:
             return files.content()
@@ -97,7 +100,11 @@ class VolumeFiles:
         for path, begun in record.pending.items():
             if begun is None and tree.kind(path) == "missing":
                 record.files.pop(path, None)
-            elif begun is not None and _is_new(begun, record, path) and tree.has(path, begun):
+            elif (
+                begun is not None
+                and _changes_content(begun, record, path)
+                and tree.has(path, begun)
+            ):
                 record.files[path] = begun
         if record.torn and record.torn in record.files:  # it may have been written in part
             last = record.files[record.torn]
@@ -150,7 +157,10 @@ class VolumeFiles:
         return lacking
 
     def _carry_out(self, plan: Plan, staging: Staging) -> None:
-        """Make the changes. One that a container has got in the way of at the last moment stays."""
+        """Make the planned changes, after recording them as pending in case of a crash.
+
+        A change is withheld in `plan` if a container has written to its path since the planning.
+        """
         self.record.pending = plan.changes
         self.save()
         writes = ContainerWrites(self.record, self.tree)
@@ -188,7 +198,7 @@ class VolumeFiles:
         self.save()
 
     def save(self) -> None:
-        """Store the record if it has changed, so that a full disk keeps no task from restarting."""
+        """Store the record, but only if it has changed: tasks must restart on a full disk too."""
         self._stored.save(self.record)
 
 
@@ -200,7 +210,8 @@ def _locked(top: Path, operation: int) -> Iterator[None]:
         yield
 
 
-def _locks_soon(lock: int) -> bool:
+def _try_shared_lock(lock: int) -> bool:
+    """Take a shared lock on an open directory; return False if it stays locked for too long."""
     for _ in range(_LOCK_TRIES):
         with contextlib.suppress(BlockingIOError):
             fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
@@ -217,8 +228,11 @@ def _opened(top: Path, root: Owner) -> Iterator[VolumeFiles]:
         yield VolumeFiles(tree, RecordPlace(top, tree), root)
 
 
-def _is_new(begun: Delivered, record: Record, path: str) -> bool:
-    """Whether the content shows that a change was made; one of access alone is made again."""
+def _changes_content(begun: Delivered, record: Record, path: str) -> bool:
+    """Whether a pending change alters the content, so that the file shows whether it was made.
+
+    A change of the mode or owner alone is simply made again.
+    """
     return path not in record.files or record.files[path].digest != begun.digest
 
 

@@ -1,6 +1,9 @@
 """Makes the volumes that stand for paths of the project ready, before a container starts.
 
-`container` calls it, `container_users` finds the owners, and `path_volume` touches the files.
+To fill a volume, or deliver to it, is to copy the project's files into it. A part of a volume is a
+subpath that a container mounts.
+
+`container` calls this module, `container_users` finds the owners, and `path_volume` writes files.
 
 Engines before API 1.45 cannot mount a part of a volume. There the container gets a bind mount of a
 place in memory, onto which this process mounts the opened part. It also gets the whole volume at a
@@ -109,7 +112,10 @@ class VolumeFills:
                     masked.append(_WHOLE)
 
     def follow(self, task: Task, source: TaskSource) -> None:
-        """Note that a task's container runs, or is about to; restore tests have only clones."""
+        """Remember a task whose container runs or is about to, so that `take_back` finds it.
+
+        A task without named volumes is skipped: a restore test mounts only anonymous clones.
+        """
         if _fills_of(task) and any(
             mount.source for mount in mounts_of(task.spec) if mount.type == "volume"
         ):
@@ -181,9 +187,10 @@ class VolumeFills:
         return uses
 
     async def take_back(self, task: Task) -> None:
-        """Undo what a task has delivered that never came to run, or that has run only once.
+        """Undo the deliveries of a task that never came to run, or of a one-off task.
 
-        The other tasks that use the volume go on, so none would start and bring their files back.
+        The other tasks that use the volume keep running, so no start would restore their files.
+        Their files are therefore delivered again here, the oldest spec first.
         """
         for fill in _fills_of(task):
             try:
@@ -242,7 +249,7 @@ def _fills_of(task: Task) -> tuple[VolumeFill, ...]:
 
 
 def whole_target(target: str) -> str:
-    """Return where a container has the volume of which this process has mounted a part."""
+    """Return the masked path at which a container has the whole volume of the part at `target`."""
     return f"{_WHOLE}/{hashlib.sha256(target.encode()).hexdigest()[:_TARGET_HASH_DIGITS]}"
 
 

@@ -25,20 +25,21 @@ class VolumeOwners:
         self._roots = {0, engine_uid}
 
     def give_private(self, path: str, user: Owner) -> None:
-        """Give a mounted path to a user if it is private, and still the deployer's or root's."""
+        """Give a private mounted path to a user, if root or the deploying user still owns it."""
         last = self._record.files.get(path)
         if last is None or not last.access.goes_to_user or user.uid in self._roots:
             return
         deployer = (last.access.owner or Owner()).on_host(self._root)
-        for name, status in self._each([path]):
+        for name, status in self._open_each([path]):
             if status.st_uid == deployer.uid or status.st_uid in self._roots:
                 os.chown(name, *user)
 
     def admit_writer(self, path: str, user: Owner) -> None:
         """Let a user write to what is at a mounted path, "" for all.
 
-        The first one gets all that root has there. A second one gets the group of the delivered
-        files. That happens once, so containers may choose other owners afterwards.
+        The first user becomes the owner of all that root owns there. A second user gets access
+        through the group of the project's files. That happens once for each user and path, so
+        containers may choose other owners afterwards.
         """
         if not user.uid or (user.uid, path) in self._record.users:
             return
@@ -63,14 +64,14 @@ class VolumeOwners:
     def _take_from_root(self, path: str, user: Owner) -> None:
         if self._keeps_owner(path):
             return
-        for name, status in self._each([path]):
+        for name, status in self._open_each([path]):
             if status.st_uid in self._roots:
                 os.chown(name, *user)
 
     def _share(self, path: str, user: Owner) -> None:
         """Let a further user write to the delivered files at a path, as owner, group or other."""
         paths = {path, *(one for one in self._record.files if lies_in(one, [path]))}
-        for name, status in self._each(one for one in paths if not self._keeps_owner(one)):
+        for name, status in self._open_each(one for one in paths if not self._keeps_owner(one)):
             mode = stat.S_IMODE(status.st_mode) & ~(stat.S_ISUID | stat.S_ISGID)
             if status.st_uid in self._roots:
                 os.chown(name, *user)
@@ -90,8 +91,11 @@ class VolumeOwners:
             return False
         return last.access.is_private or not last.access.is_deployers
 
-    def _each(self, paths: Iterable[str]) -> Iterator[tuple[str, os.stat_result]]:
-        """Yield those that are files or directories, each by a name that cannot lead elsewhere."""
+    def _open_each(self, paths: Iterable[str]) -> Iterator[tuple[str, os.stat_result]]:
+        """Open each file or directory, and yield its name in ``/proc/self/fd`` with its status.
+
+        A container cannot redirect that name with a link. Missing paths and links are skipped.
+        """
         for path in paths:
             with unless_gone(), self._tree.opened(path) as one:
                 yield name_of(one), os.fstat(one)

@@ -107,7 +107,7 @@ class VolumeTree:
 
     @contextlib.contextmanager
     def opened(self, path: str) -> Iterator[int]:
-        """Yield the descriptor of a file or directory, "" for the top, without access to it."""
+        """Yield an ``O_PATH`` descriptor of a regular file or a directory; "" is the top."""
         with self._held(path) as descriptor:
             if stat.S_IFMT(os.fstat(descriptor).st_mode) not in (stat.S_IFREG, stat.S_IFDIR):
                 raise OSError(errno.ELOOP, "it is a link or a special file", path)
@@ -144,7 +144,7 @@ class VolumeTree:
 
 
 def name_of(descriptor: int) -> str:
-    """Return a name of an open file that cannot lead elsewhere."""
+    """Return a path to an open file that no rename or symbolic link can redirect."""
     return f"/proc/self/fd/{descriptor}"
 
 
@@ -170,5 +170,5 @@ def _digest_of_file(descriptor: int, status: os.stat_result) -> bytes:
 
 
 def _version_of(status: os.stat_result) -> bytes:
-    """Return what changes with a file. No program can set its ctime, nor can a move or restore."""
+    """Return a key that changes whenever a file does: nothing can set a file's ctime back."""
     return struct.pack("QQqq", status.st_dev, status.st_ino, status.st_size, status.st_ctime_ns)

@@ -1,11 +1,11 @@
-"""Makes the anonymous volumes to which containers have written storage of their slots.
+"""Turns an anonymous volume into storage of its slot once a container has written to it.
 
-A node's report of such a volume gives it a home and an entry in `Cluster.anonymous_volumes`, which
-lasts as long as the home. Services and tasks get their part of that table, from which
-`cluster.model.anonymous_volumes` makes mounts.
+When a node reports such a volume, it gets a home (the node with its data) and an entry in
+`Cluster.anonymous_volumes`, which lasts as long as the home. Services and tasks get their part of
+that table, from which `cluster.model.anonymous_volumes` makes mounts.
 
-A report may come after the slot has gone on elsewhere, as from a node that was down. That volume is
-an old copy, and is set aside (`left_volumes`).
+A node that was down may report a volume after the slot has moved to another node. That volume is an
+old copy, and is set aside: kept under another name (`left_volumes`).
 """
 
 from collections.abc import Iterator, Mapping
@@ -31,7 +31,7 @@ from stack.engine_api.anonymous_volumes import SERVICE_LABEL, SLOT_LABEL, is_ano
 
 
 def record_anonymous(tx: Transaction, node: Node) -> None:
-    """Follow what a node has reported of its anonymous volumes."""
+    """Record the written anonymous volumes that a node has reported."""
     for volume in node.volumes or ():
         found = as_anonymous(volume) if volume.content == "written" else None
         if found is not None and tx.state.cluster is not None:
@@ -70,7 +70,7 @@ def has_anonymous(state: ClusterState, service: str) -> bool:
 def has_written(state: ClusterState, task: Task) -> bool:
     """Whether the node of a task reports data in an anonymous volume of its slot.
 
-    That is also known for those that are no storage, such as the ones of a global service.
+    This includes volumes that do not bind their slot to a node, such as those of a global service.
     """
     return any(one.content not in UNWRITTEN for one in volumes_of_slot(state, task))
 
@@ -92,14 +92,14 @@ def volumes_of_slot(state: ClusterState, task: Task) -> list[NodeVolume]:
 def node_of_unwritten(state: ClusterState, task: Task) -> NodeId | None:
     """Return the node where a task's slot was last, if the slot has an anonymous volume there.
 
-    The task should go there, as a first write may not be reported yet. One that the rebalancer
-    moves has run for long enough.
+    The task should go there, as a first write may not be reported yet. A task that the rebalancer
+    moves is exempt, because it has run long enough for any write to be reported.
     """
     places = _reported(state.nodes).get(task.service_name)
     if not places:
         return None
     placed = (one for one in state.tasks_of_service(task.service_id, task.slot) if one.node_id)
-    last = max(placed, key=_age, default=None)
+    last = max(placed, key=_creation_order, default=None)
     if last is None or last.is_moving or (task.slot, last.node_id) not in places:
         return None
     return last.node_id
@@ -108,6 +108,11 @@ def node_of_unwritten(state: ClusterState, task: Task) -> NodeId | None:
 def _record(
     tx: Transaction, cluster: Cluster, name: str, volume: AnonymousVolume, node: Node
 ) -> None:
+    """Give a written volume a home on `node`, or mark it to be set aside if it is an old copy.
+
+    With a new home, the slot's tasks that were placed on other nodes and have not run are shut
+    down.
+    """
     home = cluster.volume_homes.get(name)
     if is_left_on(cluster, name, node):
         return
@@ -135,7 +140,9 @@ def _is_old_copy(state: ClusterState, name: str, volume: AnonymousVolume, node: 
     assert state.cluster is not None
     home = state.cluster.volume_homes.get(name)
     if home is None:
-        newest = max(filter(has_run, _placed_tasks(state, volume)), key=_age, default=None)
+        newest = max(
+            filter(has_run, _placed_tasks(state, volume)), key=_creation_order, default=None
+        )
         return newest is not None and newest.node_id != node.id
     if node.id in (home.node_id, *home.former_nodes) or home.hold is not None or home.is_awaited:
         return False
@@ -149,7 +156,7 @@ def _placed_tasks(state: ClusterState, volume: AnonymousVolume) -> Iterator[Task
         yield from (task for task in tasks if task.is_active and task.node_id)
 
 
-def _age(task: Task) -> tuple[int, str]:
+def _creation_order(task: Task) -> tuple[int, str]:
     return task.meta.created_at, task.id
 
 

@@ -1,5 +1,7 @@
 """Records the node of a task's storage in the same step in which the task gets that node.
 
+Such a record is a claim, and the node is the storage's home.
+
 A task may write from then on, and its node may be lost before it reports anything. So the scheduler
 claims the node for each volume and path that has none yet, and so does the orchestrator when one of
 several replicas remains. The claim is taken back only when the node reports that the task has ended
@@ -68,8 +70,9 @@ def with_remaining(state: ClusterState, service: Service, tasks: Iterable[Task])
 def remember_paths(tx: Transaction, service: Service, then: ServiceSpec | None = None) -> None:
     """Record where a service has its paths, before it is removed or gets the spec `then`.
 
-    Until now only its tasks tell that, if an earlier release has placed them, or if a manager was
-    away. Paths that `then` declares to be the same on all nodes are left out.
+    The records may be missing if an earlier release placed the tasks, or if a manager was away.
+    Then only the tasks show where the data is. Paths that `then` declares to be the same on all
+    nodes are left out.
     """
     if then is not None:
         service = replace(service, spec=replace(service.spec, labels=then.labels))
@@ -128,7 +131,7 @@ def _with_taken_back(
 
 
 def _needs_of_last(places: TaskPlaces, service: Service, tasks: Iterable[Task]) -> _Needs:
-    """Return the storage that tasks have used on their nodes, that of the last task at the end."""
+    """Return each task with the storage that it has used on its node, the newest task last."""
     return [
         (task, storage)
         for task in sorted(tasks, key=lambda one: (one.is_active, one.running_since))
@@ -157,7 +160,7 @@ def _with_homes(
 
 
 def _may_claim_volume(state: ClusterState, volume: Storage, task: Task) -> bool:
-    """Whether a volume has no home, and is not one of services that each have data of their own."""
+    """Whether a volume has no home, and no other service uses that name on another node."""
     others = other_users(state, volume, state.service(task.service_id))
     return volume.name not in homes_of(state) and all(t.node_id == task.node_id for t in others)
 
@@ -200,7 +203,7 @@ def _claimed_paths(state: ClusterState, mounted: Iterable[Storage], task: Task) 
 
 
 def _is_claimed_volume(state: ClusterState, volume: Storage, task: Task) -> bool:
-    """Whether a volume has nothing but a claim on the node of a task."""
+    """Whether a volume's home is only a claim for a task's node, and no node reports it yet."""
     home = homes_of(state).get(volume.name)
     return (
         home is not None

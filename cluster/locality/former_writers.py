@@ -30,10 +30,12 @@ class FormerWriters:
     def of(self, task: Task) -> Iterator[tuple[Task, Storage]]:
         """Yield the tasks that must end before a task starts, each with the storage.
 
-        Of the replicas of a removed service, one stands for all.
+        Only one replica of a removed service is yielded for each storage.
         """
         for storage in (*_written_by(task), *self._directories_of(task)):
-            others = [one for one in self._all.find(storage) if one.service_id != task.service_id]
+            others = [
+                one for one in self._by_storage.find(storage) if one.service_id != task.service_id
+            ]
             if others and not self._writes_already(task, storage):
                 yield from ((other, storage) for other in others)
 
@@ -61,7 +63,7 @@ class FormerWriters:
         return any(storage in some for some in written)
 
     @cached_property
-    def _all(self) -> PathIndex[Task]:
+    def _by_storage(self) -> PathIndex[Task]:
         """The former writers by their storage; of a service's tasks that are to end, only one."""
         found: dict[tuple[Storage, str], Task] = {}
         for task in tasks_at_work(self._state):

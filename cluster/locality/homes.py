@@ -5,8 +5,11 @@ That node is the volume's home. It is recorded when a task that needs the data g
 home changes when the data was moved to another node, or when a user says so. It is forgotten with
 the volume, and not when the service is scaled or removed.
 
-Managers of releases before homes would drop them when they lead, so none is recorded while there is
-such a manager.
+A hold keeps tasks from using a volume during a transfer. While the hold is open, it names no node
+yet and running tasks go on. An old copy is the data that stays behind on a former home.
+
+A manager of a release without homes would drop them when it leads. So no home is recorded while the
+cluster has such a manager.
 """
 
 from collections.abc import Iterator, Mapping, Sequence, Set
@@ -38,7 +41,10 @@ def home_node(state: ClusterState, name: str) -> Node | None:
 
 
 def left_volumes(state: ClusterState) -> Iterator[tuple[LeftVolume, Node]]:
-    """Yield the volumes that recoveries have left behind, with their nodes or hosts if members."""
+    """Yield each volume that a recovery has left behind, with the node that has it.
+
+    If that node has joined again, it is found by its host name. Other removed nodes are skipped.
+    """
     for left in state.cluster.left_volumes if state.cluster is not None else ():
         hosts = (node for node in state.nodes if node.hostname == left.node_name)
         node = state.node(left.node_id) or next(hosts, None)
@@ -62,11 +68,11 @@ def report_volumes(
         if home.node_id == node.id and name in reported:
             homes[name] = replace(home, may_create=False, failover_error="")
         elif home.hold is not None and home.hold.is_new:
-            continue  # a removal is that of an earlier attempt to fill it
+            continue  # a reported removal concerns an earlier attempt to fill the volume
         elif home.node_id == node.id and name in removed:
-            _forget(tx.state, homes, name)
+            _forget_or_reset(tx.state, homes, name)
         elif name in reported and _has_come_back(tx.state, home, node):
-            homes[name] = replace(_same_data(_home(node, home), home), mark=home.mark)
+            homes[name] = replace(_with_history_of(_home(node, home), home), mark=home.mark)
         elif name in removed and name not in reported and node.id in home.former_nodes:
             former_nodes = _without(home.former_nodes, node.id)
             if former_nodes or not home.may_create:
@@ -74,7 +80,7 @@ def report_volumes(
             else:
                 del homes[name]  # the data itself was removed before
     if has_homes(tx.state):  # a removal is reported once, and counts in any case
-        _follow_tasks(tx, homes, node, reported)
+        _add_homes_from_tasks(tx, homes, node, reported)
     for volume in volumes:
         if volume.name in homes and homes[volume.name].node_id == node.id:
             homes[volume.name] = replace(homes[volume.name], content=volume.content)
@@ -85,13 +91,13 @@ def report_volumes(
     settle_homes(tx)
 
 
-def _follow_tasks(
+def _add_homes_from_tasks(
     tx: Transaction, homes: dict[str, VolumeHome], node: Node, reported: Set[str]
 ) -> None:
-    """Record the homes of volumes that have none, and to which tasks on a node are bound.
+    """Add to `homes` the volumes without a home to which tasks on a node are bound.
 
-    These were placed by an earlier release, or when their service had several replicas. Services
-    that use one name on several nodes, each with data of its own, get no home.
+    The tasks were placed by an earlier release, or when their service had several replicas.
+    Services that use one name on several nodes, each with data of its own, get no home.
     """
     places = VolumePlaces(tx.state, tx.now)
     for task in tx.state.tasks.find("load", wanted_key(node.id)):
@@ -123,7 +129,7 @@ def use_volume(tx: Transaction, name: str, node: Node) -> None:
 
 
 def claim_home(tx: Transaction, name: str) -> None:
-    """Record the home of a volume that only one node has, before there is a second one."""
+    """Record the home of a volume that only one node has, before a second node gets a copy."""
     having = [one for one in tx.state.nodes if any(v.name == name for v in one.volumes or ())]
     if name not in homes_of(tx.state) and len(having) == 1:
         set_home(tx, name, _home(having[0]))
@@ -170,13 +176,13 @@ def forget_home(tx: Transaction, name: str, node_id: NodeId) -> None:
     homes = dict(homes_of(tx.state))
     if name in homes and homes[name].node_id == node_id:
         before = tx.state
-        _forget(before, homes, name)
+        _forget_or_reset(before, homes, name)
         _write(tx, homes)
         hand_down(tx, before)
 
 
 def inherit_homes(tx: Transaction, former: Node, node: Node, node_name: str) -> None:
-    """Move the homes of a node to the one that its host is since it has joined again."""
+    """Move the homes of the node `former` to `node`, the same host after it has rejoined."""
     homes = {}
     for name, home in homes_of(tx.state).items():
         if home.node_id == former.id:
@@ -233,7 +239,7 @@ def release_volume(tx: Transaction, name: str, hold_id: str, node: Node | None =
         is_loaded_off_home = home.hold.node_id == node.id and node.id != home.node_id
         new = _home(node, None if home.hold.is_new or is_loaded_off_home else home)
         is_moved = home.hold.node_id != node.id
-        set_home(tx, name, _same_data(new, home) if is_moved else new)
+        set_home(tx, name, _with_history_of(new, home) if is_moved else new)
     return True
 
 
@@ -293,11 +299,12 @@ def _managers_without_homes(state: ClusterState) -> list[Node]:
     return [node for node in managers if node.volumes is None and not node.supports(FEATURE)]
 
 
-def _forget(state: ClusterState, homes: dict[str, VolumeHome], name: str) -> None:
+def _forget_or_reset(state: ClusterState, homes: dict[str, VolumeHome], name: str) -> None:
     """Forget the home of a volume that was removed there.
 
-    While there are old copies on other nodes it is kept, so that none of them takes its place.
-    The next volume of that name has other data, which replaces no backup of this one.
+    While other nodes have old copies, the home is only reset, so that no copy takes the volume's
+    place. The next volume of that name has other data, so its backups must not replace earlier
+    ones.
     """
     if any(state.node(one) is not None for one in homes[name].former_nodes):
         homes[name] = replace(
@@ -324,8 +331,8 @@ def _home(node: Node, former: VolumeHome | None = None) -> VolumeHome:
     return VolumeHome(node_id=node.id, node_name=node.shown_name, former_nodes=former_nodes)
 
 
-def _same_data(home: VolumeHome, former: VolumeHome) -> VolumeHome:
-    """Return a new home to which the backups of the `former` one belong."""
+def _with_history_of(home: VolumeHome, former: VolumeHome) -> VolumeHome:
+    """Return `home` with what `former` knows about the data and its backups."""
     return replace(
         home,
         doubt=former.doubt,

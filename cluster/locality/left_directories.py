@@ -1,7 +1,8 @@
-"""Keeps tasks from writing to a directory whose data has gone on in a volume.
+"""Keeps tasks from writing to a host directory whose current data is now in a volume.
 
-A directory that was taken over keeps its files when the volume is moved, restored or replaced. A
-spec with the former bind mount, as a rollback brings it back, would run on that old data.
+A volume can take over a directory of the host as its data. That directory keeps its files when the
+volume is later moved, restored or replaced. A rollback may bring back the spec with the former bind
+mount, which would then run on that old data.
 """
 
 from cluster.model.stack import stack_of
@@ -26,7 +27,10 @@ def why_outdated(state: ClusterState, task: Task) -> str:
 
 
 def _is_outdated(state: ClusterState, record: PathRecord) -> bool:
-    """A single file is copied when it is taken over, and is as good until a container writes."""
+    """Whether the volume has left the record's host path behind with old data.
+
+    A single file is copied when it is taken over, so it is current until a container writes.
+    """
     if not record.left_at or not record.directory or record.is_declared:
         return False
     home = state.cluster.volume_homes.get(record.volume) if state.cluster is not None else None

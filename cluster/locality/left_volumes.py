@@ -1,7 +1,7 @@
 """Records the volumes that stay behind on a node when their data begins anew on another.
 
 `cluster.features.backups` sets such a volume aside once its node is ready, or removes it if no
-container has written to it.
+container has written to it. To set a volume aside is to keep its data under another name.
 """
 
 from typing import Final

@@ -1,8 +1,8 @@
 """Finds volumes on nodes that are not what a service asks for, or that others write to.
 
-Commands refuse or warn with this, and the doctor names it. Nodes report their volumes without
-passwords, and names or options with templates are known there only: so a node compares once more
-(`cluster.executor.node_volumes`).
+Commands use this to refuse or warn, and the doctor reports it. The result is incomplete: nodes
+report their volumes without passwords, and only they expand templates in names and options. So each
+node compares once more (`cluster.executor.node_volumes`).
 """
 
 from collections.abc import Iterator
@@ -48,7 +48,8 @@ def other_options(state: ClusterState, spec: ServiceSpec) -> Iterator[OtherOptio
 def other_writers(state: ClusterState, spec: ServiceSpec) -> Iterator[tuple[Node, str, str]]:
     """Yield where plain containers write to a volume that a service writes to as well.
 
-    Each is a node, what is the matter there, and the remedy.
+    Plain containers are those that are not tasks. Each result is a node, the problem and the
+    remedy.
     """
     for mount, node, volume in _volumes_of(state, spec):
         if volume.writers and not mount.read_only and node.status.state == "ready":

@@ -3,13 +3,16 @@
 Nodes do not report paths, so the cluster goes by where tasks ran. A task may run only:
 
 1. on the node that is recorded for its service and the path (`claims`);
-2. otherwise on one that is recorded for other services of its stack, such as one that it replaces;
+2. otherwise on a node that is recorded for another service of its stack, such as its predecessor;
 3. without records, where its slot ran last with the path, or else where those services did;
 4. if there are none, on the node that the service's label of held paths names, or else anywhere.
 
-Services that constraints keep apart each have their own data, and do not count for each other.
-Two kinds of paths keep no task: those on a network file system, and those of a service that an
-earlier release has stored, until it or another service with the path is changed.
+Services that constraints keep apart each have their own data, and do not count for each other. Two
+kinds of paths bind no task to a node. One is a path on a network file system. The other is a path
+of a service that an earlier release has stored, until a service with that path is changed.
+
+A home is the record of a path's node. The label of held paths maps paths to the nodes that have
+them.
 """
 
 import functools
@@ -51,7 +54,7 @@ def path_of(home: PathHome) -> Storage:
 
 
 def binds(state: ClusterState, path: Storage, service: Service) -> bool:
-    """Whether a path that a service needs keeps its tasks; see the module's docstring."""
+    """Whether a path binds a service's tasks to a node; see the module's docstring."""
     return service.follows_storage or bool(homes_of_path(state, path))
 
 
@@ -105,7 +108,7 @@ def are_apart(state: ClusterState, one: Service, other: Service) -> bool:
 
 
 def last_run_with(state: ClusterState, path: Storage, task: Task) -> Task | None:
-    """Return the task that ran last with a path, among those that a task is the successor of."""
+    """Return the task that ran last with a path in the slot of `task`."""
     own = state.tasks_of_service(task.service_id)
     return _last((one for one in own if one.slot == task.slot), path)
 
@@ -141,7 +144,7 @@ def is_on_network(state: ClusterState, node_id: NodeId, path: Storage) -> bool:
 
 
 def _last_runs_of_others(state: ClusterState, path: Storage, service: Service) -> list[Task]:
-    """Return the last tasks with a path of the other services that share its data with one."""
+    """Return the last task with a path of each service that shares its data with `service`."""
     return [
         task
         for task in _last_runs(storage_map(state), state.tasks, path)
@@ -159,7 +162,10 @@ def _last_runs(storages: StorageMap, tasks: Table[Task], path: Storage) -> list[
 
 
 def _is_of_another(state: ClusterState, name: str, node_id: NodeId, service: Service) -> bool:
-    """Whether the service `name` has a path on a node for itself, as it is apart from `service`."""
+    """Whether the data on a node belongs to the service `name` alone, and not to `service`.
+
+    That is so if only the service `name` may run there, and no node suits both services.
+    """
     other = state.service_by_name(name)
     node = state.node(node_id)
     if other is None or node is None or suits(service.spec.task_template, node):

@@ -15,10 +15,13 @@ ANYWHERE: Final[frozenset[NodeId]] = frozenset()
 class Place(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """Where a task may run: on any node if `nodes` is empty, on none with a `refusal`.
 
-    `reason` explains the restriction. A refusal that `is_brief` ends by itself within moments,
-    or at the time `until`. `lost` is the volume whose data is out of reach, and `last_resort` the
-    advice if it has no backup. `problem` and `remedy` are the two halves of a refusal that was made
-    by `refused`.
+    Attributes:
+        reason: explains the restriction to `nodes`.
+        is_brief: the refusal ends by itself within moments, or at the time `until`.
+        lost: the volume whose data is out of reach.
+        last_resort: the advice if that volume has no backup.
+        problem: the first half of a refusal that was made by `refused`.
+        remedy: the second half.
     """
 
     nodes: frozenset[NodeId] = ANYWHERE

@@ -9,7 +9,8 @@ and may run only where the data is:
 3. otherwise, once all nodes have reported their volumes, on one that has a volume of that name;
 4. if there is none, anywhere: the first task makes the volume.
 
-Other tasks only prefer nodes that have their volumes.
+Other tasks only prefer nodes that have their volumes. A hold keeps tasks from using a volume while
+its data is transferred. A volume's content is "given" if it has only files of the project or image.
 """
 
 from collections import defaultdict
@@ -61,7 +62,7 @@ class VolumePlaces:
         service = self._state.service_of(task)
         uses = uses_of(service, task.slot, task.spec) if service is not None else ()
         bound = (use.storage for use in uses if use.is_binding)
-        return tuple(one.name for one in bound if one.kind == "volume" and self._is_own(one.name))
+        return tuple(one.name for one in bound if one.kind == "volume" and self._is_local(one.name))
 
     def has_one_writer(self, service: Service, slot: int = 1) -> bool:
         """Whether a slot has storage that its old and new tasks must not use at one time."""
@@ -121,7 +122,7 @@ class VolumePlaces:
 
     def nodes_with_data(self, name: str) -> frozenset[NodeId]:
         """Return the nodes where a new task would find a volume's data; none if it has none yet."""
-        if not self._is_own(name):
+        if not self._is_local(name):
             return frozenset()
         home = self.home_of(name)
         return frozenset([home]) if home else self.reported_on(name)
@@ -193,7 +194,10 @@ class VolumePlaces:
         return self._on_node(name, node.id, task)
 
     def _on_last(self, name: str, last: Task, task: Task) -> Place | None:
-        """Return the node where the slot ran before volumes had homes; None if it is unknown."""
+        """Return the place of a volume without a home: the node of `last`, the slot's last task.
+
+        Return None if that node does not tell where the data is.
+        """
         node = self._state.node(last.node_id)
         if node is None:
             return None if self._nodes_with(name) else Place(refusal=_removed(name, last.node_id))
@@ -228,8 +232,8 @@ class VolumePlaces:
 
     # -- evidence ----------------------------------------------------------------------------
 
-    def _is_own(self, name: str) -> bool:
-        """Whether no node's engine says that the volume is shared or may begin empty."""
+    def _is_local(self, name: str) -> bool:
+        """Whether a volume is local: no node reports that it is shared or may begin empty."""
         return name not in elsewhere_in(self._state).volumes
 
     def _last_run(self, task: Task, name: str) -> Task | None:
@@ -289,7 +293,7 @@ class VolumePlaces:
 
     @cached_property
     def _unreported(self) -> list[Node]:
-        """The nodes whose report of volumes is missing; the first release sends none."""
+        """The nodes that have yet to report their volumes, without those too old to report any."""
         return [one for one in self._state.nodes if one.volumes is None and one.supports(FEATURE)]
 
     @cached_property

@@ -5,9 +5,12 @@
 * An anonymous volume with data is *dispensable* if its group has no other data and no backups.
   Tasks leave it when its node is removed, drained, or down for longer than a reboot takes.
 
-The node's last report decides what a volume has. While its node is well, such a volume is like any
-other. Nothing is given up until the scheduler places a task elsewhere. Its plan then changes the
-homes of the whole group, and records what stays behind (`left_volumes`).
+A group is the storage that must be on one node, with the services that need it (`storage`). A
+volume's home is the node with its data.
+
+The node's last report decides what a volume has. While its node is healthy, such a volume is like
+any other. Nothing is given up until the scheduler places a task on another node. Its plan then
+changes the homes of the whole group, and records what stays behind (`left_volumes`).
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -56,7 +59,7 @@ class Renewal(NamedTuple):
 def is_renewable(state: ClusterState, name: str) -> bool:
     """Whether another node can make a volume anew, and nothing is lost by the last report.
 
-    One with `failover_after` is not: only a failover waits until its old writer has stopped.
+    A volume with `failover_after` is never renewable: only a failover waits for its old writer.
     """
     home = _settled_home(state, name)
     if home is None or state.cluster is None:
@@ -71,7 +74,7 @@ def is_renewable(state: ClusterState, name: str) -> bool:
 
 
 def is_dispensable(state: ClusterState, name: str) -> bool:
-    """Whether a volume is an anonymous one with data, which its slot leaves with a lost node."""
+    """Whether a volume is an anonymous one with data that is given up if its node is lost."""
     group = storage_map(state).group_of(Storage("volume", name))
     return name in _movable(state, group) and not is_renewable(state, name)
 
@@ -103,21 +106,21 @@ def renewal_of(
     kept = {one: nodes for one, nodes in nodes_with.items() if nodes and one.name not in movable}
     anchors = frozenset[NodeId]().union(*kept.values())
     targets = [node for node in state.nodes if _may_take(node, group, anchors)]
-    is_drawn = bool(anchors and targets)
+    can_join_anchors = bool(anchors and targets)
     leaving = {
         name: home
         for name, home in movable.items()
-        if _is_away(state.node(home.node_id)) or (is_drawn and home.node_id not in anchors)
+        if _is_away(state.node(home.node_id)) or (can_join_anchors and home.node_id not in anchors)
     }
     if not leaving or not (targets or anchors) or not can_use_format(state, LEFT_FORMAT):
         return Renewal()
     names = tuple(leaving)
     if not targets:
-        return Renewal(names, _with_the_rest(state, kept, now))
+        return Renewal(names, _refusal_for_kept_data(state, kept, now))
     place = _without_old_copies(state, leaving, targets)
     if place.refusal:
         return Renewal(names, place)
-    waits = [_wait_for(state, name, home, now) for name, home in leaving.items()]
+    waits = [_reason_to_wait(state, name, home, now) for name, home in leaving.items()]
     if waits := [one for one in waits if one.place.refusal]:
         return Renewal(names, waits[0].place, tuple(task for one in waits for task in one.users))
     return Renewal(names, place)
@@ -170,7 +173,7 @@ def _settled_home(state: ClusterState, name: str) -> VolumeHome | None:
 
 
 def _content(state: ClusterState, name: str, home: VolumeHome) -> str:
-    """Return the last report; a leader of an earlier release stores it only with the node."""
+    """Return a volume's last reported content. Older leaders store it only with the node."""
     node = state.node(home.node_id)
     reported = node.volumes or () if node is not None and not node.is_unreported else ()
     return next((one.content for one in reported if one.name == name), home.content)
@@ -193,10 +196,10 @@ def _may_take(node: Node, group: StorageGroup, anchors: frozenset[NodeId]) -> bo
     return all(suits(service.spec.task_template, node) for service in group.services)
 
 
-def _with_the_rest(
+def _refusal_for_kept_data(
     state: ClusterState, kept: Mapping[Storage, frozenset[NodeId]], now: Timestamp
 ) -> Place:
-    """Return that a task waits for the data which other tasks of its group need."""
+    """Return the refusal for a task whose group needs data on a node that cannot take it."""
     storage = min(kept)
     node = state.node(min(kept[storage]))
     where = "a node that was removed"
@@ -213,7 +216,7 @@ def _with_the_rest(
 def _without_old_copies(
     state: ClusterState, leaving: Mapping[str, VolumeHome], targets: Sequence[Node]
 ) -> Place:
-    """Return the targets on which a task would not take older data for that of these volumes."""
+    """Return the place of those `targets` that have no old copy of a leaving volume."""
     obstacles = {node.id: _old_copy_on(state, leaving, node) for node in targets}
     free = frozenset(node_id for node_id, place in obstacles.items() if not place.refusal)
     if not free:
@@ -239,7 +242,7 @@ def _old_copy_on(state: ClusterState, leaving: Mapping[str, VolumeHome], node: N
     return Place()
 
 
-def _wait_for(state: ClusterState, name: str, home: VolumeHome, now: Timestamp) -> Renewal:
+def _reason_to_wait(state: ClusterState, name: str, home: VolumeHome, now: Timestamp) -> Renewal:
     """Return why a volume is not given up yet, as a refusal; else an empty renewal."""
     node = state.node(home.node_id)
     if node is None or node.status.has_left:
@@ -249,8 +252,8 @@ def _wait_for(state: ClusterState, name: str, home: VolumeHome, now: Timestamp) 
     users = [task for task in tasks if any(one == volume for one, _ in mounted_by(task))]
     if not is_renewable(state, name):
         if node.status.state == "ready" and not any(state.service_of(one) for one in users):
-            return Renewal(place=_wait_for_move(name, node, now))
-        return Renewal(place=_wait_for_reboot(name, node, now))
+            return Renewal(place=_refusal_until_move(name, node, now))
+        return Renewal(place=_refusal_during_reboot(name, node, now))
     if node.status.state == "down":
         return Renewal()
     where = f"volume {name} is made anew once {node.shown_name}"
@@ -265,13 +268,16 @@ def _wait_for(state: ClusterState, name: str, home: VolumeHome, now: Timestamp) 
     return Renewal()
 
 
-def _wait_for_move(name: str, node: Node, now: Timestamp) -> Place:
-    """Keep data that no task had when its node was drained, so that nobody was warned of it."""
+def _refusal_until_move(name: str, node: Node, now: Timestamp) -> Place:
+    """Return the refusal that keeps a volume on a drained node until a user moves it.
+
+    No service used the volume when the node was drained, so nobody was warned of the loss.
+    """
     where = f"volume {name} is on {node.shown_name}, which {condition_of(node, now)}"
     return Place(refusal=f"{where}: `stack volume move {name} NODE` moves it to another node")
 
 
-def _wait_for_reboot(name: str, node: Node, now: Timestamp) -> Place:
+def _refusal_during_reboot(name: str, node: Node, now: Timestamp) -> Place:
     until = after(node.status.since, REBOOT_NS)
     if node.status.state != "down" or until <= now:
         return Place()

@@ -1,5 +1,7 @@
 """Decides when a cluster that was restored from a backup can trust the home of a volume again.
 
+A volume's home is the node that is recorded as having its data.
+
 The data may have moved since the backup, and the move has left an old copy at the recorded home. So
 `cluster.orchestrator.restored_state` puts all homes in doubt, and marks all nodes as unreported.
 While `doubt_about` objects, `places` starts no task on the volume, and nothing takes its data for a
@@ -61,7 +63,7 @@ def doubt_about(state: ClusterState, name: str) -> Place | None:
 
 
 def has_begun_in_doubt(state: ClusterState, name: str, task: Task) -> bool:
-    """Whether a task has not waited for a volume in doubt, as it began as one of several."""
+    """Whether a task started despite the doubt about a volume, as one of several replicas."""
     home = state.cluster.volume_homes.get(name) if state.cluster is not None else None
     if home is None or home.doubt is None or home.doubt.is_fetched:
         return False
@@ -97,7 +99,7 @@ def check_no_choice(state: ClusterState, node: Node) -> None:
 
 
 def settle_homes(tx: Transaction) -> None:
-    """Follow the reports: stop tasks whose volume has a rival, and end doubts."""
+    """Stop the tasks of a doubted volume that a second node reports, and end settled doubts."""
     state = tx.state
     cluster = tx.state.cluster
     if cluster is None:

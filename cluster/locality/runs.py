@@ -1,4 +1,6 @@
-"""Keeps a one-off task that has a service's own command and that service off each other's data.
+"""Keeps a service and a run of its own command from writing to the same data at once.
+
+A run is a one-off task, as from ``stack run``.
 
 Both would be servers on the same files. Whichever comes second waits: the scheduler gives it no
 node, and the agent checks again before it starts a container. A run with another command, such as
@@ -50,7 +52,7 @@ def tasks_at_work(state: ClusterState) -> Iterator[Task]:
 
 
 def _taken_over(state: ClusterState, task: Task, run: Task) -> Storage | None:
-    """Return storage of a task to which a run writes in place of a service that no longer does."""
+    """Return storage of `task` that `run` still writes to, though its service has given it up."""
     if run.one_off is None or not (run.one_off.is_sole_writer and run.one_off.has_service):
         return None
     if task.id == run.id or (task.one_off is not None and not task.one_off.is_sole_writer):

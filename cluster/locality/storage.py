@@ -82,7 +82,7 @@ class Storage(NamedTuple):
 
 
 class Use(NamedTuple):
-    """A mount of storage; with `is_binding` there is one such storage for the task, on one node."""
+    """A mount of storage. With `is_binding` the task must run on the node that has the data."""
 
     storage: Storage
     mount: Mount
@@ -198,13 +198,13 @@ class PathIndex(Generic[T]):
 
 
 class Elsewhere(NamedTuple):
-    """What nodes report to be on none of them: volumes, and each node's network file systems."""
+    """Storage that is on no node: remote volumes, and each node's network file systems."""
 
     volumes: frozenset[str] = frozenset()
     mounts: frozenset[tuple[str, ...]] = frozenset()
 
     def has(self, storage: Storage) -> bool:
-        """Whether that includes some storage."""
+        """Whether a volume is remote, or a path is on a network file system on all nodes."""
         if storage.kind != "path":
             return storage.kind == "volume" and storage.name in self.volumes
         has_it = (any(is_within(storage.name, one) for one in mounts) for mounts in self.mounts)
@@ -320,7 +320,7 @@ def storage_map(state: ClusterState) -> StorageMap:
 
 
 def elsewhere_in(state: ClusterState) -> Elsewhere:
-    """Return what the cluster's nodes report to be on none of them."""
+    """Return the remote volumes and network file systems that the nodes report."""
     return _elsewhere(state.nodes)
 
 
@@ -336,7 +336,7 @@ def _elsewhere(nodes: Table[Node]) -> Elsewhere:
 
 @functools.lru_cache(maxsize=2)
 def _odd_slots(services: Table[Service], tasks: Table[Task]) -> _Slots:
-    """Return the slots of services whose tasks have others than `slots_of` expects."""
+    """Return the actual slots of each service whose tasks are not in those of `slots_of`."""
     found = []
     for service in _with_slots(services):
         usual = slots_of(service)

@@ -1,5 +1,7 @@
 """Decides where a task may run, from all the storage that it needs and that of its group.
 
+A group is the storage that must be on one node, with the services that need it (`storage`).
+
 A task's own data decides first: `places` finds that of volumes, and `paths` that of bind mounts.
 Where that leaves a choice, the task goes where its whole group can run: to the node that has other
 storage of the group, within the constraints of all its services. A group that no node suits as a
@@ -108,9 +110,9 @@ class TaskPlaces:
     def is_misplaced(self, task: Task) -> bool:
         """Whether a task runs on another node than the recorded one of its data.
 
-        That happens when a service with several replicas is scaled back to one, which also
-        counts if the recorded node is in doubt. So does a task that must follow another service,
-        with which it has nothing but temporary storage.
+        That happens when a service with several replicas is scaled back to one. Such a task is also
+        misplaced if the recorded node is in doubt after a restore of the cluster. So is a task that
+        must follow another service, with which it shares only temporary storage.
         """
         service = self._state.service_of(task)
         if service is None:
@@ -147,6 +149,10 @@ class TaskPlaces:
         return self._suited[group.storage]
 
     def _in_group(self, group: StorageGroup, task: Task, own: Place) -> Place:
+        """Narrow a task's `own` place to the nodes on which its whole group can run.
+
+        Nodes where other tasks of the group run, or were just placed, are preferred.
+        """
         nodes = [node for node in self._with_data(group) if not own.nodes or node.id in own.nodes]
         keys: list[_Key] = [*self.needs_of(task), group.storage]
         for key in keys:

@@ -36,8 +36,8 @@ def plan_first_task(
 ) -> Plan:
     """Return the plan of a service with steps left.
 
-    `plan` makes that of its old spec. `nodes` are those that can take a task of a global service,
-    and empty for a replicated one.
+    `plan` plans the tasks of the old spec. `nodes` are those that can take a task of a global
+    service, and empty for a replicated one.
     """
     attempts = tasks_of_present_version(state, stored)
     ids = {task.id for task in attempts}
@@ -80,7 +80,7 @@ def place_of_first_task(
 ) -> SlotKey:
     """Choose the slot of the task: where it is already, else where an old task is.
 
-    A node of a global service that cannot take it is left for one that was not tried yet.
+    If the node of a global service cannot take the task, a node that was not tried yet is chosen.
     """
     last = max(
         attempts, key=lambda task: (task.meta.created_at, task.is_active, task.id), default=None

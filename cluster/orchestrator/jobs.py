@@ -66,12 +66,12 @@ class JobRun:
         self._earlier = group(t for t in tasks if t.job_iteration != service.job_iteration)
         self._slots = group(present)
         self._is_cut_short = False
-        # only one task of the job exists until it has run them
+        # The job has only one task until that has run the `pre_start` steps.
         self._has_steps_left = has_steps_left(state, service)
 
     def plan(self) -> Plan:
         for slot in self._earlier.values():
-            self._retire(slot)
+            self._end_earlier_iteration(slot)
         if self._service.spec.is_global:
             self._reconcile_nodes()
         else:
@@ -146,7 +146,7 @@ class JobRun:
             elif task.status.state is not TaskState.COMPLETE:
                 slot.set_desired(task, TaskState.SHUTDOWN, self._now)
 
-    def _retire(self, slot: Slot) -> None:
+    def _end_earlier_iteration(self, slot: Slot) -> None:
         """Remove the tasks of an earlier iteration, except finished ones."""
         for task in tuple(slot.tasks):
             is_over = task.status.state.is_terminal

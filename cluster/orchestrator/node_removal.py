@@ -42,13 +42,14 @@ def drop_node(tx: Transaction, node: Node) -> None:
 
 
 def drop_former_nodes(tx: Transaction, node: Node, hostname: str) -> Node:
-    """Remove the nodes that the host of a new node was before it left the cluster.
+    """Remove the old nodes of a host that has left the cluster and now joins again as `node`.
 
     Their volumes are still on the host, and tasks find them there.
 
     Only nodes that have left are removed: one that is merely down may return, and another host may
-    have the same name. But a restored cluster has not heard who has left, so it goes by the name,
-    if only one node of its backup has that. The transaction must have no changes so far.
+    have the same name. A restored cluster does not know which nodes have left. It also removes a
+    node of the backup that is still down and unreported, if no other node has that name. The
+    transaction must have no changes so far.
 
     Returns the new node with what it inherits, for the caller to store.
     """
@@ -61,7 +62,7 @@ def drop_former_nodes(tx: Transaction, node: Node, hostname: str) -> Node:
             inherit_homes(tx, former, node, hostname)
             drop_node(tx, former)
             node = replace(node, is_unreported=node.is_unreported or former.is_unreported)
-            if former.is_unreported and node.role == "manager":  # a worker must not get labels so
+            if former.is_unreported and node.role == "manager":  # workers must not inherit labels
                 labels = {**former.spec.labels, **node.spec.labels}
                 node = replace(node, spec=replace(node.spec, labels=labels))
     record(tx, before, Author(name=f"node {hostname}", node_id=node.id), "cluster join")

@@ -24,7 +24,7 @@ from cluster.store.transaction import Transaction
 
 
 def keep_tasks(tx: Transaction, node_id: NodeId, running: Collection[TaskId]) -> int:
-    """Want the `running` tasks of a returning node again where they may stay, and count these.
+    """Undo the shutdown of a returning node's `running` tasks that may stay; return how many.
 
     Their replacements that have found no node are removed.
     """

@@ -3,7 +3,8 @@
 Every change of the spec creates a new spec version, but most changes keep the tasks: labels, the
 number of replicas, update and rollback policies, and constraints that the task's node still meets.
 A task is outdated when the spec it was created from differs, or when a dependency with ``restart``
-was updated after the task was created, or when it has completed and its service no longer may.
+was updated after the task was created, or when it has completed and its service has lost
+`MAY_COMPLETE_LABEL`, which lets a task exit with 0 without being replaced.
 """
 
 import contextlib
@@ -85,7 +86,9 @@ _Difference = Literal["none", "placement", "material"]
 def _difference(task: Task, service: Service) -> _Difference:
     old = task.spec
     new = service.spec.task_template
-    if not _is_same(_of_tasks(task.endpoint_spec), _of_tasks(service.spec.endpoint_spec)):
+    if not _is_same(
+        _part_for_tasks(task.endpoint_spec), _part_for_tasks(service.spec.endpoint_spec)
+    ):
         return "material"
     if _is_same(old, new):
         return "none"
@@ -93,11 +96,11 @@ def _difference(task: Task, service: Service) -> _Difference:
     return "placement" if is_moved else "material"
 
 
-def _of_tasks(endpoint: EndpointSpec | None) -> EndpointSpec:
+def _part_for_tasks(endpoint: EndpointSpec | None) -> EndpointSpec:
     """Return the part of an endpoint spec that tasks depend on.
 
-    Of ports in mode ingress only whether there are any: the load balancers forward these to the
-    tasks, which do not know the ports.
+    For ingress ports it only matters whether there are any: the load balancers forward them, and
+    the tasks do not know their numbers.
     """
     if endpoint is None:
         return EndpointSpec()
@@ -118,8 +121,9 @@ def _without_empty(value: Any) -> Any:
     """Return a spec as plain data without its empty maps, lists and strings; None if it is empty.
 
     The names in references to secrets and configs are left out: the ID identifies them, and the
-    name may have moved to another version. So is the backup policy, which is the leader's,
-    except `failover_after`: a container has its lease from its start.
+    name may have moved to another version. The backup policy is left out too, because only the
+    leader acts on it. The exception is `failover_after`: with it a container needs a lease, the
+    leader's time-limited permission to write, from its start.
     """
     match value:
         case dict():

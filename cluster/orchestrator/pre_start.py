@@ -5,13 +5,16 @@ version of the service: by its first task, and again only if they have not succe
 read from stored tasks:
 
 - A task lists the steps that it runs (`Task.steps`), and its status counts those that succeeded.
-- One whose list lacks a step was made when that had succeeded.
+- If a task's list lacks a step, the step had succeeded before the task was created.
 
-Only tasks of the present version count: of its spec version, running ones that are not outdated,
-and in each slot the last one and the last one of its newest version.  So neither restarts nor more
-replicas repeat a step; a changed service, a forced update and a start from 0 replicas do.  A
-rollback after a failure, or of a single service, repeats no step that has succeeded for the version
-to which it returns: an old migration might fail now.  So there all of that version's tasks count.
+Only tasks of the present version count. These are the tasks that are not outdated and that are
+active, have the current spec version, or are the last of their slot (overall, or of its newest
+version). So restarts and more replicas do not repeat a step. A changed service, a forced update and
+a start from 0 replicas do.
+
+A rollback after a failure, or of a single service, does not repeat a step that has succeeded for
+the version to which it returns, because an old migration might fail now. So in a rollback all tasks
+of that version count.
 """
 
 from collections.abc import Collection
@@ -101,7 +104,7 @@ def _steps_left(state: ClusterState, service: Service) -> frozenset[int]:
         return frozenset()
     tasks = tasks_of_present_version(state, service)
     if not tasks and not service.spec.is_job and _goes_back(state, service):
-        return frozenset()  # its tasks are forgotten, so it ran before several others
+        return frozenset()  # the version ran so long ago that its tasks have left the history
     return frozenset(n for n in once if all(n in _steps_ahead(task) for task in tasks))
 
 

@@ -111,11 +111,15 @@ def _surplus(
 ) -> list[Slot]:
     """Choose the slots to remove when the service has too many.
 
-    First those without a running task, then from the branches of the spread preferences with the
-    most tasks, then from the nodes with the most, then the highest numbers. The remaining tasks are
-    spread as if they had just been placed. Storage comes before that: where each slot has its own,
-    the highest go, and a single task stays on the node that has the service's data. The slots with
-    data in anonymous volumes stay before others, as they also come back first.
+    Storage decides first:
+
+    - If each slot has its own storage, the highest slots go.
+    - If one replica remains, it is a task on the node that has the service's data.
+    - Slots with data in anonymous volumes stay before others, as they also come back first.
+
+    Otherwise slots without a running task go first. Then come those in the branches of the spread
+    preferences with the most tasks, then on the nodes with the most, then the highest numbers. So
+    the remaining tasks are spread as if they had just been placed.
     """
     if len(slots) <= service.spec.replicas:
         return []

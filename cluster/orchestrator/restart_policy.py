@@ -9,7 +9,7 @@ The policy is Docker Swarm's: condition, delay, attempts, window. Three things d
   longer. A failure is consecutive if the task ran for less than half a minute after its earliest
   start. A task that completes, or ran for longer, resets the count.
 * A service without a policy may have `MAY_COMPLETE_LABEL`. Its task is not replaced if the node has
-  seen the container exit with 0 by itself, and says so.
+  seen the container exit with 0 by itself, and reports that with `COMPLETED_FOR_GOOD`.
 
 Everything is read from stored tasks, so a new leader continues where the last one stopped. The
 times at which tasks ended are those of the nodes, whose clocks should agree within seconds.
@@ -123,7 +123,7 @@ def is_attempt(task: Task) -> bool:
 
 
 def _attempts_are_used_up(task: Task, slot_tasks: Iterable[Task], policy: RestartPolicy) -> bool:
-    """Whether this was the last attempt; the first start is not one."""
+    """Whether the slot has used all its restarts. The first start does not count as an attempt."""
     if not policy.max_attempts:
         return False
     # relative to the task's end, so that the result does not change with time

@@ -1,8 +1,9 @@
 """Adjusts the nodes, tasks and homes of volumes in a backup for the start of a restored cluster.
 
-No observation in the backup is trusted, because tasks may have ended and data may have moved.
-`node_return` takes back the tasks that still run, and `cluster.locality.restored` says when a home
-can be trusted again. `cluster.daemon.cluster_init` adds the new manager and its keys.
+A volume's home is the node that is recorded as having its data. No observation in the backup is
+trusted, because tasks may have ended and data may have moved. `node_return` takes back the tasks
+that still run, and `cluster.locality.restored` says when a home can be trusted again.
+`cluster.daemon.cluster_init` adds the new manager and its keys.
 """
 
 from collections import defaultdict
@@ -56,20 +57,20 @@ def begin_restored(tx: Transaction) -> None:
 
 
 def _restore_node(tx: Transaction, node: Node, *, has_data: bool) -> None:
-    """Mark a worker down, or remove a manager; with `has_data` that returns as a worker."""
+    """Mark a worker down, or remove a manager. With `has_data` it stays listed as a worker."""
     is_manager = node.manager_status is not None or "manager" in (node.role, node.spec.role)
     if not is_manager:
-        tx.update(_unheard(node, tx.now, has_left=node.status.has_left))
+        tx.update(_as_down_and_unreported(node, tx.now, has_left=node.status.has_left))
         return
     drop_node(tx, node)
     if has_data:
         spec = replace(node.spec, role="worker")
         worker = replace(node, spec=spec, role="worker", manager_status=None, manager_addr="")
-        tx.create(_unheard(worker, tx.now, has_left=True))
+        tx.create(_as_down_and_unreported(worker, tx.now, has_left=True))
 
 
-def _unheard(node: Node, now: Timestamp, *, has_left: bool) -> Node:
-    """Return a node as down, and as one whose report of volumes is awaited if it can send any."""
+def _as_down_and_unreported(node: Node, now: Timestamp, *, has_left: bool) -> Node:
+    """Return a node marked as down, and as unreported if its release reports volumes."""
     status = NodeStatus(
         state="down", message=RESTORED, addr=node.status.addr, since=now, has_left=has_left
     )
@@ -79,7 +80,11 @@ def _unheard(node: Node, now: Timestamp, *, has_left: bool) -> Node:
 
 
 def _in_doubt(home: VolumeHome, now: Timestamp) -> VolumeHome:
-    """Return a home whose volume may have been made, and whose old copies may be the data now."""
+    """Return a home that is marked as in doubt.
+
+    Since the backup, the volume may have been created, and an old copy may have become the current
+    data. So `may_create` and `former_nodes` are reset.
+    """
     if home.is_awaited:
         return home
     return replace(home, may_create=False, former_nodes=(), doubt=HomeDoubt(since=now))

@@ -1,7 +1,7 @@
 """Replaces the outdated tasks of a service, `parallelism` slots at a time.
 
-`slot_reconciler` reconciles the slots before. It replaces the tasks of slots where no task runs at
-once, so only running tasks are replaced here.
+`slot_reconciler` reconciles the slots first. It immediately replaces the tasks of slots where none
+runs, so only running tasks are replaced here.
 
 A slot is in flight from the creation of its new task until that task has run for the update's
 delay. At most `parallelism` slots are in flight. All times are stored with the tasks, so a new
@@ -81,7 +81,7 @@ class RollingUpdate:
             outdated_slots = 0  # a node has returned that was down during the update
         status = self._started(outdated_slots)
         if status is not None and update_failures.is_in_progress(status):
-            status = self._continue(status, slots, kept, may_finish=may_finish)
+            status = self._advance(status, slots, kept, may_finish=may_finish)
         service = replace(self._service, update_status=status)
         changed = () if service == stored else (service,)
         wake_times = (*self._reconciler.wake_times, *self.wake_times)
@@ -105,7 +105,7 @@ class RollingUpdate:
         # more are found when nodes register again after a change of leaders
         return replace(status, outdated_slots=max(status.outdated_slots, outdated_slots))
 
-    def _continue(
+    def _advance(
         self,
         status: UpdateStatus,
         slots: Sequence[Slot],
@@ -113,6 +113,7 @@ class RollingUpdate:
         *,
         may_finish: bool,
     ) -> UpdateStatus:
+        """Replace the next outdated tasks, or finish the update if none is left."""
         waiting = [slot for slot in slots if self._reconciler.needs_update(slot)]
         failed_at = {slot.place: slot.at for slot in status.failed_slots}
         if not waiting:
@@ -126,11 +127,14 @@ class RollingUpdate:
         for slot in due:
             self._reconciler.replace_outdated(slot)
         if any(str(slot.key) in failed_at for slot in due):  # such a slot may not be in flight
-            return self._continue(status, slots, kept, may_finish=may_finish)
+            return self._advance(status, slots, kept, may_finish=may_finish)
         return status
 
     def _is_on_trial(self, slots: Sequence[Slot]) -> bool:
-        """Whether new tasks run, but none for long enough to give up the last old one."""
+        """Whether new tasks run, but none long enough to stop the last old task.
+
+        The end of that trial is added to `wake_times`.
+        """
         since = [task.running_since for task in map(self._settled_task, slots) if task is not None]
         if not since or self._config.failure_action == "continue":
             return False
@@ -170,6 +174,7 @@ class RollingUpdate:
         )
 
     def _is_in_flight(self, slot: Slot, failed_at: dict[str, Timestamp]) -> bool:
+        """Whether a slot counts against `parallelism`. If its delay is running, add a wake time."""
         if self._reconciler.needs_update(slot):
             return False
         since = failed_at.get(str(slot.key))

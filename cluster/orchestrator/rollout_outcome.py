@@ -70,7 +70,7 @@ def evaluate_rollout(state: ClusterState, stack: str, rollout: Rollout, now: Tim
         return Succeeded() if now >= steady_at else Undecided(steady_since=since, wake_at=steady_at)
     deadline = after(rollout.began_at, rollout.timeout_ns)
     if now >= deadline:
-        return time_out(left, rollout.timeout_ns / SECOND_NS, map(_line, left))
+        return time_out(left, rollout.timeout_ns / SECOND_NS, map(_progress_line, left))
     unplaced = [
         after(_unplaced_since(state, service, rollout), round(UNPLACED_S * SECOND_NS))
         for service in left
@@ -83,7 +83,11 @@ def evaluate_rollout(state: ClusterState, stack: str, rollout: Rollout, now: Tim
 def late_failure(
     state: ClusterState, service: Service, rollout: Rollout, now: Timestamp
 ) -> Failure | None:
-    """Return why a deployment fails after all, whose tasks had passed only early health checks."""
+    """Return why a deployment fails after all, None if it does not.
+
+    That concerns tasks that had passed only an early health check, which the agent runs before the
+    engine's first one is due.
+    """
     is_in_doubt = any(
         rollout.began_at <= task.meta.created_at <= rollout.steady_since < task.status.timestamp
         and now < after(task.status.timestamp, rollout.timeout_ns)
@@ -98,7 +102,8 @@ def late_failure(
 def has_failed(state: ClusterState, services: Iterable[Service]) -> bool:
     """Whether a stack's services do not run as requested because of their specs.
 
-    That is unknown while a task waits after losing its node, as others may fail for lack of it.
+    The result is False while a task waits after losing its node, as other tasks may fail only
+    because that one is missing. A paused update always counts as failed.
     """
     ever = Rollout(revision=0, former=0, began_at=Timestamp(0), timeout_ns=0, stable_ns=0)
     is_failing = False
@@ -162,7 +167,7 @@ def service_facts(
 
 
 def _update(status: UpdateStatus | None, rollout: Rollout) -> tuple[str, str]:
-    """Return state and message of a service's update; of an earlier one only that it goes on."""
+    """Return an update's state and message. One from before `rollout` shows only if it runs."""
     if status is not None and status.since >= rollout.began_at:
         return status.state, status.message
     return ("updating", "") if is_in_progress(status) else ("", "")
@@ -184,7 +189,7 @@ def _steady_since(
     return max([rollout.steady_since or now, *(t.status.timestamp for t in failed if t)])
 
 
-def _line(service: ServiceFacts) -> str:
+def _progress_line(service: ServiceFacts) -> str:
     wanted = "?" if service.wanted is None else service.wanted
     counts = f"{service.name}: {service.filled}/{wanted} running"
     starting = [task for task in service.tasks if task.state == "starting" and task.error]

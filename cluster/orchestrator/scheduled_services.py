@@ -27,7 +27,8 @@ FORMAT: Final = 2
 def is_scheduled(state: ClusterState, service: Service) -> bool:
     """Whether a service has a timetable, or is about to get one.
 
-    An upgrade alone gives none, as the cluster could not go back then (`commands.schedules`).
+    An upgrade alone gives no service a timetable: that needs a newer stored format, after which the
+    cluster could not be downgraded (`cluster.features.cron.admission`).
     """
     return service.timetable is not None or (
         format_of(state) >= FORMAT and schedule_to_follow(state, service.spec) is not None
@@ -45,8 +46,9 @@ def schedule_to_follow(state: ClusterState, spec: ServiceSpec) -> Schedule | Non
 def has_swarm_cronjob(state: ClusterState, spec: ServiceSpec) -> bool:
     """Whether the real swarm-cronjob is there to start a service.
 
-    A deploy token must not stop the jobs of others by naming an image so. In its stacks one counts
-    for others only with a bind mount, such as that of the engine's socket.
+    The holder of a deploy token must not stop the jobs of other stacks by giving an image that
+    name. So a swarm-cronjob in a token's stack counts for other stacks only if it has a bind mount,
+    such as that of the engine's socket.
     """
     for other in state.services.find("swarm-cronjob", ""):
         if not other.spec.replicas:

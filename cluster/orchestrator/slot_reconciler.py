@@ -114,7 +114,7 @@ class SlotReconciler:
             return
         self._shut_down_unneeded(slot)
         if is_paused(self.service.update_status) and self._has_outdated_running(slot):
-            # without a trace, so that the slot waits for its turn when the update is resumed
+            # Remove the replacement entirely, so that the slot waits its turn after the pause.
             for task in slot.active:
                 if not self.is_outdated(task):
                     slot.set_desired(task, TaskState.REMOVE, self.now)
@@ -167,7 +167,10 @@ class SlotReconciler:
         return node is None or node.status.state == "down"
 
     def have_ended(self, slot: Slot, replacement: Task | None = None) -> bool:
-        """Whether all tasks of a slot but a replacement have ended, or should have by now."""
+        """Whether all tasks of a slot but a replacement have ended, or should have by now.
+
+        The deadlines of tasks that are still stopping are added to `wake_times`.
+        """
         has_ended = True
         for task in (*slot.tasks, *slot.removing):
             if replacement is not None and task.id == replacement.id:
@@ -256,8 +259,8 @@ class SlotReconciler:
     def _was_cancelled(self, task: Task) -> bool:
         """Whether a change of the spec shut the task down, and a later change wants it again.
 
-        A one-shot task is not restarted after a loss, but here it is requested again. So is one
-        that never reached its node, after another one has run the `pre_start` steps.
+        Such a task is replaced even if its restart policy is "none". So is a task that was to run
+        the `pre_start` steps and never got a container, after another task has run them.
         """
         is_of_before = task.spec_version != self.service.spec_version
         was_passed_over = is_first_task(task) and task.status.container is None

@@ -6,8 +6,8 @@
 * A task to be removed is deleted once it has ended, if it never had a node, or when its node is
   down or gone. If that node returns, it removes containers without a task.
 * The tasks of a removed service are deleted together, shortly after the last one has ended:
-  clients that wait for a removal count them. Those with a `Stay` are stopped only after the tasks
-  of their dependents, or when another service takes their name.
+  clients that wait for a removal count them. A task's `Stay` lists the services that depend on it.
+  It is stopped only after their tasks, or when another service takes its service's name.
 * Tasks on a node that was removed become ORPHANED, as no node will report on them. So do those on a
   node that has been down for a day, once they are replaced or outdated: until then the node may
   return and keep them (`node_return`). One that is bound to its data stays, as the next one must
@@ -79,7 +79,7 @@ class TaskReaper:
         if place and service_id not in state.services:
             return NOTHING
         tasks = [
-            task if reaping.is_present(task.node_id) else reaping.orphaned_if_lost(task)
+            task if reaping.is_present(task.node_id) else reaping.orphan_if_lost(task)
             for task in state.tasks_of_service(ServiceId(service_id), place)
         ]
         if service_id not in state.services:
@@ -136,8 +136,11 @@ class _Reaping:
             wake_at=min(self._wakes, default=None),
         )
 
-    def orphaned_if_lost(self, task: Task) -> Task:
-        """Return a task whose node is not present, as ORPHANED if that will not report on it."""
+    def orphan_if_lost(self, task: Task) -> Task:
+        """Mark a task ORPHANED if its node will never report on it, and return the task.
+
+        The node is down or removed. If it may still return, a wake time is added instead.
+        """
         state = task.status.state
         if not task.node_id or not may_move(Writer.DISPATCHER, state, TaskState.ORPHANED):
             return task
@@ -171,7 +174,7 @@ class _Reaping:
             if task.desired_state is not TaskState.REMOVE and not (is_needed and task.is_active):
                 self._update(with_desired_state(task, TaskState.REMOVE, self._now))
         if is_needed:
-            self._wakes.append(after(self._now, REMOVAL_PAUSE_NS))  # no key leads here from those
+            self._wakes.append(after(self._now, REMOVAL_PAUSE_NS))  # the dependents trigger no pass
             return
         removed = [self._updated.get(task.id, task) for task in tasks]
         if not removed or not all(map(self._is_over, removed)):
@@ -195,7 +198,7 @@ class _Reaping:
             self._trim(slot, limit)
 
     def _trim(self, slot: Slot, limit: int) -> None:
-        """Delete the oldest ended tasks of a slot beyond the limit, which is negative for all."""
+        """Delete the oldest ended tasks of a slot beyond the limit; a negative one keeps all."""
         latest = slot.latest
         if latest is None or limit < 0:
             return

@@ -12,8 +12,9 @@ ones, the failure action applies:
                 names a secret, config or network that was removed
     continue    the failure is ignored
 
-A task that has passed an early health check is monitored from when the engine's check passes. The
-update does not wait for that, so it can still fail after it has completed.
+An early health check is one that the agent runs before the engine's first is due. A task that has
+passed such a check is monitored from when the engine's check passes. The update does not wait for
+that, so it can still fail after it has completed.
 
 Everything is read from the service and its tasks. States and messages are Docker Swarm's.
 """
@@ -123,7 +124,7 @@ def fails_completed_update(service: Service, tasks: Iterable[Task]) -> bool:
 def failed_after_early_check(service: Service, task: Task) -> bool:
     """Whether a task counted as running ahead of the engine's check, and then failed too soon."""
     was_early = task.status.is_unconfirmed or task.status.head_start_ns > 0
-    return was_early and _failed_early(task, monitor_ns(policy_in_force(service)))
+    return was_early and _failed_while_monitored(task, monitor_ns(policy_in_force(service)))
 
 
 def _new_failures(service: Service, status: UpdateStatus, slots: Iterable[Slot]) -> list[Task]:
@@ -135,7 +136,7 @@ def _new_failures(service: Service, status: UpdateStatus, slots: Iterable[Slot])
         if str(slot.key) in known:
             continue
         for task in slot.tasks:
-            if _is_of_update(task, service, status) and _failed_early(task, longest_ns):
+            if _is_of_update(task, service, status) and _failed_while_monitored(task, longest_ns):
                 found.append(task)
                 break
     return found
@@ -155,7 +156,7 @@ def ended_for_good(task: Task) -> bool:
     return is_complete and policy_of(task).condition in {"none", "on-failure"}
 
 
-def _failed_early(task: Task, longest_ns: DurationNs) -> bool:
+def _failed_while_monitored(task: Task, longest_ns: DurationNs) -> bool:
     if not ended_by_itself(task) or ended_for_good(task):
         return False
     until = after(task.running_since, task.status.head_start_ns + longest_ns)
@@ -169,7 +170,7 @@ def _paused_or_rolled_back(
     rolls_back = status.state == "rollback_started"
     may_roll_back = policy_in_force(service).failure_action == "rollback"
     before = service.previous_spec if may_roll_back and not rolls_back else None
-    obstacle = _obstacle(state, before, now) if before is not None else ""
+    obstacle = _rollback_obstacle(state, before, now) if before is not None else ""
     if before is None or obstacle:
         what = ROLLBACK_PAUSED if rolls_back and may_roll_back else UPDATE_PAUSED
         reason = f", not rolled back as {obstacle}," if obstacle else ""
@@ -199,7 +200,7 @@ def _paused_or_rolled_back(
     )
 
 
-def _obstacle(state: ClusterState, spec: ServiceSpec, now: Timestamp) -> str:
+def _rollback_obstacle(state: ClusterState, spec: ServiceSpec, now: Timestamp) -> str:
     """Return why a service cannot return to its previous spec, "" if it can."""
     template = spec.task_template
     container = template.container_spec

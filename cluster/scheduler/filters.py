@@ -32,7 +32,7 @@ _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
 class Allowance:
-    """Resources that a task may use although others hold them, as these end before it starts."""
+    """The resources of the tasks that a new task replaces. It may use them, as they end first."""
 
     def __init__(self, slot: SlotId | None = None, replaced: Iterable[Task] = ()) -> None:
         """Allow what `replaced`, the unfinished tasks of `slot` on a node, hold there."""

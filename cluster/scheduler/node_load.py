@@ -29,7 +29,7 @@ class NodeLoad:
         self.node = node
         self.id = node.id
         self.is_ready = node.accepts_tasks
-        self.cpu_nano = resources.nano_cpus  # free, as the two below
+        self.cpu_nano = resources.nano_cpus  # this and the next two count what is still free
         self.memory_bytes = resources.memory_bytes
         self.generic = GenericPool(resources.generic_resources)
         self.ports: dict[Port, set[SlotId]] = {}  # the slots that use each port
@@ -51,7 +51,7 @@ class NodeLoad:
     ) -> tuple[GenericResource, ...]:
         """Count a newly assigned task, and return the generic resources it gets.
 
-        Those of the tasks that it replaces are `allowed`.
+        `allowed` has the generic resources of the tasks that it replaces, which it may reuse.
         """
         self.cpu_nano -= requirements.cpu_nano
         self.memory_bytes -= requirements.memory_bytes

@@ -38,7 +38,7 @@ class LoadCache:
 
     A load is kept with what it was computed from, an immutable node and immutable sets of tasks,
     and is used while these are identical. So a new leader, whose cache is empty, makes the same
-    decisions. A pass changes the loads in place, and marks those with `spoil`.
+    decisions. A pass changes the loads in place, and must invalidate each such load with `spoil`.
     """
 
     def __init__(self) -> None:
@@ -82,7 +82,7 @@ class LoadCache:
         return [self._loads[node_id] for node_id in self._eligible[wanted]]
 
     def _adopt(self, nodes: Iterable[Node]) -> None:
-        """Keep what is known of unchanged nodes."""
+        """Switch the cache to these nodes, and keep the loads of those that are unchanged."""
         before = self._known
         self._known = {}
         for node in nodes:
@@ -122,8 +122,8 @@ class NodeSet:
     ) -> tuple[GenericResource, ...]:
         """Count a task on a node, and return the generic resources it gets.
 
-        Those of the tasks that it replaces are `allowed`. It does not count for ranking if another
-        task of its slot is about to replace it.
+        `allowed` has the generic resources of the tasks that it replaces. The task does not count
+        for ranking if another task of its slot is about to replace it.
         """
         slot = slot_id_of(task)
         self._cache.spoil(load)

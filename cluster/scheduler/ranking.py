@@ -24,7 +24,7 @@ MANY_FAILURES = 3
 
 MIN_ASIDE = 32
 ASIDE_SHARE = 16
-"""To set aside more nodes, and a part of all, costs more than to rank all."""
+"""After skipping `MIN_ASIDE` nodes plus one in `ASIDE_SHARE`, it is cheaper to rank all nodes."""
 
 Accepts = Callable[[NodeLoad], bool]
 """Whether one more task may run on a node."""
@@ -75,9 +75,9 @@ class NodePicker:
     """Picks nodes for the tasks of one group, one after the other.
 
     Nodes without a task of the service are best, and among these the emptiest, whose order all
-    groups share: so a group with fewer tasks than nodes, the usual case, does not rank all
-    nodes. When no such node is left, or many nodes had to be set aside, the nodes are ranked for
-    this service, with the same result.
+    groups share: so a group with fewer tasks than nodes, the usual case, does not rank all nodes.
+    When no such node is left, or many nodes had to be skipped, the nodes are ranked for this
+    service, with the same result.
     """
 
     def __init__(self, group: Group, order: EmptiestFirst) -> None:

@@ -71,9 +71,9 @@ class Rebalancer:
                 return _progress_plan(cluster, stopped, unmarked)
         if moving or any(_awaits_replacement(state, task) for task in marked):
             return _progress_plan(cluster, progress, [])
-        return self._next(state, cluster, progress)
+        return self._plan_next_move(state, cluster, progress)
 
-    def _next(self, state: ClusterState, cluster: Cluster, progress: Rebalancing) -> Plan:
+    def _plan_next_move(self, state: ClusterState, cluster: Cluster, progress: Rebalancing) -> Plan:
         """Plan the next move, or a wait for unsettled services, or the end of the rebalancing."""
         services = [service for service in state.services if _may_move(state, service)]
         settled = [s for s in services if is_settled(state, s)]
@@ -92,11 +92,11 @@ def _may_move(state: ClusterState, service: Service) -> bool:
     """Whether a service is replicated, has no schedule, and is not bound to nodes by its data."""
     if service.spec.mode_name != "replicated" or service.timetable is not None:
         return False
-    return not service.nodes_with_paths and not _is_held(state, service)
+    return not service.nodes_with_paths and not _is_bound_by_storage(state, service)
 
 
-def _is_held(state: ClusterState, service: Service) -> bool:
-    """Whether storage keeps all tasks of a service; anonymous volumes keep only their slots."""
+def _is_bound_by_storage(state: ClusterState, service: Service) -> bool:
+    """Whether storage binds all tasks of a service to nodes; anonymous volumes bind one slot."""
     anonymous = state.cluster.anonymous_volumes if state.cluster is not None else {}
     return any(one.name not in anonymous for one in storage_map(state).needs_of(service))
 

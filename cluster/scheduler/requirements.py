@@ -42,7 +42,7 @@ class NodeRequirements(ObjectStruct, frozen=True, kw_only=True, gc=False):
     needs_project_files: bool = False
     proxy_feature: str = ""
     is_one_off: bool = False
-    needs_disk: bool = True  # False for a task that is no new data there
+    needs_disk: bool = True  # False for a task that may run on a node whose disk is nearly full
 
 
 class Requirements(ObjectStruct, frozen=True, kw_only=True, gc=False):

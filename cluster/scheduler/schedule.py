@@ -15,7 +15,7 @@ A pass decides in this order, and each decision counts for the following ones:
 2. All others in groups of one service and spec version, the oldest group first. The tasks of a
    group have the same requirements. Those with storage go where their data is, as
    `cluster.locality.task_places` finds it, and the same plan records that node for new storage.
-   One that takes over storage waits until the former writer has ended, which the plan shuts down.
+   A task that takes over storage waits until the former writer has ended, and the plan stops it.
    If a task leaves volumes that are made anew, the same plan records that (`renewal`).
 
 For a group `requirements` holds what its tasks need, `filters` exclude nodes, `preferences` spread
@@ -129,10 +129,11 @@ class Scheduler:
 def nodes_with_room(
     state: ClusterState, group: StorageGroup, loads: Iterable[NodeLoad]
 ) -> frozenset[NodeId]:
-    """Return those nodes that would accept the tasks of a group that they do not have yet.
+    """Return the nodes that could take all tasks of a storage group that they do not run yet.
 
-    The first task of a group decides the node of the others, some of which may have no task yet, as
-    they wait for it. So its node should have their platforms, devices and reservations too.
+    A storage group consists of the services that must share a node because of their storage. The
+    group's first task decides that node, while the other services may not have a task yet. So the
+    node should meet their platforms, devices and reservations too.
     """
     try:
         members = [_member(state, one) for one in group.services]
@@ -218,7 +219,7 @@ class _Pass:
         self._updated: list[Task] = []
         self._stopped: dict[str, Task] = {}  # former writers, by ID
         self._former_writers = FormerWriters(state)
-        self._roomy: dict[frozenset[Storage], frozenset[NodeId]] = {}  # by storage group
+        self._nodes_with_room: dict[frozenset[Storage], frozenset[NodeId]] = {}  # by storage group
         self._wakes: list[Timestamp] = []  # when a wait ends, or a backup has another age
         self._nodes = NodeSet(state, self._pending, self._cache)
         self._refused: list[_Refusal] = []
@@ -230,7 +231,7 @@ class _Pass:
 
     def plan(self) -> Plan:
         """Decide on all tasks, in the order that the module's docstring gives."""
-        pending = [task for task in self._pending if not self._must_wait(task)]
+        pending = [task for task in self._pending if not self._refuse_if_data_unready(task)]
         preassigned = [task for task in pending if task.node_id]
         starting = [task for task in preassigned if task.desired_state is not TaskState.READY]
         replacing = [task for task in preassigned if task.desired_state is TaskState.READY]
@@ -263,10 +264,10 @@ class _Pass:
     def _failures(self) -> RecentFailures:
         return RecentFailures(self._state, self._now)
 
-    def _must_wait(self, task: Task) -> bool:
-        """Whether a volume of a task is being transferred, or its directory has old data.
+    def _refuse_if_data_unready(self, task: Task) -> bool:
+        """Refuse a task whose volume is being transferred, or whose directory has old data.
 
-        Then the task says so.
+        Return whether it was refused. The reason is written to the task's status.
         """
         if why := self._places.volumes.hold_on(task):
             self._refuse([task], f"waiting: {why}")
@@ -274,8 +275,11 @@ class _Pass:
             self._refuse([task], f"{NO_SUITABLE_NODE} ({why})")
         return bool(why)
 
-    def _waits_for_run(self, task: Task) -> bool:
-        """Whether a run and its service would write side by side; then the task says so."""
+    def _refuse_if_beside_run(self, task: Task) -> bool:
+        """Refuse a task if a one-off run and its service would write to the same storage.
+
+        Return whether it was refused. The reason is written to the task's status.
+        """
         if not written_alone(task):
             return False
         if task.one_off is not None:
@@ -304,7 +308,7 @@ class _Pass:
     def _confirm(self, tasks: list[Task], pipeline: Pipeline) -> None:
         """Decide on tasks of one service and spec version that have a node."""
         for task in tasks:
-            if self._waits_for_run(task):
+            if self._refuse_if_beside_run(task):
                 continue
             load = self._nodes.nodes.get(task.node_id)
             allowance = allowance_on(task.node_id, task, self._nodes.replaced_tasks(task))
@@ -370,7 +374,7 @@ class _Pass:
         free: list[Task] = []
         others = self._places.volumes.nodes_with_volumes(group[0])  # each is tried once
         for task in group:
-            if self._waits_for_run(task):
+            if self._refuse_if_beside_run(task):
                 continue
             first = len(self._updated)
             place = self._place_of(task)
@@ -385,7 +389,7 @@ class _Pass:
                     free.append(task)
             for updated in self._updated[first:]:
                 if updated.node_id:
-                    self._note(updated)
+                    self._record_placement(updated)
         if free:
             self._assign(free, pipeline)
 
@@ -438,8 +442,12 @@ class _Pass:
             unclosed = pipeline.at_home.explain(loads)[:-1]  # without its closing parenthesis
             self._refuse([task], f"{unclosed}; {reason})")
 
-    def _note(self, placed: Task) -> None:
-        """Let the following decisions count on the node of a task, and on what it makes anew."""
+    def _record_placement(self, placed: Task) -> None:
+        """Make a placement count for the following decisions of this pass.
+
+        If the task's volumes begin anew on its node, the pass continues with a state that has their
+        new homes. One-off tasks that still use the old volumes are stopped.
+        """
         cluster = self._state.cluster
         node = self._state.node(placed.node_id)
         names = self._places.renewal_for(placed).volumes
@@ -484,7 +492,8 @@ class _Pass:
     def _after_former_writers(self, task: Task, place: Place) -> Place:
         """Refuse a place while there are former writers, and stop them.
 
-        Their own update may wait for this task, as with `depends_on`.
+        A former writer still writes to storage that `task` takes over. It is stopped here because
+        the update of its service may itself wait for `task`, as with `depends_on`.
         """
         if place.refusal and not place.is_brief:
             return place
@@ -501,10 +510,10 @@ class _Pass:
         if group is None:
             return place
         ready = [load for load in self._nodes.nodes.values() if load.is_ready]
-        if group.storage not in self._roomy:  # its first task decides for the others
-            self._roomy[group.storage] = nodes_with_room(self._state, group, ready)
+        if group.storage not in self._nodes_with_room:  # its first task decides for the others
+            self._nodes_with_room[group.storage] = nodes_with_room(self._state, group, ready)
         loads = {load.id for load in ready if not place.nodes or load.id in place.nodes}
-        roomy = self._roomy[group.storage] & loads
+        roomy = self._nodes_with_room[group.storage] & loads
         return replace(place, nodes=roomy) if 0 < len(roomy) < len(loads) else place
 
     def _assign_among(
@@ -555,7 +564,7 @@ class _Pass:
             self._runs.append(placed)
 
     def _refuse(self, tasks: list[Task], reason: str) -> None:
-        """Write the reason to tasks that have another one."""
+        """Write the reason to the status of each task, unless it is there already."""
         self._updated.extend(
             replace(task, status=replace(task.status, error=reason))
             for task in tasks

@@ -1,9 +1,9 @@
 """Finds the next task to move so that the tasks of a service are spread evenly.
 
 `rebalancer` carries the moves out, one at a time. A task moves only if the scheduler would give it
-a better place. That fills one level of the spread preferences after the other, and takes the first
-of equally full branches. So the moves come to an end. They begin at the fullest node, so that there
-are few.
+a better place. The scheduler chooses a branch at each level of the spread preferences, and takes
+the first of equally full branches. So the moves come to an end. They begin at the fullest node,
+which keeps their number low.
 """
 
 import heapq
