@@ -14,9 +14,9 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from cluster.commands.hidden_copies import hidden_copies
 from cluster.commands.second_writers import written_by
 from cluster.commands.unused_data import hidden_volumes, unused_backups
-from cluster.locality.homes import homes_of
+from cluster.locality.homes import home_node, homes_of
 from cluster.locality.places import VolumePlaces, suits
-from cluster.locality.renewal import is_renewable
+from cluster.locality.renewal import is_dispensable, is_renewable
 from cluster.locality.storage import Storage, Use, storage_map, uses_of
 from cluster.model.hooks import extensions_of
 from cluster.model.ids import ServiceId
@@ -90,6 +90,7 @@ def change_warnings(
         return [one for one in users if unnamed is None or stack_of(one.spec.labels) != stack]
 
     for service in services:
+        yield from _given_up_anonymous(before, state, service)
         live = before.service_by_name(service.spec.name)
         if not mounts_of(service.spec.task_template) or (live and live.spec == service.spec):
             continue
@@ -129,6 +130,28 @@ def anonymous_warnings(before: ClusterState, state: ClusterState, name: str) -> 
             yield (
                 f"service {name} gets {use.storage} at {target}: the data of the anonymous volume"
                 " that it had there is not copied"
+            )
+
+
+def _given_up_anonymous(
+    before: ClusterState, state: ClusterState, service: Service
+) -> Iterator[str]:
+    """Warn of the anonymous volumes that a service now leaves on a drained or lost node.
+
+    Until this change, other data or backups have made the service wait for that node.
+    """
+    recorded = state.cluster.anonymous_volumes if state.cluster is not None else {}
+    for name, volume in recorded.items():
+        if volume.service != service.spec.name:
+            continue
+        node = home_node(state, name)
+        if node is None or node.keeps_tasks:
+            continue
+        if is_dispensable(state, name) and not is_dispensable(before, name):
+            yield (
+                f"service {service.spec.name} no longer waits for {node.shown_name}, and starts on"
+                f" another node without the data in its anonymous volume {name}, which is set"
+                " aside there: see `stack volume ls`"
             )
 
 

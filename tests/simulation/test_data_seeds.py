@@ -143,6 +143,7 @@ FORMER_FAILURES = {
     "another node is chosen before a write is reported": 61187,
     "a take-over is not reported yet": 61470,
     "a node is drained while its volumes are in doubt": 61895,
+    "a deployment frees a service that has waited for a drained node": 70425,
 }
 
 
