@@ -122,7 +122,7 @@ def _encoded(
             service_json(service, api.state, insert_defaults=insert_defaults, with_swap=swap)
             | api.node.extensions.members_of(service)
         ),
-        "defaults" * insert_defaults + "swap" * swap,
+        variant=f"defaults={insert_defaults} swap={swap}",
     )
 
 

@@ -86,7 +86,8 @@ async def replace_task(api: RequestContext, request: ApiRequest) -> web.StreamRe
 
 def _encoded(api: RequestContext, request: ApiRequest, task: Task) -> bytes:
     swap = task.spec.extensions is not None and request.version >= SWAP_SINCE
-    return api.encode(task, lambda: task_json(task, api.state, with_swap=swap), "swap" * swap)
+    variant = "swap" if swap else ""
+    return api.encode(task, lambda: task_json(task, api.state, with_swap=swap), variant)
 
 
 def _shown(api: RequestContext, attachment: Attachment) -> bytes:
