@@ -40,6 +40,7 @@ class Flood:
         answers: how often each step got which status; 0 stands for a connection that was closed.
         refusals: the last message for each status.
         hold_s: how long bodies are held back, and responses not read.
+        repeat_s: how long a step repeats a request that is not refused.
     """
 
     def __init__(self, address: str, port: int, authority: Path, token: str, seed: int) -> None:
@@ -53,6 +54,7 @@ class Flood:
         self.refusals: dict[tuple[str, int], str] = {}
         self._step = ""
         self.hold_s = 12.0
+        self.repeat_s = STEP_S
 
     @property
     def steps(self) -> dict[str, Callable[[], Awaitable[None]]]:
@@ -92,7 +94,7 @@ class Flood:
         """Run one step."""
         self._step = name
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(2 * STEP_S):
+            async with asyncio.timeout(self.repeat_s + STEP_S):
                 await self.steps[name]()
 
     # -- steps -------------------------------------------------------------------------------
@@ -303,7 +305,7 @@ class Flood:
         self, work: Callable[[], Awaitable[bool]], *, parallel: int = PARALLEL, most: int = 100_000
     ) -> None:
         """Repeat something side by side until it fails for good, or the step has lasted long."""
-        until, left = time.monotonic() + STEP_S, most
+        until, left = time.monotonic() + self.repeat_s, most
 
         async def one() -> None:
             nonlocal left

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import re
 from pathlib import Path
 
@@ -18,13 +17,14 @@ MOST_MIB = 240
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(900)
 async def test_requests_of_a_deploy_token_do_not_fill_the_memory_of_a_manager(
     tmp_path: Path,
 ) -> None:
     """`scripts/memory-trial` does more, for longer."""
     node_port, api_port = free_port(), free_port()
     own = str(tmp_path / "s.sock")
-    async with asyncio.timeout(240), manager(tmp_path, node_port, api_port, files=1000) as process:
+    async with manager(tmp_path, node_port, api_port, files=1000) as process:
         assert await status_of("http://d", aiohttp.UnixConnector(own), "/nodes") == 200
         async with aiohttp.ClientSession(connector=aiohttp.UnixConnector(own)) as session:
             wanted = {"Name": "ci", "Stacks": ["shop"]}
@@ -32,6 +32,7 @@ async def test_requests_of_a_deploy_token_do_not_fill_the_memory_of_a_manager(
                 token = (await made.json())["Token"]
         flood = Flood(HOST, api_port, tmp_path / "client/ca.pem", token, seed=1)
         flood.hold_s = 2.0
+        flood.repeat_s = 300.0  # the quota ends the files, however busy the machine is
         for step in ("held bodies", "files", "unread lists"):
             await flood.run(step)
             assert await status_of("http://d", aiohttp.UnixConnector(own), "/nodes") == 200
