@@ -39,7 +39,7 @@ class TaskGroup(asyncio.TaskGroup):
     _parent_cancel_requested: bool
 
     def __init__(self, *, is_vital: bool = False) -> None:
-        """Make a group; if it `is_vital`, nothing above it catches a bug."""
+        """Make a group; `is_vital` tells the watcher that no caller catches a bug in it."""
         super().__init__()
         self._is_vital = is_vital
         self._watcher = failure_watcher.get()
@@ -58,9 +58,11 @@ class TaskGroup(asyncio.TaskGroup):
         except BaseExceptionGroup:
             if sys.version_info < (3, 13):
                 if self._parent_cancel_requested and not was_cancelled_by_group:
-                    task.uncancel()  # the group's own, which these versions leave counted
+                    # Withdraw the group's own cancellation, which these versions still count.
+                    task.uncancel()
                 if task.cancelling():
-                    # Not at once: an enclosing group or time limit may yet withdraw it.
+                    # The cancellation is repeated later, as an enclosing group or time limit may
+                    # yet withdraw it.
                     task.get_loop().call_soon(_cancel_again, task)
             raise
 
@@ -114,7 +116,10 @@ def errors_in(group: BaseExceptionGroup[E]) -> list[E]:
 async def listen(
     create: Callable[..., Awaitable[asyncio.Server]], *arguments: object, **options: object
 ) -> asyncio.Server:
-    """Call a function such as `create_server`, which leaves its port open if it is cancelled."""
+    """Start a server with a function such as `create_server`, and close it if that is cancelled.
+
+    Called directly, such a function leaves its port open when it is cancelled.
+    """
     server = await create(*arguments, **options, start_serving=False)
     try:
         await server.start_serving()
