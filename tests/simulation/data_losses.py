@@ -43,7 +43,9 @@ class Losses:
         for host in self._cluster.hosts.values():
             for name in self._volumes_of(task, host) if host is not target else ():
                 holders = self._ledger.holders(name)
-                is_old_copy = target.name in holders or (holders and host.name not in holders)
+                # The target has the newest data, or a user has chosen what it has.
+                has_its_data = self._ledger.may_use(name, target.name)
+                is_old_copy = bool(holders) and (has_its_data or host.name not in holders)
                 if not is_old_copy and self._may_leave(name, host):
                     self._renewed.add(name)
                     self._ledger.leave(name, host.name)
