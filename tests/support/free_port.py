@@ -1,11 +1,24 @@
-"""Finds an unused port on the loopback."""
+"""Finds an unused port."""
 
 from __future__ import annotations
 
+import errno
+import random
 import socket
+
+PORTS = range(20_000, 30_000)
+"""The kernel chooses higher ports, so no connection of another test takes one of these meanwhile."""
 
 
 def free_port() -> int:
-    """Return its number."""
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        return int(probe.getsockname()[1])
+    """Return the number of a TCP port that no socket has, on any IPv4 address."""
+    while True:
+        port = random.SystemRandom().choice(PORTS)  # forked processes must not draw the same
+        with socket.socket() as probe:
+            try:
+                probe.bind(("", port))
+            except OSError as error:
+                if error.errno != errno.EADDRINUSE:
+                    raise
+            else:
+                return port

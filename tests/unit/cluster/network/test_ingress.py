@@ -12,6 +12,7 @@ from cluster.network.device_names import UPLINK_INSIDE_ADDRESS
 from cluster.network.ingress import is_misdirected, is_unpublished
 from cluster.network.ingress_rules import PortRule
 from cluster.network.port_reservations import PortReservations
+from tests.support.free_port import free_port
 
 HOST, TASK, OTHER = "192.0.2.1", "10.255.0.7", "10.255.0.8"
 
@@ -59,7 +60,7 @@ def test_a_flow_that_is_older_than_its_published_port_is_not_redirected() -> Non
 
 def test_a_port_is_reserved_as_soon_as_its_listener_has_ended() -> None:
     with closing(PortReservations()) as reservations:
-        with socket.create_server(("127.0.0.1", 0)) as listener:
+        with socket.create_server(("127.0.0.1", free_port())) as listener:
             address = listener.getsockname()
             rule = PortRule(protocol="tcp", published_port=address[1], target_port=80, backends=())
             assert "already in use" in reservations.reserve({rule.key: rule})[rule.key]
