@@ -8,11 +8,19 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
+import pytest
+
 from tools.checks.engine_parts import Part
 from tools.checks.outcome_log import TestRecord
 
 RUNS = 3
 """The third is only for tests that the first did not reach, as it broke off, and that fail then."""
+
+WHOLE_RUN_CODES = (
+    pytest.ExitCode.OK,
+    pytest.ExitCode.TESTS_FAILED,
+    pytest.ExitCode.NO_TESTS_COLLECTED,
+)
 
 
 @dataclass(frozen=True)
@@ -26,8 +34,8 @@ class Run:
 
     @property
     def is_whole(self) -> bool:
-        """Whether all its tests ran: pytest says 0 or 1 then, and 5 when there were none."""
-        return self.code in {0, 1, 5}
+        """Whether all its tests ran, which is also so when there were none."""
+        return self.code in WHOLE_RUN_CODES
 
     def count(self, outcome: str) -> int:
         """How many tests ended so."""
@@ -69,7 +77,7 @@ class PartResult:
     @property
     def _that_failed(self) -> dict[str, list[TestRecord]]:
         names = dict.fromkeys(name for run in self.runs for name in run.records)
-        return {name: failures for name in names if (failures := self.failures(name))}
+        return {name: self.failures(name) for name in names if self.failures(name)}
 
     @property
     def failed(self) -> list[TestRecord]:

@@ -6,6 +6,7 @@ compared, as other programs write there during a run.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from pathlib import Path
 
 OF_THE_SYSTEM = (
@@ -28,5 +29,8 @@ OF_THE_USER = (".ansible", ".config/stackyard", ".docker", ".local/share/pki", "
 
 def watched_paths(root: Path = Path("/"), home: Path | None = None) -> set[Path]:
     """Return those of the watched paths that exist; a run of the tests must add none."""
-    places = ((root, OF_THE_SYSTEM), (home or Path.home(), OF_THE_USER))
-    return {path for top, patterns in places for one in patterns for path in top.glob(one)}
+    return _matches(root, OF_THE_SYSTEM) | _matches(home or Path.home(), OF_THE_USER)
+
+
+def _matches(directory: Path, patterns: Iterable[str]) -> set[Path]:
+    return {path for pattern in patterns for path in directory.glob(pattern)}
