@@ -276,6 +276,7 @@ BUGS = (
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.put_in.__name__)
 def test_the_simulation_finds_a_former_bug(bug: Bug) -> None:
     for seed, scenario in islice(bug.scenarios(), BUDGET):

@@ -21,6 +21,7 @@ from tests.unit.cluster.features.backups.backup_lab import Lab
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: it mounts")
 
 
+@pytest.mark.slow
 async def test_a_worker_gets_no_credentials_and_cannot_choose_the_time(
     lab: Lab, monkeypatch: pytest.MonkeyPatch
 ) -> None:

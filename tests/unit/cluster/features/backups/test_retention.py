@@ -161,6 +161,7 @@ async def test_the_last_backup_of_each_day_stays_and_shares_its_files(lab: Lab, 
     assert days.kept() == {("b", 51, 12): "newest"}
 
 
+@pytest.mark.slow
 async def test_a_volume_that_was_unchanged_for_days_has_a_yesterday(lab: Lab, days: Days) -> None:
     await days.run(0)
     await days.run(9, 1, changes=False)
@@ -196,6 +197,7 @@ async def test_a_ruin_is_a_warning_and_its_remedy_undoes_it(lab: Lab, days: Days
     assert lab.present() == after, "a restore can be undone"
 
 
+@pytest.mark.slow
 async def test_the_warning_ends_and_the_backup_from_before_stays(lab: Lab, days: Days) -> None:
     lab.ask(backups=1, keep_days=1)
     good = await days.run(0)
@@ -209,6 +211,7 @@ async def test_the_warning_ends_and_the_backup_from_before_stays(lab: Lab, days:
     assert list(days.kept()) == [("b", 2, 12)]
 
 
+@pytest.mark.slow
 async def test_a_run_keeps_the_backup_that_is_being_verified_and_has_been(
     lab: Lab, days: Days
 ) -> None:
@@ -249,6 +252,7 @@ async def test_a_node_that_is_too_old_for_project_files_comes_last_and_starts_no
     assert [one.id for one in plans.targets(lab.store.view(), lab.group, a)] == ["c", "b"]
 
 
+@pytest.mark.slow
 async def test_the_origin_stays_and_what_was_before_it_until_a_test(lab: Lab, days: Days) -> None:
     lab.ask(backups=1, keep_days=0)
     await days.run(0)
@@ -367,6 +371,7 @@ async def test_a_full_disk_gives_up_the_oldest_and_says_so(
     assert list(days.kept().values()) == ["daily, verified", "newest"], "the last good ones stay"
 
 
+@pytest.mark.slow
 async def test_a_full_node_gives_up_the_oldest_of_an_unchanged_volume(lab: Lab, days: Days) -> None:
     for day in (0, 1, 2):
         await days.run(day)
@@ -393,6 +398,7 @@ async def test_a_restore_ends_as_the_reading_of_its_dump_does(lab: Lab, error: s
     assert len(lab.said) == 1
 
 
+@pytest.mark.slow
 async def test_a_backup_that_can_never_fit_costs_no_older_one(lab: Lab, days: Days) -> None:
     for day in (0, 1):
         await days.run(day)
@@ -402,6 +408,7 @@ async def test_a_backup_that_can_never_fit_costs_no_older_one(lab: Lab, days: Da
     assert len(days.kept()) == 2
 
 
+@pytest.mark.slow
 async def test_a_full_disk_costs_no_other_stack_its_backups(lab: Lab, days: Days) -> None:
     for day in (0, 1):
         await days.run(day)

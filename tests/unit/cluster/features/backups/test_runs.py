@@ -147,6 +147,7 @@ async def test_a_whole_moment_remains_wherever_a_run_ends(
             await asyncio.sleep(0.05)
 
 
+@pytest.mark.slow
 async def test_an_empty_or_missing_volume_replaces_no_copy(lab: Lab) -> None:
     await lab.back_up()
     before = lab.present()
@@ -221,6 +222,7 @@ async def test_a_damaged_backup_is_sent_anew(lab: Lab) -> None:
     assert lab.newest() == lab.present()
 
 
+@pytest.mark.slow
 async def test_data_passes_through_the_leader_if_the_port_is_taken(lab: Lab) -> None:
     with socket.create_server((lab.store.view().node(NodeId("b")).address, LINK_PORT)):
         assert await lab.back_up() == ""
@@ -247,6 +249,7 @@ async def test_a_link_needs_the_ticket_and_the_certificate_that_the_leader_has_p
         await asyncio.open_connection(address, LINK_PORT)
 
 
+@pytest.mark.slow
 async def test_a_backup_that_no_leader_has_sent_does_not_count(lab: Lab) -> None:
     await lab.back_up()
     state = lab.store.view()
@@ -277,6 +280,7 @@ async def test_the_rate_is_shared_by_all_backups(lab: Lab, monkeypatch: pytest.M
     assert waits == pytest.approx([0.9, 1.9, 2.9])
 
 
+@pytest.mark.slow
 async def test_the_leader_begins_by_itself_and_removes_the_mirror_with_the_key(lab: Lab) -> None:
     cluster = lab.store.view().cluster
     lab.store.put(replace(cluster, volume_homes={}))  # no task has made the volumes yet
@@ -330,6 +334,7 @@ async def test_a_node_without_a_backup_cannot_move_the_time_of_backups(lab: Lab)
     assert plans.next_moment(lab.store.view(), lab.group, now) == now
 
 
+@pytest.mark.slow
 async def test_backups_of_a_volume_that_was_moved_and_removed_are_not_replaced(lab: Lab) -> None:
     await lab.back_up()
     [(node, old)], before = lab.backups(), digest(lab.a.data())

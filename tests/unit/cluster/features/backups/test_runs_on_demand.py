@@ -34,6 +34,7 @@ from tests.unit.cluster.features.backups.backup_lab import Lab
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
 
 
+@pytest.mark.slow
 async def test_a_user_gets_a_backup_that_is_not_due_and_sees_it_at_once(lab: Lab) -> None:
     await lab.run_now()
     lab.change()
@@ -43,6 +44,7 @@ async def test_a_user_gets_a_backup_that_is_not_due_and_sees_it_at_once(lab: Lab
     assert lab.said == ["backed up data, logs on b"] * 2
 
 
+@pytest.mark.slow
 async def test_a_run_that_a_user_asks_for_waits_for_the_one_under_way(lab: Lab) -> None:
     leading = asyncio.ensure_future(lab.runs.run())
     while not lab.a.actions:
@@ -55,6 +57,7 @@ async def test_a_run_that_a_user_asks_for_waits_for_the_one_under_way(lab: Lab) 
     assert order == ["a: freeze", "publish", "publish", "a: freeze", "renew", "renew"]
 
 
+@pytest.mark.slow
 async def test_a_failed_run_tells_the_user_and_is_recorded(lab: Lab) -> None:
     await lab.run_now()
     (lab.a.data() / "file").unlink()

@@ -253,6 +253,7 @@ async def test_hanging_dumps_of_a_token_stop_no_other_off_site_backup(
     assert advice(lab, PREVIEWS[0]).startswith("it has failed; the dump of pr-0_data still runs")
 
 
+@pytest.mark.slow
 @needs_root
 async def test_a_hanging_restore_test_stops_only_its_owner_and_fails_at_its_time_limit(
     lab: Lab, start: Start, monkeypatch: pytest.MonkeyPatch

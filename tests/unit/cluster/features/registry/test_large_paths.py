@@ -169,6 +169,7 @@ async def test_a_single_large_file_can_be_a_path(site: Site) -> None:
     assert await site.received(path) == {"": file.read_bytes()}
 
 
+@pytest.mark.slow
 async def test_a_small_edit_sends_one_pack_and_the_earlier_state_stays_readable(site: Site) -> None:
     first, files = site.pack(), site.local()
     await site.send(first)
@@ -213,6 +214,7 @@ async def test_a_file_that_changes_meanwhile_ends_the_command(site: Site) -> Non
     assert not site.manager.images().images
 
 
+@pytest.mark.slow
 async def test_packs_stay_while_a_secret_names_them_and_go_an_hour_later(site: Site) -> None:
     await site.send(path := site.pack())
     labels = {ARCHIVE_LABEL: json.dumps(["app"]), **path.labels}

@@ -247,6 +247,7 @@ def _basic(user: str, password: str) -> dict[str, str]:
     return {"Authorization": f"Basic {pair}"}
 
 
+@pytest.mark.slow
 async def test_an_image_goes_only_to_managers_where_all_of_it_fits(
     managers: list[Manager], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -48,6 +48,7 @@ async def test_a_volume_is_moved_completely(lab: Lab) -> None:
     await is_left(lab.a, "_data/file")
 
 
+@pytest.mark.slow
 async def test_a_volume_can_move_back_over_its_old_copy_and_leftovers(lab: Lab) -> None:
     assert not (await lab.finished(lab.control.move("data", lab.node("b")))).error
     lab.store.put(replace(lab.node("b"), volumes=(NodeVolume(name="data"),)))
@@ -153,6 +154,7 @@ async def test_absurd_sizes_of_a_node_end_only_the_move(lab: Lab) -> None:
     assert "node a sent an invalid response" in (await lab.move()).error
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_mirrored", [True, False])
 async def test_what_changes_until_the_service_stops_arrives(lab: Lab, is_mirrored: bool) -> None:
     root = lab.a.data()
@@ -180,6 +182,7 @@ async def test_what_changes_until_the_service_stops_arrives(lab: Lab, is_mirrore
     assert ("mirror" in lab.a.actions) == is_mirrored
 
 
+@pytest.mark.slow
 async def test_a_transfer_that_differs_is_made_again(lab: Lab) -> None:
     def spoil(step: NodeStep) -> None:
         if step.action == "digest" and "clean" not in lab.b.actions:
@@ -190,6 +193,7 @@ async def test_a_transfer_that_differs_is_made_again(lab: Lab) -> None:
     assert digest(lab.a.data()) == digest(lab.b.data())
 
 
+@pytest.mark.slow
 async def test_what_services_need_together_moves_together_with_one_stop(lab: Lab) -> None:
     for name in ("assets", "state", "apart"):
         lab.add_volume(name, lab.a)
@@ -208,6 +212,7 @@ async def test_what_services_need_together_moves_together_with_one_stop(lab: Lab
     assert digest(lab.a.data("state")) == digest(lab.b.data("state"))
 
 
+@pytest.mark.slow
 async def test_volumes_of_a_service_stay_together_when_a_move_fails_at_its_end(lab: Lab) -> None:
     lab.add_volume("state", lab.a)
     lab.add_service("app", "data", "state")

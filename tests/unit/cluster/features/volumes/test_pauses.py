@@ -81,6 +81,7 @@ async def test_a_pause_ends_at_its_limit(lab: Lab) -> None:
     assert lab.a.engine.calls == ["pause 1", "unpause 1"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fate", [signal.SIGKILL, signal.SIGSTOP])
 async def test_a_pause_ends_whatever_becomes_of_stackd(lab: Lab, fate: int) -> None:
     engine = lab.a.engine
@@ -126,6 +127,7 @@ async def test_a_pause_that_the_engine_carries_out_late_ends_too(lab: Lab) -> No
     assert lab.a.engine.calls[-2:] == ["pause 1", "unpause 1"]
 
 
+@pytest.mark.slow
 async def test_backups_of_the_same_containers_pause_them_in_turn(lab: Lab) -> None:
     lab.a.engine.run("1")
     async with asyncio.TaskGroup() as group:

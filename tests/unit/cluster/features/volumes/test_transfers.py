@@ -48,6 +48,7 @@ async def test_a_volume_has_only_one_transfer_in_progress(lab: Lab) -> None:
     assert lab.control.move("data", lab.node("b")) != job_id
 
 
+@pytest.mark.slow
 async def test_a_container_that_ended_on_a_full_disk_prevents_no_transfer(lab: Lab) -> None:
     lab.a.engine.run("1")
     lab.a.engine.users[0]["TrueState"] = "exited"  # the engine could not update its list
