@@ -94,7 +94,7 @@ class NodeRequests:
                         if isinstance(item, Node) and (
                             isinstance(change, Deleted) or item.status.state == "down"
                         ):
-                            self._lose(item)
+                            self._drop_node(item)
             finally:
                 self._group = None  # a group that is ending takes no more tasks
 
@@ -242,7 +242,7 @@ class NodeRequests:
     async def _keep_ordering(self, node_id: NodeId, order: RequestOrder) -> None:
         """Put an order on the line to a node, and on the next one whenever that line ends.
 
-        After a short power cut of the node, only the first order shows that its line is dead.
+        After a short power cut of the node, its dead line is noticed only when an order is sent.
         """
         while True:
             line = await self._line_to(node_id)
@@ -285,7 +285,8 @@ class NodeRequests:
         if node_id in self._lines:
             self._lines.pop(node_id).orders.put_nowait(None)
 
-    def _lose(self, node: Node) -> None:
+    def _drop_node(self, node: Node) -> None:
+        """Close the line to a node that is down or removed, and fail its running requests."""
         self._close_line(node.id)
         why = node.status.message if node.status.state == "down" else ""
         for running in self._running.values():
