@@ -8,6 +8,8 @@ whenever a decision may depend on several.
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
 
+from msgspec.structs import replace
+
 from cluster.model.hooks import extensions_of
 from cluster.model.ids import NewId, ServiceId
 from cluster.model.node import Node
@@ -84,7 +86,7 @@ class SlotKeys(ServiceKeys, ABC):
         if (service := self.find(state, service_id)) is None:
             return NOTHING
         if not place:
-            return self.plan_service(state, service, now, new_id)
+            return self._plan_through_rollback(state, service, now, new_id)
         reconciler = SlotReconciler(state, service, now, new_id)
         is_held = unmet_dependencies(state, service) or has_steps_left(state, service)
         if is_held or _concerns_update(reconciler, place):
@@ -97,6 +99,30 @@ class SlotKeys(ServiceKeys, ABC):
             return key
         reconciler = SlotReconciler(state, service, Timestamp(0), str)
         return key if _concerns_update(reconciler, place) else f"{key} {place}"
+
+    def _plan_through_rollback(
+        self, state: ClusterState, stored: Service, now: Timestamp, new_id: NewId
+    ) -> Plan:
+        """Plan a service, and plan it anew if that rolls it back to a spec with steps left.
+
+        Whether one task must first run the `pre_start` steps was decided for the stored spec.
+        Without the second plan, every new task of the earlier spec would run them.
+        """
+        plan = self.plan_service(state, stored, now, new_id)
+        changed = _service_in(plan)
+        if changed is None or changed.spec_version == stored.spec_version:
+            return plan
+        if not has_steps_left(state, changed):
+            return plan
+        plan = self.plan_service(state, changed, now, new_id)
+        if _service_in(plan) is not None:
+            return plan
+        return replace(plan, update=(*plan.update, changed))
+
+
+def _service_in(plan: Plan) -> Service | None:
+    """Return the service as a plan stores it, None if the plan leaves it as it is."""
+    return next((item for item in plan.update if isinstance(item, Service)), None)
 
 
 def _is_under_way(state: ClusterState, task: Task) -> bool:
