@@ -29,7 +29,7 @@ from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.orchestrator.outdated_tasks import present_tasks
 from cluster.orchestrator.pre_start import has_surely_begun, is_first_task
-from cluster.orchestrator.update_failures import is_in_progress, is_rollback
+from cluster.orchestrator.update_failures import is_in_progress, is_paused, is_rollback
 from cluster.store.change import NOTHING, Plan
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import Condition, Dependency, dependencies_of
@@ -138,10 +138,18 @@ def _ends_version(planned: Plan, wanted: Collection[Task]) -> bool:
 
 
 def _has_started(state: ClusterState, service: Service) -> bool:
-    return has_surely_begun(state, service) or any(
-        service.spec.is_job or task.is_active or task.spec_version == service.spec_version
-        for task in present_tasks(state, service)
-    )
+    """Whether a service is past its dependencies, as a task of its current spec shows.
+
+    An ended task of an equal, earlier version counts only during an update, which does not begin
+    before the dependencies are met. Otherwise it may be from before the service was stopped.
+    """
+    if has_surely_begun(state, service):
+        return True
+    present = present_tasks(state, service)
+    is_updating = is_in_progress(service.update_status) or is_paused(service.update_status)
+    if service.spec.is_job or is_updating:
+        return bool(present)
+    return any(task.is_active or task.spec_version == service.spec_version for task in present)
 
 
 def _is_satisfied(state: ClusterState, name: str, dependency: Dependency) -> bool:

@@ -25,6 +25,7 @@ from tests.support.builders import counting_ids, make_cluster, make_node, make_s
 from tests.support.cluster_model import Behaviour, ClusterModel
 from tests.support.random_cases import cases, seeds
 
+SEEDS_OF_FORMER_BUGS = (223, 272, 356, 360, 423, 543, 546, 596, 634, 1088, 1792, 1888)
 BEHAVIOURS = {
     "bad": Behaviour(crash_after_s=1),
     "none": Behaviour(is_missing=True),
@@ -32,7 +33,7 @@ BEHAVIOURS = {
 }
 
 
-@pytest.mark.parametrize("seed", [*seeds(cases(200)), 223, 272, 356, 360, 423, 543, 546, 596])
+@pytest.mark.parametrize("seed", [*seeds(cases(200)), *SEEDS_OF_FORMER_BUGS])
 def test_slots_do_no_more_and_no_less_than_their_service(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
