@@ -1,8 +1,8 @@
 """Maps a change of the state to the services and slots that must be reconciled, for all modes.
 
-Most changes of a task or a node concern one slot. That has a key of its own, ``SERVICE SLOT``, so
-that the work does not grow with the service. The service's key covers all slots, and is used
-whenever a decision may depend on several.
+Most changes of a task or a node concern one slot. Each slot has a key, ``SERVICE SLOT``, so that
+the work does not grow with the service. The service's key covers all slots, and is used whenever a
+decision may depend on several.
 """
 
 from abc import ABC, abstractmethod
@@ -54,7 +54,7 @@ class ServiceKeys:
         return sorted(key for key in keys if self.find(state, key.partition(" ")[0]))
 
     def key_of(self, state: ClusterState, key: str, place: SlotKey, task: Task | None) -> str:
-        """Return the key for a change in a slot: of one of its tasks, or else of a node."""
+        """Return the key for a change of `task` in a slot; `task` is None if a node changed."""
         return key
 
     def all_keys(self, state: ClusterState) -> Iterable[str]:
@@ -135,7 +135,7 @@ def _is_under_way(state: ClusterState, task: Task) -> bool:
 
 
 def _concerns_others(state: ClusterState, service: Service, task: Task | None) -> bool:
-    """Whether the change of a task, or else of a node, may let other slots go on."""
+    """Whether a change of `task`, or of a node if that is None, may affect other slots."""
     spec = service.spec
     may_wait = dependencies_of(spec.labels) or extensions_of(spec.task_template).pre_start
     if may_wait and not has_surely_begun(state, service):
@@ -155,7 +155,10 @@ def _concerns_others(state: ClusterState, service: Service, task: Task | None) -
 
 
 def _concerns_update(reconciler: SlotReconciler, place: int | str) -> bool:
-    """Whether a slot may begin an update, fail it or be passed over by it."""
+    """Whether a slot matters to a rolling update, so that the whole service must be planned.
+
+    The slot may begin an update, make it fail, or be skipped by it.
+    """
     service = reconciler.service
     if service.spec.is_job or is_paused(service.update_status):
         return False

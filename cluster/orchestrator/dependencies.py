@@ -74,7 +74,7 @@ def plan_running_spec(
     tasks = (t for t in state.tasks_of_service(service.id) if t.desired_state < TaskState.REMOVE)
     kept = [task for task in tasks if task.id not in without and not is_first_task(task)]
     wanted = [task for task in kept if task.is_wanted]
-    places = {task.place for task in kept}  # also given-up ones, or a slot would be surplus
+    places = {task.place for task in kept}  # given-up slots too, or one would be surplus
     planned = NOTHING
     for version in sorted({task.spec_version for task in wanted}, reverse=True):
         of_version = [task for task in wanted if task.spec_version == version]
@@ -88,10 +88,10 @@ def plan_running_spec(
 def dependents_among(
     state: ClusterState, services: Collection[Service]
 ) -> dict[ServiceId, tuple[ServiceId, ...]]:
-    """Return for services that are removed together which of the others must stop before each.
+    """Return, for each of the services removed together, those that must stop before it.
 
-    One that serves nothing, such as a completed job, passes its own dependents on. If dependencies
-    form a cycle, which only the API allows, there is no order.
+    If a service has no serving task, as with a completed job, its dependencies wait for its
+    dependents too. If dependencies form a cycle, which only the API allows, there is no order.
     """
     by_name = {service.spec.name: service.id for service in services}
     direct: dict[ServiceId, list[ServiceId]] = {}
@@ -120,6 +120,7 @@ def _with_spec_of(task: Task, service: Service, replicas: int) -> Service:
     mode = service.spec.mode
     if service.spec.mode_name == "replicated":
         mode = ServiceMode(replicated=ReplicatedMode(replicas=replicas))
+    # The extension label holds the settings that Docker's spec lacks, such as `depends_on`.
     labels = {name: text for name, text in service.spec.labels.items() if name != EXTENSION_LABEL}
     spec = replace(
         service.spec,
