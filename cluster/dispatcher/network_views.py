@@ -338,7 +338,8 @@ class NetworkViews:
     def _build_network(self, state: ClusterState, network: Network) -> NetworkView:
         assert network.allocation is not None
         endpoints = self._tasks.get(network.id, {})
-        addresses = {endpoint.address for endpoint in endpoints.values()}
+        # This runs after each change of a task, and `map` takes no step of Python for the others.
+        addresses = set(map(attrgetter("address"), endpoints.values()))
         if len(addresses) < len(endpoints):
             endpoints = _with_owners_only(dict(sorted(endpoints.items())), "address")
         if (ipv6 := ipv6_subnet(network)) is not None:

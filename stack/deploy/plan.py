@@ -393,7 +393,7 @@ def _fill_in_defaults(spec: Json) -> None:
     spec["EndpointSpec"] = endpoint
 
 
-def _without_empty(value: object) -> object:
+def _without_empty(value: Any) -> Any:
     if isinstance(value, dict):
         cleaned = {name: _without_empty(member) for name, member in value.items()}
         return {

@@ -34,10 +34,10 @@ def run(seed: int) -> None:
 
 
 def updates_are_acknowledged_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def settled(self: ReplicatedStore) -> None:
+    async def wait_committed(self: ReplicatedStore) -> None:
         await asyncio.sleep(0)
 
-    monkeypatch.setattr(ReplicatedStore, "_settled", settled)
+    monkeypatch.setattr(ReplicatedStore, "_wait_committed", wait_committed)
 
 
 def leaders_read_what_they_have(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -307,7 +307,7 @@ class _ScheduledRun(JobRun):
     def _is_active(self, slot: Slot) -> bool:
         return super()._is_active(slot) and bool(slot.active or self._reconciler.wake_times)
 
-    def _retire(self, slot: Slot) -> None:
+    def _end_earlier_iteration(self, slot: Slot) -> None:
         """Leave earlier runs to `_advance`, which keeps their tasks for their logs."""
 
 
