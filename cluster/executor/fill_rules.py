@@ -208,7 +208,9 @@ class _Planner:
         order = self._order
         if order is None:
             return
-        done = {one.part for one in self._record.obeyed if one.id == order.id}
+        # A later order cancels one that no task has carried out, which a rollback could bring back.
+        obeyed = self._record.obeyed
+        done = {one.part for one in obeyed if one.id == order.id or one.until > order.until}
         if all(lies_in(part, done) for part in self._parts):
             return
         roots = {path for path in order.paths if not path or is_inside(path)}

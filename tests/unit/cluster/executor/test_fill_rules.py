@@ -258,6 +258,17 @@ def test_overwriting_a_directory_removes_the_containers_files_there_once(top: Pa
     assert content(top) == {"db/app.db": "later", "db/new": "?1"}
 
 
+def test_a_rollback_does_not_carry_out_an_order_that_a_later_one_has_replaced(top: Path) -> None:
+    skipped = Overwrite(paths=("db",), id="first", until=2**62)
+    later = Overwrite(paths=("db",), id="second", until=2**62 + 1)
+    deliver(top, {"db": "seed"}, 1)
+    (top / "db").write_text("rows")
+    deliver(top, archive({"db": "second"}, overwrite=later), 3)
+    (top / "db").write_text("new rows")
+    deliver(top, archive({"db": "first"}, overwrite=skipped), 4)
+    assert content(top) == {"db": "new rows"}
+
+
 def test_an_order_to_overwrite_is_not_repeated_on_data_that_was_restored(top: Path) -> None:
     deliver(top, {"app.db": "1"})
     write(top, {"app.db": "rows"})
