@@ -60,12 +60,13 @@ def place_new_volume(layout: Layout, local: str, held: InVolume) -> InVolume:
     if held.is_file and _is_text(layout.read(local, WRITABLE)):
         return _mark_copied(layout, local, held, node)
     if why_not := _why_not_here(layout, local, held, node):
-        _say_copied(layout, local, held, why_not)
         is_one_volume = all(fits_one_node(one.service) for one in layout.uses_of(local))
-        is_new = layout.known(held) is None
-        return _mark_copied(
-            layout, local, replace(held, has_node_data=is_one_volume and is_new), node
-        )
+        if is_one_volume and layout.known(held) is not None:
+            # An existing volume would get the data as files of the project, which a deployment
+            # from another checkout then removes.
+            return two_places.choose_place(layout, local, held, node, local)
+        _say_copied(layout, local, held, why_not)
+        return _mark_copied(layout, local, replace(held, has_node_data=is_one_volume), node)
     how = "copied" if held.is_file else "taken over in place"
     text = (
         f"{shown} may have data that containers have written, so it is {how} on {node.name}, as"

@@ -144,6 +144,9 @@ FORMER_FAILURES = {
     "a take-over is not reported yet": 61470,
     "a node is drained while its volumes are in doubt": 61895,
     "a deployment frees a service that has waited for a drained node": 70425,
+    "a file is overwritten before its node is drained": 70739,
+    "a task starts during a take-over": 72053,
+    "a drained node has data for a path of the project": 73505,
 }
 
 
