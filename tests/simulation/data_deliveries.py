@@ -20,7 +20,7 @@ from stack.engine_api.project_files import TARGETS, Archive, unpack_archive
 from tests.simulation.data_compose_file import PROJECT
 from tests.simulation.data_containers import Container
 from tests.simulation.data_ledger import FOREIGN_FILE, OVERWRITTEN
-from tests.simulation.data_programs import Files, files_in, foreign, overwritten
+from tests.simulation.data_programs import Files, files_in, foreign, overwritten, rows_in
 
 if TYPE_CHECKING:
     from tests.simulation.data_cluster import DataCluster
@@ -93,8 +93,10 @@ def _judge(
     ledger = cluster.ledger
     lost = set(overwritten(before, after))
     beside = set(foreign(before, after))
-    if (lost or beside) and volume in ledger.may_overwrite:
-        ledger.may_overwrite.remove(volume)
+    if (lost or beside) and ledger.may_overwrite[volume]:
+        ledger.may_overwrite[volume] -= 1
+        host = next(use.host for use in container.uses if use.name == volume)
+        ledger.discard(volume, host, rows_in(before) - rows_in(after))
         cluster.seen["deliveries that overwrite"] += 1
         return
     start = f"the start of {container.name}"

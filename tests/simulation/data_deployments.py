@@ -127,6 +127,7 @@ class Deployments:
         volumes = {name for host in self._cluster.hosts.values() for name in host.storage.volumes}
         tops = {word.split("/")[1] for word in advice.split() if word.startswith("./")}
         self._ledger.may_overwrite.update(one for one in volumes for top in tops if top in one)
+        self.edits.forget()
         result = self._deploy(checkout, f"{options} {advice}")
         if result.is_done and advice in result.printed:
             self._ledger.fail(LOST_EDIT, f"{advice} is advised once more")

@@ -64,7 +64,7 @@ class Edits:
             self._promises[self._specs()] = self._newest
 
     def forget(self) -> None:
-        """Note that the cluster was restored, which is no rollback of files."""
+        """Expect no earlier files again, as after a restore of the cluster or ``--overwrite``."""
         self._promises.clear()
 
     def note_replaced(self, volume: str) -> None:

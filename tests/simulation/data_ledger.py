@@ -7,7 +7,7 @@ the writes that it has received, so "is older" means "lacks a write".
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from itertools import count
@@ -76,7 +76,8 @@ class Ledger:
         self.violations: list[Violation] = []
         self.may_remove: set[str] = set()  # storage whose loss the present command names
         self.may_drop: set[str] = set()  # the same for backups
-        self.may_overwrite: set[str] = set()  # volumes that one delivery may change as it likes
+        self.may_overwrite: Counter[str] = Counter()  # so many deliveries may replace its data
+        self.may_set_aside: set[str] = set()  # volumes that the present deployment replaces
         self.adopted: set[str] = set()  # volumes whose files nobody has seen being written
         self.unseen_files: defaultdict[str, set[str]] = defaultdict(set)  # of those, until sent
         self.left_behind: set[tuple[str, str]] = set()  # storage that a host has to set aside
@@ -176,6 +177,11 @@ class Ledger:
         self._given_up[name] |= set(self.holders(name))
         self.newest[name] = EMPTY
 
+    def discard(self, name: str, host: str, writes: Content) -> None:
+        """Note that a user has had some writes overwritten."""
+        self.disks[host].data[name] = self.disks[host].data.get(name, EMPTY) - writes
+        self.newest[name] -= writes
+
     def leave(self, name: str, host: str) -> None:
         """Note that services go on without a host's volume, whose writes must still be kept."""
         self.left_behind.add((name, host))
@@ -199,7 +205,7 @@ class Ledger:
             self.fail(LAST_COPY, f"{name} on {host} is {how}, and not set aside")
         if name in self.may_remove and (host in holders or host in accepted):
             self.forget(name)
-        elif how == SET_ASIDE and accepted.get(host):
+        elif how == SET_ASIDE and (accepted.get(host) or name in self.may_set_aside):
             self.forget(name)  # the user has chosen other data on the same host
         elif holders == [host] and not accepted.keys() - {host}:
             self.fail(LAST_COPY, f"{name} on {host} is {how}, and no other host has its data")

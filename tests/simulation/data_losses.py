@@ -6,6 +6,7 @@
 * One that was may be left by a service without other storage, if its node was removed or has been
   down for longer than a reboot takes, or if it is drained and a drain or a deployment has named
   the volume.
+* A restored cluster does not wait for an anonymous volume that was made after its backup.
 
 What the node has in such a volume must be set aside, which `data_ledger` checks.
 """
@@ -16,6 +17,7 @@ from collections.abc import Iterator
 
 from cluster.model.task import Task
 from cluster.model.units import SECOND_NS
+from cluster.store.state import ClusterState
 from tests.simulation.data_cluster import DataCluster
 from tests.simulation.data_compose_file import VOLUMES
 from tests.simulation.data_hosts import Host
@@ -36,7 +38,18 @@ class Losses:
         self._has_named_volume = bool(VOLUMES.keys() & scenario.sources)
         self._renewed: set[str] = set()  # their new hosts may not have reported them yet
         self._drained: set[str] = set()  # the command that has to name them may not have ended
+        self._unknown: set[tuple[str, str]] = set()  # to a restored cluster, with their hosts
         self._user = user
+
+    def note_restore(self, backup: ClusterState) -> None:
+        """Note the anonymous volumes that no node had reported when a backup was taken."""
+        known = {volume.name for node in backup.nodes for volume in node.volumes or ()}
+        self._unknown = {
+            (name, host.name)
+            for host in self._cluster.hosts.values()
+            for name in host.storage.volumes
+            if host.storage.is_anonymous(name) and name not in known
+        }
 
     def note_assigned(self, target: Host, task: Task) -> None:
         """Look at the volumes that a task leaves on other hosts."""
@@ -62,7 +75,7 @@ class Losses:
         """Return the services on a host that have nothing there but the project's files."""
         for name in host.storage.volumes:
             top = host.storage.top(name)
-            is_unwritten = not host.storage.has_writes(name) and not top.is_symlink()
+            is_unwritten = not host.storage.has_writes(name) and name not in self._ledger.adopted
             has_files = host.storage.is_of_path(name) and files_in(top)
             if not (is_unwritten and (has_files or host.storage.is_anonymous(name))):
                 return []
@@ -77,6 +90,8 @@ class Losses:
                 yield name
 
     def _may_leave(self, name: str, host: Host) -> bool:
+        if (name, host.name) in self._unknown and not host.has_reported:
+            return True
         node = self._cluster.state.node(host.node_id)
         if node is not None and node.keeps_tasks:
             return False

@@ -64,9 +64,11 @@ class NodeDirectory:
         taken = (*chosen, *(one for one in with_data if one not in contested))
         for path in taken:
             self._ledger.accept(volume_of(path), self._checkout.hostname)
+        self._ledger.may_set_aside = {volume_of(path) for path in chosen}
         return Expected(contested, taken, tuple(declined))
 
     def note_end(self, expected: Expected, deployment: Result) -> None:
+        self._ledger.may_set_aside = set()
         if deployment.code != WRONG_USAGE:
             self.declined.update(expected.declined)
         if deployment.is_done:

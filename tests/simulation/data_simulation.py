@@ -453,6 +453,7 @@ class DataSimulation:
             self.cluster.cut(former)
         self._deployments.places.note_rollback()
         self._deployments.edits.forget()
+        self._losses.note_restore(state)
         self.cluster.restore(state, host)
         for one in self.cluster.hosts.values():
             if self.cluster.state.node(one.node_id) is None:  # it has joined after the backup
