@@ -220,6 +220,10 @@ class HostVolumes:
         name = step.volume
         before = self._disk.data.get(name, EMPTY)
         await self._directories()._take(step)
+        for other in self._cluster.hosts.values():
+            is_still_used = other is not self._host and other.users_of(name)
+            if is_still_used and not self._ledger.holders(name):  # a late write must be set aside
+                self._ledger.leave(name, other.name)
         after = rows_in(files_in(self.top(name)))
         if not before <= after:
             is_kept = step.aside in self.volumes

@@ -147,6 +147,7 @@ FORMER_FAILURES = {
     "a file is overwritten before its node is drained": 70739,
     "a task starts during a take-over": 72053,
     "a drained node has data for a path of the project": 73505,
+    "a container writes just after a take-over on another node": 80289,
 }
 
 
@@ -219,7 +220,7 @@ def an_images_volume_keeps_no_task(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def a_volume_wins_over_the_directory(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(two_places, "chosen", lambda _layout, _local, volume, *_: volume)
+    monkeypatch.setattr(two_places, "choose_place", lambda _layout, _local, volume, *_: volume)
 
 
 def a_service_starts_beside_its_run(monkeypatch: pytest.MonkeyPatch) -> None:
