@@ -7,11 +7,16 @@ from pathlib import Path
 
 from tests.support.checkouts import printed_commands
 from tests.support.deploying_machines import laptop
-from tools.lab.cluster import HOSTS, Cluster, lean
+from tools.lab.cluster import HOSTS, Cluster, lean, wait_for
 
 CONF, FILE = "filled_dir-conf", "filled_file-app.db"
 BACKED_UP = {"backups": 1, "every": "1h"}
 CHECK = "grep -q rows /srv/app.db && test -s /conf/a && touch /srv/app.db /data/up /deep/up"
+
+
+def is_reported(cluster: Cluster, volume: str, node: str) -> bool:
+    listed = cluster.api("GET", "/stackyard/volumes")["Volumes"]
+    return any((one["Name"], one["Node"]) == (volume, node) and "Labels" in one for one in listed)
 
 
 def test_edits_arrive_and_written_files_stay_through_transfers(cluster: Cluster) -> None:
@@ -83,6 +88,8 @@ def test_edits_arrive_and_written_files_stay_through_transfers(cluster: Cluster)
         cluster.stack("backup", "run", FILE)
         cluster.stack("backup", "verify", FILE)
         cluster.stack("volume", "move", FILE, new)
+        # A volume without writes is not moved: the service's next task makes it anew.
+        wait_for(f"a report of {CONF} from {new}", lambda: is_reported(cluster, CONF, new))
         shell(f"stack volume save {CONF} -o ../saved; stack volume load {CONF} -y -i ../saved")
         cluster.wait_running("filled_app", 1)
         write(a="a3")
