@@ -92,7 +92,8 @@ class Edits:
         self._cluster.seen["paths judged"] += 1
         found = files_in(host.file_at(place), path) if place else sent_files(container, path)
         wanted = promise.files[path]
-        may_be_withheld = has_data and not (path == "src" and self._has_git)
+        had_data = bool(promise.visible.get(volume))  # a pending --overwrite may have discarded it
+        may_be_withheld = (has_data or had_data) and not (path == "src" and self._has_git)
         # Only the task's status can tell of writes that the command could not see.
         is_in_status = container.has_warning and writes != promise.visible.get(volume, EMPTY)
         is_unchecked = container.has_warning and f"./{path} may not arrive" in promise.printed
