@@ -67,7 +67,7 @@ class RequestContext(msgspec.Struct, frozen=True, kw_only=True):
     work on volumes that a node does while it is in no cluster yet. `group` runs what outlives the
     request. `json_cache` and `throttle` remember earlier responses. A caller with a deploy token
     gets empty ones, since the responses to others may show more than it may see. `scrapes` and
-    `viewers` are shared by all callers: whoever may read metrics may read all of them, and
+    `viewers` are shared by all callers: a caller that may read metrics may read them all, and
     `viewers` keeps its entries apart by caller.
     """
 

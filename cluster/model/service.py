@@ -287,7 +287,7 @@ class Service(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="service", 
 
     Writers: `spec`, `previous_spec`, `spec_version` the API's commands, and the rolling update
     when it rolls back; `update_status` the rolling update, and the command that begins a
-    rollback; `job_iteration` and `job_began_at` the commands; the credentials whoever writes the
+    rollback; `job_iteration` and `job_began_at` the commands; the credentials the writer of the
     spec they belong to; `endpoint` the commands for ports, the allocator for addresses; `timetable`
     the commands and the reconciler of schedules, which also counts the iterations of such a
     service; `follows_storage` and `shares_paths` the transaction that stores a spec;

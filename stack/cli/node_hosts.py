@@ -337,7 +337,7 @@ def _check_release(
             f"cannot go back to {packages.version}, which does not know {needs['Feature']}: the"
             " cluster needs a newer release, unless you restore a backup from before"
         )
-    if is_named:  # whoever names a package may go back on purpose
+    if is_named:  # a user who names a package may be downgrading on purpose
         return
     for one in map(member_of, nodes):
         if one.version and is_older(packages.version, one.version):
