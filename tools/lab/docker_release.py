@@ -50,6 +50,16 @@ def search_path(release: str) -> str:
     path = environment()["PATH"]
     if is_of_machine(release):
         return path
+    directory = release_directory(release)
+    return f"{directory}/usr/sbin:{directory}/usr/bin:{path}"
+
+
+def release_directory(release: str) -> Path:
+    """The unpacked packages of a release that is not the machine's; they are fetched if necessary.
+
+    Raises:
+        LabError: they cannot be had.
+    """
     name = f"docker-{release}"
     directory = ROOT / ".lab/tools" / name
     if not directory.exists():
@@ -57,7 +67,7 @@ def search_path(release: str) -> str:
         done = subprocess.run(command, stderr=subprocess.PIPE, text=True, check=False)
         if done.returncode:
             raise LabError(done.stderr.strip().splitlines()[-1])
-    return f"{directory}/usr/sbin:{directory}/usr/bin:{path}"
+    return directory
 
 
 def is_of_machine(release: str) -> bool:

@@ -17,6 +17,7 @@ import time
 from collections.abc import Collection, Mapping
 from pathlib import Path
 
+from tools.lab.docker_release import is_of_machine, release_directory
 from tools.lab.host import (
     NETNS,
     ROOT,
@@ -75,6 +76,17 @@ printf '%s\n' 'AuthorizedKeysFile /etc/ssh/lab_keys' 'StrictModes no' 'Banner /e
     'PasswordAuthentication no' 'KbdInteractiveAuthentication no' >/etc/ssh/sshd_config
 systemctl enable ssh.service
 touch /etc/lab-host
+"""
+
+# Puts another release of Docker in place of the machine's, with the containerd image store. That
+# store cannot lie on a host's root, which is an overlay itself.
+_OTHER_ENGINE = r"""
+ln -sf {release}/usr/sbin/* /usr/sbin/
+ln -sf {release}/usr/bin/containerd* /usr/bin/
+mkdir -p /etc/docker /etc/containerd
+echo '{{"features": {{"containerd-snapshotter": true}}}}' >/etc/docker/daemon.json
+printf '%s\n' 'version = 2' 'root = "/var/lib/docker/image-store"' \
+    'disabled_plugins = ["io.containerd.grpc.v1.cri"]' >/etc/containerd/config.toml
 """
 
 _STATE = r"""
@@ -173,6 +185,12 @@ class SshHosts:
         """Install packages of the repository on a host: docker.io, ufw, firewalld, …."""
         apt = "DEBIAN_FRONTEND=noninteractive apt-get -qq"
         self.run(which, f"{apt} update; {apt} install --no-install-recommends {' '.join(packages)}")
+
+    def start_engine(self, which: int | str, release: str) -> None:
+        """Enable the Docker Engine of a host in `with_engine` for the first time, in a release."""
+        if not is_of_machine(release):
+            self.run(which, _OTHER_ENGINE.format(release=release_directory(release).resolve()))
+        self.run(which, "systemctl -q enable --now docker")
 
     def path_in(self, which: int | str, path: str) -> Path:
         """Where the machine finds a file of a host; its stackd's socket too."""

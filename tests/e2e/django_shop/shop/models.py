@@ -1,0 +1,8 @@
+"""The table in PostgreSQL."""
+
+from django.db import models
+
+
+class Order(models.Model):
+    number = models.IntegerField(primary_key=True)
+    picture = models.FileField()
