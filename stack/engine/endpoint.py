@@ -42,6 +42,7 @@ class Endpoint:
     token: str = ""  # a deploy token
     user: str = ""  # for SSH; "" for ssh's default
     path: str = ""  # of the socket on the other host; "" for the default there
+    program: str = "stack"  # for SSH: connects to that socket; "docker" on a host that is no node
     connect_timeout_s: int = 0  # 0 for the default
     fingerprint: str = ""  # SHA-256 of the only certificate that the server may have
     managers: tuple[str, ...] = ()  # the hosts that a remote token names

@@ -1,11 +1,12 @@
-"""Finds the Docker Engine on this machine, and has it tag and push images.
+"""Finds the Docker Engine that builds images, and has it tag, push and export them.
 
-Images are built on this engine, even if the command connects to a cluster on other hosts.
+That is the engine of this machine, even if the command connects to a cluster on other hosts.
 """
 
 import json
 import os
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from urllib.parse import quote
 
 from stack.engine.connection import Connection
@@ -27,7 +28,7 @@ def find_local_engine(environment: Mapping[str, str]) -> Endpoint:
         UsageError: there is none.
     """
     if host := environment.get(VARIABLE, ""):
-        return find_address(host, {})
+        return replace(find_address(host, {}), program="docker")
     try:
         usual = find_address(None, environment)
     except UsageError:
@@ -36,8 +37,8 @@ def find_local_engine(environment: Mapping[str, str]) -> Endpoint:
         return usual
     if not os.path.exists(DOCKER_SOCKET):  # noqa: PTH110 - never raises
         raise UsageError(
-            f"no Docker Engine at {DOCKER_SOCKET} to build with: start it, or set {VARIABLE} to "
-            "the socket of another one (a rootless engine can push images from release 29.5 on)"
+            f"no Docker Engine at {DOCKER_SOCKET} to build with: start it, name another one in "
+            f"{VARIABLE}, or build on a node of the cluster with --build-on NODE"
         )
     return Endpoint("unix", DOCKER_SOCKET)
 
@@ -69,6 +70,10 @@ class LocalEngine(Connection):
     def untag(self, name: str) -> None:
         """Remove a name, and the image if that was its last one."""
         self.request("DELETE", f"/images/{quote(name, safe='/:@')}", {"noprune": "1"})
+
+    def export(self, image: str) -> Iterator[bytes]:
+        """Iterate over a tar archive of an image, as ``docker save`` writes it."""
+        return self.stream(f"/images/{quote(image, safe='/:@')}/get")
 
     def push(self, repository: str, tag: str, login: str) -> Iterator[Json]:
         """Push an image, and iterate over the engine's progress messages."""

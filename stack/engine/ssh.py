@@ -47,16 +47,21 @@ class SshError(OSError):
 
 def ssh_command(endpoint: Endpoint, *options: str) -> list[str]:
     """The command that connects its standard input and output to the API."""
+    remote = [endpoint.program]
+    if endpoint.path:
+        remote += ["-H", f"unix://{endpoint.path}"]
+    return [*login_command(endpoint, *options), shlex.join([*remote, "system", "dial-stdio"])]
+
+
+def login_command(endpoint: Endpoint, *options: str) -> list[str]:
+    """The command that logs in to the endpoint's host; the remote command follows it."""
     timeout_s = endpoint.connect_timeout_s or CONNECT_TIMEOUT_S
     command = ["ssh", *options, f"-oConnectTimeout={timeout_s}", "-T"]
     if endpoint.user:
         command += ["-l", endpoint.user]
     if endpoint.port:
         command += ["-p", str(endpoint.port)]
-    remote = ["stack"]
-    if endpoint.path:
-        remote += ["-H", f"unix://{endpoint.path}"]
-    return [*command, "--", endpoint.address, shlex.join([*remote, "system", "dial-stdio"])]
+    return [*command, "--", endpoint.address]
 
 
 class SshSocket(socket.socket):
@@ -67,6 +72,7 @@ class SshSocket(socket.socket):
         mine, theirs = socket.socketpair()
         self._errors = tempfile.TemporaryFile()  # noqa: SIM115 - `close` closes it
         self._host = endpoint.address
+        self._program = endpoint.program
         with mine, theirs:
             try:
                 self._process = _start_session(endpoint, theirs.fileno(), self._errors)
@@ -125,12 +131,14 @@ class SshSocket(socket.socket):
         output = f": {text[-_MAX_MESSAGE:]}" if text else ""
         if code == _NOT_FOUND:
             raise SshError(
-                f"command stack not found on {self._host}: it must be in the PATH of a login "
-                f"without a terminal{output}"
+                f"command {self._program} not found on {self._host}: it must be in the PATH of a "
+                f"login without a terminal{output}"
             )
         if code == _SSH_FAILED:
             raise SshError(f"ssh failed{output or ': the connection was lost'}")
-        raise SshError(f"stack system dial-stdio on {self._host} failed with code {code}{output}")
+        raise SshError(
+            f"{self._program} system dial-stdio on {self._host} failed with code {code}{output}"
+        )
 
 
 def _start_session(endpoint: Endpoint, peer: int, errors: IO[bytes]) -> subprocess.Popen[bytes]:

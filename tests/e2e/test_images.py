@@ -203,14 +203,6 @@ def test_dry_runs_build_with_the_whole_project_and_push_nothing(
     assert pushed() == before
 
 
-def test_an_engine_that_cannot_reach_the_client_is_named_as_the_cause(cluster: Cluster) -> None:
-    """Like a rootless engine, that of another host has a loopback interface of its own."""
-    engine = f"STACK_BUILD_HOST=unix://{cluster.lab.host(3).engine_socket}"
-    client = ("env", engine, "stack", "-H", f"unix://{cluster.lab.host(1).stackd_socket}")
-    said = cluster.lab.enter(LAPTOP, *client, "image", "push", "stackyard/test:1", check=False)
-    assert "the engine cannot reach this machine's loopback interface" in said.stderr
-
-
 def test_an_image_pushed_by_a_token_is_used_only_by_its_stacks(cluster: Cluster) -> None:
     made = cluster.stack("token", "create", "ci", "--stack", "redis").stdout
     token = next(word for word in made.split() if word.startswith("stk_"))

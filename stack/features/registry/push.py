@@ -1,14 +1,13 @@
 """Pushes images of the local engine to the managers of a cluster, without an outside registry.
 
-The engine pushes to a registry in this process (`stack.features.registry.relay`), which forwards
-the blobs that the cluster lacks. Blobs are sent in chunks, so that a push continues where it has
-stopped after a lost connection, or when the command is run again. In a dry run the engine pushes in
-the same way, because only a push reveals the digests, but nothing is forwarded.
+`stack.features.registry.image_source` gets the blobs from the engine. Those that the cluster lacks
+are sent in chunks, so that a push continues where it has stopped after a lost connection, or when
+the command is run again. A dry run gets the blobs in the same way, because only that reveals the
+digests, but sends nothing.
 """
 
 import json
 import os
-import re
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager
@@ -23,9 +22,9 @@ from stack.engine.local_engine import LocalEngine
 from stack.engine.payloads import Json
 from stack.engine_api.phrases import PUSHED
 from stack.engine_api.wording import format_size
-from stack.errors import EngineError, EngineUnreachable, StackError, Unavailable, UsageError
-from stack.features.registry.relay import PushRegistry, digest_of
-from stack.translate.object_names import pinned_image
+from stack.errors import EngineError, EngineUnreachable, Unavailable, UsageError
+from stack.features.registry.image_source import image_source
+from stack.features.registry.relay import digest_of
 
 CHUNK_BYTES: Final = 4 * 1024 * 1024
 CONNECTIONS: Final = 3
@@ -41,12 +40,6 @@ COPY_FOR_S: Final = 600.0
 _PUSH_ID_BYTES: Final = 8
 _UNKNOWN_DIGEST: Final = f"sha256:{'0' * 64}"
 _PAUSE_S: Final = 1.0
-_NOT_IN_PATHS: Final = re.compile(r"[^a-z0-9._/-]+")
-_OUT_OF_REACH: Final = (
-    "the engine cannot reach this machine's loopback interface, as with rootless Docker before "
-    "29.5, Docker Desktop and engines on other hosts: name another engine in STACK_BUILD_HOST, or "
-    "push the image to a registry"
-)
 
 
 class BlobSender:
@@ -164,10 +157,10 @@ def push_images(
             )
     sender = BlobSender(client, notify)
     pushed = {}
-    with closing(sender), PushRegistry(sender) as registry:
+    with closing(sender), image_source(engine, sender) as source:
         for image in images:
             before = sender.sent_bytes
-            digest = digest_of(_push(engine, registry, image))
+            digest = digest_of(source.send(image))
             found = name_image(client, image, digest, notify)
             notify(f"{image}{PUSHED}{format_size(sender.sent_bytes - before)} sent")
             pushed[image] = Distribution(digest, tuple(found.get("Platforms") or ()))
@@ -179,9 +172,9 @@ def as_if_pushed(
 ) -> dict[str, Distribution]:
     """Return what `push_images` would, and change nothing in the cluster."""
     found = {}
-    with PushRegistry(_DryRunSender(client)) as registry:
+    with image_source(engine, _DryRunSender(client)) as source:
         for image in images:
-            manifest = _push(engine, registry, image)
+            manifest = source.send(image)
             found[image] = Distribution(digest_of(manifest), _platforms(engine, image, manifest))
     return found
 
@@ -200,28 +193,6 @@ def _platforms(engine: LocalEngine, image: str, manifest: bytes) -> tuple[Json, 
         for architecture, system in dict.fromkeys(pairs or [engine.platform(image)])
         if architecture and architecture != "unknown"  # attestations have "unknown"
     )
-
-
-def _push(engine: LocalEngine, registry: PushRegistry, image: str) -> bytes:
-    """Have the engine push an image; returns its manifest."""
-    name, _, tag = pinned_image(image, "").removesuffix("@").rpartition(":")
-    path = _NOT_IN_PATHS.sub("-", name.lower()).strip("-")
-    repository = f"{registry.address}/{path}"
-    engine.tag(image, repository, tag)
-    try:
-        for progress in engine.push(repository, tag, registry.login):
-            if "errorDetail" in progress or "error" in progress:  # deprecated since API 1.48
-                reason = (progress.get("errorDetail") or {}).get("message") or progress.get("error")
-                problem = f"cannot push {image}: {reason or 'the engine gives no reason'}"
-                if not registry.was_reached:
-                    problem += f": {_OUT_OF_REACH}"
-                raise registry.error or StackError(problem)
-    finally:
-        engine.untag(f"{repository}:{tag}")
-    manifest = registry.manifests.get(f"{path}:{tag}")
-    if manifest is None:
-        raise StackError(f"cannot push {image}: the engine sent no manifest")
-    return manifest
 
 
 def name_image(

@@ -60,7 +60,7 @@ class PushRegistry(ThreadingHTTPServer):
         self.target = target
         self.error: StackError | None = None  # why a blob could not be sent
         self.manifests: dict[str, bytes] = {}  # by "name:tag"
-        self.was_reached = False  # whether anybody has connected
+        self.was_reached = False  # whether the engine has logged in
         self._password = secrets.token_urlsafe(_PASSWORD_BYTES)
         self.directory = tempfile.TemporaryDirectory(prefix="stack-push-")
         login = base64.b64encode(f"{_USER}:{self._password}".encode()).decode()
@@ -105,7 +105,6 @@ class _Handler(BaseHTTPRequestHandler):
 
     def handle(self) -> None:
         """Handle a connection. Engines try TLS first, and need an HTTP response to fall back."""
-        self.server.was_reached = True
         if self.connection.recv(1, socket.MSG_PEEK) == _TLS_HANDSHAKE:
             self.connection.recv(_CHUNK_BYTES)
             self.wfile.write(b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n")
@@ -122,6 +121,8 @@ class _Handler(BaseHTTPRequestHandler):
         name, kind, reference = route.groups() if route else ("", "", "")
         sent = self.headers.get("Authorization", "").encode()
         is_authorized = hmac.compare_digest(sent, self.server.authorization)
+        if is_authorized:
+            self.server.was_reached = True
         uses_body = is_authorized and route and self.command in {"PATCH", "PUT"}
         if not uses_body:
             for _ in self._body():  # it is read, so that the connection can take another request

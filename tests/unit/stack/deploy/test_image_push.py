@@ -10,6 +10,7 @@ import json
 import socket
 from collections.abc import Iterator
 from contextlib import closing
+from types import SimpleNamespace
 from typing import Any, BinaryIO
 
 import pytest
@@ -195,7 +196,10 @@ def test_the_reason_of_a_failed_push_is_read_in_both_forms(failure: dict[str, An
         def request(self, *_: Any, **__: Any) -> Any:
             return {}
 
-        def push(self, *_: Any) -> Iterator[dict[str, Any]]:
+        def push(self, repository: str, _tag: str, login: str) -> Iterator[dict[str, Any]]:
+            Engine(SimpleNamespace(address=repository.partition("/")[0], login=login))(
+                "GET", "/v2/"
+            )
             yield from ({"status": "Preparing"}, failure)
 
     engine = Failing(Endpoint("unix", "/nowhere"))
