@@ -6,6 +6,7 @@
     │       └── NoComposeFile      neither the directory nor a parent has one
     ├── EngineError            1   error response of the Engine API
     │   ├── NotFound               the object does not exist             (404)
+    │   │   └── NotDeployed        the project's service is not in the cluster
     │   ├── Conflict               the name is in use                    (409)
     │   ├── OutOfSequence          the object changed since it was read  (500, "out of sequence")
     │   └── Unavailable            not a manager, or there is no leader  (503)
@@ -59,6 +60,10 @@ class EngineError(StackError):
 
 class NotFound(EngineError):
     """The object does not exist."""
+
+
+class NotDeployed(NotFound):
+    """A short name means a service of the project, which the cluster does not have."""
 
 
 class Conflict(EngineError):

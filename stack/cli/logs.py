@@ -22,7 +22,7 @@ from stack.console.terminal import one_line
 from stack.engine.client import EngineClient
 from stack.engine.log_lines import LogLine, in_order_of_time
 from stack.engine.payloads import Json, Service, node_name
-from stack.errors import NotFound, StackError
+from stack.errors import NotDeployed, NotFound, StackError
 from stack.translate.object_names import stack_label
 
 
@@ -164,6 +164,8 @@ def _print(client: EngineClient, log: Iterable[list[LogLine]], shown: _Format) -
 def _find(client: EngineClient, name: str) -> _Source:
     try:
         return _sources([find_service(client, name, in_any_stack=True)])[0]
+    except NotDeployed:
+        raise
     except NotFound as error:
         with suppress(NotFound):
             task = client.task(name)

@@ -1,12 +1,13 @@
 """Finds the container of the service or task that ``stack exec``, ``cp`` and ``attach`` name."""
 
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from http import HTTPStatus
 from typing import NamedTuple
 
 from stack.console.output.listings import natural_order
-from stack.console.service_names import service_called
+from stack.console.service_names import refuse_name_of_project, service_called
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Service, Task, node_name
 from stack.engine_api.docker_phrases import NO_SUCH_CONTAINER
@@ -39,12 +40,13 @@ def find_target(client: EngineClient, text: str) -> Target:
     says when a name without its stack will do.
 
     Raises:
-        NotFound: there is no such task, or it does not run.
+        NotFound: there is no such task, it does not run, or its service is not deployed.
         StackError: several stacks have a service of that name.
     """
     services = client.services()
     service, place = _service_and_place(services, text)
     if service is None:
+        refuse_name_of_project(services, re.sub(r"\.[0-9]+$", "", text))
         # a container, or the ID of a task
         return Target(text, text, _stack_hint(client, services, text))
     full_name = service["Spec"]["Name"]

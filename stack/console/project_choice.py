@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import os
+from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -14,6 +15,9 @@ from stack.errors import ComposeError, NoComposeFile, UsageError
 if TYPE_CHECKING:
     from stack.compose.source import Source
 
+_SOURCES = "stack.sources"
+"""The key in click's `meta` for the files that were read. A pipe can be read only once."""
+
 
 def root_option(name: str) -> Any:
     """Return the value of an option before the command; () if it is not given."""
@@ -23,10 +27,35 @@ def root_option(name: str) -> Any:
     return ctx.find_root().params.get(name) or ()
 
 
+def command_here(*words: str) -> str:
+    """Return a command for advice, with the options that have chosen the current project."""
+    import shlex  # only errors need it
+
+    chosen = []
+    if name := root_option("project_name"):
+        chosen += ["-p", name]
+    if directory := root_option("project_directory"):
+        chosen += ["--project-directory", directory]
+    for flag, option in (("-f", "file"), ("--env-file", "env_file")):
+        for path in root_option(option):
+            chosen += [flag, path]
+    return shlex.join(["stack", *chosen, *words])
+
+
 def chosen_source(
     files: tuple[str, ...] = (), env_files: tuple[str, ...] = (), directory: str = ""
 ) -> Source:
     """Read the files that are named before the command, and then those of its own options."""
+    ctx = click.get_current_context(silent=True)
+    sources = ctx.meta.setdefault(_SOURCES, {}) if ctx else {}
+    choice = (files, env_files, directory or root_option("project_directory") or "")
+    if choice not in sources:
+        sources[choice] = _read_source(*choice)
+    source: Source = sources[choice]
+    return source
+
+
+def _read_source(files: tuple[str, ...], env_files: tuple[str, ...], directory: str) -> Source:
     from stack.compose.source import read_source  # slow to import
 
     shell = dict(os.environ)
@@ -39,21 +68,47 @@ def chosen_source(
     return read_source(files, shell=shell, env_files=env_files, directory=directory)
 
 
+def project_here() -> str:
+    """Return the name of the project that the options or this directory choose; "" if none do.
+
+    Raises:
+        UsageError: there are compose files, but they do not tell the name.
+    """
+    if name := root_option("project_name"):
+        return str(name)
+    from stack.compose.resolve import project_name  # slow to import
+
+    try:
+        return project_name(chosen_source())
+    except NoComposeFile:
+        return os.environ.get("COMPOSE_PROJECT_NAME", "")
+
+
 def stack_here(advice: str = "name a STACK") -> str:
     """Return the name of the compose project in this directory or the nearest parent.
 
     Raises:
         UsageError: there is none, or it cannot be read.
     """
-    from stack.compose.resolve import project_name  # slow to import
-
+    reason = "there is no compose file here to take it from"
     try:
-        return root_option("project_name") or project_name(chosen_source())
+        if name := project_here():
+            return name
     except ComposeError as error:
         reason = str(error)
-        if isinstance(error, NoComposeFile):
-            reason = "there is no compose file here to take it from"
-        raise UsageError(f"{advice}, as 'stack ls' lists them: {reason}") from None
+    raise UsageError(f"{advice}, as 'stack ls' lists them: {reason}")
+
+
+def declared_services(read_source: Callable[[], Source] = chosen_source) -> Collection[str]:
+    """Return the short names of a project's services, whatever their profiles.
+
+    Raises:
+        UsageError: there are no compose files, or they are invalid.
+    """
+    from stack.compose.resolve import Options, resolve  # slow to import
+
+    options = Options(interpolates=False)  # a variable that is missing hides no service
+    return resolve(read_source(), options).whole.entries_at("services").keys()
 
 
 def stack_argument(command: Function) -> Function:

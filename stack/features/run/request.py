@@ -13,7 +13,7 @@ import click
 
 from stack.console.project import ProjectOptions
 from stack.console.project_choice import root_option, stack_here
-from stack.console.service_names import find_service, service_called
+from stack.console.service_names import find_service, namesakes, service_called
 from stack.deploy.stopping import start_spec
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Service
@@ -107,14 +107,15 @@ def _deployed_service(
         NotFound: there is neither such a service nor a project.
         UsageError: the project is not deployed, but another stack has such a service.
     """
-    if found := service_called(services, name, in_any_stack=not stack):
+    if found := service_called(services, name):
         return found
     if not stack:
         return find_service(client, name)
     if any(one["Spec"]["Name"].startswith(f"{stack}_") for one in services):
         return None
-    if other := service_called(services, name):  # perhaps the same project under another name
-        choices = f"{other['Spec']['Name']}, or 'stack -p {stack} run' for a new stack"
+    others = sorted(namesakes(services, name))  # perhaps the same project under another name
+    if others and not (root_option("project_name") or root_option("file")):
+        choices = f"{' or '.join(others)}, or 'stack -p {stack} run' for a new stack"
         raise UsageError(f"stack {stack} is not deployed: write {choices}")
     return None
 

@@ -165,6 +165,7 @@ def test_a_short_name_changes_only_the_current_project(cli: Cli, command: str) -
 
 def test_a_named_project_never_stands_for_another_stack(cli: Cli) -> None:
     cli("-p", "live", *UP)
+    Path("docker-compose.yml").unlink()
     assert "live_web" in cli("service", "ps", "web")
     cli("-p", "staging", "service", "ps", "web", code=1)
 
