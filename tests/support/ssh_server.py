@@ -1,4 +1,4 @@
-"""An OpenSSH server on the loopback that accepts one key, and a client's settings for it."""
+"""An OpenSSH server that accepts one key, and a client's settings for it."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import os
 import signal
 import subprocess
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
@@ -23,13 +23,20 @@ exec "$@"
 
 
 @contextmanager
-def ssh_server(directory: Path, environment: Mapping[str, str]) -> Iterator[str]:
-    """Serve logins of root as long as the context is open, on 127.0.0.1.
+def ssh_server(
+    directory: Path,
+    environment: Mapping[str, str],
+    address: str = "127.0.0.1",
+    prefix: Sequence[str] = (),
+) -> Iterator[str]:
+    """Serve logins of root as long as the context is open.
 
     Args:
         directory: for keys, settings and the server's log, `sshd.log`. What `bin/ssh` in it is, takes
             the right key and none of the user's own settings.
         environment: of every login.
+        address: on which the server listens.
+        prefix: a command that runs the server in the network namespace of that address.
 
     Yields:
         The endpoint as -H takes it.
@@ -40,20 +47,20 @@ def ssh_server(directory: Path, environment: Mapping[str, str]) -> Iterator[str]
         subprocess.run(make, check=True)
     (directory / "authorized").write_text((directory / "key.pub").read_text())
     port = free_port()
-    _write_server_settings(directory, port, {"HOME": str(directory), **environment})
-    _write_client(directory, port)
+    _write_server_settings(directory, address, port, {"HOME": str(directory), **environment})
+    _write_client(directory, address, port)
     sshd = subprocess.check_output(["sh", "-c", "command -v sshd"], text=True).strip()
     log = directory / "sshd.log"
     command = ["unshare", "--mount", "--propagation", "slave", "sh", "-ec", _OWN_DIRECTORIES, "sh"]
     command += [sshd, "-D", "-f", str(directory / "sshd_config"), "-E", str(log)]
-    with subprocess.Popen(command) as server:
+    with subprocess.Popen([*prefix, *command]) as server:
         try:
             limit = time.monotonic() + READY_S
             while "Server listening" not in (log.read_text() if log.exists() else ""):
                 assert server.poll() is None, log.read_text()
                 assert time.monotonic() < limit, log.read_text()
                 time.sleep(0.05)
-            yield f"ssh://root@127.0.0.1:{port}"
+            yield f"ssh://root@{address}:{port}"
         finally:
             for login in _logins_of(server.pid):  # clients keep theirs open for a while
                 with suppress(ProcessLookupError):
@@ -67,11 +74,13 @@ def _logins_of(server: int) -> list[int]:
     return [int(pid) for pid in found.stdout.split()]
 
 
-def _write_server_settings(directory: Path, port: int, environment: Mapping[str, str]) -> None:
+def _write_server_settings(
+    directory: Path, address: str, port: int, environment: Mapping[str, str]
+) -> None:
     variables = " ".join(f"{name}={value}" for name, value in environment.items())
     lines = (
         f"Port {port}",
-        "ListenAddress 127.0.0.1",
+        f"ListenAddress {address}",
         f"HostKey {directory / 'host_key'}",
         f"AuthorizedKeysFile {directory / 'authorized'}",
         "PidFile none",
@@ -86,9 +95,9 @@ def _write_server_settings(directory: Path, port: int, environment: Mapping[str,
     (directory / "sshd_config").write_text("\n".join([*lines, ""]))
 
 
-def _write_client(directory: Path, port: int) -> None:
+def _write_client(directory: Path, address: str, port: int) -> None:
     host_key = " ".join((directory / "host_key.pub").read_text().split()[:2])
-    (directory / "known_hosts").write_text(f"[127.0.0.1]:{port} {host_key}\n")
+    (directory / "known_hosts").write_text(f"[{address}]:{port} {host_key}\n")
     lines = (
         f"IdentityFile {directory / 'key'}",
         "IdentitiesOnly yes",
