@@ -111,14 +111,29 @@ class EngineClient(Connection):
         chunks = self.stream(f"/{place}/logs", query, timeout_s=timeout_s)
         return log_lines(chunks, framed=framed, timestamps=timestamps)
 
-    def distribution(self, image: str, login: str = "", stack: str = "") -> Json:
+    def distribution(
+        self,
+        image: str,
+        login: str = "",
+        stack: str = "",
+        *,
+        is_built: bool = False,
+        is_for_run: bool = False,
+    ) -> Json:
         """Return what the cluster knows of an image for a stack, or else the image's registry.
+
+        `is_built` says that the stack's files can build the image.
 
         Raises:
             EngineError: the registry rejected the request, or does not respond.
         """
         path = f"/distribution/{quote(image, safe='/:@')}/json"
-        return self.request("GET", path, {"stack": stack or None}, headers=_login_header(login))
+        query = {
+            "stack": stack or None,
+            "built": 1 if is_built else None,
+            "run": 1 if is_for_run else None,
+        }
+        return self.request("GET", path, query, headers=_login_header(login))
 
     def image(self, name: str) -> Json:
         """Return a local image of the manager's engine."""
@@ -145,14 +160,16 @@ class EngineClient(Connection):
         query = {"offset": offset, "size": size, "push": push}
         return self.request("POST", f"/stackyard/images/blobs/{digest}", query, data)
 
-    def push_image(self, name: str, digest: str) -> Json:
+    def push_image(self, name: str, digest: str, stack: str = "") -> Json:
         """Name an image whose blobs were sent, and have the managers copy it.
+
+        `stack` is the stack for which the image was built, "" for an explicit push.
 
         Returns:
             The image, and the numbers of Managers, of complete Copies, and of Pending copies.
         """
         request = {"Name": name, "Digest": digest}
-        return self.request("POST", "/stackyard/images/push", body=request)
+        return self.request("POST", "/stackyard/images/push", {"stack": stack or None}, request)
 
     def node_images(self) -> list[Json]:
         """Return the number of images on each node, and of those that a prune would remove."""
