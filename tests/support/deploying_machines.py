@@ -32,7 +32,7 @@ _IMAGE_FILES = (
     "usr/share/nginx/html/index.html",
     "app/node_modules/left-pad",
 )
-_IDLE = ["/bin/sh", "-c", "trap 'exit 0' TERM INT; sleep 100000 & wait"]
+IDLE = ["/bin/sh", "-c", "trap 'exit 0' TERM INT; sleep 100000 & wait"]
 
 
 @dataclass
@@ -101,12 +101,9 @@ class Machine:
     def provide_images(self, names: Collection[str]) -> None:
         """Give all engines busybox under these names, as if they had pulled them."""
         with tempfile.NamedTemporaryFile() as file:
-            file.write(busybox_archive())
+            file.write(stand_in_archive())
             file.flush()
-            with tarfile.open(file.name, "a") as tar:
-                for name in _IMAGE_FILES:
-                    tar.addfile(tarfile.TarInfo(name), io.BytesIO())
-            settings = {"fromSrc": "-", "repo": STAND_IN, "changes": f"CMD {json.dumps(_IDLE)}"}
+            settings = {"fromSrc": "-", "repo": STAND_IN, "changes": f"CMD {json.dumps(IDLE)}"}
             for host in HOSTS:
                 with Path(file.name).open("rb") as content:
                     path = f"/images/create?{urlencode(settings)}"
@@ -150,6 +147,15 @@ class ComposeHost(Machine):
             )
             for one in self.cluster.lab.engine(MANAGER, "GET", f"/containers/json?{filters=!s}")
         ]
+
+
+def stand_in_archive() -> bytes:
+    """The files of the image that stands in for all images of the projects."""
+    archive = io.BytesIO(busybox_archive())
+    with tarfile.open(fileobj=archive, mode="a") as tar:
+        for name in _IMAGE_FILES:
+            tar.addfile(tarfile.TarInfo(name), io.BytesIO())
+    return archive.getvalue()
 
 
 @contextmanager
