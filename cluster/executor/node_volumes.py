@@ -41,7 +41,10 @@ MAX_VOLUMES: Final = 5000
 MAX_WRITERS: Final = 3
 WRITER_CHANGES: Final = 10
 WRITER_PERIOD_S: Final = 600.0
-"""At most `WRITER_CHANGES` are reported in this time, as each is a write to the managers' log."""
+"""At most `WRITER_CHANGES` are reported in this time, as each is a write to the managers' log.
+
+The end of a writer that a report has named is always reported, or the managers would warn of it.
+"""
 
 _SINCE_FILE: Final = "volumes-compared"  # empty; the time of its last change counts
 _ANONYMOUS: Final = re.compile("[0-9a-f]{64}")
@@ -73,6 +76,7 @@ class NodeVolumes:
         self._contents = VolumeContents()
         self._in_place: tuple[NodeVolume, ...] = ()  # those with a directory, as last listed
         self._writing: dict[str, _Writer] | None = None  # by container; events keep it current
+        self._listed_writers: frozenset[str] = frozenset()  # the names in the latest listing
         self._reported_at_s: deque[float] = deque(maxlen=WRITER_CHANGES)
 
     async def list(self) -> tuple[NodeVolume, ...]:
@@ -95,7 +99,9 @@ class NodeVolumes:
         self._in_place = tuple(one for one in volumes if one.directory)
         writing = await self._list_writers() if self._writing is None else self._writing
         writers = sorted(writing.values(), key=lambda one: one.name)
-        return fair_share(replace(one, writers=_writer_names(writers, one)) for one in volumes)
+        shown = fair_share(replace(one, writers=_writer_names(writers, one)) for one in volumes)
+        self._listed_writers = frozenset(name for one in shown for name in one.writers)
+        return shown
 
     async def watch(self, on_change: Callable[[], None]) -> NoReturn:
         """Call `on_change` for the changes that the engine knows nothing of, until cancelled."""
@@ -159,6 +165,8 @@ class NodeVolumes:
         after = writing.get(container)
         if after == before or not (self._is_shown(before) or self._is_shown(after)):
             return False
+        if after is None and before is not None and before.name in self._listed_writers:
+            return True
         return self._take_report_allowance()
 
     def _is_shown(self, writer: _Writer | None) -> bool:

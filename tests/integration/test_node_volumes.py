@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -9,7 +10,7 @@ from typing import Any
 import pytest
 
 from cluster.engine.engine import Engine
-from cluster.executor.node_volumes import NodeVolumes
+from cluster.executor.node_volumes import WRITER_CHANGES, NodeVolumes
 from cluster.executor.slot_volumes import SlotVolumes
 from cluster.features.volumes.node.steps import VolumeSteps
 from cluster.features.volumes.steps import Remove
@@ -60,6 +61,33 @@ async def test_writers_are_followed_with_one_listing(engine: RealEngine) -> None
     assert client.listings == 1
     engine.clear()
     engine.api("DELETE", "/volumes/followed")
+
+
+async def test_the_end_of_a_reported_writer_is_reported_after_any_number_of_changes(
+    engine: RealEngine,
+) -> None:
+    body = {"Image": engine.image, "Entrypoint": ["sleep", "300"]}
+    binds = {"HostConfig": {"Binds": ["kept:/data"]}}
+    engine.api("POST", "/containers/create?name=writer", body | binds)
+    async with Engine(engine.socket) as client:
+        volumes = NodeVolumes(client, SlotVolumes(client, "").adoptions)
+
+        async def next_report() -> tuple[str, ...]:
+            await asyncio.wait_for(anext(changes), 60)
+            return next(one.writers for one in await volumes.list() if one.name == "kept")
+
+        async with volumes.changes() as changes:
+            engine.api("POST", "/containers/writer/start")
+            assert await next_report() == ("writer",)
+            for number in range(WRITER_CHANGES - 1):  # these use up the allowance, as restarts do
+                engine.api(
+                    "POST", f"/containers/writer{number or ''}/rename?name=writer{number + 1}"
+                )
+                (name,) = await next_report()
+            engine.api("POST", f"/containers/{name}/kill")
+            assert await next_report() == (), "the stopped container is kept, and is no writer"
+    engine.clear()
+    engine.api("DELETE", "/volumes/kept")
 
 
 async def test_a_container_that_binds_the_directory_of_a_volume_is_its_writer(
