@@ -16,6 +16,7 @@ from cluster.model.stack import stack_of
 from cluster.model.volume import NodeVolume
 from cluster.model.volume_mounts import mounts_of
 from cluster.store.state import ClusterState
+from stack.engine_api.phrases import STOP_WRITERS
 from stack.engine_api.volume_options import VolumeSettings, difference, is_other_data
 
 _MOST_WRITERS = 3
@@ -58,7 +59,7 @@ def other_writers(state: ClusterState, spec: ServiceSpec) -> Iterator[tuple[Node
                 f"container {', '.join(names[:_MOST_WRITERS])} on {node.shown_name} uses volume "
                 f"{volume.name} for writing, and so does service {spec.name}"
             )
-            stop = f"run `docker stop {' '.join(names[:_MOST_WRITERS])}` there"
+            stop = f"{STOP_WRITERS}{' '.join(names[:_MOST_WRITERS])}` there"
             yield node, text, f"two writers can destroy a database: {stop}"
 
 

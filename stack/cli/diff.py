@@ -1,5 +1,6 @@
 """``stack diff`` and ``stack deploy --dry-run``: show what a deployment would change."""
 
+import functools
 import json
 import os
 from typing import Final
@@ -14,13 +15,14 @@ from stack.console.files import write_private
 from stack.console.image_options import ImageOptions, StackPinning, image_options
 from stack.console.option_groups import choice_option, text_option
 from stack.console.project import ProjectOptions, load_project, project_options
-from stack.console.terminal import say
+from stack.console.terminal import one_line, say
 from stack.deploy.differences import changes_of, text_lines
 from stack.deploy.path_table import check_take_overs
 from stack.deploy.plan import make_plan
 from stack.deploy.plan_file import plan_file
+from stack.deploy.running_compose import running_projects, unexplained
 from stack.deploy.stack_reader import read_stack
-from stack.deploy.trial import foreseen
+from stack.deploy.trial import foreseen, try_stack
 from stack.engine.client import EngineClient
 from stack.engine.payloads import node_name
 from stack.translate.object_names import stack_label
@@ -71,7 +73,8 @@ def diff(
     that are called password, token or the like.
     """
     if builds:
-        wanted = built_stack(api_client(ctx), project, stack, images, is_dry=True)
+        judge = functools.partial(try_stack, beside_compose=True)
+        wanted = built_stack(api_client(ctx), project, stack, images, is_dry=True, judge=judge)
     else:
         loaded = load_project(project, stack)
         wanted = deployable(loaded, lambda: api_client(ctx), strict=project.strict)
@@ -95,7 +98,7 @@ def show_differences(
     Raises:
         UsageError: `out` cannot be written.
     """
-    observed = read_stack(client, wanted, is_preview=not out)
+    observed = read_stack(client, wanted, is_preview=not out, beside_compose=True)
     images = msgspec.structs.replace(images, is_preview=not out)
     pinned = StackPinning(images, client).pinned(wanted, observed)
     check_take_overs(client, wanted)
@@ -105,9 +108,12 @@ def show_differences(
     changes = tuple(changes_of(all_steps, observed, tasks, names, prune=prune))
     unchangeable = (*observed.unchangeable, *observed.other_volumes)
     print_warnings(unchangeable)
+    projects = running_projects(client, wanted)
+    for running in projects:
+        say(f"note: {one_line(running.note())}", err=True)
     if not is_tried:
         steps = make_plan(pinned, observed, prune=prune)
-        print_warnings(foreseen(client, wanted, steps, prune=prune))
+        print_warnings(unexplained(foreseen(client, wanted, steps, prune=prune), projects))
     has_changes = bool(wanted.take_overs) or any(change.is_carried_out for change in changes)
     if form == "json":
         say(json.dumps([msgspec.to_builtins(change) for change in changes], indent=2))

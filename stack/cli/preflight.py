@@ -48,7 +48,8 @@ class Preflight(msgspec.Struct):
 
     def before_build(self, client: EngineClient, wanted: StackSpec) -> None:
         """Check a stack before its images are built; this includes all that the managers refuse."""
-        self._judge(client, wanted, *try_stack(client, wanted, prune=self.prune))
+        steps, verdict = try_stack(client, wanted, prune=self.prune, beside_compose=self.is_dry)
+        self._judge(client, wanted, steps, verdict)
 
     def before_changes(
         self, client: EngineClient, wanted: StackSpec, steps: Sequence[Step]

@@ -12,6 +12,7 @@ from stack.deploy.fixed_settings import other_modes, other_networks, other_volum
 from stack.deploy.former_stack import other_mounts, refuse_other_storage, refuse_second_stack
 from stack.deploy.plan import ObservedStack, Step
 from stack.deploy.progress import is_given_up
+from stack.deploy.running_compose import project_of
 from stack.engine.client import EngineClient
 from stack.engine.payloads import FileKind, Json, Named, Service, Task
 from stack.engine_api.backup_policy import BACKUPS_LABEL, KEEP_LABEL
@@ -62,6 +63,7 @@ class _TakenName(NamedTuple):
     name: str
     message: str
     is_local: bool  # the other network exists on one node only
+    is_of_compose: bool
 
 
 class MissingObject(StackError):
@@ -69,11 +71,17 @@ class MissingObject(StackError):
 
 
 def read_stack(
-    client: EngineClient, wanted: StackSpec, *, is_preview: bool = False
+    client: EngineClient,
+    wanted: StackSpec,
+    *,
+    is_preview: bool = False,
+    beside_compose: bool = False,
 ) -> ObservedStack:
     """Read the networks, secrets, configs and services of a stack, and its external objects.
 
-    An error names all objects that cannot be used, at their lines.
+    An error names all objects that cannot be used, at their lines. With `is_preview`, a local
+    network that has the name of a wanted one is only a warning. With `beside_compose`, such a
+    network is passed over if Compose has made it.
 
     Raises:
         MissingObject: an external network that a service joins cannot be used, or an external
@@ -102,9 +110,10 @@ def read_stack(
     for name in wanted.external_networks:
         with _collecting_unusable(unusable, "network", name):
             ids[name] = _external_network(client, name)
-    # A local network may belong to the Compose project that still runs, so a preview only warns.
     local: list[str] = []
     for taken in _taken_names(own - set(ids), client):
+        if taken.is_of_compose and beside_compose:
+            continue
         if taken.is_local and is_preview:
             local.append(taken.message)
         else:
@@ -324,7 +333,7 @@ def _taken_names(missing: Collection[str], client: EngineClient) -> Iterator[_Ta
         is_local = found.get("Scope") != "swarm"
         if is_local:
             text = taken_by_local_network(name, "the node that was asked")
-        yield _TakenName(name, text, is_local)
+        yield _TakenName(name, text, is_local, is_of_compose=bool(project_of(found)))
 
 
 def _predefined(wanted: StackSpec) -> set[str]:

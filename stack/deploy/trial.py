@@ -12,8 +12,10 @@ from stack.check.refusals import refusal_of
 from stack.deploy.apply import deployment_request, named_services
 from stack.deploy.file_versions import base_of
 from stack.deploy.plan import Step, make_plan, services_to_remove_first
+from stack.deploy.running_compose import RunningProject, running_projects, unexplained
 from stack.deploy.stack_reader import read_stack
 from stack.engine.client import EngineClient
+from stack.engine_api.phrases import LOCAL_NETWORK
 from stack.engine_api.rollout_rules import RolloutFailure
 from stack.errors import EngineError, StackError
 from stack.translate.stack_spec import StackSpec
@@ -44,16 +46,21 @@ class Verdict(msgspec.Struct, frozen=True):
 
 
 def try_stack(
-    client: EngineClient, wanted: StackSpec, *, prune: bool = True
+    client: EngineClient, wanted: StackSpec, *, prune: bool = True, beside_compose: bool = False
 ) -> tuple[list[Step], Verdict]:
     """Have the managers try the deployment of a stack; return its steps and their verdict.
+
+    With `beside_compose`, the verdict leaves out what a Compose project holds until the stack
+    replaces it (`stack.deploy.running_compose`).
 
     Raises:
         StackError: they would refuse it or a first fill, or an external object is missing.
     """
-    observed = read_stack(client, wanted)
+    observed = read_stack(client, wanted, beside_compose=beside_compose)
     steps = make_plan(wanted, observed, prune=prune)
     verdict = try_steps(client, wanted, steps, prune=prune)
+    if beside_compose:
+        verdict = _beside_compose(verdict, running_projects(client, wanted))
     if verdict.refusals:
         raise StackError("\n".join(verdict.refusals))
     if observed.unfilled:
@@ -61,6 +68,19 @@ def try_stack(
 
         check_fills(client, wanted, observed.unfilled, steps, prune=prune)
     return steps, verdict
+
+
+def _beside_compose(verdict: Verdict, projects: Sequence[RunningProject]) -> Verdict:
+    """Return a verdict without what the notes about Compose projects say.
+
+    A local network of the leader becomes a warning. Only the leader sees whether Compose made it.
+    """
+    local = [text for text in verdict.refusals if LOCAL_NETWORK.is_in(text)]
+    return msgspec.structs.replace(
+        verdict,
+        refusals=tuple(text for text in verdict.refusals if text not in local),
+        warnings=tuple(unexplained((*local, *verdict.warnings), projects)),
+    )
 
 
 def foreseen(

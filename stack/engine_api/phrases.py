@@ -33,6 +33,10 @@ class Phrase:
         """Whether a message ends with the phrase."""
         return message.endswith(self._known)
 
+    def after(self, message: str) -> str:
+        """Return what follows the phrase in a message; "" if the message does not have it."""
+        return next((message.partition(words)[2] for words in self._known if words in message), "")
+
 
 NOT_HEALTHY_YET: Final = Phrase("not healthy yet: ", released.NOT_HEALTHY_YET)
 """Begins the error of a task that is starting, before the output of its last failed check."""
@@ -63,6 +67,12 @@ RESTORE_COMMAND: Final = Phrase("`stack backup restore ", released.RESTORE_COMMA
 
 NOT_SHARED: Final = Phrase("do not share", released.NOT_SHARED)
 """In the managers' warning about replicas that each have a volume of their own."""
+
+LOCAL_NETWORK: Final = Phrase("already exists as a local network", released.LOCAL_NETWORK)
+"""In the refusal of a network whose name is taken on one engine."""
+
+STOP_WRITERS: Final = Phrase("run `docker stop ", released.STOP_WRITERS)
+"""In the managers' warning about plain containers that write to a volume, before their names."""
 
 CANNOT_ENCRYPT: Final = Phrase("cannot encrypt", released.CANNOT_ENCRYPT)
 """In the output of ``stack cluster init --encrypt`` on a host without WireGuard."""

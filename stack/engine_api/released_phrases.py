@@ -18,6 +18,8 @@ STILL_WRITES: Final = ("still writes to volume",)
 NETWORK_NAME_TAKEN: Final = ("network of that name already",)
 RESTORE_COMMAND: Final = ("`stack backup restore ", "`stack volume recover ")
 NOT_SHARED: Final = ("do not share",)
+LOCAL_NETWORK: Final = ("already exists as a local network",)
+STOP_WRITERS: Final = ("run `docker stop ",)
 CANNOT_ENCRYPT: Final = ("encrypt",)
 
 DISK_FULL: Final = "the disk has no room"
