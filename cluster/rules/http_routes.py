@@ -12,11 +12,8 @@ from cluster.model.units import MAX_PORT
 from cluster.rules.extensions import PLACE
 from cluster.rules.problem import Problem, shown
 from stack.engine_api.extensions import HttpRoute
-from stack.engine_api.proxy import MAX_LABELS, MAX_PATH_PARTS, PATH_PART
+from stack.engine_api.proxy import DOMAIN, MAX_LABELS, MAX_PATH_PARTS, PATH_PART, ROUTE_PATH
 
-_LABEL: Final = r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?"
-_NAME: Final = rf"(?=.{{,128}}$)(?:{_LABEL}\.){{1,{MAX_LABELS - 1}}}(?=[a-z]){_LABEL}"
-_PATH: Final = rf"(?:/(?!\.\.?(?:/|$)){PATH_PART}){{,{MAX_PATH_PARTS}}}"
 _MAX_ROUTES: Final = 100
 
 
@@ -46,12 +43,12 @@ def _why_unfit(spec: ServiceSpec, count: int) -> str:
 
 def _why_invalid(route: HttpRoute, earlier: set[str]) -> str:
     for name in (route.name, route.redirect or route.name):
-        if not re.fullmatch(_NAME, name):
+        if not re.fullmatch(DOMAIN, name):
             return (
                 f"{shown(name)} is not a domain like app.example.com: write 2 to {MAX_LABELS} "
                 "parts of a-z, 0-9 and '-', up to 128 characters; other letters as xn--…, no '*'"
             )
-    if not re.fullmatch(_PATH, route.path):
+    if not re.fullmatch(ROUTE_PATH, route.path):
         return f"{shown(route.path)} is not a path of up to {MAX_PATH_PARTS} parts like {PATH_PART}"
     if route.redirect and (route.port or route.redirect == route.name):
         return "a redirect leads to another domain, and has no port"

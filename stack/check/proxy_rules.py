@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from stack.check.project import Part, Project, ServicePart
 from stack.check.rule import Found, RuleTable, Severity
+from stack.check.traefik_routes import translated
 
 OF_STACKD = "/run/stackyard"  # the directory: a mounted socket is dead after stackd restarts
 _SOCKET = f"unix://{OF_STACKD}/stackd.sock"
@@ -131,6 +132,30 @@ def _proxy_network(project: Project) -> Found:
         elif proxy is _TRAEFIK and not is_named and unreached:
             text = f"Traefik may take the address in {unreached[0]}, which {proxy_name} is not in"
             yield service.at("networks"), text
+
+
+@RULES.add(
+    "traefik-route",
+    Severity.NOTE,
+    "Traefik rule that the built-in reverse proxy can serve",
+    "The built-in proxy reads no labels and has no middlewares. Its paths match whole segments, so "
+    "/api does not match /apis.",
+    "keep Traefik, or add the printed x-stack.http line; see docs/domains.md",
+)
+def _traefik_route(project: Project) -> Found:
+    for service in project.services:
+        part = service.deploy if _labels(service.deploy, _TRAEFIK) else service
+        if not _labels(part, _TRAEFIK) or _is_off(part) or service.below("x-stack").has("http"):
+            continue
+        found = translated(service, part, project.services)
+        if found is None:
+            continue
+        text = f"the built-in reverse proxy can replace Traefik's router {', '.join(found.routers)}"
+        if found.is_port_guessed:
+            text += " if the container listens on port 80"
+        if found.lost:
+            text += f", but that would lose {', '.join(found.lost)}"
+        yield part.at("labels"), text, f"keep Traefik, or give {service.name} this: {found.line}"
 
 
 def _served(project: Project) -> Iterator[tuple[ServicePart, Proxy]]:

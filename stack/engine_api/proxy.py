@@ -22,5 +22,10 @@ PATH_PART: Final = r"[A-Za-z0-9_~.-]{1,40}"
 MAX_LABELS: Final = 9
 MAX_PATH_PARTS: Final = 3
 
+_LABEL: Final = r"[a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?"
+DOMAIN: Final = rf"(?=.{{,128}}$)(?:{_LABEL}\.){{1,{MAX_LABELS - 1}}}(?=[a-z]){_LABEL}"
+ROUTE_PATH: Final = rf"(?:/(?!\.\.?(?:/|$)){PATH_PART}){{,{MAX_PATH_PARTS}}}"
+"""The patterns of the domains and paths that the proxy can serve."""
+
 PROBE_PATH: Final = "/.well-known/stackyard-entry"
 """On port 80 the proxy answers it with the cluster's ID."""

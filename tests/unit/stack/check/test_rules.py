@@ -86,6 +86,7 @@ FOUND = [  # rule, file, line
     ("proxy-provider", proxied(f"{TRAEFIK}, {STACKD}, {PINNED}, command: --providers.docker"), 4),
     ("proxy-provider", proxied(f"{TRAEFIK}, {STACKD}, {PINNED}, environment: [TRAEFIK_PROVIDERS_DOCKER=1]"), 4),
     ("proxy-port", web(f"deploy: {{labels: [{ROUTER}]}}"), 4),
+    ("traefik-route", web("labels: ['traefik.http.routers.web.rule=Host(`a.test`)']"), 4),
     ("proxy-network", proxied(CADDY, "networks: [back]", "deploy: {labels: [caddy=a]}"), 4),
     ("proxy-network", proxied(TRAEFIK, IN_TWO, ROUTED), 4),
     ("refused", web("cap_add:", "- NET_ADMIN", "- NET_ADMN"), 6),
