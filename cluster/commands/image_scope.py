@@ -2,47 +2,50 @@
 
 An image that an administrator has pushed is used by all stacks. One that was pushed with a deploy
 token is used only by the stacks of that token, so no other stack runs it in place of a public one.
-`token_scope` has the other limits of deploy tokens.
+`image_choice` chooses among the images that a stack may use. `token_scope` has the other limits of
+deploy tokens.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from fnmatch import fnmatchcase
 from functools import lru_cache
 
 from msgspec.structs import replace
 
+from cluster.commands.image_choice import ImageChoice, Purpose, choose_image
 from cluster.commands.service_actions import with_image
 from cluster.commands.token_scope import denied
 from cluster.errors import PermissionDenied
 from cluster.model.hooks import images_of
 from cluster.model.image_origin import repository
 from cluster.model.placement import Placement
-from cluster.model.pushed_image import PushedImage
+from cluster.model.pushed_image import Named, PushedImage
 from cluster.model.service import ServiceSpec
 from cluster.model.stack import plain_name, stack_of
 from cluster.model.token import DeployToken
 from cluster.store.state import ClusterState
+from stack.engine_api.built_images import run_name
 from stack.engine_api.proxy import STACK as ENTRY
 
-Named = Callable[[str], Iterable[PushedImage]]
-"""Returns the images that were pushed under a name."""
 
-
-def newest_for(
-    state: ClusterState, named: Named, image: str, stacks: Iterable[str]
-) -> PushedImage | None:
-    """Return the newest image pushed under a name that all of `stacks` may use.
+def choice_for(
+    state: ClusterState, named: Named, image: str, stacks: Iterable[str], purpose: Purpose
+) -> ImageChoice | None:
+    """Choose among the images pushed under a name that all of `stacks` may use.
 
     If the name has a digest, that image is returned only if its digest matches. `stacks` are names
     or the patterns of a token. "" stands for services of no stack.
     """
     digest = image.partition("@")[2]
     stacks = tuple(stacks)
-    found = [
-        one for one in named(image) if all(_is_usable_by(state, one, stack) for stack in stacks)
-    ]
-    newest = max(found, key=lambda one: one.pushed_at, default=None)
-    return None if newest is None or digest not in {"", newest.digest} else newest
+
+    def usable(name: str) -> list[PushedImage]:
+        return [
+            one for one in named(name) if all(_is_usable_by(state, one, stack) for stack in stacks)
+        ]
+
+    choice = choose_image(usable(image), purpose, usable(run_name(image)))
+    return None if choice is None or digest not in {"", choice.image.digest} else choice
 
 
 def pinned(
@@ -63,9 +66,11 @@ def pinned(
     is_unchanged = former is not None and former.image == spec.image
     if not spec.image or "@" in spec.image or is_unchanged:
         return spec
-    found = newest_for(state, named, spec.image, (stack_of(spec.labels),))
-    if found is None or not found.token:
+    stack = stack_of(spec.labels)
+    choice = choice_for(state, named, spec.image, (stack,), Purpose(stack))
+    if choice is None or not choice.image.token:
         return spec
+    found = choice.image
     if token is not None and not _own_stack_prefix(token, repository(found.name)):
         return spec
     spec = with_image(spec, found.digest, found.platforms)
@@ -73,6 +78,25 @@ def pinned(
     if not placement.platforms:
         placement = replace(placement, platforms=found.platforms)
     return replace(spec, task_template=replace(spec.task_template, placement=placement))
+
+
+def check_lookup(token: DeployToken, state: ClusterState, image: PushedImage) -> None:
+    """Check that a token may learn the digest of a pushed image, or raise PermissionDenied.
+
+    With the digest it can run the image. So an administrator's image must be named after the
+    token's stacks, or have been built for or deployed to one of them.
+    """
+    stacks = {one.stack for one in image.builds} | {one.stack for one in image.deployments}
+    if not image.token and any(map(token.covers, stacks - {""})):
+        return
+    name = repository(image.name)
+    if not image.token and not _own_stack_prefix(token, name):
+        way_out = (
+            f"write `image: {image.name}@DIGEST` with the digest that `stack image push` has "
+            "printed, or have an administrator deploy the stack once"
+        )
+        raise denied(token, f"use the pushed image {name}", way_out)
+    check_image_name(token, state, image.name)
 
 
 def check_image_name(token: DeployToken, state: ClusterState, image: str) -> None:

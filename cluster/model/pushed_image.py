@@ -7,7 +7,8 @@ its image by digest, which is all that must be agreed on.
 from __future__ import annotations
 
 import re
-from typing import Final
+from collections.abc import Callable, Iterable
+from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
@@ -27,6 +28,37 @@ _LONGEST_NAME: Final = 255  # without tag
 _PLATFORM: Final = re.compile(r"[a-z0-9_.-]{0,32}")
 _MOST_PLATFORMS: Final = 16
 _PREFIX: Final = "token "  # of the author, if it is a deploy token
+_MOST_STAMPS: Final = 100
+"""The builds, and the deployments, that a record keeps; managers send all records at once."""
+
+
+class ImageBuild(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """When an image was last pushed as a build for a stack; "" stands for an explicit push."""
+
+    stack: str = ""
+    at: Timestamp
+
+    @property
+    def key(self) -> tuple[str, ...]:
+        """What a later stamp must have in common with this one to replace it."""
+        return (self.stack,)
+
+
+class ImageDeployment(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """When a service got an image, or with `is_replaced` another image of the same name."""
+
+    stack: str
+    service: str
+    at: Timestamp
+    is_replaced: bool = False
+
+    @property
+    def key(self) -> tuple[str, ...]:
+        """What a later stamp must have in common with this one to replace it."""
+        return self.stack, self.service
+
+
+Stamp = TypeVar("Stamp", ImageBuild, ImageDeployment)
 
 
 class PushedImage(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -36,8 +68,11 @@ class PushedImage(ObjectStruct, frozen=True, kw_only=True, gc=False):
     them, because the token may be removed. Managers of older releases drop that member. Until a
     newer manager has added it again, `author` still names the token.
 
-    Records of several managers are merged by taking the later of both timestamps, and the stacks of
-    both, so that their order does not matter.
+    `builds` and `deployments` are the *stamps* from which `cluster.commands.image_choice` decides.
+    Managers of older releases drop them too. A push without a stamp counts as explicit.
+
+    Records of several managers are merged by taking the later of both timestamps, and the stacks
+    and latest stamps of both, so that their order does not matter.
     """
 
     name: str  # with tag, as `image_origin.tagged_name` writes it
@@ -48,6 +83,25 @@ class PushedImage(ObjectStruct, frozen=True, kw_only=True, gc=False):
     author: str = ""
     platforms: tuple[Platform, ...] = ()
     stacks: tuple[str, ...] = ()  # the token's patterns; empty if an administrator pushed it
+    builds: tuple[ImageBuild, ...] = ()
+    deployments: tuple[ImageDeployment, ...] = ()
+
+    @property
+    def last_built_for(self) -> str:
+        """The stack for which the last push was made, "" if that push was explicit."""
+        return next((one.stack for one in self.builds if one.at == self.pushed_at), "")
+
+    @property
+    def pushed_explicitly_at(self) -> Timestamp:
+        """When it was last pushed for no particular stack, 0 for never."""
+        if not self.last_built_for:
+            return self.pushed_at
+        return next((one.at for one in self.builds if not one.stack), Timestamp(0))
+
+    def pushed_for(self, stack: str) -> Timestamp:
+        """Return when it was last built for a stack or pushed explicitly, 0 for never."""
+        built_at = next((one.at for one in self.builds if one.stack == stack), Timestamp(0))
+        return max(built_at, self.pushed_explicitly_at)
 
     @property
     def token(self) -> str:
@@ -84,6 +138,10 @@ class PushedImage(ObjectStruct, frozen=True, kw_only=True, gc=False):
         return replace(self, name=name, platforms=platforms)
 
 
+Named = Callable[[str], Iterable[PushedImage]]
+"""Returns the images that were pushed under a name."""
+
+
 class ImageCopies(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """How many managers have a pushed image; `pending` are reachable and still fetch it.
 
@@ -102,6 +160,13 @@ class BlobState(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     received_bytes: int
     is_complete: bool = False
+
+
+def latest_stamps(stamps: Iterable[Stamp], after: int = 0) -> tuple[Stamp, ...]:
+    """Return the latest stamp of each key that is later than `after`, in a fixed order."""
+    in_order = sorted(stamps, key=lambda one: (one.at, one.key, repr(one)))
+    latest = {one.key: one for one in in_order if one.at > after}
+    return tuple(sorted(latest.values(), key=lambda one: (one.at, one.key))[-_MOST_STAMPS:])
 
 
 def stored_name(image: str, digest: str) -> str:

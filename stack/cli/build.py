@@ -7,10 +7,12 @@ up`` does. `stack.console.image_options` finds out which images these are.
 import os
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from functools import cache
 
 import click
 
 from stack.check.refusals import misnamed_images
+from stack.cli.built_images import Pushable, push_for_run, pushable_images, renamed_for_run
 from stack.cli.deployable import deployable
 from stack.compose.builds import Build, read_builds
 from stack.compose.loader import Loaded
@@ -34,10 +36,17 @@ from stack.translate.stack_spec import StackSpec
 @click.command()
 @click.argument("stack", required=False, default="")
 @project_options
-@click.option("--push", is_flag=True, help="Also push the images to the cluster.")
+@click.option(
+    "--push/--no-push",
+    default=None,
+    help="Fail unless all images are pushed to the cluster, or push none.",
+)
 @click.pass_context
-def build(ctx: click.Context, stack: str, *, project: ProjectOptions, push: bool) -> None:
+def build(ctx: click.Context, stack: str, *, project: ProjectOptions, push: bool | None) -> None:
     """Build the images of a compose project with the Docker Engine on this machine.
+
+    The images are pushed to the cluster, and the stack's next deployment uses them. A warning says
+    if that is not possible.
 
     Services with 'build:' and no 'image:' get the image STACK-SERVICE. Docker's client does the
     build. Set $STACK_BUILD_HOST to build on a different Docker Engine.
@@ -46,12 +55,17 @@ def build(ctx: click.Context, stack: str, *, project: ProjectOptions, push: bool
     if misnamed := "\n".join(misnamed_images(loaded.root)):
         raise ComposeError(misnamed)
     builds = loaded.builds
-    if not push:
+    connect = cache(lambda: api_client(ctx))
+    names = [one.image for one in builds]
+    pushable = Pushable(names if push else [], [])
+    if push is None and builds:
+        pushable = pushable_images(connect, loaded, names)
+    if pushable.images:
+        engine = _build_for(connect(), builds)
+        push_images(engine, connect(), pushable.images, show_progress, loaded.compose.name)
+    else:
         build_images(builds, find_local_engine(os.environ), show_progress)
-    elif builds:
-        client = api_client(ctx)
-        engine, names = _build_for(client, builds)
-        push_images(engine, client, names, show_progress)
+    print_warnings(pushable.warnings)
 
 
 def built_stack(
@@ -74,31 +88,33 @@ def built_stack(
     """
     loaded = load_project(project, stack, builds=True)
     wanted = deployable(loaded, lambda: client, strict=project.strict)
-    builds = _with_bases(loaded.builds, {full_image(image_of(one)) for one in wanted.services})
+    used = {full_image(image_of(one)) for one in wanted.services}
+    builds = _with_bases(loaded.builds, set(used))
     if not builds:
         return wanted
     judge(client, wanted)
-    engine, names = _build_for(client, builds)
+    names = [one.image for one in builds]
+    engine = _build_for(client, renamed_for_run(builds, used) if images.is_for_run else builds)
     if images.resolve != "never":
         local = [name for name in images_without_registry(wanted, names) if engine.has(name)]
         names += [name for name in local if _is_of_no_registry(client, name, wanted.name)]
+    if images.is_for_run:
+        return pin_images(wanted, push_for_run(engine, client, names, used, wanted.name))
     if is_dry:
         return pin_images(wanted, as_if_pushed(engine, client, names))
     if plan is not None:  # before the push, as later deployments take what was pushed last
         foreseen = pin_images(wanted, as_if_pushed(engine, client, names))
         observed = read_stack(client, foreseen)
         check_plan(plan, StackPinning(images, client).pinned(foreseen, observed), observed)
-    return pin_images(wanted, push_images(engine, client, names, show_progress))
+    return pin_images(wanted, push_images(engine, client, names, show_progress, wanted.name))
 
 
-def _build_for(client: EngineClient, builds: tuple[Build, ...]) -> tuple[LocalEngine, list[str]]:
-    """Check that the cluster accepts the images' names, then build the images.
-
-    Returns the local engine and the names of the built images.
-    """
+def _build_for(client: EngineClient, builds: tuple[Build, ...]) -> LocalEngine:
+    """Check that the cluster accepts the images' names, build the images, and return the engine."""
     check_server(client, [build.image for build in builds])
     endpoint = find_local_engine(os.environ)
-    return LocalEngine(endpoint), build_images(builds, endpoint, show_progress)
+    build_images(builds, endpoint, show_progress)
+    return LocalEngine(endpoint)
 
 
 def _is_of_no_registry(client: EngineClient, image: str, stack: str) -> bool:
@@ -113,7 +129,12 @@ def _is_of_no_registry(client: EngineClient, image: str, stack: str) -> bool:
 
 
 def supply_images(
-    client: EngineClient, loaded: Loaded, lacking: Mapping[str, Unbuilt], judge: Callable[[], None]
+    client: EngineClient,
+    loaded: Loaded,
+    lacking: Mapping[str, Unbuilt],
+    judge: Callable[[], None],
+    *,
+    is_for_run: bool = False,
 ) -> dict[str, Distribution]:
     """Build and push the images that the cluster lacks, and return their digests.
 
@@ -135,14 +156,18 @@ def supply_images(
         return {}
     judge()
     builds = read_builds(loaded.root, loaded.environment, lambda notice: print_warnings([notice]))
-    needed = _with_bases(builds, to_build)
+    needed = _with_bases(builds, set(to_build))
     for image in to_push:
         action = "built and pushed" if image in to_build else "pushed"
         show_progress(f"{wanted[image].text}: it is {action}")
-        if "/" in image and wanted[image].kind != "always":
+        if "/" in image and wanted[image].kind != "always" and not is_for_run:
             print_warnings([f"deployments now use the pushed {image} instead of pulling it"])
+    stack = loaded.compose.name
+    if is_for_run:
+        build_images(renamed_for_run(needed, to_build), engine.endpoint, show_progress)
+        return push_for_run(engine, client, to_push, to_build, stack)
     build_images(needed, engine.endpoint, show_progress)
-    return push_images(engine, client, to_push, show_progress)
+    return push_images(engine, client, to_push, show_progress, stack)
 
 
 def _without_unbuildable(

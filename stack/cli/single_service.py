@@ -23,7 +23,7 @@ from stack.translate.stack_spec import StackSpec
 def request_from_files(client: EngineClient, service: ServiceOfFiles) -> Json:
     """Return the request that would deploy only this service, and deploy what it depends on."""
     project = _project_of_only(service)
-    images = ImageOptions("always", service.sends_login)
+    images = ImageOptions("always", service.sends_login, is_for_run=True)
     loaded = load_project(project, "")
     if service.builds_image:
         wanted = built_stack(client, project, "", images, is_dry=False, judge=lambda *_: None)
@@ -36,7 +36,9 @@ def request_from_files(client: EngineClient, service: ServiceOfFiles) -> Json:
         raise StackError(f"{service.name} mounts a large directory: run 'stack up -d' first")
     create_paths(wanted)
     pinning = StackPinning(
-        images, client, lambda lacking: supply_images(client, loaded, lacking, lambda: None)
+        images,
+        client,
+        lambda lacking: supply_images(client, loaded, lacking, lambda: None, is_for_run=True),
     )
     pinned = pinning.pinned(wanted, observed)
     # Without the deployed services, the plan has the whole spec even if that has not changed.

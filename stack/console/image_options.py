@@ -10,6 +10,7 @@ from functools import cache
 import click
 import msgspec
 
+from stack.console.command_context import print_warnings
 from stack.console.option_groups import option_group
 from stack.console.project import report
 from stack.console.terminal import say
@@ -33,6 +34,7 @@ class ImageOptions(msgspec.Struct, frozen=True):
     is_preview: bool = False  # an image that is not built yet is no error
     may_build: bool = True  # images that the cluster lacks may be built
     stores: bool = False  # --store-images: lookups use logins, even if services get none
+    is_for_run: bool = False  # builds are for a one-off task, and no deployment takes them
 
     def logins(self, services: Iterable[Json]) -> dict[str, str]:
         """The encoded registry login of each service, by the service's name."""
@@ -58,7 +60,7 @@ class ImageOptions(msgspec.Struct, frozen=True):
         return pinned, logins.get(named["Name"], "")
 
     def report(self, resolved: image_digests.Resolved, printed: Collection[str]) -> None:
-        """Print the warnings that are not in `printed`.
+        """Print the warnings and remarks that are not in `printed`.
 
         Raises:
             StackError: an image has no digest.
@@ -72,6 +74,13 @@ class ImageOptions(msgspec.Struct, frozen=True):
         report((text for text in resolved.warnings if text not in printed), strict=self.strict)
         if refused:
             raise StackError("\n".join(refused))
+        for remark in resolved.remarks:
+            if remark.text in printed:
+                continue
+            if remark.is_warning:
+                print_warnings([remark.text])
+            else:
+                say(remark.text, err=True)
 
 
 Supply = Callable[[Mapping[str, image_digests.Unbuilt]], Mapping[str, image_digests.Distribution]]
@@ -113,8 +122,12 @@ class StackPinning:
             from stack.deploy.build import pin_images  # most deployments build nothing
 
             wanted = pin_images(wanted, self._supplied)
+        built = image_digests.buildable_images(wanted)
         if self._lookup is None:
-            self._lookup = cache(image_digests.registry_lookup(self._client, wanted.name))
+            lookup = image_digests.registry_lookup(
+                self._client, wanted.name, built, is_for_run=choice.is_for_run
+            )
+            self._lookup = cache(lookup)
         steps = tuple(step for spec in wanted.services for step in step_specs(spec))
         specs = (*wanted.services, *steps)
         known = {**observed.services, **observed_steps(observed.services.values())}
@@ -126,7 +139,7 @@ class StackPinning:
             choice.logins(specs),
             self._lookup,
             self._local,
-            image_digests.buildable_images(wanted),
+            built,
         )
         if resolved.unbuilt and self._supply is not None and not resolved.refused:
             self._supplied = self._supply(resolved.unbuilt)
@@ -135,7 +148,7 @@ class StackPinning:
         if choice.is_preview and choice.may_build:
             self._announce(resolved.unbuilt)
         choice.report(resolved, self._printed)
-        self._printed.update(resolved.warnings)
+        self._printed.update(resolved.warnings, (remark.text for remark in resolved.remarks))
         for line in image_digests.new_origins(
             wanted.name, specs, resolved.services, with_steps, self._pusher_of
         ):

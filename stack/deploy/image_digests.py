@@ -5,14 +5,14 @@ a known digest is kept with a warning.  An image without any known digest is ref
 manager's engine has it from no registry: images that users load on the nodes only have tags.
 
 An image comes from the user who pushed it to the cluster, or else from its registry; `new_origins`
-says where that has changed.
+says where that has changed. Among the images that were pushed under one name, the managers choose.
 
 This module matches text of registries and the Docker Engine.
 """
 
 import functools
 import threading
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from copy import deepcopy
 from typing import Literal
@@ -20,9 +20,11 @@ from typing import Literal
 import msgspec
 
 from stack.compose.tree import Mapping as Tree
+from stack.deploy.image_remarks import ImageRemark, remark_on
 from stack.deploy.plan import ObservedStack
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
+from stack.engine_api.built_images import Remark
 from stack.engine_api.login_advice import login_advice
 from stack.engine_api.well_known import IMAGE_LABEL
 from stack.errors import EngineError, EngineUnreachable, StackError
@@ -35,14 +37,22 @@ _CONTAINERD_STORE = ["driver-type", "io.containerd.snapshotter.v1"]
 _PARALLEL_LOOKUPS = 8
 _SSH_SESSION_S = 0.2  # about what further connections take to open
 _NO_SUCH_IMAGE = ("manifest unknown", "name unknown", ": not found")
+_BUILDING_POLICIES = ("never", "build")  # with these, a registry's image is not wanted
 
 
 class Distribution(msgspec.Struct, frozen=True):
-    """An image in its registry or the cluster: its digest, and for which platforms it is made."""
+    """An image in its registry or the cluster: its digest, and for which platforms it is made.
+
+    With `keeps_running` it is only for services that have no image of that name yet. The managers'
+    `remark` may be about an `other_stack`.
+    """
 
     digest: str
     platforms: tuple[Json, ...] = ()
     is_pushed: bool = False
+    keeps_running: bool = False
+    remark: Remark = ""
+    other_stack: str = ""
 
 
 LookupResult = Distribution | StackError
@@ -83,6 +93,7 @@ class Resolved(msgspec.Struct, frozen=True):
     warnings: tuple[str, ...]
     refused: tuple[str, ...] = ()
     unbuilt: Mapping[str, Unbuilt] = {}
+    remarks: tuple[ImageRemark, ...] = ()
 
 
 def resolve_images(
@@ -118,6 +129,7 @@ def resolve_images(
     warnings: list[str] = []
     refused: list[str] = []
     unbuilt = _always_built(services, built) if resolve != "never" else {}
+    remarks: list[ImageRemark] = []
     pinned = []
     for spec in services:
         query = queries.get(spec["Name"])
@@ -127,7 +139,10 @@ def resolve_images(
         if is_of_registry and build is not None and build.policy == "never":
             result = StackError("it is only built, not pulled")
         if isinstance(result, Distribution):
-            spec = with_digest(spec, result)  # noqa: PLW2901 - the same service
+            chosen, remark = _for_service(spec, result, observed)
+            if remark is not None and full_image(image_of(spec)) not in unbuilt:
+                remarks.append(remark)
+            spec = with_digest(spec, chosen)  # noqa: PLW2901 - the same service
         elif result is not None:
             known = _find_known_digest(spec, observed, local)
             image = image_of(spec)
@@ -145,34 +160,60 @@ def resolve_images(
                 spec = with_digest(spec, known.pin)  # noqa: PLW2901 - the same service
         pinned.append(spec)
     return Resolved(
-        tuple(pinned), tuple(dict.fromkeys(warnings)), tuple(dict.fromkeys(refused)), unbuilt
+        tuple(pinned),
+        tuple(dict.fromkeys(warnings)),
+        tuple(dict.fromkeys(refused)),
+        unbuilt,
+        tuple(dict.fromkeys(remarks)),
     )
 
 
 def buildable_images(wanted: StackSpec) -> dict[str, Buildable]:
+    """Return the images that a stack's services build, by their full names."""
+    return buildable_in(wanted.tree, wanted.name) if wanted.built_images and wanted.tree else {}
+
+
+def buildable_in(tree: Tree, stack: str) -> dict[str, Buildable]:
     """Return the images of services with a ``build``; one without ``image`` is never pulled."""
     found: dict[str, Buildable] = {}
-    tree = wanted.tree if wanted.built_images else None
-    for key, entry in tree.entries_at("services").items() if tree else ():
+    for key, entry in tree.entries_at("services").items():
         if isinstance(entry.value, Tree) and entry.value.map_at("build") is not None:
             image = entry.value.text_at("image")
             policy = entry.value.text_at("pull_policy")
-            if policy != "build" and image == f"{wanted.name}-{key}".lower():
+            if policy != "build" and image == f"{stack}-{key}".lower():
                 policy = "never"
             place = f"{entry.value.entries['build'].key_mark}: services.{key}.build"
             found.setdefault(full_image(image), Buildable(place, policy))
     return {image: one for image, one in found.items() if "@" not in image}
 
 
-def registry_lookup(client: EngineClient, stack: str) -> Lookup:
-    """Return a lookup for a stack, which opens another connection if that of `client` is busy."""
+def hides_registry(image: str, built: Mapping[str, Buildable], lookup: Lookup) -> bool:
+    """Whether a push of an image would replace one that deployments now get from a registry."""
+    build = built.get(full_image(image))
+    if build is None or build.policy in _BUILDING_POLICIES:
+        return False
+    found = lookup(image, "")
+    if isinstance(found, Distribution):
+        return not found.is_pushed
+    return not _may_push(image, build, found)
+
+
+def registry_lookup(
+    client: EngineClient, stack: str, built: Collection[str] = (), *, is_for_run: bool = False
+) -> Lookup:
+    """Return a lookup for a stack, which opens another connection if that of `client` is busy.
+
+    `built` are the full names of the images that the stack's files can build.
+    """
     turn = threading.Lock()
 
     def lookup(image: str, login: str) -> LookupResult:
         has_turn = turn.acquire(timeout=_SSH_SESSION_S if client.endpoint.scheme == "ssh" else 0)
         try:
             with client.another() as other:
-                result = (client if has_turn else other).distribution(image, login, stack)
+                result = (client if has_turn else other).distribution(
+                    image, login, stack, is_built=full_image(image) in built, is_for_run=is_for_run
+                )
             digest = result["Descriptor"]["digest"]
         except StackError as error:
             is_late = isinstance(error.__context__, TimeoutError)
@@ -189,7 +230,14 @@ def registry_lookup(client: EngineClient, stack: str) -> Lookup:
             for known in result.get("Platforms") or ()
         )
         known = tuple(one for one in platforms if one["Architecture"])
-        return Distribution(digest, known, is_pushed=bool(result.get("IsPushed")))
+        return Distribution(
+            digest,
+            known,
+            is_pushed=bool(result.get("IsPushed")),
+            keeps_running=bool(result.get("KeepsRunning")),
+            remark=result.get("Remark", ""),
+            other_stack=result.get("OtherStack", ""),
+        )
 
     return lookup
 
@@ -290,6 +338,26 @@ def with_digest(spec: Json, known: Distribution) -> Json:
     return spec
 
 
+def _for_service(
+    spec: Json, found: Distribution, observed: ObservedStack
+) -> tuple[Distribution, ImageRemark | None]:
+    """Return the image that one service gets from a lookup, and what to say about that."""
+    image = image_of(spec)
+    current = observed.services.get(spec["Name"])
+    running = _digest_of(current["Spec"], image) if current else ""
+    is_new = running != found.digest
+    if current is None or not (found.keeps_running and running and is_new):
+        return found, remark_on(image, found.remark, found.other_stack, is_new=is_new)
+    kind = "newer of other stack" if found.remark == "taken from other stack" else found.remark
+    kept = Distribution(running, _platforms_of(current["Spec"]))
+    return kept, remark_on(image, kind, found.other_stack, is_new=False)
+
+
+def _platforms_of(spec: Json) -> tuple[Json, ...]:
+    placement = spec["TaskTemplate"].get("Placement") or {}
+    return tuple(placement.get("Platforms") or ())
+
+
 class _Known(msgspec.Struct, frozen=True):
     """What is known of an image for which the registry returned no digest."""
 
@@ -351,8 +419,7 @@ def _find_known_digest(spec: Json, observed: ObservedStack, local: Local) -> _Kn
         return _Known()
     if len(set(running.values())) == 1:
         name, digest = next(iter(running.items()))
-        placement = observed.services[name]["Spec"]["TaskTemplate"].get("Placement") or {}
-        pin = Distribution(digest, tuple(placement.get("Platforms") or ()))
+        pin = Distribution(digest, _platforms_of(observed.services[name]["Spec"]))
         return _Known(f": using {digest}, with which {name} runs", pin)
     local_digests = local(image)
     if local_digests is None:
@@ -384,7 +451,7 @@ def _may_push(image: str, build: Buildable, reason: StackError) -> bool:
     It may not if a named registry might have the image, as the pushed one would hide that.
     """
     is_absent = any(sign in str(reason).lower() for sign in _NO_SUCH_IMAGE)
-    return is_absent or build.policy in {"never", "build"} or not has_registry(image)
+    return is_absent or build.policy in _BUILDING_POLICIES or not has_registry(image)
 
 
 def _is_run(image: str, observed: ObservedStack) -> bool:

@@ -15,17 +15,21 @@ from aiohttp import web
 from cluster.api.context import RequestContext
 from cluster.api.error_response import json_response, raw_json_response
 from cluster.api.passthrough import pass_through
+from cluster.api.query import strict_flag
 from cluster.api.request import ApiRequest
 from cluster.api.routing import NOT_AUDITED, Routes
 from cluster.api.versions import OLDEST
-from cluster.commands.image_scope import check_image_name, newest_for
+from cluster.commands.image_choice import ImageChoice, Purpose
+from cluster.commands.image_scope import check_lookup, choice_for
 from cluster.commands.token_scope import denied
 from cluster.errors import NotFound, NotManager
 from cluster.model.image_origin import image_origin, origin_source, registry_host, tagged_name
 from cluster.model.placement import Platform
 from cluster.model.pushed_image import PushedImage
+from cluster.model.spec_struct import Json, kept
 from cluster.model.token import DeployToken
 from cluster.store.state import ClusterState
+from stack.engine_api.built_images import run_name
 from stack.engine_api.well_known import REGISTRY_AUTH_HEADER
 
 ROUTES = Routes()
@@ -38,7 +42,8 @@ async def digest(api: RequestContext, request: ApiRequest) -> web.StreamResponse
     """Return the digest of a pushed image, or let the local engine query a registry for it.
 
     With ``stack``, a pushed image must be usable by that stack. Otherwise it must be usable by all
-    stacks that the caller may deploy.
+    stacks that the caller may deploy. ``built`` says that the stack's files can build the image,
+    and ``run`` that it is for a one-off task; see `cluster.commands.image_choice`.
 
     Raises:
         PermissionDenied: for a deploy token: the pushed image may belong to another stack, or the
@@ -46,10 +51,13 @@ async def digest(api: RequestContext, request: ApiRequest) -> web.StreamResponse
     """
     image = request.parameters["image"]
     token = api.caller.token
-    if (pushed := _usable_pushed_image(api, image, request.query.get("stack", ""))) is not None:
-        descriptor = {"digest": pushed.digest, "size": pushed.size_bytes}
-        platforms = [{"architecture": one.architecture, "os": one.os} for one in pushed.platforms]
-        return json_response({"Descriptor": descriptor, "Platforms": platforms, "IsPushed": True})
+    purpose = Purpose(
+        stack=request.query.get("stack", ""),
+        is_built=strict_flag(request.query, "built"),
+        is_run=strict_flag(request.query, "run"),
+    )
+    if (choice := _chosen_image(api, image, purpose)) is not None:
+        return json_response(_choice_json(choice, token))
     login = request.http.headers.get(REGISTRY_AUTH_HEADER, "")
     if token is not None:
         check_registry(token, api.state, image)
@@ -88,7 +96,8 @@ async def newest_image(
         PermissionDenied: as for `digest`.
     """
     token = api.caller.token
-    if (pushed := _usable_pushed_image(api, image, stack)) is not None:
+    if (choice := _chosen_image(api, image, Purpose(stack))) is not None:
+        pushed = choice.image
         return NewestImage(pushed.digest, tuple(p for p in pushed.platforms if p.architecture))
     if token is not None:
         check_registry(token, api.state, image)
@@ -121,19 +130,36 @@ def _pushed_under_name(api: RequestContext, image: str) -> tuple[PushedImage, ..
         return ()
 
 
-def _usable_pushed_image(api: RequestContext, image: str, stack: str) -> PushedImage | None:
-    """Return the newest pushed image of this name that the stack, or else the caller, may use."""
+def _chosen_image(api: RequestContext, image: str, purpose: Purpose) -> ImageChoice | None:
+    """Choose among the pushed images of this name that the stack, or else the caller, may use."""
     token = api.caller.token
-    if not _pushed_under_name(api, image):
+    stack = purpose.stack
+    if not _pushed_under_name(api, image) and not _pushed_under_name(api, run_name(image)):
         return None
     state = api.node.replica().view()
     if token is not None and stack and not token.covers(stack):
         raise denied(token, f"look up images of stack {stack}")
     stacks = (stack,) if stack or token is None else token.stacks
-    found = newest_for(state, api.node.manager().pushed_images, image, stacks)
-    if found is not None and token is not None:
-        check_image_name(token, state, image)
-    return found
+    choice = choice_for(state, api.node.manager().pushed_images, image, stacks, purpose)
+    if choice is not None and token is not None:
+        check_lookup(token, state, choice.image)
+    return choice
+
+
+def _choice_json(choice: ImageChoice, token: DeployToken | None) -> Json:
+    """Show a chosen image as a registry's; a deploy token learns no name of another stack."""
+    pushed = choice.image
+    may_name_stack = token is None or token.covers(choice.other_stack)
+    return {
+        "Descriptor": {"digest": pushed.digest, "size": pushed.size_bytes},
+        "Platforms": [{"architecture": one.architecture, "os": one.os} for one in pushed.platforms],
+        "IsPushed": True,
+        **kept(
+            KeepsRunning=choice.keeps_running,
+            Remark=choice.remark,
+            OtherStack=choice.other_stack if may_name_stack else "",
+        ),
+    }
 
 
 @TOKEN_ROUTES.add("GET", "/images/{image}/json", owner="node", tokens="engine")

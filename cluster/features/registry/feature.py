@@ -10,6 +10,7 @@ from cluster.features.registry import routes
 from cluster.features.registry.blob_source import BlobSource
 from cluster.features.registry.leader import NodeImages
 from cluster.features.registry.node import PullRegistry
+from cluster.features.registry.storage.deployments import follow_deployments
 from cluster.features.registry.storage.image_store import ImageStore
 from cluster.features.registry.storage.replication import ImageReplication
 from cluster.metrics import of_managers
@@ -25,9 +26,13 @@ def _on_manager(manager: ManagerContext) -> None:
     async def add_metrics(page: MetricsPage) -> None:
         page.add(of_managers.PUSHED_IMAGES, sum(not one.is_packs for one in images.images))
 
+    async def record_deployments() -> None:
+        await follow_deployments(manager.store, files)
+
     manager.add(images).serve_on(manager.server)
     manager.add(NodeImages(manager.store, manager.dispatcher, manager.new_id))
     manager.loops.append(images.run)
+    manager.loops.append(record_deployments)
     manager.metrics.append(add_metrics)
     manager.pushed_images.provide(images.named)
     manager.served_digests.provide(images.served_digests)

@@ -25,6 +25,8 @@ from cluster.api.request import ApiRequest
 from cluster.api.routes.images import ask_registry
 from cluster.api.routing import NOT_AUDITED, Routes
 from cluster.commands.image_scope import check_push, owner_of_image, stacks_of_image
+from cluster.commands.stack_revisions import check_stack_name
+from cluster.commands.token_scope import denied
 from cluster.errors import ClusterError, InvalidArgument
 from cluster.features.registry.leader import NodeImages
 from cluster.features.registry.storage.replication import ImageReplication, used_images
@@ -124,9 +126,12 @@ async def write_blob(api: RequestContext, request: ApiRequest) -> web.StreamResp
 async def push(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Name an image whose blobs are here, and bring it to the other managers.
 
+    With ``stack``, the image was built for that stack. Otherwise the push is explicit.
+
     Raises:
-        InvalidArgument: it is no name of an image.
-        PermissionDenied: the caller's deploy token does not cover the name, or has too many.
+        InvalidArgument: it is no name of an image, or of a stack.
+        PermissionDenied: the caller's deploy token does not cover the name or the stack, or has
+            too many images.
     """
     images = api.node.part(ImageReplication)
     wanted = decode_body(await request.body(), _PushBody)
@@ -143,7 +148,8 @@ async def push(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     token = api.caller.token
     before = images.images
     stacks = () if token is None else token.stacks
-    result = await api.run_to_completion(images.push(name, wanted.digest, who, stacks))
+    built_for = _stack_of_build(api, request)
+    result = await api.run_to_completion(images.push(name, wanted.digest, who, stacks, built_for))
     pushed = result.image
     former = [
         image for image in before if image.name == pushed.name and image.token == pushed.token
@@ -235,6 +241,17 @@ def _check_name(api: RequestContext, name: str) -> None:
         state = api.node.replica().view()
         images = api.node.part(ImageReplication).images
         check_push(api.caller.token, state, images, name)
+
+
+def _stack_of_build(api: RequestContext, request: ApiRequest) -> str:
+    """Return the stack for which a pushed image was built, "" for none."""
+    stack = request.query.get("stack", "")
+    token = api.caller.token
+    if stack:
+        check_stack_name(stack)
+    if stack and token is not None and not token.covers(stack):
+        raise denied(token, f"push images for stack {stack}")
+    return stack
 
 
 def _sender(api: RequestContext, request: ApiRequest) -> tuple[str, str]:

@@ -142,9 +142,15 @@ def check_server(client: EngineClient, images: Iterable[str]) -> None:
 
 
 def push_images(
-    engine: LocalEngine, client: EngineClient, images: list[str], notify: Callable[[str], None]
+    engine: LocalEngine,
+    client: EngineClient,
+    images: list[str],
+    notify: Callable[[str], None],
+    stack: str = "",
 ) -> dict[str, Distribution]:
     """Push images of a local engine to the cluster; returns them by the given name.
+
+    With `stack` they count as built for that stack, and otherwise as pushed for all stacks.
 
     Raises:
         UsageError: the engine does not have an image.
@@ -161,7 +167,7 @@ def push_images(
         for image in images:
             before = sender.sent_bytes
             digest = digest_of(source.send(image))
-            found = name_image(client, image, digest, notify)
+            found = name_image(client, image, digest, notify, stack=stack)
             notify(f"{image}{PUSHED}{format_size(sender.sent_bytes - before)} sent")
             pushed[image] = Distribution(digest, tuple(found.get("Platforms") or ()))
     return pushed
@@ -196,16 +202,22 @@ def _platforms(engine: LocalEngine, image: str, manifest: bytes) -> tuple[Json, 
 
 
 def name_image(
-    client: EngineClient, image: str, digest: str, notify: Callable[[str], None], shown: str = ""
+    client: EngineClient,
+    image: str,
+    digest: str,
+    notify: Callable[[str], None],
+    shown: str = "",
+    *,
+    stack: str = "",
 ) -> Json:
     """Name the image, and wait until a majority of the managers has it.
 
-    Warnings call it `shown`, if that is given.
+    Warnings call it `shown`, if that is given. `stack` is as for `push_images`.
     """
     shown = shown or image
     deadline_s = time.monotonic() + COPY_FOR_S
     while True:
-        found = _retrying(lambda: client.push_image(image, digest))
+        found = _retrying(lambda: client.push_image(image, digest, stack))
         if found["Copies"] * 2 > found["Managers"]:
             for warning in found.get("Warnings") or ():
                 notify(f"warning: {shown}: {warning}")

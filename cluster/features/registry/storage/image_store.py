@@ -22,11 +22,11 @@ from cluster.durable_files import replace_file
 from cluster.errors import FailedPrecondition, InvalidArgument
 from cluster.features.registry.storage import image_blobs
 from cluster.features.registry.storage.blob_files import BlobFiles, NoSpace
-from cluster.features.registry.storage.push_quota import PushQuota, check_images
+from cluster.features.registry.storage.push_quota import MOST_RECORD_BYTES, PushQuota, check_images
 from cluster.log import log
 from cluster.model.image_origin import tagged_name
 from cluster.model.placement import Platform
-from cluster.model.pushed_image import BlobState, PushedImage
+from cluster.model.pushed_image import BlobState, ImageBuild, PushedImage, latest_stamps
 from cluster.model.units import SECOND_NS, Timestamp
 
 RECORDS_FILE: Final = "images.json"
@@ -93,6 +93,11 @@ class ImageStore:
     def images(self) -> tuple[PushedImage, ...]:
         """All records, also those of removed images."""
         return tuple(self._images.values())
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the records have reached the size up to which deploy tokens may add to them."""
+        return self._record_bytes >= MOST_RECORD_BYTES
 
     def named(self, image: str) -> tuple[PushedImage, ...]:
         """Return the images that were pushed under a name, and are kept."""
@@ -203,9 +208,18 @@ class ImageStore:
         return await loop.run_in_executor(self._threads, self._files.read, digest, offset, limit)
 
     async def add(
-        self, image: str, digest: str, author: str, stacks: tuple[str, ...] = (), only: Only = ()
+        self,
+        image: str,
+        digest: str,
+        author: str,
+        stacks: tuple[str, ...] = (),
+        only: Only = (),
+        *,
+        built_for: str = "",
     ) -> PushedImage:
         """Record that a complete image was pushed under a name; see `PushedImage`.
+
+        `built_for` is the stack whose project has built it, "" for an explicit push.
 
         Raises:
             FailedPrecondition: a blob is missing, or the disk is full.
@@ -227,6 +241,8 @@ class ImageStore:
             ).cleaned()
             if pushed.is_stored:
                 pushed = msgspec.structs.replace(pushed, platforms=only)
+            if built_for:
+                pushed = _as_build(pushed, built_for, self._images.get(_key(pushed)))
             if pushed.token and _key(pushed) not in self._images:
                 check_images(pushed.token, self._images.values(), self._record_bytes)
             await self.merge((pushed,))
@@ -239,6 +255,11 @@ class ImageStore:
         Raises:
             FailedPrecondition: they cannot be stored.
         """
+        self.merge_unsaved(images)
+        await self._save()
+
+    def merge_unsaved(self, images: Iterable[PushedImage]) -> None:
+        """Add records in memory; the next `merge` stores them."""
         merged = dict(self._images)
         for sent in images:
             if sent == merged.get(_key(sent)):
@@ -248,7 +269,6 @@ class ImageStore:
             known = merged.get(_key(record))
             merged[_key(record)] = record if known is None else _merged(known, record)
         self._images = _without_forgotten(merged, self._clock.now())
-        await self._save()
 
     async def blobs_of(self, digest: str, only: Collection[Platform] = ()) -> image_blobs.Blobs:
         """Find the blobs of an image; see `image_blobs`."""
@@ -359,11 +379,22 @@ def _key(image: PushedImage) -> _Key:
     return image.name, image.digest, image.token
 
 
+def _as_build(pushed: PushedImage, stack: str, known: PushedImage | None) -> PushedImage:
+    """Stamp a push as a build, and keep the time of an earlier explicit push of the same image."""
+    builds = [ImageBuild(stack=stack, at=pushed.pushed_at)]
+    if known is not None and known.pushed_explicitly_at < pushed.pushed_at:
+        builds.append(ImageBuild(at=known.pushed_explicitly_at))
+    return msgspec.structs.replace(pushed, builds=latest_stamps(builds))
+
+
 def _merged(record: PushedImage, other: PushedImage) -> PushedImage:
     newer = max(record, other, key=lambda image: (image.pushed_at, image.size_bytes, image.author))
+    removed_at = max(record.removed_at, other.removed_at)
     return msgspec.structs.replace(
         newer,
-        removed_at=max(record.removed_at, other.removed_at),
+        removed_at=removed_at,
+        builds=latest_stamps((*record.builds, *other.builds), removed_at),
+        deployments=latest_stamps((*record.deployments, *other.deployments), removed_at),
         stacks=tuple(sorted({*record.stacks, *other.stacks})),
     )
 

@@ -141,11 +141,16 @@ class ImageReplication:
         return {digest for digest, only in kept.items() if not only or (needed and needed <= only)}
 
     async def push(
-        self, image: str, digest: str, author: str, stacks: tuple[str, ...] = ()
+        self,
+        image: str,
+        digest: str,
+        author: str,
+        stacks: tuple[str, ...] = (),
+        built_for: str = "",
     ) -> ImageCopies:
         """Name an image whose blobs are here, and bring it to the other managers."""
         only = self.node_platforms() if image == stored_name(image, digest) else ()
-        pushed = await self.files.add(image, digest, author, stacks, only)
+        pushed = await self.files.add(image, digest, author, stacks, only, built_for=built_for)
         others = self._others()
         responses = await self._exchange_with_all()
         complete = sum(digest not in response.incomplete for response in responses.values())

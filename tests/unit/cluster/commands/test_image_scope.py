@@ -7,10 +7,10 @@ from collections.abc import Iterator
 import pytest
 from msgspec.structs import replace
 
+from cluster.commands.image_choice import Purpose
 from cluster.commands.image_scope import (
-    Named,
     check_push,
-    newest_for,
+    choice_for,
     owner_of_image,
     pinned,
     stacks_of_image,
@@ -20,7 +20,7 @@ from cluster.model.ids import TokenId
 from cluster.model.image_origin import tagged_name
 from cluster.model.meta import Meta
 from cluster.model.placement import Platform
-from cluster.model.pushed_image import PushedImage
+from cluster.model.pushed_image import Named, PushedImage
 from cluster.model.service import ReplicatedMode, ServiceMode, ServiceSpec, TaskExtensions
 from cluster.model.token import DeployToken
 from cluster.model.units import Timestamp
@@ -75,6 +75,13 @@ def image_of(wanted: ServiceSpec) -> str:
 def among(*images: PushedImage) -> Named:
     """A lookup in these images."""
     return lambda image: [one for one in images if one.name == tagged_name(image)]
+
+
+def newest_for(
+    state: ClusterState, named: Named, image: str, stacks: tuple[str, ...]
+) -> PushedImage | None:
+    choice = choice_for(state, named, image, stacks, Purpose())
+    return choice.image if choice else None
 
 
 ADMIN = "user root"

@@ -23,7 +23,7 @@ def done(cli: Cli, monkeypatch: pytest.MonkeyPatch) -> list[str]:
     def build(builds: Any, *_: Any) -> None:
         done.extend(f"build {one.service}" for one in builds)
 
-    def push(_engine: Any, _client: Any, images: list[str], _notify: Any) -> Any:
+    def push(_engine: Any, _client: Any, images: list[str], *_: Any) -> Any:
         done.extend(f"push {one}" for one in images)
         return dict.fromkeys(images, Distribution(DIGEST))
 
