@@ -25,6 +25,7 @@ from cluster.model.stack import plain_name, stack_of
 from cluster.model.token import DeployToken
 from cluster.store.state import ClusterState
 from stack.engine_api.built_images import run_name
+from stack.engine_api.phrases import USE_PUSHED_IMAGE
 from stack.engine_api.proxy import STACK as ENTRY
 
 
@@ -95,7 +96,7 @@ def check_lookup(token: DeployToken, state: ClusterState, image: PushedImage) ->
             f"write `image: {image.name}@DIGEST` with the digest that `stack image push` has "
             "printed, or have an administrator deploy the stack once"
         )
-        raise denied(token, f"use the pushed image {name}", way_out)
+        raise denied(token, f"{USE_PUSHED_IMAGE} {name}", way_out)
     check_image_name(token, state, image.name)
 
 
@@ -111,7 +112,7 @@ def check_image_name(token: DeployToken, state: ClusterState, image: str) -> Non
         way_out = (
             "its name has to begin with that of the stack (leave `image:` out beside `build:`)"
         )
-        raise denied(token, f"use the pushed image {name}", way_out)
+        raise denied(token, f"{USE_PUSHED_IMAGE} {name}", way_out)
     if len(own) < len(owner_of_image(state, name)):
         raise _other_stack_error(token, name)
 
@@ -203,5 +204,5 @@ def _other_stack_error(token: DeployToken, name: str) -> PermissionDenied:
     other = f"{own}/{name[len(own) + 1 :] or 'app'}"
     if other == name:
         other = f"{name}-{own}"
-    what = f"use the pushed image {name}"
+    what = f"{USE_PUSHED_IMAGE} {name}"
     return denied(token, what, f"it may belong to another stack; use `image: {other}`")

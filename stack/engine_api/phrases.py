@@ -74,6 +74,9 @@ LOCAL_NETWORK: Final = Phrase("already exists as a local network", released.LOCA
 STOP_WRITERS: Final = Phrase("run `docker stop ", released.STOP_WRITERS)
 """In the managers' warning about plain containers that write to a volume, before their names."""
 
+USE_PUSHED_IMAGE: Final = Phrase("use the pushed image", released.USE_PUSHED_IMAGE)
+"""In the managers' refusal to tell a deploy token the digest of an image, before its name."""
+
 CANNOT_ENCRYPT: Final = Phrase("cannot encrypt", released.CANNOT_ENCRYPT)
 """In the output of ``stack cluster init --encrypt`` on a host without WireGuard."""
 

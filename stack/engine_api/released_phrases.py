@@ -20,6 +20,7 @@ RESTORE_COMMAND: Final = ("`stack backup restore ", "`stack volume recover ")
 NOT_SHARED: Final = ("do not share",)
 LOCAL_NETWORK: Final = ("already exists as a local network",)
 STOP_WRITERS: Final = ("run `docker stop ",)
+USE_PUSHED_IMAGE: Final = ("use the pushed image",)
 CANNOT_ENCRYPT: Final = ("encrypt",)
 
 DISK_FULL: Final = "the disk has no room"

@@ -11,14 +11,21 @@ from typing import NamedTuple
 
 import click
 
+from stack.console.command_context import print_warnings
 from stack.console.project import ProjectOptions
 from stack.console.project_choice import root_option, stack_here
 from stack.console.service_names import find_service, namesakes, service_called
+from stack.deploy.image_digests import Distribution, image_of, pusher_lookup, registry_lookup
 from stack.deploy.stopping import start_spec
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Service
 from stack.engine_api.extensions import dependencies_of
-from stack.engine_api.well_known import STOPPED_CONSTRAINT, STOPPED_LABEL
+from stack.engine_api.well_known import (
+    IMAGE_LABEL,
+    NAMESPACE_LABEL,
+    STOPPED_CONSTRAINT,
+    STOPPED_LABEL,
+)
 from stack.errors import UsageError
 
 
@@ -58,6 +65,7 @@ def run_request(
     found = None if needs_files else _deployed_service(client, services, service, stack)
     if found:
         start_spec(found["Spec"])
+        _warn_of_newer_image(client, found["Spec"])
         request: Json = {"Services": [{"ID": found["ID"], "Spec": found["Spec"]}]}
     else:
         from_files: FromFiles = click.get_current_context().obj
@@ -118,6 +126,19 @@ def _deployed_service(
         choices = f"{' or '.join(others)}, or 'stack -p {stack} run' for a new stack"
         raise UsageError(f"stack {stack} is not deployed: write {choices}")
     return None
+
+
+def _warn_of_newer_image(client: EngineClient, spec: Json) -> None:
+    """Warn if the next deployment would replace the service's pushed image, as after a build."""
+    image, _, digest = image_of(spec).partition("@")
+    labels = spec.get("Labels") or {}
+    is_pinned_by_user = "@" in labels.get(IMAGE_LABEL, "")
+    if not digest or is_pinned_by_user or not pusher_lookup(client)(digest):
+        return
+    found = registry_lookup(client, labels.get(NAMESPACE_LABEL, ""))(image, "")
+    if isinstance(found, Distribution) and found.digest != digest and not found.keeps_running:
+        advice = "add --build to run your present source, or deploy first"
+        print_warnings([f"the command uses the deployed {image}, not the newer one: {advice}"])
 
 
 def _is_stopped(spec: Json) -> bool:
