@@ -9,6 +9,7 @@ from cluster.errors import NotFound, Unavailable
 from cluster.model.ids import ConfigId, SecretId, ServiceId
 from cluster.model.registry_login import RegistryAuth
 from cluster.model.secrets_configs import Config, ConfigSpec, Secret, SecretSpec
+from cluster.model.units import Timestamp
 from cluster.rpc.messages import AssignmentsMessage
 
 
@@ -55,6 +56,10 @@ class TaskDependencies:
         if config is None:
             raise self._missing(f"config {name}")
         return config.spec
+
+    def created_at(self, file_id: SecretId | ConfigId) -> Timestamp:
+        file = self._secrets.get(SecretId(file_id)) or self._configs.get(ConfigId(file_id))
+        return file.meta.created_at if file is not None else Timestamp(0)
 
     def registry_auth(self, service_id: ServiceId) -> RegistryAuth | None:
         if not self._is_complete:

@@ -78,6 +78,8 @@ def create_payload(
             Healthcheck=_healthcheck(task, spec.health_check, api_version),
         ),
     }
+    if spec.command == well_known.NO_ENTRYPOINT:
+        config["Entrypoint"] = []  # as Compose sends it, so the image's command still applies
     if endpoint := _main_endpoint(task, api_version):
         main = config["HostConfig"]["NetworkMode"]
         config["NetworkingConfig"] = {"EndpointsConfig": {main: endpoint}}

@@ -5,6 +5,8 @@
 
 from typing import Final, Protocol
 
+from msgspec.structs import replace
+
 from cluster.errors import InvalidArgument, NotFound
 from cluster.executor.template_context import TemplateContext
 from cluster.model.container import ContainerSpec, FileTarget, owner_number
@@ -15,6 +17,7 @@ from cluster.model.secrets_configs import ConfigSpec, SecretSpec
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.task import Task
 from cluster.model.task_templates import Function, fill_file
+from cluster.model.units import Timestamp
 from stack.engine_api.go_template.values import from_bytes
 from stack.engine_api.project_files import TARGETS
 
@@ -38,6 +41,9 @@ class TaskSource(Protocol):
     def config(self, config_id: ConfigId, name: str) -> ConfigSpec:
         """Return a config, as `secret` does."""
 
+    def created_at(self, file_id: SecretId | ConfigId) -> Timestamp:
+        """Return when a secret or config was created; 0 if that is not known."""
+
     def registry_auth(self, service_id: ServiceId) -> RegistryAuth | None:
         """Return the credentials for a service's image, None for none.
 
@@ -47,13 +53,18 @@ class TaskSource(Protocol):
 
 
 class MountedFile(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """A file in a container; `target` is its absolute path there."""
+    """A file in a container; `target` is its absolute path there.
+
+    `modified_at` is when its content came to the cluster, so that all replicas show the same time.
+    With 0 the file has the time at which the node writes it.
+    """
 
     target: str
     content: bytes
     uid: int
     gid: int
     mode: int
+    modified_at: Timestamp = Timestamp(0)
 
     def __repr__(self) -> str:
         """Hide the content, as this may end in a log or an error."""
@@ -72,25 +83,37 @@ def mounted_files(task: Task, node: NodeDescription, source: TaskSource) -> tupl
     functions = _functions(spec, source)
 
     def content(file: SecretSpec | ConfigSpec, place: str) -> bytes:
-        if file.templating is None or not file.templating.name:
+        if not _is_template(file):
             return file.data
         is_secret = isinstance(file, SecretSpec)
         return fill_file(file.data, place, data, functions, is_secret=is_secret)
+
+    def modified_at(file: SecretSpec | ConfigSpec, file_id: SecretId | ConfigId) -> Timestamp:
+        """A template may give other bytes in each task, so its file is always new."""
+        return Timestamp(0) if _is_template(file) else source.created_at(file_id)
 
     files = []
     for secret_reference in spec.secrets:
         if secret_reference.file is not None and secret_reference.file.name.startswith(TARGETS):
             continue  # `project_files` unpacks it
         name = secret_reference.secret_name
-        secret = source.secret(SecretId(secret_reference.secret_id), name)
+        secret_id = SecretId(secret_reference.secret_id)
+        secret = source.secret(secret_id, name)
         filled = content(secret, f"secret {name}")
-        files.append(_file(secret_reference.file, name, f"{SECRETS_DIRECTORY}/", filled))
+        file = _file(secret_reference.file, name, f"{SECRETS_DIRECTORY}/", filled)
+        files.append(replace(file, modified_at=modified_at(secret, secret_id)))
     for config_reference in spec.configs:
         name = config_reference.config_name
-        config = source.config(ConfigId(config_reference.config_id), name)
+        config_id = ConfigId(config_reference.config_id)
+        config = source.config(config_id, name)
         filled = content(config, f"config {name}")
-        files.append(_file(config_reference.file, name, "/", filled))
+        file = _file(config_reference.file, name, "/", filled)
+        files.append(replace(file, modified_at=modified_at(config, config_id)))
     return tuple(files)
+
+
+def _is_template(file: SecretSpec | ConfigSpec) -> bool:
+    return file.templating is not None and bool(file.templating.name)
 
 
 def _file(target: FileTarget | None, name: str, directory: str, content: bytes) -> MountedFile:

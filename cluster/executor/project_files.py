@@ -15,6 +15,7 @@ from cluster.executor.task_archives import Archives
 from cluster.executor.volume_changes import Opener, inline_content
 from cluster.model.hooks import extensions_of
 from cluster.model.task import Task
+from cluster.model.units import Timestamp
 from cluster.model.volume_mounts import mounts_of
 from stack.engine_api.extensions import ProjectFile
 from stack.engine_api.host_paths import is_within, normal_path
@@ -29,6 +30,7 @@ class MountedTree(NamedTuple):
     mounts: Sequence[ProjectFile]
     open_content: Opener = inline_content
     spare_bytes: int = 0  # for files that are written while the container runs
+    modified_at: Timestamp = Timestamp(0)  # of its files; see `MountedFile`
 
 
 _PROXY_ROOM_BYTES: Final = 256 * 2**20
@@ -42,9 +44,11 @@ _PROXY_TREE = MountedTree(
 
 
 def mounted_trees(
-    task: Task, archives: Archives, files: Iterable[MountedFile]
+    task: Task, archives: Archives, files: Iterable[MountedFile], times: Mapping[str, Timestamp]
 ) -> list[MountedTree]:
     """Return the project's files of a task, whose secrets and configs are `files`.
+
+    `times` says when each archive was created, by its target.
 
     Raises:
         InvalidArgument: an archive lacks a mounted path.
@@ -72,7 +76,12 @@ def mounted_trees(
             for path, is_inner_file in _inner_mounts(mount, is_file):
                 _add_mount_point(trees[key], path, is_file=is_inner_file)
     own = [
-        MountedTree(list(trees[archive, path].values()), of_path, archives[archive].open)
+        MountedTree(
+            list(trees[archive, path].values()),
+            of_path,
+            archives[archive].open,
+            modified_at=times.get(archive, Timestamp(0)),
+        )
         for (archive, path), of_path in mounts.items()
     ]
     return [*own, _PROXY_TREE] if FILES_LABEL in (task.spec.container.labels or ()) else own

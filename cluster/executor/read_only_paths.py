@@ -3,7 +3,7 @@
 `task_archives` unpacks the paths, `project_files` says what is mounted, and `task_files` writes it.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 
 from cluster.engine.engine import Engine
@@ -14,8 +14,10 @@ from cluster.executor.project_files import mounted_trees
 from cluster.executor.task_archives import Archives, in_thread, opened_archives
 from cluster.executor.task_files import Mounted, TaskFiles
 from cluster.model.hooks import extensions_of
+from cluster.model.ids import SecretId
 from cluster.model.spec_struct import Json
 from cluster.model.task import Task
+from cluster.model.units import Timestamp
 from stack.engine_api.project_files import READ_ONLY_OF_TASK
 
 
@@ -34,10 +36,11 @@ async def write_files(
     """
     targets = [one.archive for one in extensions_of(task.spec).container.project_files]
     if not targets:  # a few small files need not wait for a thread
-        return _write(task, plain, {}, files)
+        return _write(task, plain, {}, {}, files)
     try:
         async with opened_archives(task, source, targets, blobs, READ_ONLY_OF_TASK) as archives:
-            return await in_thread(partial(_write, task, plain, archives, files), archives)
+            times = _creation_times(task, source)
+            return await in_thread(partial(_write, task, plain, archives, times, files), archives)
     except BaseException:
         files.discard(task.id)  # or the next attempt might use the incomplete files
         raise
@@ -55,10 +58,23 @@ async def give_private_files(
                 files.give(task.id, private[target], user.of_keys)
 
 
+def _creation_times(task: Task, source: TaskSource) -> dict[str, Timestamp]:
+    """Return when each secret of a task was created, by its target."""
+    return {
+        secret.file.name: source.created_at(SecretId(secret.secret_id))
+        for secret in task.spec.container.secrets
+        if secret.file is not None
+    }
+
+
 def _write(
-    task: Task, plain: Sequence[MountedFile], archives: Archives, files: TaskFiles
+    task: Task,
+    plain: Sequence[MountedFile],
+    archives: Archives,
+    times: Mapping[str, Timestamp],
+    files: TaskFiles,
 ) -> list[Json]:
-    mounted: list[Mounted] = [*plain, *mounted_trees(task, archives, plain)]
+    mounted: list[Mounted] = [*plain, *mounted_trees(task, archives, plain, times)]
     if mounted:
         is_mapped = extensions_of(task.spec).container.userns_mode != "host"
         files.write(task.id, mounted, is_mapped=is_mapped)

@@ -32,6 +32,7 @@ from cluster.model.hooks import extensions_of
 from cluster.model.ids import TaskId
 from cluster.model.spec_struct import Json
 from cluster.model.task import Task
+from cluster.model.units import Timestamp
 from stack.engine_api.project_files import size_of
 
 Mounted = MountedFile | MountedTree
@@ -127,7 +128,8 @@ class TaskFiles:
                         _write_tree(top / str(number), file, root)
                     else:
                         owner = Owner(file.uid, file.gid).on_host(root)
-                        _write(top / str(number), io.BytesIO(file.content), owner, file.mode)
+                        content = io.BytesIO(file.content)
+                        _write(top / str(number), content, owner, file.mode, file.modified_at)
                 if private := _private_mounts(files):
                     (top / _PRIVATE_MOUNTS).write_bytes(msgspec.json.encode(private))
         except OSError as error:
@@ -260,7 +262,7 @@ def _write_tree(top: Path, tree: MountedTree, root: Owner) -> None:
         owner = (access.owner or Owner()).on_host(root)
         if entry.kind == "file":
             with tree.open_content(entry) as content:
-                _write(path, content, owner, access.mode)
+                _write(path, content, owner, access.mode, tree.modified_at)
             continue
         if entry.kind == "link":
             path.symlink_to(os.fsdecode(entry.content))
@@ -270,9 +272,11 @@ def _write_tree(top: Path, tree: MountedTree, root: Owner) -> None:
         os.lchown(path, *owner)
 
 
-def _write(path: Path, content: BinaryIO, owner: Owner, mode: int) -> None:
+def _write(path: Path, content: BinaryIO, owner: Owner, mode: int, modified_at: Timestamp) -> None:
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     with os.fdopen(descriptor, "wb") as opened:
         shutil.copyfileobj(content, opened)
         os.fchown(descriptor, *owner)
         os.fchmod(descriptor, mode)
+    if modified_at:  # web servers make their ETag of this time
+        os.utime(path, ns=(modified_at, modified_at))

@@ -18,12 +18,14 @@ from cluster.orchestrator.scheduled_services import is_scheduled
 from cluster.orchestrator.update_failures import failed_after_early_check, is_in_progress, is_paused
 from cluster.store.state import ClusterState
 from stack.engine_api.rollout_rules import (
+    BRIEF_RUN_S,
     UNPLACED_S,
     Failure,
     ServiceFacts,
     TaskFacts,
     ended_places,
     find_failure,
+    find_restart_loop,
     required_steady_s,
     time_out,
 )
@@ -62,6 +64,9 @@ def evaluate_rollout(state: ClusterState, stack: str, rollout: Rollout, now: Tim
     for service in services:
         if (failure := find_failure(service, is_atomic=True)) is not None:
             return failure
+    if loop := find_restart_loop(services):
+        _, failure = loop
+        return failure
     left = [service for service in services if not service.is_done]
     since = _steady_since(state, services, rollout, now)
     if not left:
@@ -143,6 +148,8 @@ def service_facts(
                 is_wanted=task.is_wanted,
                 is_present=task.id in present_ids,
                 is_new=task.status.timestamp >= rollout.began_at,
+                since_s=task.status.timestamp / SECOND_NS,
+                is_brief=_is_brief(task),
             )
             for task in known
         ),
@@ -164,6 +171,11 @@ def service_facts(
         return facts
     since = _unplaced_since(state, facts, rollout)
     return facts._replace(unplaced_s=(now - since) / SECOND_NS)
+
+
+def _is_brief(task: Task) -> bool:
+    could_start_at = max(task.meta.created_at, task.start_after)
+    return task.status.timestamp - could_start_at < BRIEF_RUN_S * SECOND_NS
 
 
 def _update(status: UpdateStatus | None, rollout: Rollout) -> tuple[str, str]:

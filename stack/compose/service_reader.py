@@ -42,6 +42,7 @@ from stack.engine_api.extensions import (
     Hook,
     NetworkExtensions,
 )
+from stack.engine_api.well_known import NO_ENTRYPOINT
 from stack.errors import ComposeError
 
 
@@ -80,8 +81,8 @@ def read_service(name: str, reader: Reader, context: LoadContext) -> Service:
         Service,
         ANY_INTEGER,
         name=name,
-        command=_words(reader, "command", context),
-        entrypoint=_words(reader, "entrypoint", context),
+        command=_command(reader, context),
+        entrypoint=_entrypoint(reader, context),
         healthcheck=_healthcheck(reader.below("healthcheck"), context),
         ports=tuple(_port(mark, item) for mark, item in reader.maps("ports")),
         mounts=(
@@ -114,14 +115,28 @@ def read_service(name: str, reader: Reader, context: LoadContext) -> Service:
     )
 
 
+def _command(reader: Reader, context: LoadContext) -> tuple[str, ...]:
+    """Read ``command``. The engine drops the image's command only for another entrypoint."""
+    words = _words(reader, "command", context)
+    if reader.has("command") and not words and not reader.words("entrypoint"):
+        problem = (
+            "an empty value keeps the image's command, as in Docker Compose: "
+            "to drop that, name the program in entrypoint"
+        )
+        context.notice(reader.notice("command", problem))
+    return words
+
+
+def _entrypoint(reader: Reader, context: LoadContext) -> tuple[str, ...]:
+    if not reader.has("entrypoint"):
+        return ()
+    return _words(reader, "entrypoint", context) or NO_ENTRYPOINT
+
+
 def _words(reader: Reader, key: str, context: LoadContext) -> tuple[str, ...]:
     words = reader.words(key)
-    problem = ""
     if isinstance(reader.get(key), Scalar) and has_operators(words):
         problem = "no shell runs this: to use shell operators, write [sh, -c, '…']"
-    elif reader.has(key) and not words:
-        problem = "an empty value cannot clear the image's default; it has no effect"
-    if problem:
         context.notice(reader.notice(key, problem))
     return words
 

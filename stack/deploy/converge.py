@@ -169,6 +169,9 @@ class _Watch:
                 failure := rollout_rules.find_failure(self._with_unplaced_time(service.facts, now))
             ) is not None:
                 raise _error(service, failure)
+        if loop := rollout_rules.find_restart_loop([service.facts for service in services]):
+            looping, failure = loop
+            raise _error(next(one for one in services if one.name == looping.name), failure)
         return False
 
     def time_out(self, timeout_s: float) -> NotConverged:

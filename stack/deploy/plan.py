@@ -18,6 +18,7 @@ from stack.engine_api.extensions import dependencies_of, routes_of
 from stack.engine_api.host_paths import may_hold_data, normal_path
 from stack.engine_api.project_files import archived_paths
 from stack.engine_api.well_known import EXTENSION_LABEL, MAY_COMPLETE_LABEL, NAMESPACE_LABEL
+from stack.translate.braces import with_running_templates
 from stack.translate.json_members import plain
 from stack.translate.object_names import full_image, pinned_image
 from stack.translate.stack_spec import FirstFill, StackSpec
@@ -286,7 +287,7 @@ def updated_spec(current: Service, spec: Json) -> Json:
     digest that was pinned when the same image was deployed: without them an unchanged file would
     restart tasks.
     """
-    spec = plain(spec)
+    spec = with_running_templates(plain(spec), current["Spec"])
     _drop_may_complete_label(spec, current["Spec"])
     template = current["Spec"].get("TaskTemplate", {})
     spec["TaskTemplate"]["ForceUpdate"] = template.get("ForceUpdate", 0)

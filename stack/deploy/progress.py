@@ -14,9 +14,10 @@ from typing import NamedTuple
 
 from stack.deploy.events import Phase, ServiceEvent, Wait, service_line
 from stack.deploy.schedule_status import is_scheduled, schedule_line
-from stack.engine.payloads import JobStatus, Service, Task
+from stack.engine.payloads import JobStatus, Json, Service, Task
 from stack.engine_api.extensions import dependencies_of
 from stack.engine_api.rollout_rules import (
+    BRIEF_RUN_S,
     ENDED,
     MOST_CRASHES,
     REQUESTED_ROLLBACK,
@@ -182,6 +183,7 @@ def progress_of(
     pending = [task for task in current if _is_waiting(task) and _is_wanted(task)]
     blamed = facts.culprits if facts.stopped else facts.hopeless or facts.given_up or facts.failed
     ids = {task.id for task in blamed} or {task["ID"] for task in pending}
+    ids = ids or {task.id for task in facts.brief_runs}
     return Progress(
         facts=facts,
         waiting=tuple(dict.fromkeys(filter(None, map(_reason, pending)))) or waits_for,
@@ -233,6 +235,8 @@ def _facts(
                 is_present=task["ID"] in present,
                 is_new=task["ID"] not in seen,
                 failed_soon=_state(task) == "failed" and _has_failed_soon(task),
+                since_s=_since_s(task),
+                is_brief=_state(task) == "complete" and _is_brief(task),
             )
             for task in _by_age(everything)
         ),
@@ -352,6 +356,25 @@ def _has_failed_soon(task: Task) -> bool:
     return unix_time(ended) - unix_time(created) < pause_s + _SOON_S
 
 
+def _is_brief(task: Task) -> bool:
+    """Whether a task ended at once, allowing for the delay of its restart."""
+    created = task.get("CreatedAt")
+    if not created or not _since_s(task):
+        return False
+    return _since_s(task) - unix_time(created) < _restart_delay_s(task.get("Spec")) + BRIEF_RUN_S
+
+
+def _since_s(task: Task) -> float:
+    """Return when a task got into its state; 0 if that is unknown."""
+    timestamp = task.get("Status", {}).get("Timestamp")
+    return unix_time(timestamp) if timestamp else 0.0
+
+
+def _restart_delay_s(template: Json | None) -> float:
+    delay_ns: int | None = ((template or {}).get("RestartPolicy") or {}).get("Delay")
+    return _RESTART_DELAY_S if delay_ns is None else delay_ns / 1e9
+
+
 def has_ended(task: Task) -> bool:
     """Whether a task has come to its end, and never runs again."""
     return _state(task) in ENDED
@@ -445,8 +468,7 @@ def _waits_to_start(
         grace_ns = (template.get("ContainerSpec") or {}).get("StopGracePeriod")
         return StartWait("old task", _STOP_GRACE_S if grace_ns is None else grace_ns / 1e9)
     if any(_place(service, task) in held and _state(task) == "failed" for task in current):
-        delay_ns = (template.get("RestartPolicy") or {}).get("Delay")
-        return StartWait("next try", _RESTART_DELAY_S if delay_ns is None else delay_ns / 1e9)
+        return StartWait("next try", _restart_delay_s(template))
     return StartWait()
 
 

@@ -9,6 +9,7 @@ import json
 from collections.abc import Iterable, Iterator, Mapping
 
 from stack.engine.payloads import Json, Service
+from stack.engine_api.extensions import label_json
 from stack.engine_api.well_known import EXTENSION_LABEL, IMAGE_LABEL
 from stack.translate.json_members import plain
 from stack.translate.object_names import full_image, pinned_image
@@ -64,9 +65,7 @@ def _with_images(spec: Json, images: Mapping[int, str]) -> Json:
     for number, image in images.items():
         if image:
             document["pre_start"][number]["template"]["ContainerSpec"]["Image"] = image
-    # as `label_text` writes it, since labels are compared as texts
-    text = json.dumps(document, sort_keys=True, separators=(",", ":"), ensure_ascii=False)
-    spec["Labels"][EXTENSION_LABEL] = text
+    spec["Labels"][EXTENSION_LABEL] = label_json(document)
     return spec
 
 

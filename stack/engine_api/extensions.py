@@ -258,6 +258,11 @@ def label_text(document: Extensions) -> str:
     members = _written(document)
     if not members:
         return ""
+    return label_json(members)
+
+
+def label_json(members: Mapping[str, Any]) -> str:
+    """Return the text of the label for a document that is given as plain JSON values."""
     return json.dumps(members, sort_keys=True, separators=(",", ":"), ensure_ascii=False)
 
 

@@ -9,6 +9,8 @@ For ``stack deploy --atomic`` the leader judges stored objects, whatever becomes
 - One that is not done has failed when an update stopped or went back, when a task cannot run, when
   one slot has failed three times or has used up its attempts, or when a task has found no node for
   ten seconds.
+- The deployment has failed too when it waits only for services whose tasks exit with 0 at once and
+  are started again, and that has happened three times since all other services run.
 - The deployment has succeeded when all services have been done for the requested time, which is at
   least five seconds once a task has failed.
 
@@ -48,6 +50,9 @@ STEADY_AFTER_FAILURE_S: Final = 5.0
 
 MOST_CRASHES: Final = 3
 """Failures in one slot after which a service is not waited for."""
+
+BRIEF_RUN_S: Final = 5.0
+"""A task that exits this soon after its restart delay would never count as running steadily."""
 
 FIRST_START_S: Final = 240
 """How long a container with a volume and no start period may fail its first health checks.
@@ -97,6 +102,12 @@ RESTART_LOOP_REMEDY: Final = 'a job needs restart: "no", a server restart: alway
 ENDED: Final = ("complete", "shutdown", "failed", "rejected", "orphaned", "remove")
 """States that a task never leaves."""
 
+_NO_LOOP: Final = (COMPLETED_FOR_GOOD, STOPPED_FROM_OUTSIDE)
+_BRIEF_RUN_REMEDY: Final = (
+    'a job needs restart: "no" or the restart condition none, and a server must stay in the '
+    "foreground"
+)
+
 _STOPPED: Final = {
     "paused": "the update is paused",
     "rollback_started": "the update is being rolled back",
@@ -117,6 +128,8 @@ class TaskFacts(NamedTuple):
     is_present: bool = True  # it was made from the present spec
     is_new: bool = True  # it belongs to this deployment, and had not ended before
     failed_soon: bool = False  # it failed soon after it was created
+    since_s: float = 0.0  # when it got into its state, in seconds since the epoch
+    is_brief: bool = False  # that was within `BRIEF_RUN_S` of the time at which it could start
 
 
 class Failure(NamedTuple):
@@ -188,10 +201,26 @@ class ServiceFacts(NamedTuple):
         in_a_row: Counter[object] = Counter()
         for task in self.tasks:
             if task.is_present and task.state in ENDED:
-                is_again = task.message not in {COMPLETED_FOR_GOOD, STOPPED_FROM_OUTSIDE}
+                is_again = task.message not in _NO_LOOP
                 is_again &= task.state == "complete"
                 in_a_row[task.place] = in_a_row[task.place] + 1 if is_again else 0
         return max(in_a_row.values(), default=0) > 1
+
+    @property
+    def brief_runs(self) -> list[TaskFacts]:
+        """The latest tasks of this deployment that exited with 0 at once and were replaced.
+
+        They are those of the slot that has the most of them in a row.
+        """
+        if self.is_job or self.restart != "any":
+            return []
+        in_a_row: dict[object, list[TaskFacts]] = {}
+        for task in self._new:
+            if task.state == "complete" and task.is_brief and task.message not in _NO_LOOP:
+                in_a_row.setdefault(task.place, []).append(task)
+            elif task.state in ENDED:
+                in_a_row.pop(task.place, None)
+        return max(in_a_row.values(), key=len, default=[])
 
     @property
     def failed(self) -> list[TaskFacts]:
@@ -336,6 +365,27 @@ def find_failure(service: ServiceFacts, *, is_atomic: bool = False) -> Failure |
             reason=f"{service.name}: {tasks[0].error if tasks else 'no node fits its placement'}",
             task_id=tasks[0].id if tasks else "",
         )
+    return None
+
+
+def find_restart_loop(services: Sequence[ServiceFacts]) -> tuple[ServiceFacts, Failure] | None:
+    """Return a service that keeps exiting with 0 at once, if the deployment waits for no other.
+
+    A program may exit for as long as another service is missing. So only those exits count that
+    came after the start of all services that are done.
+    """
+    left = [service for service in services if not service.is_done]
+    if not all(service.brief_runs and not service.is_judged_by_cluster for service in left):
+        return None
+    steady = (service for service in services if service.is_done and not service.brief_runs)
+    started = (task.since_s for service in steady for task in service.tasks if task.is_present)
+    ready_s = max(started, default=0.0)
+    for service in left:
+        runs = [task for task in service.brief_runs if task.since_s >= ready_s]
+        if len(runs) >= MOST_CRASHES:
+            summary = f"a task ended at once with exit code 0, {len(runs)} times in a row"
+            reason = f"{service.name}: {summary}: {_BRIEF_RUN_REMEDY}"
+            return service, Failure(kind="failed", reason=reason, task_id=runs[-1].id)
     return None
 
 

@@ -19,6 +19,13 @@ EXTENSION_LABEL: Final = "com.stackyard.ext"
 MAY_COMPLETE_LABEL: Final = "com.stackyard.may-complete"
 """On a service without a restart policy: a task that exits with 0 by itself is not replaced."""
 
+NO_ENTRYPOINT: Final = ("",)
+"""As the ``Command`` of a container: the image's entrypoint is cleared.
+
+An empty list cannot say so, as it means that the member is not set. The engine knows this value
+too, so older nodes and Docker Swarm clear the entrypoint as well.
+"""
+
 EARLY_CHECKS_LABEL: Final = "com.stackyard.early-checks"
 """On a service: with "false", only the engine runs the health check of a starting task."""
 

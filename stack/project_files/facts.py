@@ -17,6 +17,7 @@ from stack.engine_api.path_records import Content, PathRecord
 from stack.engine_api.project_files import TARGETS
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL, SHARED, VOLUME_LABEL
 from stack.project_files.names import COPY, EMPTY
+from stack.translate.braces import as_written, with_changed_values
 
 _STARTING = ("new", "allocated", "pending", "assigned", "accepted", "preparing")
 
@@ -115,7 +116,7 @@ def facts_of(
     sent: dict[str, bool] = {}
     mounted: set[str] = set()
     for service in services:
-        spec = service["Spec"]
+        spec = with_changed_values(service["Spec"], as_written)
         name = spec["Name"].removeprefix(f"{stack}_")
         for mounts, settings in _containers(spec):
             mounted |= {one.get("Source", "") for one in mounts}

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from stack.compose.types import Compose, Mount, ProjectPath, Service
 from stack.engine_api.backup_policy import BackupPolicy
+from stack.translate.braces import is_template
 
 
 class Use(NamedTuple):
@@ -55,7 +56,8 @@ class Use(NamedTuple):
     @property
     def is_on_hosts(self) -> bool:
         """Whether the compose file says that the path exists on the nodes."""
-        return bool(self.path.is_on_hosts) or self.mount.is_same_on_all_nodes or "{{" in self.local
+        is_declared = bool(self.path.is_on_hosts) or self.mount.is_same_on_all_nodes
+        return is_declared or is_template(self.local)
 
 
 def uses_in(compose: Compose) -> Iterator[Use]:

@@ -13,6 +13,7 @@ from stack.engine.payloads import Json
 from stack.engine_api import extensions
 from stack.engine_api.host_paths import same_paths_labels
 from stack.engine_api.well_known import EARLY_CHECKS_LABEL, EXTENSION_LABEL, IMAGE_LABEL
+from stack.translate.braces import as_sent, with_changed_values
 from stack.translate.container import container_spec
 from stack.translate.json_members import filled, plain
 from stack.translate.mounts import has_shared_volumes, is_shared_memory_mounted
@@ -37,7 +38,7 @@ def service_spec(compose: Compose, service: Service, linked_as: Sequence[str] = 
         "EndpointSpec": endpoint_spec(service),
     }
     policies = {"UpdateConfig": deploy.update_config, "RollbackConfig": deploy.rollback_config}
-    return plain(spec | filled(policies))
+    return with_changed_values(plain(spec | filled(policies)), as_sent)
 
 
 def _labels(compose: Compose, service: Service) -> dict[str, str]:

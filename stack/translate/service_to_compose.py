@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from stack.compose.quantities import duration_text
 from stack.engine.payloads import Json
-from stack.engine_api.well_known import EXTENSION_LABEL, IMAGE_LABEL, NAMESPACE_LABEL
+from stack.engine_api.well_known import EXTENSION_LABEL, IMAGE_LABEL, NAMESPACE_LABEL, NO_ENTRYPOINT
 from stack.translate.json_members import member_at, set_member, without_empty
 from stack.translate.mounts import RECURSIVE
 from stack.translate.object_names import full_image
@@ -164,6 +164,8 @@ def service_entry(spec: Json) -> tuple[Json, list[str]]:
     entry: Json = {"image": _image(spec, container["Image"])}
     check = container.get("Healthcheck") or container.get("HealthCheck")
     entry |= _entry({**container, "Healthcheck": check}, _CONTAINER)
+    if tuple(container.get("Command") or ()) == NO_ENTRYPOINT:
+        entry["entrypoint"] = []
     if template.get("LogDriver"):
         entry["logging"] = _entry(template["LogDriver"], _LOGGING)
     document = beyond_the_api(spec)

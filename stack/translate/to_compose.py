@@ -17,6 +17,7 @@ from stack.engine.payloads import Json, Named, Network
 from stack.engine_api.host_paths import normal_path, same_paths_in
 from stack.engine_api.project_files import TARGETS, shown_path
 from stack.engine_api.well_known import IMAGE_LABEL, NAMESPACE_LABEL
+from stack.translate.braces import as_written, with_changed_values
 from stack.translate.json_members import filled, without_empty
 from stack.translate.service_to_compose import beyond_the_api, mount_entry, service_entry
 
@@ -41,7 +42,7 @@ def to_compose(
     """
     writer = _Writer(stack, {network["Id"]: network for network in networks}, configs)
     services = {
-        writer.key(spec["Name"]): writer.service(spec)
+        writer.key(spec["Name"]): writer.service(with_changed_values(spec, as_written))
         for spec in sorted(specs, key=lambda spec: str(spec["Name"]))
     }
     for name, entry in services.items():

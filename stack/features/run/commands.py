@@ -22,8 +22,10 @@ from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.docker_phrases import NO_SUITABLE_NODE, NON_ZERO_EXIT
+from stack.engine_api.well_known import NO_ENTRYPOINT
 from stack.errors import EngineUnreachable, NotFound, StackError, Unavailable, Unschedulable
 from stack.features.run.request import run_request
+from stack.translate.braces import as_text
 
 _RUNS: Final = "/stackyard/runs"
 
@@ -112,9 +114,9 @@ def _apply_options(
 ) -> None:
     """Change the service's container spec as the command line asks."""
     if entrypoint is not None:
-        container.update(Command=entrypoint or [""], Args=[])
+        container.update(Command=entrypoint or list(NO_ENTRYPOINT), Args=[])
     # The managers fill in Go templates, but a value from the command line is meant literally.
-    escaped = [variable.replace("{{", '{{"{{"}}') for variable in process.variables]
+    escaped = map(as_text, process.variables)
     variables = [*container.get("Env", ()), *escaped]
     by_name = {variable.partition("=")[0]: variable for variable in variables}
     given = {

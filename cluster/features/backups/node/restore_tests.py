@@ -218,6 +218,9 @@ class _OrderSource(NamedTuple):
     def config(self, config_id: ConfigId, name: str) -> ConfigSpec:  # noqa: ARG002
         return self.order.configs[config_id]
 
+    def created_at(self, file_id: SecretId | ConfigId) -> Timestamp:  # noqa: ARG002
+        return Timestamp(0)
+
     def registry_auth(self, service_id: ServiceId) -> RegistryAuth | None:  # noqa: ARG002
         return self.order.auth
 

@@ -14,6 +14,7 @@ from cluster.model.container import (
 from cluster.model.ids import ConfigId, SecretId
 from cluster.model.node import NodeDescription
 from cluster.model.secrets_configs import ConfigSpec, SecretSpec
+from cluster.model.units import Timestamp
 from tests.unit.cluster.executor.tasks import a_task
 
 NODE = NodeDescription(hostname="h1")
@@ -32,6 +33,9 @@ class Source:
 
     def config(self, config_id: ConfigId, name: str) -> ConfigSpec:
         return ConfigSpec(name=name, data=self.data[config_id], templating=self.templating)
+
+    def created_at(self, file_id: SecretId | ConfigId) -> Timestamp:
+        return Timestamp(1 + list(self.data).index(file_id))
 
 
 def _secret(path: str, secret_id: str = "s", **members: object) -> SecretReference:
@@ -62,6 +66,14 @@ def test_targets_are_relative_to_the_directory_of_their_kind() -> None:
         "/etc/conf",
     ]
     assert [file.content for file in files] == [b"x", b"x", b"y", b"y"]
+
+
+def test_a_file_has_the_time_of_its_content_unless_it_is_a_template() -> None:
+    source = Source(s=b"x", c=b"y")
+    references = {"secrets": (_secret("a"),), "configs": (_config("b"),)}
+    assert [file.modified_at for file in _files(source, **references)] == [1, 2]
+    source.templating = GOLANG
+    assert [file.modified_at for file in _files(source, **references)] == [0, 0]
 
 
 def test_owner_and_permissions_are_kept() -> None:

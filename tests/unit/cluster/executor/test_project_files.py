@@ -43,6 +43,9 @@ class Source:
     def secret(self, secret_id, name):
         return SecretSpec(name=name, data=pack(SITE) if secret_id == "a" else b"x")
 
+    def created_at(self, file_id):
+        return 0
+
 
 async def trees_of(*files, mounts=(), secret="/run/secrets/key"):
     secrets = tuple(
@@ -56,7 +59,7 @@ async def trees_of(*files, mounts=(), secret="/run/secrets/key"):
     assert [one.target for one in plain] == [secret]  # the archive itself is never mounted
     targets = [one.archive for one in files]
     async with opened_archives(task, Source(), targets, None, READ_ONLY_OF_TASK) as archives:
-        return mounted_trees(task, archives, plain)
+        return mounted_trees(task, archives, plain, {})
 
 
 def site(target="/www", subpath="", **more):

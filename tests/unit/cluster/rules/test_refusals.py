@@ -449,7 +449,7 @@ async def test_all_slips_are_told_at_once_in_the_files_that_have_them(shop: Shop
     files = {
         "base.yaml": "services:\n  app:\n    image: i\n    cap_add:\n    - NET_ADMN\n",
         "db.yaml": "services:\n  db:\n    image: i\n    env_file: db.env\n    mem_limit: 1k\n",
-        "db.env": "A=a\nPASSWORD=hush{{hush\n",
+        "db.env": "A=a\nPASSWORD=hush{{.Task.ID}}{{hush\n",
         "compose.override.yaml": "services:\n  web:\n    ports:\n    - 80:81\n\n    working_dir: a\n",
     }
     for name, text in files.items():
