@@ -19,15 +19,17 @@ from stack.compose.resolve import Options, Resolved, resolve
 from stack.compose.source import Source
 from stack.compose.tree import Notice
 from stack.compose.yaml_output import write_yaml
+from stack.console.command_context import api_client
 from stack.console.files import write_private
 from stack.console.option_groups import choice_option, option_group
 from stack.console.project import ProjectOptions, load_project, project_options, report
+from stack.console.stack_or_services import named_services, names_argument, only_stack
 from stack.errors import ComposeError, UsageError
 
 if TYPE_CHECKING:
     from stack.translate.stack_spec import StackSpec
 
-_LISTS = ("services", "volumes", "networks", "images", "profiles")
+_LISTS = ("services", "volumes", "networks", "images", "profiles", "models")
 
 
 _HELP_OF_LISTS = {
@@ -50,17 +52,19 @@ class _Options(msgspec.Struct, frozen=True):
 
     project: ProjectOptions
     stack: str
+    services: tuple[str, ...]  # that the user has named
     form: str
     lists: str | None
     hashed: str | None
     no_interpolate: bool
+    no_env_resolution: bool
     builds: bool
     output: str | None
     quiet: bool
 
 
 @click.command()
-@click.argument("stack", required=False, default="")
+@names_argument
 @project_options
 @choice_option("--format", ("yaml", "json"), "Output format.", "form")
 @_list_options
@@ -71,6 +75,7 @@ class _Options(msgspec.Struct, frozen=True):
     help="Print the config hash of these services, separated by commas; '*' for all.",
 )
 @click.option("--no-interpolate", is_flag=True, help="Do not interpolate environment variables.")
+@click.option("--no-env-resolution", is_flag=True, help="Do not read the services' env_file.")
 @click.option(
     "--build",
     "builds",
@@ -79,13 +84,23 @@ class _Options(msgspec.Struct, frozen=True):
 )
 @click.option("-o", "--output", metavar="FILE", help="Write to a file instead of standard output.")
 @click.option("-q", "--quiet", is_flag=True, help="Only validate the project; print nothing.")
-def config(**values: Any) -> None:
+@click.pass_context
+def config(
+    ctx: click.Context, /, names: tuple[str, ...], project: ProjectOptions, **values: Any
+) -> None:
     """Validate a compose project and print it in canonical form.
 
     The output has all files merged, variables interpolated and defaults filled in, and can be
     loaded again. Nothing is sent to a cluster.
+
+    Given services of the project, it prints only these and their dependencies. Another name, or any
+    name together with -c, is the name of the stack.
     """
-    options = _Options(**values)
+    services = () if project.files else named_services(names, lambda: api_client(ctx), project)
+    stack = "" if services else only_stack(names)
+    options = _Options(project=project, stack=stack, services=services, **values)
+    if services and options.lists == "objects":
+        raise UsageError(f"--objects prints the whole stack: leave out the service {services[0]}")
     if options.lists == "schema":
         from stack.check.specification import schema_text
 
@@ -108,23 +123,43 @@ def _project(options: _Options) -> str:
     """Resolve the project, print its warnings, and return the text that the options ask for."""
     project = options.project
     source = project.source()
+    # As in Compose, the other lists and the hashes are those of the whole project.
+    is_selective = options.lists in (None, "images") and options.hashed is None
+    services = options.services if is_selective else ()
     resolved = resolve(
         source,
         Options(
             options.stack,
             project.profiles,
             interpolates=not options.no_interpolate,
-            reads_env_files=options.lists is None,
+            reads_env_files=options.lists is None and not options.no_env_resolution,
+            services=services,
         ),
     )
-    is_whole = options.lists is None and not options.no_interpolate
+    is_whole = options.lists is None and not (options.no_interpolate or options.no_env_resolution)
     if project.strict:
         _report_as_deployed(source, options, resolved if is_whole else None)
     else:
         report(resolved.notices, strict=False)
         if is_whole and options.hashed is None:
             _report_as_deployed(source, options, resolved, resolved.notices)
+    if services:
+        resolved = _with_dependencies(resolved, services)
     return _text(resolved, options)
+
+
+def _with_dependencies(resolved: Resolved, names: tuple[str, ...]) -> Resolved:
+    """Reduce a project to some services and those that they depend on."""
+    services = resolved.root.entries_at("services")
+    left_out = set(services)
+    pending = list(names)
+    while pending:
+        name = pending.pop()
+        if name in left_out:
+            left_out.remove(name)
+            pending += services[name].value.entries_at("depends_on")
+    root = resolved.root.change_maps("services", lambda all_of: all_of.without(*left_out))
+    return msgspec.structs.replace(resolved, root=root)
 
 
 def _report_as_deployed(

@@ -21,6 +21,7 @@ from stack.console.image_options import ImageOptions, StackPinning, image_option
 from stack.console.option_groups import option_group, repeated_option, text_option
 from stack.console.output.deploy_output import JsonLines, Output, output_option
 from stack.console.project import ProjectOptions, load_project, project_options, report
+from stack.console.stack_or_services import check_new_stack
 from stack.console.wait_options import lock_options, waiting_options
 from stack.deploy.deployment import Deployment, DeployOptions
 from stack.deploy.events import AddressEvent, WarningEvent
@@ -159,6 +160,8 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
             _check_times(waiting)
         _check_exclusions(builds=builds, no_build=no_build, renew=renew, has_plan=bool(plan_path))
         plan = _read_plan(plan_path) if plan_path else None
+        if stack and not plan:
+            check_new_stack(stack, lambda: api_client(ctx), project, is_preview=dry_run)
         stack = stack or (plan.stack if plan else "")
         images = replace(images, may_build=not (builds or no_build or plan), stores=stores)
         prune = plan.prune if plan else stack_options.prune

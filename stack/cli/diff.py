@@ -15,6 +15,7 @@ from stack.console.files import write_private
 from stack.console.image_options import ImageOptions, StackPinning, image_options
 from stack.console.option_groups import choice_option, text_option
 from stack.console.project import ProjectOptions, load_project, project_options
+from stack.console.stack_or_services import check_new_stack
 from stack.console.terminal import one_line, say
 from stack.deploy.differences import changes_of, text_lines
 from stack.deploy.path_table import check_take_overs
@@ -72,6 +73,7 @@ def diff(
     Contents of secrets, configs and environment variables are not shown, nor options and labels
     that are called password, token or the like.
     """
+    check_new_stack(stack, lambda: api_client(ctx), project, is_preview=True)
     if builds:
         judge = functools.partial(try_stack, beside_compose=True)
         wanted = built_stack(api_client(ctx), project, stack, images, is_dry=True, judge=judge)

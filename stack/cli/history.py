@@ -1,20 +1,25 @@
 """``stack history``, ``rollback`` and ``wait``: list or restore revisions, and wait for a stack."""
 
 import json
+import math
 import os
 from http import HTTPStatus
 from itertools import zip_longest
 from typing import Final
 
 import click
+from click.core import ParameterSource
 
+from stack.cli.service_ends import wait_for_ends
 from stack.console.command_context import if_unsupported, pass_client
 from stack.console.image_options import login_option
-from stack.console.output.deploy_output import Output, output_option
+from stack.console.output.deploy_output import JsonLines, Output, output_option
 from stack.console.output.rows import table_columns
 from stack.console.output.tables import Listing, age, format_options
 from stack.console.project import report
 from stack.console.project_choice import stack_argument
+from stack.console.service_names import find_service
+from stack.console.stack_or_services import names_argument, refuse_service, stack_and_services
 from stack.console.terminal import say
 from stack.console.wait_options import wait_lock_option, wait_time_options, waiting_options
 from stack.deploy.converge import converge, list_ended
@@ -31,7 +36,7 @@ from stack.engine.payloads import Json
 from stack.engine.registry_logins import RegistryLogins
 from stack.engine_api.project_files import shown_path
 from stack.engine_api.wording import name_some
-from stack.errors import NotFound, StackError
+from stack.errors import NotFound, StackError, UsageError
 from stack.translate.object_names import stack_label
 
 _SHOWN_DIGEST_LENGTH: Final = 7
@@ -58,6 +63,7 @@ def history(client: EngineClient, stack: str, *, revision: int | None, listing: 
     in the revision, with shortened digests. FILES lists the mounted project paths that were added
     or edited. Contents of files, secrets and configs are not shown.
     """
+    refuse_service(client, stack, "history", takes_stack=True)
     with if_unsupported(NotFound(HTTPStatus.NOT_FOUND, _NO_REVISIONS)):
         if revision is not None:
             say(json.dumps(client.stack_revision(stack, revision), indent=2))
@@ -140,6 +146,8 @@ def rollback(
     services that it does not have. The result is a new revision. Exit codes are the same as for
     stack deploy.
     """
+    with output.showing_errors():
+        refuse_service(client, stack, "service", "rollback")
     poller = output.poller()
     with (
         output.showing_errors(client),
@@ -169,17 +177,36 @@ def rollback(
 
 
 @click.command()
-@stack_argument
+@names_argument
 @wait_time_options
 @output_option
 @pass_client
-def wait(client: EngineClient, stack: str, *, waiting: WaitOptions, output: Output) -> None:
+def wait(
+    client: EngineClient, names: tuple[str, ...], *, waiting: WaitOptions, output: Output
+) -> int:
     """Wait until all services of a stack are running, like stack deploy.
 
     Failures from before the command was started count as well, and so does a rollback that has
     undone a deployment with --detach. If the last deployment used --atomic, its result is reported,
-    even if it has finished. Exit codes are the same as for stack deploy.
+    even if it has finished. Exit codes are the same as for stack deploy. STACK defaults to the
+    compose project in this directory.
+
+    Given services of the project, it waits as Compose does: until their containers have stopped,
+    without a time limit unless you set --timeout. It then exits with their exit code.
     """
+    with output.showing_errors():
+        stack, short_names = stack_and_services(client, names)
+    if not short_names:
+        _wait_for_stack(client, stack, waiting, output)
+        return 0
+    if isinstance(output, JsonLines):
+        raise UsageError("--output json reports on a stack: leave it out to wait for a service")
+    source = click.get_current_context().get_parameter_source("timeout_s")
+    timeout_s = math.inf if source is ParameterSource.DEFAULT else waiting.timeout_s
+    return wait_for_ends(client, [find_service(client, name) for name in short_names], timeout_s)
+
+
+def _wait_for_stack(client: EngineClient, stack: str, waiting: WaitOptions, output: Output) -> None:
     with output.showing_errors(client):
         rollout = last_rollout(client, stack)
         if rollout.get("State", "held") != "held":

@@ -7,6 +7,7 @@ import click
 from stack.compose.yaml_output import write_yaml
 from stack.console.command_context import pass_client, print_warnings
 from stack.console.files import write_private
+from stack.console.stack_or_services import refuse_service
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.errors import StackError, UsageError
@@ -33,6 +34,7 @@ def import_stack(client: EngineClient, stack: str, *, directory: Path) -> None:
     """
     services = client.services({"label": stack_label(stack)})
     if not services:
+        refuse_service(client, stack, "import", "-o", str(directory), takes_stack=True)
         raise StackError(f"nothing found in stack: {stack}")
     imported = to_compose(
         stack,

@@ -10,6 +10,8 @@ from stack.console.output.listings import SERVICE_COLUMNS, service_rows, show_sc
 from stack.console.output.rows import WORDS
 from stack.console.output.tables import Listing, list_options
 from stack.console.project_choice import stack_argument
+from stack.console.service_names import find_service
+from stack.console.stack_or_services import names_argument, refuse_service, stack_and_services
 from stack.console.terminal import say
 from stack.deploy.schedule_status import is_scheduled
 from stack.engine.client import EngineClient
@@ -94,26 +96,34 @@ def services(client: EngineClient, stack: str, *, wanted: Wanted, listing: Listi
     filters = within(wanted, "label", stack_label(stack))
     found = client.services(filters, status=True)
     if not found:
+        refuse_service(client, stack, "ps")
         say(f"Nothing found in stack: {stack}", err=True)
     if found or listing.form == "json":
         listing.show(service_rows(found), SERVICE_COLUMNS)
 
 
 @click.command()
-@stack_argument
+@names_argument
 @filter_option(*TASK_KEYS)
 @list_options
 @pass_client
-def ps(client: EngineClient, stack: str, *, wanted: Wanted, listing: Listing) -> None:
-    """List the tasks of a stack, including those that have ended, with full error messages."""
+def ps(client: EngineClient, names: tuple[str, ...], *, wanted: Wanted, listing: Listing) -> None:
+    """List the tasks of a stack, including those that have ended, with full error messages.
+
+    The default is the compose project in this directory. Name a STACK, or services of the project.
+    """
+    stack, short_names = stack_and_services(client, names)
+    named = [find_service(client, name) for name in short_names]
+    if named:
+        wanted = within(wanted, "service", *(one["ID"] for one in named))
     tasks = client.tasks(within(of_tasks(client, wanted), "label", stack_label(stack)))
     all_services = client.services() if listing.form == "table" or not tasks else ()
     own_services = [
         one
-        for one in all_services
+        for one in named or all_services
         if (one["Spec"].get("Labels") or {}).get(NAMESPACE_LABEL) == stack
     ]
-    if not tasks and not any(map(is_scheduled, own_services)):
+    if not tasks and not named and not any(map(is_scheduled, own_services)):
         raise StackError(f"nothing found in stack: {stack}")
     show_tasks(client, tasks, listing)
     show_schedules(own_services, listing)

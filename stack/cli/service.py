@@ -135,7 +135,9 @@ def _local_volumes(template: Json) -> Iterator[str]:
 @pass_client
 def rm(client: EngineClient, names: tuple[str, ...], *, yes: bool) -> None:
     """Remove services and their tasks."""
-    confirm(f"Remove {', '.join(names)} with all tasks?", yes=yes)
-    for name in names:
-        client.remove_service(find_service(client, name)["ID"])
+    found = {name: find_service(client, name) for name in names}
+    full_names = ", ".join(one["Spec"]["Name"] for one in found.values())
+    confirm(f"Remove {full_names} with all tasks?", yes=yes)
+    for name, one in found.items():
+        client.remove_service(one["ID"])
         say(name)

@@ -10,6 +10,7 @@ from stack.console.command_context import pass_client, print_warnings
 from stack.console.output.rows import table_columns
 from stack.console.output.tables import Listing, format_options
 from stack.console.project_choice import stack_argument
+from stack.console.stack_or_services import refuse_service
 from stack.console.terminal import say
 from stack.deploy import deployment_status
 from stack.deploy.converge import read_progress
@@ -39,6 +40,7 @@ def status(client: EngineClient, stack: str, *, listing: Listing) -> None:
     services = read_progress(client, stack, ())
     found = [msgspec.structs.asdict(one.after_rollback().event) for one in services]
     if not found:
+        refuse_service(client, stack, "ps")
         reason = f": {note}" if note else ""
         raise StackError(f"nothing found in stack: {stack}{reason}")
     rows = [{**row, "counts": _counts(row)} for row in found]
@@ -110,6 +112,7 @@ def unlock(client: EngineClient, stack: str) -> None:
     """
     holder = deployment_status.describe_holder(deployment_status.stack_state(client, stack))
     if not holder:
+        refuse_service(client, stack, "unlock", takes_stack=True)
         say(f"Stack {stack} is not locked")
         return
     client.break_lease(stack)

@@ -12,7 +12,7 @@ import functools
 import os
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -29,6 +29,9 @@ if TYPE_CHECKING:
 _IS_REMOTE = "stack.has_remote_token"
 """The key in click's `meta` that says whether the command connects with a remote token."""
 
+_CLIENT = "stack.client"
+"""The key in click's `meta` for the client that `api_client` has returned last."""
+
 
 def api_client(ctx: click.Context) -> EngineClient:
     """Connect to the API that the user has chosen; the command closes the client.
@@ -37,7 +40,21 @@ def api_client(ctx: click.Context) -> EngineClient:
     """
     client = new_client(ctx)
     ctx.call_on_close(client.close)
+    ctx.meta[_CLIENT] = client
     return client
+
+
+def cluster_in_use() -> str:
+    """Name the cluster of the running command by a node and its address; "" if it has none."""
+    ctx = click.get_current_context()
+    client: EngineClient | None = ctx.meta.get(_CLIENT)
+    if client is None:
+        return ""
+    node = ""
+    with suppress(StackError):  # then the address has to suffice
+        node = client.info().get("Name", "")
+    address = client.endpoint.url
+    return f"{node} ({address})" if node else address
 
 
 def pass_client(command: Callable[..., Any]) -> Callable[..., Any]:

@@ -5,8 +5,9 @@ import sys
 
 import click
 
+from stack.console.command_context import cluster_in_use
 from stack.console.files import read_text
-from stack.console.terminal import harmless
+from stack.console.terminal import harmless, one_line, say
 from stack.errors import StackError, UsageError
 
 yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
@@ -20,11 +21,16 @@ def can_ask() -> bool:
 def confirm(question: str, *, yes: bool) -> None:
     """Ask for confirmation on a terminal; scripts are not asked.
 
+    The cluster is named first, because a variable or a context may have chosen it. The question
+    must name its objects in full, with their stacks.
+
     Raises:
         StackError: the user declined.
     """
     if yes or not can_ask():
         return
+    if cluster := cluster_in_use():
+        say(f"Cluster: {one_line(cluster)}", err=True)
     if not click.confirm(harmless(question, err=True), err=True):
         raise StackError("aborted, nothing was changed")
 

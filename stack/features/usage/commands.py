@@ -15,6 +15,8 @@ import click
 from stack.console.command_context import pass_client, print_warnings
 from stack.console.option_groups import choice_option
 from stack.console.output.tables import Listing, format_options
+from stack.console.service_names import find_service
+from stack.console.stack_or_services import names_argument, stack_and_services
 from stack.console.terminal import BOLD, DIM, YELLOW, is_capable, one_line, paint, size
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
@@ -43,26 +45,34 @@ _CLEAR_BELOW = "\x1b[J"
 
 
 @click.command()
-@click.argument("stack", required=False, default="", metavar="[STACK]")
+@names_argument
 @click.option(
     "--by",
     type=click.Choice(output.GROUPS),
     default=None,
-    help="How to group the rows. Default: by service, or by task if you name a STACK.",
+    help="How to group the rows. Default: by service, or by task if you name a STACK or SERVICE.",
 )
 @choice_option("--sort", output.SORTS, "Order.")
 @click.option("--once", is_flag=True, help="Print the table once and exit.")
 @format_options
 @pass_client
 def top(
-    client: EngineClient, stack: str, *, by: str | None, sort: str, once: bool, listing: Listing
+    client: EngineClient,
+    names: tuple[str, ...],
+    *,
+    by: str | None,
+    sort: str,
+    once: bool,
+    listing: Listing,
 ) -> None:
     """Show the CPU, memory, network and disk usage of nodes, stacks, services and tasks.
 
     In a terminal the table updates live, and you can sort it with the keys shown. As in 'docker
     stats', 100 % CPU is one core, and memory excludes the inactive file cache.
     """
-    view = _View(stack, by or ("task" if stack else "service"), sort)
+    stack, short_names = stack_and_services(client, names) if names else ("", ())
+    services = [find_service(client, name)["Spec"]["Name"] for name in short_names]
+    view = _View(stack, services, by or ("task" if stack else "service"), sort)
     usage = client.usage(view.stack)
     if once or listing.form != "table" or not is_capable(sys.stdout):
         rows = view.rows(usage)
@@ -78,11 +88,15 @@ class _View:
     """What is shown, and in which order."""
 
     stack: str
+    services: list[str]  # full names; empty for all of the stack
     by: str
     sort: str
 
     def rows(self, usage: Json) -> list[Json]:
         """Return the rows in order."""
+        if self.services:
+            tasks = [task for task in usage["Tasks"] if task["Service"] in self.services]
+            usage = {**usage, "Tasks": tasks}
         return output.usage_rows(usage, self.by, self.sort, is_whole=not self.stack)
 
     def press(self, key: str) -> None:

@@ -33,6 +33,7 @@ def test_removing_a_stack_needs_a_confirmation(cli: Cli) -> None:
     code, shown = run_on_terminal(cli, "n", "rm", "shop")
     assert code == 1
     assert "Remove shop (2 services) with all secrets, configs and networks? [y/N]" in shown
+    assert shown.index(f"Cluster: {cli.host}") < shown.index("Remove shop")
     assert "nothing was changed" in shown
     assert len(cli.engine.services) == 2
     assert run_on_terminal(cli, "y", "rm", "shop")[0] == 0
@@ -57,6 +58,19 @@ def test_leaving_with_the_last_manager_needs_a_confirmation(
     code, shown = run_on_terminal(cli, "n", "cluster", "leave", "--force")
     assert ("This is the last manager" in shown) == is_asked
     assert code == (1 if is_asked else 0)
+
+
+def test_the_question_about_a_short_name_has_its_stack(cli: Cli) -> None:
+    cli(*DEPLOY)
+    _, shown = run_on_terminal(cli, "n", "service", "rm", "web")
+    assert f"Cluster: {cli.host}" in shown
+    assert "Remove shop_web with all tasks?" in shown
+
+
+def test_a_new_stack_with_the_name_of_a_service_needs_a_confirmation(cli: Cli) -> None:
+    code, shown = run_on_terminal(cli, "n", *DEPLOY, "web")
+    assert (code, cli.engine.requests) == (1, [])
+    assert "Deploy the new stack web?" in shown
 
 
 def test_removing_a_secret_or_service_needs_a_confirmation(cli: Cli) -> None:

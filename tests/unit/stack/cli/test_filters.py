@@ -41,7 +41,7 @@ def test_label_filters_are_added_to_that_of_the_stack(shop: Cli) -> None:
 def test_self_is_the_node_of_the_server(shop: Cli) -> None:
     shop.engine.filters.clear()
     shop("ps", "-f", "node=self", "-f", "node=beta", "shop")
-    assert shop.engine.filters[0]["node"] == ["node1", "beta"]
+    assert [one["node"] for one in shop.engine.filters if "node" in one] == [["node1", "beta"]]
 
 
 def test_networks_have_scope_swarm_unless_the_filter_has_another(cli: Cli) -> None:

@@ -64,7 +64,8 @@ def shop(cli: Cli) -> Cli:
 @pytest.mark.parametrize(
     ("line", "offered"),
     [
-        ("ps ", {"shop"}),
+        ("status ", {"shop"}),
+        ("ps ", {"db", "web", "shop", "shop_db", "shop_web"}),
         ("rm shop ", set()),
         ("service inspect shop_w", {"shop_web"}),
         ("service inspect shop_web s", {"shop_db"}),
@@ -79,7 +80,7 @@ def shop(cli: Cli) -> Cli:
         ("secret create ", set()),
         ("configs inspect ", {"conf"}),
         ("--context ", {"default", "here"}),
-        ("--context here ps ", {"shop"}),
+        ("--context here status ", {"shop"}),
         ("--context default ps ", set()),
         ("dep", {"deploy"}),
     ],
