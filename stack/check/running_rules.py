@@ -2,8 +2,10 @@
 
 from collections.abc import Iterator
 
-from stack.check.project import Project, ServicePart
+from stack.check.project import Place, Project, ServicePart
 from stack.check.rule import Found, FoundInService, RuleTable, Severity
+from stack.compose.builds import GIVE_OWN_IMAGE, conflicting_builds
+from stack.compose.normalise import with_image_names
 from stack.compose.tree import EMPTY
 
 RULES = RuleTable()
@@ -31,6 +33,20 @@ def _build_only(service: ServicePart) -> FoundInService:
 def _build(service: ServicePart) -> FoundInService:
     if service.has("build") and service.has("image"):
         yield "build", f"{service.text('image')} is built only if it is missing, or with --build"
+
+
+@RULES.add(
+    "build-conflict",
+    Severity.ERROR,
+    "Different builds with one image name",
+    "A name stands for one image, so one service would run the other's code. Builds are refused.",
+    GIVE_OWN_IMAGE,
+    in_deploy=True,
+)
+def _build_conflict(project: Project) -> Found:
+    root = project.root.node
+    for service, mark, problem in conflicting_builds(with_image_names(root, root.text_at("name"))):
+        yield Place(f"services.{service}.build", mark), problem
 
 
 @RULES.add(

@@ -5,45 +5,61 @@ up`` does. `stack.console.image_options` finds out which images these are.
 """
 
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from functools import cache
 
 import click
+from msgspec.structs import replace
 
 from stack.check.refusals import misnamed_images
+from stack.cli.build_options import BuildOptions, build_options, former_build_options
 from stack.cli.built_images import Pushable, push_for_run, pushable_images, renamed_for_run
 from stack.cli.deployable import deployable
-from stack.compose.builds import Build, read_builds
+from stack.compose.builds import Build, dependency_images, read_builds
 from stack.compose.loader import Loaded
 from stack.console.command_context import api_client, print_warnings
 from stack.console.image_options import ImageOptions, StackPinning
 from stack.console.project import ProjectOptions, load_project, project_options
-from stack.console.terminal import show_progress
+from stack.console.stack_or_services import named_services
+from stack.console.terminal import say, show_progress
 from stack.deploy.build import build_images, images_without_registry, pin_images, why_not_built
+from stack.deploy.build_order import with_bases
+from stack.deploy.build_platforms import for_nodes
 from stack.deploy.image_digests import Distribution, Unbuilt, image_of
 from stack.deploy.plan_file import PlanFile, check_plan
 from stack.deploy.stack_reader import read_stack
 from stack.deploy.trial import try_stack
 from stack.engine.client import EngineClient
 from stack.engine.local_engine import LocalEngine, find_local_engine
-from stack.errors import ComposeError, EngineError, StackError
+from stack.errors import ComposeError, EngineError, StackError, UsageError
 from stack.features.registry.push import as_if_pushed, check_server, push_images
 from stack.translate.object_names import full_image
 from stack.translate.stack_spec import StackSpec
 
 
 @click.command()
-@click.argument("stack", required=False, default="")
+@click.argument("arguments", metavar="[STACK | SERVICE...]", nargs=-1)
 @project_options
+@build_options
+@former_build_options
+@click.option("--dry-run", is_flag=True, help="List the images that would be built, in order.")
 @click.option(
     "--push/--no-push",
     default=None,
     help="Fail unless all images are pushed to the cluster, or push none.",
 )
 @click.pass_context
-def build(ctx: click.Context, stack: str, *, project: ProjectOptions, push: bool | None) -> None:
-    """Build the images of a compose project with the Docker Engine on this machine.
+def build(
+    ctx: click.Context,
+    arguments: tuple[str, ...],
+    *,
+    project: ProjectOptions,
+    options: BuildOptions,
+    dry_run: bool,
+    push: bool | None,
+) -> None:
+    """Build the images of a compose project, or of some of its services, for the cluster's nodes.
 
     The images are pushed to the cluster, and the stack's next deployment uses them. A warning says
     if that is not possible.
@@ -51,21 +67,60 @@ def build(ctx: click.Context, stack: str, *, project: ProjectOptions, push: bool
     Services with 'build:' and no 'image:' get the image STACK-SERVICE. Docker's client does the
     build. Set $STACK_BUILD_HOST to build on a different Docker Engine.
     """
-    loaded = load_project(project, stack, builds=True)
+    connect = cache(lambda: api_client(ctx))
+    loaded = _load_named(project, arguments, connect)
+    images = _images_of_named(loaded, with_dependencies=options.with_dependencies)
+    builds = with_bases(options.applied_to(loaded.builds), images)
+    names = [one.image for one in builds]
+    if dry_run or not builds:
+        for name in names:
+            say(f"would build {name}")
+        return
+    pushable = Pushable(names if push else [], [])
+    if push is None:
+        pushable = pushable_images(connect, loaded, names)
+    if push:
+        check_server(connect(), names)
+    client = None
+    with suppress(StackError):  # a build needs no cluster
+        client = connect()
+    engine = _build_for(client, loaded, builds)
+    if pushable.images:
+        push_images(engine, connect(), pushable.images, show_progress, loaded.compose.name)
+    print_warnings(pushable.warnings)
+
+
+def _load_named(
+    project: ProjectOptions, arguments: tuple[str, ...], connect: Callable[[], EngineClient]
+) -> Loaded:
+    """Load a project for the stack that the command's arguments name, or for their services."""
+    services = named_services(arguments, connect, project)
+    if len(arguments) > 1 and not services:
+        raise UsageError(
+            f"{arguments[0]!r} is a stack or unknown: name one stack, or services of the project"
+        )
+    stack = arguments[0] if arguments and not services else ""
+    loaded = load_project(replace(project, services=services), stack, builds=True)
     if misnamed := "\n".join(misnamed_images(loaded.root)):
         raise ComposeError(misnamed)
-    builds = loaded.builds
-    connect = cache(lambda: api_client(ctx))
-    names = [one.image for one in builds]
-    pushable = Pushable(names if push else [], [])
-    if push is None and builds:
-        pushable = pushable_images(connect, loaded, names)
-    if pushable.images:
-        engine = _build_for(connect(), builds)
-        push_images(engine, connect(), pushable.images, show_progress, loaded.compose.name)
-    else:
-        build_images(builds, find_local_engine(os.environ), show_progress)
-    print_warnings(pushable.warnings)
+    return loaded
+
+
+def _images_of_named(loaded: Loaded, *, with_dependencies: bool) -> list[str]:
+    """Return the images that the named services build, or all if none is named."""
+    if not loaded.services:
+        return [one.image for one in loaded.builds]
+    services = loaded.root.below("services")
+    images = []
+    for name in loaded.services:
+        service = services.below(name)
+        own = [service.text_at("image")] if service.map_at("build") else []
+        if with_dependencies:
+            own += dependency_images(services, name)
+        if not own:
+            print_warnings([f"service {name} has no `build:`, so nothing is built for it"])
+        images += own
+    return images
 
 
 def built_stack(
@@ -89,12 +144,13 @@ def built_stack(
     loaded = load_project(project, stack, builds=True)
     wanted = deployable(loaded, lambda: client, strict=project.strict)
     used = {full_image(image_of(one)) for one in wanted.services}
-    builds = _with_bases(loaded.builds, set(used))
+    builds = with_bases(loaded.builds, used)
     if not builds:
         return wanted
     judge(client, wanted)
     names = [one.image for one in builds]
-    engine = _build_for(client, renamed_for_run(builds, used) if images.is_for_run else builds)
+    check_server(client, names)
+    engine = _build_for(client, loaded, builds, used if images.is_for_run else ())
     if images.resolve != "never":
         local = [name for name in images_without_registry(wanted, names) if engine.has(name)]
         names += [name for name in local if _is_of_no_registry(client, name, wanted.name)]
@@ -109,11 +165,19 @@ def built_stack(
     return pin_images(wanted, push_images(engine, client, names, show_progress, wanted.name))
 
 
-def _build_for(client: EngineClient, builds: tuple[Build, ...]) -> LocalEngine:
-    """Check that the cluster accepts the images' names, build the images, and return the engine."""
-    check_server(client, [build.image for build in builds])
+def _build_for(
+    client: EngineClient | None,
+    loaded: Loaded,
+    builds: tuple[Build, ...],
+    for_run: Collection[str] = (),
+) -> LocalEngine:
+    """Build images for the nodes of a cluster, if there is one, and return the engine.
+
+    The images in `for_run` get their names for ``stack run``.
+    """
     endpoint = find_local_engine(os.environ)
-    build_images(builds, endpoint, show_progress)
+    builds = for_nodes(builds, loaded.root, client, endpoint, lambda text: print_warnings([text]))
+    build_images(renamed_for_run(builds, for_run), endpoint, show_progress)
     return LocalEngine(endpoint)
 
 
@@ -156,17 +220,15 @@ def supply_images(
         return {}
     judge()
     builds = read_builds(loaded.root, loaded.environment, lambda notice: print_warnings([notice]))
-    needed = _with_bases(builds, set(to_build))
     for image in to_push:
         action = "built and pushed" if image in to_build else "pushed"
         show_progress(f"{wanted[image].text}: it is {action}")
         if "/" in image and wanted[image].kind != "always" and not is_for_run:
             print_warnings([f"deployments now use the pushed {image} instead of pulling it"])
     stack = loaded.compose.name
+    _build_for(client, loaded, with_bases(builds, to_build), to_build if is_for_run else ())
     if is_for_run:
-        build_images(renamed_for_run(needed, to_build), engine.endpoint, show_progress)
         return push_for_run(engine, client, to_push, to_build, stack)
-    build_images(needed, engine.endpoint, show_progress)
     return push_images(engine, client, to_push, show_progress, stack)
 
 
@@ -193,14 +255,6 @@ def _without_unbuildable(
         raise StackError("\n".join(errors))
     print_warnings(warnings)
     return buildable
-
-
-def _with_bases(builds: tuple[Build, ...], images: set[str]) -> tuple[Build, ...]:
-    """Add to `images` those that they are built from, and return the builds of all."""
-    for build in reversed(builds):  # each comes after its bases
-        if full_image(build.image) in images:
-            images |= set(map(full_image, build.bases.values()))
-    return tuple(one for one in builds if full_image(one.image) in images)
 
 
 def _is_only_here(client: EngineClient, engine: LocalEngine, image: str) -> bool:

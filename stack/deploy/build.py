@@ -9,13 +9,14 @@ import shutil
 import subprocess
 import sys
 import tempfile
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
 import msgspec
 
 from stack.compose.builds import Build
+from stack.deploy.dockerfile import dockerfile_path
 from stack.deploy.image_digests import Distribution, has_registry, image_of, with_digest
 from stack.deploy.step_images import step_specs, with_step_images
 from stack.engine.client import EngineClient
@@ -46,14 +47,32 @@ def build_images(
     """
     if not builds:
         return []
-    has_buildx = _docker(["buildx", "version"], builds[0], engine, subprocess.DEVNULL) == 0
+    has_buildx = _has_buildx(builds[0], engine)
+    if builds[0].builder and not has_buildx:
+        raise UsageError("--builder needs Docker's plugin buildx: install it")
     for build in builds:
-        notify(f"building {build.image}")
-        if build.pull and build.bases:
-            problem = "not applied, as it would replace the images of other services too"
-            notify(f"warning: services.{build.service}.build.pull: {problem}")
+        if build.progress != "quiet":
+            notify(f"building {build.image}")
+        for problem in _not_applied(build, has_buildx=has_buildx):
+            notify(f"warning: services.{build.service}.build: {problem}")
         _build(build, engine, has_buildx=has_buildx)
     return [build.image for build in builds]
+
+
+def describe_builder(build: Build, engine: Endpoint) -> str | None:
+    """Return what ``docker buildx inspect`` says of a build's builder; None without buildx.
+
+    Raises:
+        StackError: buildx does not know the builder.
+    """
+    if not _has_buildx(build, engine):
+        return None
+    name = _builder(build)
+    arguments = ["buildx", "inspect", "--", name] if name else ["buildx", "inspect"]
+    done = _docker(arguments, build, engine, subprocess.PIPE, subprocess.PIPE)
+    if done.returncode:
+        raise StackError(f"cannot build: {done.stderr.decode(errors='replace').strip()}")
+    return done.stdout.decode(errors="replace")
 
 
 def why_not_built(client: EngineClient, image: str) -> str:
@@ -106,6 +125,22 @@ def pin_images(wanted: StackSpec, pushed: Mapping[str, Distribution]) -> StackSp
     return msgspec.structs.replace(wanted, services=tuple(services))
 
 
+def _has_buildx(build: Build, engine: Endpoint) -> bool:
+    nowhere = subprocess.DEVNULL
+    return _docker(["buildx", "version"], build, engine, nowhere, nowhere).returncode == 0
+
+
+def _not_applied(build: Build, *, has_buildx: bool) -> Iterator[str]:
+    """Yield a sentence for each setting of a build that `build_arguments` leaves out."""
+    bases = ", ".join(build.base_images)
+    if build.pull and bases:
+        yield f"nothing is pulled, as that would replace {bases}, which this project builds"
+    if build.builder and build.builder != _builder(build):
+        yield f"--builder is not applied, as only the default builder sees the image {bases}"
+    if build.memory and has_buildx:
+        yield "--memory is not applied, as BuildKit has no such limit"
+
+
 def _build(build: Build, engine: Endpoint, *, has_buildx: bool) -> None:
     with tempfile.TemporaryDirectory(prefix="stack-build-") as directory:
         dockerfile = ""
@@ -114,7 +149,9 @@ def _build(build: Build, engine: Endpoint, *, has_buildx: bool) -> None:
             path.write_text(build.dockerfile_inline)
             dockerfile = str(path)
         arguments = build_arguments(build, has_buildx=has_buildx, dockerfile=dockerfile)
-        code = _docker(arguments, build, engine, sys.stderr.fileno())
+        errors = sys.stderr.fileno()
+        output = subprocess.DEVNULL if build.progress == "quiet" else errors
+        code = _docker(arguments, build, engine, output, errors).returncode
     if code:
         is_plain = not (build.secrets or build.ssh or build.bases or build.additional_contexts)
         raise StackError(
@@ -130,9 +167,10 @@ def build_arguments(build: Build, *, has_buildx: bool, dockerfile: str = "") -> 
     """
     begin = ["buildx", "build", "--load"] if has_buildx else ["build"]
     options = {
-        # other builders do not see the engine's images, and would look for them in a registry
-        "--builder": "default" if has_buildx and build.bases else "",
-        "--file": dockerfile or _dockerfile(build),
+        "--builder": _builder(build) if has_buildx else "",
+        "--progress": build.progress if has_buildx and build.progress != "quiet" else "",
+        "--memory": "" if has_buildx else build.memory,
+        "--file": dockerfile or dockerfile_path(build),
         "--target": build.target,
         "--network": build.network,
         "--isolation": build.isolation,
@@ -161,7 +199,11 @@ def build_arguments(build: Build, *, has_buildx: bool, dockerfile: str = "") -> 
         "--add-host": build.extra_hosts,
         "--no-cache-filter": build.no_cache_filter,
     }
-    flags = {"--no-cache": build.no_cache, "--pull": build.pull and not build.bases}
+    flags = {
+        "--no-cache": build.no_cache,
+        "--pull": build.pull and not build.base_images,
+        "--quiet": build.progress == "quiet",
+    }
     return [
         *begin,
         *(f"{name}={value}" for name, value in options.items() if value),
@@ -172,11 +214,10 @@ def build_arguments(build: Build, *, has_buildx: bool, dockerfile: str = "") -> 
     ]
 
 
-def _dockerfile(build: Build) -> str:
-    """Return the path of the Dockerfile, which is relative to the context unless that is a URL."""
-    if build.dockerfile.startswith("/") or not build.context.startswith("/"):
-        return build.dockerfile
-    return f"{build.context.rstrip('/')}/{build.dockerfile}"
+def _builder(build: Build) -> str:
+    """Return the name of a build's builder; "" for the one that the user has selected in Docker."""
+    # Other builders do not see the engine's images, and would look for them in a registry.
+    return "default" if build.base_images else build.builder
 
 
 def _pairs(values: Mapping[str, str] | Mapping[str, str | None]) -> Iterable[str]:
@@ -188,8 +229,10 @@ def _fields(*parts: str) -> str:
     return ",".join('"' + p.replace('"', '""') + '"' if "," in p or '"' in p else p for p in parts)
 
 
-def _docker(arguments: list[str], build: Build, engine: Endpoint, output: int) -> int:
-    """Run Docker's client with the project's variables; returns its exit code."""
+def _docker(
+    arguments: list[str], build: Build, engine: Endpoint, output: int, errors: int
+) -> subprocess.CompletedProcess[bytes]:
+    """Run Docker's client with the project's variables."""
     variables = {**os.environ, **build.environment}
     environment = {k: v for k, v in variables.items() if k not in _CONNECTION_VARIABLES}
     environment["DOCKER_HOST"] = engine.url
@@ -198,7 +241,7 @@ def _docker(arguments: list[str], build: Build, engine: Endpoint, output: int) -
     command = ["docker", *arguments]
     sys.stderr.flush()
     try:
-        return subprocess.call(command, env=environment, stdout=output, stderr=output)
+        return subprocess.run(command, env=environment, stdout=output, stderr=errors, check=False)
     except FileNotFoundError:
         raise UsageError(_NO_DOCKER) from None
     except (OSError, ValueError) as error:  # a variable is too long, or has a null byte

@@ -162,6 +162,7 @@ FOUND = [  # rule, file, line
     ("container-name", web("container_name: web"), 4),
     ("build-only", "services:\n  web:\n    build: .\n", 3),
     ("build", web("build: ."), 4),
+    ("build-conflict", web("build: .") + "  job: {image: 'nginx:1.27', build: ./job}\n", 5),
     ("image-latest", "services:\n  web:\n    image: nginx\n", 3),
     ("image-latest", "services:\n  web:\n    image: registry:5000/nginx:latest\n", 3),
     ("pull-policy", web("pull_policy: never"), 4),

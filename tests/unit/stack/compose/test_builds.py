@@ -2,9 +2,12 @@ from __future__ import annotations
 
 import pytest
 
+from stack.check.check import check
+from stack.check.rule import Severity
 from stack.compose.loader import load
 from stack.compose.source import Source, SourceFile
 from stack.deploy.build import build_arguments, pin_images
+from stack.deploy.build_order import with_bases
 from stack.deploy.image_digests import Distribution
 from stack.errors import ComposeError
 from stack.translate.stack_spec import stack_spec
@@ -16,7 +19,7 @@ services:
     platform: linux/arm64
   api:
     image: team/api:2
-    build:
+    build: &api
       context: https://example.org/api.git
       dockerfile: Dockerfile.prod
       target: run
@@ -28,7 +31,7 @@ services:
       no_cache: true
   same:
     image: team/api:2
-    build: ./other
+    build: *api
   tool:
     build:
       dockerfile_inline: |
@@ -126,7 +129,7 @@ services:
 
 
 def test_a_service_that_is_a_context_is_built_first_and_taken_from_the_engine() -> None:
-    builds = load(source(LAYERED), builds=True).builds
+    builds = with_bases(load(source(LAYERED), builds=True).builds, ["shop-app"])
     assert [one.service for one in builds] == ["base", "middle", "app"]
     _, middle, app = (build_arguments(one, has_buildx=True) for one in builds)
     assert "--build-context=lowest=docker-image://team/base:1" in middle
@@ -168,3 +171,48 @@ def test_a_secret_whose_variable_is_not_set_gives_a_warning() -> None:
 def test_the_file_of_a_secret_may_have_a_comma_in_its_name() -> None:
     (build,) = load(source(SECRET % '{file: "a,b"}'), builds=True).builds
     assert '--secret=id=npm,"src=/srv/shop/a,b"' in build_arguments(build, has_buildx=True)
+
+
+def two_builds(first: str, second: str, image: str = "app") -> Source:
+    lines = ["services:", f"  api: {{image: app, {first}}}", f"  job: {{image: {image}, {second}}}"]
+    return source("\n".join(lines))
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "image", "key"),
+    [
+        ("build: {target: api}", "build: {target: job}", "app", "target"),
+        ("build: .", "build: ./job", "docker.io/library/app:latest", "context"),
+        ("build: {args: {A: canary1}}", "build: {args: {A: canary2}}", "app", "args"),
+        ("build: .", "build: {dockerfile: Other, tags: [app]}", "job", "dockerfile"),
+    ],
+)
+def test_different_builds_of_one_name_are_refused_with_both_lines(
+    first: str, second: str, image: str, key: str
+) -> None:
+    project = two_builds(first, second, image)
+    with pytest.raises(ComposeError) as raised:
+        load(project, builds=True)
+    (finding,) = (one for one in check(project) if one.rule == "build-conflict")
+    assert (str(finding.mark), finding.severity) == ("a.yml:3", Severity.ERROR)
+    assert finding.message.endswith(f"by services.api.build (a.yml:2), which differs in {key}")
+    assert str(raised.value).startswith(f"a.yml:3: services.job.build: {finding.message}: ")
+    assert "canary" not in str(raised.value)
+
+
+def test_a_default_name_conflicts_like_one_that_is_written() -> None:
+    project = source("services:\n  api: {build: .}\n  job: {image: shop-api, build: ./job}")
+    assert "build-conflict" in {one.rule for one in check(project)}
+    with pytest.raises(ComposeError, match="image shop-api is also built by"):
+        load(project, builds=True)
+
+
+def test_builds_that_are_only_written_differently_are_one_build() -> None:
+    project = two_builds(
+        "build: {context: ., args: {A: 1, B: b}, tags: [one]}, platform: linux/arm64",
+        "build: {dockerfile: ./Dockerfile, args: [B=b, A=1], tags: [two], pull: true, labels: {}}",
+        image="app:latest",
+    )
+    (build,) = load(project, builds=True).builds
+    assert (build.tags, build.platforms, build.pull) == (("one", "two"), ("linux/arm64",), True)
+    assert "build-conflict" not in {one.rule for one in check(project)}

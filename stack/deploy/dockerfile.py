@@ -1,0 +1,137 @@
+"""Reads what must be known of a Dockerfile before its build starts.
+
+`stack.deploy.build_order` asks which images it names, and `stack.deploy.build_platforms` whether it
+runs programs. The builder alone decides whether the file is valid.
+"""
+
+import re
+import shlex
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from stack.compose.builds import Build
+from stack.compose.interpolation import BadTemplate, RequiredVariable, interpolate
+
+_COMMENT: Final = re.compile(r"^[ \t]*#.*\n?", re.MULTILINE)
+_CONTINUATION: Final = re.compile(r"\\[ \t]*\n")
+_HERE_DOCUMENT: Final = re.compile(r"""(?:^|\s)<<-?["']?([A-Za-z_]\w*)""")
+_SOURCE: Final = re.compile(r"(?:--|[=,])from=([^\s,]+)")
+"""Finds the stage or image in ``COPY --from=`` and in ``RUN --mount=from=``."""
+
+
+class Dockerfile(NamedTuple):
+    """The images that a Dockerfile names, and whether it runs programs of the image's platform."""
+
+    images: frozenset[str]
+    runs_programs: bool
+
+
+class _Stage(NamedTuple):
+    name: str  # in lower case; "" if it has only its number
+    parent: str  # an image, or the name of an earlier stage
+    has_own_platform: bool  # as with ``FROM --platform=$BUILDPLATFORM``
+    sources: list[str]  # the stages and images that it takes files from
+    keywords: set[str]  # of its instructions
+
+
+def read_dockerfile(build: Build) -> Dockerfile | None:
+    """Read the Dockerfile of a build; None if it is remote, missing or not understood."""
+    try:
+        text = build.dockerfile_inline or _file_text(build)
+        stages = _stages(text, build.args)
+    except (OSError, ValueError, BadTemplate, RequiredVariable):
+        return None
+    if not stages:
+        return None
+    images = set()
+    for number, stage in enumerate(stages):
+        if _number_of(stage.parent, stages[:number]) is None:
+            images.add(stage.parent)
+        images.update(source for source in stage.sources if _number_of(source, stages) is None)
+    needed = _needed_stages(stages, build.target or str(len(stages) - 1))
+    runs = any("RUN" in stage.keywords and not stage.has_own_platform for stage in needed)
+    return Dockerfile(frozenset(images), runs)
+
+
+def dockerfile_path(build: Build) -> str:
+    """Return the path of the Dockerfile, which is relative to the context unless that is a URL."""
+    if build.dockerfile.startswith("/") or not build.context.startswith("/"):
+        return build.dockerfile
+    return f"{build.context.rstrip('/')}/{build.dockerfile}"
+
+
+def _file_text(build: Build) -> str:
+    path = Path(dockerfile_path(build))
+    if not path.is_absolute() or not path.is_file():  # a pipe can be read only once
+        return ""
+    return path.read_text(encoding="utf-8-sig", errors="replace")
+
+
+def _stages(text: str, arguments: Mapping[str, str | None]) -> list[_Stage]:
+    variables: dict[str, str] = {}
+    stages: list[_Stage] = []
+    for keyword, rest in _instructions(text):
+        if keyword == "FROM":
+            stages.append(_new_stage(shlex.split(rest), variables, stages))
+        elif stages:
+            stages[-1].keywords.add(keyword)
+            if keyword in {"COPY", "RUN"}:
+                stages[-1].sources.extend(_SOURCE.findall(rest))
+        elif keyword == "ARG":  # only those before the first stage apply to FROM
+            for word in shlex.split(rest):
+                name, _, default = word.partition("=")
+                given = arguments.get(name)
+                variables[name] = _filled(default, variables) if given is None else given
+    return stages
+
+
+def _new_stage(words: list[str], variables: Mapping[str, str], earlier: list[_Stage]) -> _Stage:
+    """Return the stage that begins with the `words` after FROM."""
+    parent, *naming = (_filled(word, variables) for word in words if not word.startswith("--"))
+    has_own_platform = any(word.startswith("--platform") and "TARGET" not in word for word in words)
+    number = _number_of(parent, earlier)
+    if number is not None:
+        has_own_platform = earlier[number].has_own_platform
+    name = naming[-1].lower() if naming else ""
+    return _Stage(name, parent, has_own_platform, sources=[], keywords=set())
+
+
+def _filled(word: str, variables: Mapping[str, str]) -> str:
+    return interpolate(word, variables.get, lambda _: None)
+
+
+def _instructions(text: str) -> Iterator[tuple[str, str]]:
+    """Yield the keyword and the rest of each instruction, without its here-documents."""
+    ends: list[str] = []
+    for line in _CONTINUATION.sub("", _COMMENT.sub("", text)).splitlines():
+        if ends:
+            if line.strip() == ends[0]:
+                ends.pop(0)
+        elif line.strip():
+            keyword = line.split()[0]
+            ends = _HERE_DOCUMENT.findall(line)
+            yield keyword.upper(), line.strip().removeprefix(keyword)
+
+
+def _needed_stages(stages: list[_Stage], target: str) -> Iterator[_Stage]:
+    """Yield the target and the stages that it needs; BuildKit skips the others."""
+    seen = set()
+    waiting = [_number_of(target, stages)]
+    while waiting:
+        number = waiting.pop()
+        if number is None or number in seen:
+            continue
+        seen.add(number)
+        stage = stages[number]
+        waiting.append(_number_of(stage.parent, stages[:number]))
+        waiting += (_number_of(source, stages) for source in stage.sources)
+        yield stage
+
+
+def _number_of(name: str, stages: list[_Stage]) -> int | None:
+    """Return the number of the stage that a name or number means; None if it means an image."""
+    for number, stage in enumerate(stages):
+        if name and name.lower() in {stage.name, str(number)}:
+            return number
+    return None
