@@ -9,10 +9,10 @@ A build is *rolled back* once a service has had it and has then got another imag
 no matter who changed the service. Building it again takes that back. `with_deployments` records
 these changes with the images, as revisions are deleted sooner than images are.
 
-`image_scope` decides before which images a stack may use at all.
+`image_scope` first decides which images a stack may use at all.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -70,6 +70,18 @@ def choose_image(
     if choice is None or choice.remark:
         return choice
     return choice._replace(remark="newer of run")
+
+
+def awaited_builds(named: Named, services: Iterable[Service]) -> Iterator[str]:
+    """Yield the digests of the builds that the next deployment of these services would take."""
+    for service in services:
+        stack = stack_of(service.spec.labels)
+        for image in filter(None, images_of(service.spec.task_template)):
+            last = _last_pushed_for(tuple(named(image)), stack)
+            if last is None or last.pushed_explicitly_at == last.pushed_for(stack):
+                continue
+            if not _is_rolled_back(last, stack, last.pushed_for(stack)):
+                yield last.digest
 
 
 def with_deployments(named: Named, service: Service) -> Iterator[PushedImage]:
