@@ -17,7 +17,7 @@ from stack.errors import UsageError
 class BuildOptions(msgspec.Struct, frozen=True):
     """The values of the options."""
 
-    arguments: tuple[str, ...]
+    build_args: tuple[str, ...]
     no_cache: bool
     pull: bool
     with_dependencies: bool
@@ -30,7 +30,7 @@ class BuildOptions(msgspec.Struct, frozen=True):
     sbom: str
 
     def __post_init__(self) -> None:
-        if any(text[:1] in {"", "="} for text in self.arguments):  # its value may be secret
+        if any(text[:1] in {"", "="} for text in self.build_args):  # its value may be secret
             raise UsageError("invalid --build-arg: it has no name: write NAME=VALUE, or NAME")
         if self.ssh not in {"", "default"} and not all(self.ssh.partition("=")):
             raise UsageError(f"invalid --ssh {self.ssh!r}: write default, or ID=PATH")
@@ -45,7 +45,7 @@ class BuildOptions(msgspec.Struct, frozen=True):
 
     def _applied(self, build: Build) -> Build:
         arguments = dict(build.args)
-        for text in self.arguments:
+        for text in self.build_args:
             name, equals, value = text.partition("=")
             if equals:
                 arguments[name] = value
@@ -75,7 +75,7 @@ build_options = option_group(
     repeated_option(
         "--build-arg NAME[=VALUE]",
         "Set a build argument; without a value, to the variable of that name. Repeatable.",
-        "arguments",
+        "build_args",
     ),
     click.option("--no-cache", is_flag=True, help="Do not use the builder's cache."),
     click.option("--pull", is_flag=True, help="Pull newer versions of the base images."),
