@@ -11,6 +11,7 @@ import msgspec
 from cluster.errors import InvalidArgument
 from cluster.model.placement import Platform
 from cluster.model.pushed_image import check_digest
+from stack.engine_api.attestations import attested_digest
 
 MAX_MANIFEST_BYTES: Final = 4 * 1024 * 1024
 _OCI: Final = "application/vnd.oci.image."
@@ -21,6 +22,9 @@ class Manifest(msgspec.Struct, frozen=True):
 
     The blobs of an index are manifests themselves. An index lists the `platforms` of its images,
     and has no `config`. A single image has its platform in the blob `config`.
+
+    `optional` are the attestations of the images that a narrowed index leaves out. Managers of
+    earlier releases demand them, so they are kept if a client has sent them.
     """
 
     media_type: str
@@ -28,6 +32,7 @@ class Manifest(msgspec.Struct, frozen=True):
     is_index: bool
     platforms: tuple[Platform, ...] = ()
     config: str = ""  # digest
+    optional: tuple[str, ...] = ()
 
 
 class _Platform(msgspec.Struct, frozen=True):
@@ -38,6 +43,7 @@ class _Platform(msgspec.Struct, frozen=True):
 class _Descriptor(msgspec.Struct, frozen=True):
     digest: str
     platform: _Platform | None = None
+    annotations: object = None
 
 
 class _Content(msgspec.Struct, frozen=True, rename="camel"):
@@ -55,10 +61,10 @@ def read_manifest(content: bytes, only: Collection[Platform] = ()) -> Manifest:
     """
     with InvalidArgument.wraps("invalid image manifest", msgspec.DecodeError, RecursionError):
         read = msgspec.json.decode(content, type=_Content)
+    optional: tuple[_Descriptor, ...] = ()
     if read.manifests is not None:
-        parts = (m for m in read.manifests if not only or {*_known([m.platform])} <= {*only})
         kind = "index.v1+json"
-        found = tuple(parts)
+        found, optional = _narrowed(read.manifests, only) if only else (read.manifests, ())
     elif read.config is not None:
         kind = "manifest.v1+json"
         found = (read.config, *read.layers)
@@ -70,6 +76,7 @@ def read_manifest(content: bytes, only: Collection[Platform] = ()) -> Manifest:
         read.manifests is not None,
         _known(one.platform for one in read.manifests or ()),
         read.config.digest if read.config is not None else "",
+        tuple(dict.fromkeys(check_digest(one.digest) for one in optional)),
     )
 
 
@@ -79,6 +86,17 @@ def read_platform(config: bytes) -> tuple[Platform, ...]:
         return _known([msgspec.json.decode(config, type=_Platform)])
     except (msgspec.DecodeError, RecursionError):
         return ()
+
+
+def _narrowed(
+    parts: Iterable[_Descriptor], only: Collection[Platform]
+) -> tuple[tuple[_Descriptor, ...], tuple[_Descriptor, ...]]:
+    """Return the parts of an index that some platforms need, and the attestations of others."""
+    kept = [part for part in parts if {*_known([part.platform])} <= {*only}]
+    subjects = {"", *(part.digest for part in kept)}
+    needed = tuple(part for part in kept if attested_digest(part.annotations) in subjects)
+    others = tuple(part for part in kept if attested_digest(part.annotations) not in subjects)
+    return needed, others
 
 
 def _known(platforms: Iterable[_Platform | None]) -> tuple[Platform, ...]:

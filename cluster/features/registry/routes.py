@@ -76,7 +76,8 @@ async def blob_state(api: RequestContext, request: ApiRequest) -> web.StreamResp
     With ``name``, clients ask before a long build or push whether they may push under that name.
     For the manifest of an image, ``PushedBy`` names who has pushed it last. If the name ends with
     the digest, the image is to be copied from its registry. ``StoreFor`` then lists the platforms
-    to copy, or is null if the managers have all that is needed.
+    to copy, or is null if the managers have all that is needed. Unless ``AllAttestations`` is
+    false, the attestations of other platforms are needed too.
 
     Raises:
         InvalidArgument: it is no name of an image.
@@ -91,8 +92,9 @@ async def blob_state(api: RequestContext, request: ApiRequest) -> web.StreamResp
         is_served = digest in images.served_digests()
         if pushed or (is_served and not (await images.files.blobs_of(digest, only)).missing):
             return json_response({"StoreFor": None})
+        platforms = [f"{platform.os}/{platform.architecture}" for platform in only]
         return json_response(
-            {"StoreFor": [f"{platform.os}/{platform.architecture}" for platform in only]}
+            {"StoreFor": platforms, "AllAttestations": images.needs_all_attestations()}
         )
     if name:
         _check_name(api, name)

@@ -11,6 +11,7 @@ from contextlib import closing
 from http import HTTPStatus
 from http.client import HTTPException
 from io import BytesIO
+from typing import NamedTuple
 
 from stack.console.terminal import show_progress
 from stack.deploy.image_digests import image_of
@@ -18,11 +19,19 @@ from stack.deploy.plan import Step
 from stack.deploy.step_images import step_specs
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
+from stack.engine_api.attestations import attested_digest
 from stack.engine_api.wording import format_size
 from stack.errors import EngineError, StackError
-from stack.features.registry.download import INSECURE, Repository
+from stack.features.registry.download import INSECURE, RegistryRefusal, Repository
 from stack.features.registry.push import CHUNK_BYTES, BlobSender, name_image
 from stack.features.registry.relay import digest_of
+
+
+class _Needs(NamedTuple):
+    """The parts of an index that the managers demand."""
+
+    platforms: Sequence[str] = ()  # like "linux/amd64"; empty for all
+    has_all_attestations: bool = True  # also those of other platforms, as for earlier releases
 
 
 def store_images(client: EngineClient, steps: Sequence[Step]) -> None:
@@ -37,28 +46,40 @@ def store_images(client: EngineClient, steps: Sequence[Step]) -> None:
         try:
             _store(client, name, digest)
         except (OSError, HTTPException, ValueError, KeyError) as error:
-            raise StackError(
-                f"--store-images: cannot download {name} ({error}): this machine must reach its "
-                f"registry and be logged in; list registries without TLS in {INSECURE}"
-            ) from None
+            problem = f"--store-images: cannot download {name} ({error})"
+            raise StackError(f"{problem}: {_advice(error)}") from None
+
+
+def _advice(error: Exception) -> str:
+    """Return what helps after a download has failed."""
+    if not isinstance(error, RegistryRefusal):
+        return f"this machine must reach its registry; list registries without TLS in {INSECURE}"
+    if error.status in {HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN}:
+        return "this machine must be logged in to its registry, with `docker login`"
+    if error.status == HTTPStatus.TOO_MANY_REQUESTS:
+        return "deploy again later, or with a `docker login` that has a higher limit"
+    if error.is_temporary:
+        return "deploy again when the registry works; what was copied is kept for a day"
+    return "push the image to its registry again, or deploy without --store-images"
 
 
 def _store(client: EngineClient, name: str, digest: str) -> None:
     """Copy an image for the platforms that the server asks for, unless it is already stored."""
     try:
-        platforms = client.pushed_blob(digest, f"{name}@{digest}").get("StoreFor")
+        asked = client.pushed_blob(digest, f"{name}@{digest}")
     except EngineError as error:
         if error.status in {HTTPStatus.BAD_REQUEST, HTTPStatus.NOT_FOUND}:
             error.args = ("--store-images needs managers of Stackyard 0.4.0 or later",)
         raise
-    if platforms is not None:
+    if asked.get("StoreFor") is not None:
+        needs = _Needs(asked["StoreFor"], has_all_attestations=asked.get("AllAttestations", True))
         with closing(BlobSender(client, show_progress)) as sender:
-            _copy(Repository(name), sender, digest, platforms)
+            _copy(Repository(name), sender, digest, needs)
         name_image(client, f"{name}@{digest}", digest, show_progress)
         show_progress(f"{name}: stored in the cluster, {format_size(sender.sent_bytes)} sent")
 
 
-def _copy(source: Repository, sender: BlobSender, digest: str, platforms: Sequence[str]) -> None:
+def _copy(source: Repository, sender: BlobSender, digest: str, needs: _Needs) -> None:
     """Copy a manifest after its parts, since nodes pull an image once they find its manifest."""
     with source.open(f"manifests/{digest}") as response:
         content = response.read(CHUNK_BYTES)
@@ -66,9 +87,8 @@ def _copy(source: Repository, sender: BlobSender, digest: str, platforms: Sequen
         raise ValueError(f"the manifest does not have the digest {digest}")
     manifest = json.loads(content)
     if "manifests" in manifest:  # an index, with a manifest for each platform
-        for part in manifest["manifests"] or ():
-            if _is_wanted(part, platforms):
-                _copy(source, sender, part["digest"], ())
+        for part in _needed_parts(manifest["manifests"] or (), needs):
+            _copy(source, sender, part["digest"], _Needs())
     else:
         for part in (manifest["config"], *manifest["layers"]):
             if sender.size_of(part["digest"]) is None:
@@ -76,8 +96,17 @@ def _copy(source: Repository, sender: BlobSender, digest: str, platforms: Sequen
     sender.send(digest, len(content), BytesIO(content))
 
 
+def _needed_parts(parts: Sequence[Json], needs: _Needs) -> list[Json]:
+    """Return the parts of an index to copy; each costs a request that registries may count."""
+    wanted = [part for part in parts if _is_wanted(part, needs.platforms)]
+    if needs.has_all_attestations or not needs.platforms:
+        return wanted
+    subjects = {"", *(part["digest"] for part in wanted)}
+    return [part for part in wanted if attested_digest(part.get("annotations")) in subjects]
+
+
 def _is_wanted(part: Json, platforms: Sequence[str]) -> bool:
-    """Whether to copy a part of an index; `platforms` are like "linux/amd64", or empty for all."""
+    """Whether a part of an index is for one of some platforms, or for no platform."""
     platform = part.get("platform", {})
     architecture = platform.get("architecture", "")
     if not platforms or architecture in {"", "unknown"}:  # attestations have no platform

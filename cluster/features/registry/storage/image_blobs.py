@@ -37,6 +37,12 @@ class Survey(NamedTuple):
     bytes_by_token: dict[str, int]
 
 
+class _Part(NamedTuple):
+    digest: str
+    is_manifest: bool
+    is_needed: bool  # an image is complete without the other parts
+
+
 def blobs_of(files: BlobFiles, digest: str, only: Collection[Platform] = ()) -> Blobs:
     """Find the blobs of an image, in all its platforms or `only` in these.
 
@@ -46,15 +52,16 @@ def blobs_of(files: BlobFiles, digest: str, only: Collection[Platform] = ()) -> 
     found: dict[str, int] = {}
     missing: list[str] = []
     read: set[str] = set()
-    waiting = [(digest, True)]
+    waiting = [_Part(digest, is_manifest=True, is_needed=True)]
     manifest_bytes = 0
     while waiting:
-        one, is_manifest = waiting.pop()
+        one, is_manifest, is_needed = waiting.pop()
         if one in (read if is_manifest else found):
             continue
         state = files.state(one)
         if not state.is_complete:
-            missing.append(one)
+            if is_needed:
+                missing.append(one)
             continue
         found[one] = state.received_bytes
         if not is_manifest:
@@ -68,7 +75,9 @@ def blobs_of(files: BlobFiles, digest: str, only: Collection[Platform] = ()) -> 
             )
         manifest = read_manifest(files.read(one, 0, MAX_MANIFEST_BYTES)[0], only)
         only = ()  # the platforms narrow only the top manifest
-        waiting += [(below, manifest.is_index) for below in manifest.references]
+        # Optional parts are looked at last, as a needed part may name the same manifest.
+        waiting += [_Part(below, is_manifest=True, is_needed=False) for below in manifest.optional]
+        waiting += [_Part(below, manifest.is_index, is_needed) for below in manifest.references]
         if len(found) + len(waiting) > MOST_BLOBS:
             raise InvalidArgument(f"image {digest}: it has more than {MOST_BLOBS} layers")
     return Blobs(found, tuple(dict.fromkeys(missing)))

@@ -13,6 +13,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.ca.identity import NodeIdentity
+from cluster.commands.image_choice import awaited_builds
 from cluster.errors import ClusterError
 from cluster.features.registry.blob_source import BlobSource
 from cluster.features.registry.manifest import MAX_MANIFEST_BYTES
@@ -46,6 +47,7 @@ from stack.engine_api.packs import PACKS_LABEL
 
 _ARCHITECTURES: Final = {"x86_64": "amd64", "aarch64": "arm64"}
 _PLATFORMS_FORMAT: Final = 3  # the releases that read it can keep an image for some platforms only
+_ATTESTATIONS_FORMAT: Final = 4  # those that read it need no attestations of other platforms
 CHUNK_BYTES: Final = 1024 * 1024
 STREAMS: Final = 16
 """Blobs that a manager sends at a time; others wait, as it also has to send heartbeats."""
@@ -134,6 +136,11 @@ class ImageReplication:
             names.add(name)
         return tuple(Platform(architecture=name, os="linux") for name in sorted(names))
 
+    def needs_all_attestations(self) -> bool:
+        """Whether a manager demands the attestations of platforms that are not stored, too."""
+        managers = (node for node in self._store.view().nodes if node.role == "manager")
+        return any(newest_format_of(node) < _ATTESTATIONS_FORMAT for node in managers)
+
     def served_digests(self) -> set[str]:
         """Return the digests of the images that no node needs a registry for."""
         needed = set(self.node_platforms())
@@ -180,6 +187,7 @@ class ImageReplication:
     async def remove_unused(self, unused_for_ns: int) -> tuple[tuple[PushedImage, ...], int]:
         """Remove the images that nothing has used for so long; return them and the freed bytes."""
         used = await self._store.update(lambda tx: used_digests(tx.state))
+        used = used.union(awaited_builds(self.files.named, self._store.view().services))
         removed = await self.files.remove_unused(used, unused_for_ns=unused_for_ns)
         if removed:
             await self._exchange_with_all()

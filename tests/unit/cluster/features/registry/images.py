@@ -33,6 +33,20 @@ def for_platforms(*architectures: str) -> tuple[str, dict[str, bytes]]:
     return digest_of(index), {**blobs, digest_of(index): index}
 
 
+def with_attestations(*architectures: str) -> tuple[str, dict[str, bytes]]:
+    """An index like an official image's; the layer of each attestation is "about ARCHITECTURE"."""
+    plain, blobs = for_platforms(*architectures)
+    parts = json.loads(blobs.pop(plain))["manifests"]
+    for name, part in zip(architectures, list(parts), strict=True):
+        digest, own = image(f"about {name}".encode(), architecture="unknown")
+        platform = {"architecture": "unknown", "os": "unknown"}
+        annotations = {"vnd.docker.reference.digest": part["digest"]}
+        parts.append({**named(own[digest]), "platform": platform, "annotations": annotations})
+        blobs.update(own)
+    index = json.dumps({"schemaVersion": 2, "manifests": parts}).encode()
+    return digest_of(index), {**blobs, digest_of(index): index}
+
+
 def named(content: bytes) -> dict[str, object]:
     return {"digest": digest_of(content), "size": len(content)}
 

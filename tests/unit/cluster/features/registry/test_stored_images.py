@@ -5,6 +5,7 @@ import base64
 import json
 from collections.abc import AsyncIterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -20,12 +21,18 @@ from stack.engine.client import EngineClient
 from stack.engine.endpoint import find_endpoint
 from stack.engine_api.well_known import EXTENSION_LABEL
 from stack.errors import StackError
+from stack.features.registry import download
 from stack.features.registry.store import store_images
 from tests.compat.memory_node import counting_ids, node
 from tests.support.manual_clock import ManualClock
 from tests.support.remote_engine import Containers, RemoteAccessNode
 from tests.unit.cluster.api.api_client import HeaderClient, cluster_client
-from tests.unit.cluster.features.registry.images import digest_of, for_platforms, named
+from tests.unit.cluster.features.registry.images import (
+    digest_of,
+    for_platforms,
+    named,
+    with_attestations,
+)
 from tests.unit.cluster.features.registry.test_routes import _no_line
 
 LOGIN = base64.b64encode(b"ann:password").decode()
@@ -43,10 +50,13 @@ class Pipeline:
         self.directory, self.manager = directory, RemoteAccessNode()
         self.manager.images_dir = directory / "images"
         self.blobs, self.served = dict(BLOBS), list[str]()
+        self.failures = dict[str, list[web.Response]]()  # the next answers, by the end of a path
 
     async def registry(self, request: web.BaseRequest) -> web.Response:
         sent, digest = request.headers.get("Authorization"), request.path.rpartition("/")[2]
         valid = f"t{len(self.served) // 3}"
+        if self.failures.get(digest):
+            return self.failures[digest].pop(0)
         if request.path == "/token":
             asked = {**request.query, **await request.post()}
             assert (asked["service"], asked["scope"]) == ("lab", "repository:team/web:pull")
@@ -82,6 +92,12 @@ class Pipeline:
         with EngineClient(endpoint) as client:
             await asyncio.to_thread(store_images, client, steps)
         return {one for one in ARCHITECTURES if digest_of(one.encode()) in self.served}
+
+    async def store_attested(self) -> set[str]:
+        """Store an image with attestations; returns the architectures of the downloaded ones."""
+        digest, self.blobs = with_attestations("amd64", "arm64", "s390x")
+        await self.store(digest)
+        return {one for one in ARCHITECTURES if digest_of(f"about {one}".encode()) in self.served}
 
     async def add_node(self, *, is_manager: bool = False, **description: Any) -> None:
         new = node(NodeId("n" * 25), "new", is_manager=is_manager)
@@ -125,6 +141,86 @@ async def test_only_the_architectures_of_nodes_are_copied_and_each_once(pipeline
 async def test_beside_an_older_manager_all_architectures_are_copied(pipeline: Pipeline) -> None:
     await pipeline.add_node(is_manager=True, features=("format 2",))
     assert await pipeline.store() == set(ARCHITECTURES)
+
+
+async def test_only_the_attestations_of_copied_images_are_copied(pipeline: Pipeline) -> None:
+    assert await pipeline.store_attested() == {"amd64"}
+    await pipeline.store_attested()
+    assert pipeline.served == []
+    await pipeline.add_node(platform=Platform(architecture="aarch64", os="linux"))
+    assert await pipeline.store_attested() == {"arm64"}
+
+
+async def test_an_older_manager_gets_all_attestations_and_they_are_kept(pipeline: Pipeline) -> None:
+    await pipeline.add_node(is_manager=True, features=("format 2", "format 3"))
+    assert await pipeline.store_attested() == {"amd64", "arm64", "s390x"}
+    assert digest_of(b"arm64") not in pipeline.served
+    _, (listed,) = await pipeline.api("GET", "/stackyard/images")
+    assert listed["Size"] == sum(len(pipeline.blobs[one]) for one in set(pipeline.served))
+
+
+async def test_a_server_that_is_silent_about_attestations_gets_all(
+    pipeline: Pipeline, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ask = EngineClient.pushed_blob
+
+    def as_earlier_release(*arguments: Any, **named: Any) -> Any:
+        answer = ask(*arguments, **named)
+        answer.pop("AllAttestations", None)
+        return answer
+
+    monkeypatch.setattr(EngineClient, "pushed_blob", as_earlier_release)
+    assert await pipeline.store_attested() == {"amd64", "arm64", "s390x"}
+
+
+@pytest.fixture
+def pauses(monkeypatch: pytest.MonkeyPatch) -> list[float]:
+    """The waits between the attempts of downloads, which take no time."""
+    pauses: list[float] = []
+    monkeypatch.setattr(download, "time", SimpleNamespace(sleep=pauses.append))
+    return pauses
+
+
+def refusal(status: int, retry_after: str = "") -> web.Response:
+    errors = [{"code": "NO", "message": "the registry's\nreason"}]
+    return web.json_response(
+        {"errors": errors}, status=status, headers={"Retry-After": retry_after}
+    )
+
+
+async def test_a_busy_registry_is_asked_again(pipeline: Pipeline, pauses: list[float]) -> None:
+    pipeline.failures = {
+        "token": [web.Response(status=503, text="<html>")],
+        DIGEST: [refusal(429, "7"), refusal(500)],
+        digest_of(b"amd64"): [refusal(502)],
+    }
+    assert await pipeline.store() == {"amd64", "unknown"}
+    assert pauses == [7, 2, 1, 1]
+
+
+@pytest.mark.parametrize(
+    ("status", "retry_after", "repeats", "advice"),
+    [
+        (429, "", 5, "a higher limit"),
+        (429, "21600", 0, "a higher limit"),
+        (502, "", 5, "when the registry works"),
+        (403, "", 0, "be logged in"),
+        (404, "", 0, "push the image to its registry again"),
+    ],
+)
+async def test_a_lasting_refusal_is_shown_with_the_reason_of_the_registry(
+    pipeline: Pipeline,
+    pauses: list[float],
+    status: int,
+    retry_after: str,
+    repeats: int,
+    advice: str,
+) -> None:
+    pipeline.failures[DIGEST] = [refusal(status, retry_after) for _ in range(9)]
+    with pytest.raises(StackError, match=f"{status} .*: the registry's reason.*{advice}") as raised:
+        await pipeline.store()
+    assert len(pauses) == repeats
+    assert "STACK_INSECURE_REGISTRIES" not in str(raised.value)
 
 
 async def test_the_image_of_a_step_is_copied_with_an_identity_token(pipeline: Pipeline) -> None:
