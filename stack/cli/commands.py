@@ -69,7 +69,7 @@ SECTIONS = {
         "stop": Entry("cli.lifecycle:stop", "Stop services."),
         "start": Entry("cli.lifecycle:start", "Start stopped services."),
         "restart": Entry("cli.lifecycle:restart", "Restart services in a rolling update."),
-        "pull": Entry("cli.up:pull", "Look up the project's newest images."),
+        "pull": Entry("cli.pull:pull", "Look up the project's newest images."),
     },
     "Compose files": {
         "config": Entry("cli.config:config", "Validate a compose project and print it."),

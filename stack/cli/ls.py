@@ -1,5 +1,6 @@
 """``stack ls``, ``services`` and ``ps``: list stacks, and the services and tasks of one."""
 
+import re
 from collections import defaultdict
 
 import click
@@ -17,7 +18,7 @@ from stack.deploy.schedule_status import is_scheduled
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Service
 from stack.engine_api.well_known import NAMESPACE_LABEL
-from stack.errors import StackError
+from stack.errors import StackError, UsageError
 from stack.translate.object_names import stack_label
 
 _MOST_NAMES = 3
@@ -30,16 +31,23 @@ _UPDATES = {
 
 
 @click.command()
+@filter_option("name")
+@click.option("-a", "--all", is_flag=True, expose_value=False, help="Always enabled.")
 @list_options
 @pass_client
-def ls(client: EngineClient, *, listing: Listing) -> None:
-    """List stacks with their number of services and their health."""
+def ls(client: EngineClient, *, wanted: Wanted, listing: Listing) -> None:
+    """List stacks with their number of services and their health.
+
+    The value of --filter name= is a regular expression that matches any part of a name.
+    """
+    patterns = _name_patterns(wanted)
     stacks: defaultdict[str, list[Service]] = defaultdict(list)
     for service in client.services({"label": NAMESPACE_LABEL}, status=True):
         stacks[str(service["Spec"]["Labels"][NAMESPACE_LABEL])].append(service)
     rows = [
         {"Name": name, "Services": str(len(stacks[name])), "Health": _health(name, stacks[name])}
         for name in sorted(stacks)
+        if not patterns or any(pattern.search(name) for pattern in patterns)
     ]
     columns = {"Name": "NAME", "Services": "SERVICES", "Health": "HEALTH"}
     # A template such as `{{json .}}` sees the same members as with Docker, unless it names Health.
@@ -47,6 +55,15 @@ def ls(client: EngineClient, *, listing: Listing) -> None:
         for row in (*rows, columns):
             del row["Health"]
     listing.show(rows, columns, "Name")
+
+
+def _name_patterns(wanted: Wanted) -> list[re.Pattern[str]]:
+    if others := sorted(wanted.keys() - {"name"}):
+        raise UsageError(f"invalid --filter {others[0]!r}: stacks are filtered only by name")
+    try:
+        return [re.compile(text) for text in wanted.get("name", ())]
+    except re.error as error:
+        raise UsageError(f"invalid --filter name={error.pattern!r}: {error}") from None
 
 
 def _health(stack: str, services: list[Service]) -> str:

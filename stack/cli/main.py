@@ -50,8 +50,10 @@ def run(arguments: list[str]) -> int:
     import click
 
     from stack.cli.root_command import cli
+    from stack.console.terminal import use_ansi
     from stack.errors import StackError
 
+    use_ansi("auto")  # until --ansi is parsed
     try:
         code = cli.main(arguments, prog_name="stack", standalone_mode=False)
         sys.stdout.flush()  # here, so that a full disk is reported like other errors
@@ -62,7 +64,12 @@ def run(arguments: list[str]) -> int:
             sys.stderr.write(f"{error.message}\n")
             return error.exit_code
         hint = f" (see '{context.command_path} --help')" if context else ""
-        return _failure(f"{error.format_message()}{hint}", error.exit_code)
+        message = error.format_message()
+        if isinstance(error, click.NoSuchOption):
+            from stack.cli.suggestions import explain_option
+
+            message = explain_option(error)
+        return _failure(f"{message}{hint}", error.exit_code)
     except StackError as error:
         return _failure("\n".join([str(error), *getattr(error, "__notes__", ())]), error.exit_code)
     except (KeyboardInterrupt, click.Abort):

@@ -17,9 +17,8 @@ from stack.cli.commands import (
     import_command,
     without_alias,
 )
-from stack.cli.suggestions import IN_GROUPS, sentence, suggest
 from stack.console.command_context import add_server_notes
-from stack.console.terminal import say
+from stack.console.terminal import ANSI_CHOICES, say, use_ansi
 from stack.errors import StackError
 from stack.version import package_version
 
@@ -56,15 +55,26 @@ class RootGroup(click.Group):
             return super().resolve_command(ctx, [name, *rest])
         if name == "proxy" and _lacks_subcommand(rest):
             rest.insert(0, "status")
-        known = self.list_commands(ctx)
-        if name not in known and not name.startswith("-"):
-            ctx.fail(f"No such command {name!r}. {suggest(name, known)}".rstrip())
-        if rest and (name, rest[0]) in IN_GROUPS:
-            hint = IN_GROUPS[name, rest[0]]
-            ctx.fail(f"No such command '{name} {rest[0]}'. {sentence(hint)}")
+        self._refuse_unknown(ctx, name, rest)
         if name in _PROJECT_COMMANDS and {"-c", "-f", "-p"} & {*rest}:
             ctx.fail(f"Name the project before the command: stack -f FILE -p STACK {name}")
+        if ctx.params.get("dry_run"):  # a command without this option refuses it
+            rest.insert(0, "--dry-run")
         return super().resolve_command(ctx, [name, *rest])
+
+    def _refuse_unknown(self, ctx: click.Context, name: str, rest: list[str]) -> None:
+        """Fail with advice if a command does not exist, or the one that `rest` names in a group."""
+        command = import_command(name)
+        if command is None and not name.startswith("-"):
+            from stack.cli.suggestions import suggest  # only errors need the tables
+
+            advice = suggest(name, self.list_commands(ctx))
+            ctx.fail(f"No such command {name!r}. {advice}".rstrip())
+        if isinstance(command, click.Group) and rest and rest[0] not in command.commands:
+            from stack.cli.suggestions import IN_GROUPS, sentence
+
+            if hint := IN_GROUPS.get((name, rest[0])):
+                ctx.fail(f"No such command '{name} {rest[0]}'. {sentence(hint)}")
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the command; add to its error which server was asked, if that may matter."""
@@ -148,6 +158,26 @@ def _print_version(ctx: click.Context, param: object, value: bool) -> None:  # n
 @click.option("-f", "--file", multiple=True, metavar="FILE", help="Compose file. Repeatable.")
 @click.option("--env-file", multiple=True, metavar="FILE", help="Replaces .env. Repeatable.")
 @click.option("--profile", multiple=True, metavar="NAME", help="Profile to enable. Repeatable.")
+@click.option(
+    "--project-directory", metavar="DIRECTORY", help="Base directory of relative paths and of .env."
+)
+@click.option("--dry-run", is_flag=True, help="The same as --dry-run after the command.")
+@click.option(
+    "--ansi",
+    type=click.Choice(ANSI_CHOICES),
+    default="auto",
+    callback=lambda _ctx, _param, choice: use_ansi(choice),
+    expose_value=False,
+    help="When to print colours; never also turns off live views.",
+)
+@click.option(
+    "--progress",
+    type=click.Choice(["auto", "tty", "plain", "json", "quiet"]),
+    help="Default of --output in deployments; tty is auto, and quiet prints only problems.",
+)
+# Scripts for Compose have these two, and neither has anything to change here.
+@click.option("--parallel", type=int, hidden=True, expose_value=False)
+@click.option("--compatibility", is_flag=True, hidden=True, expose_value=False)
 @click.option(
     "--version",
     is_flag=True,

@@ -1,29 +1,25 @@
-"""Suggests what to use instead of a command that ``stack`` does not have, such as ``kill``."""
+"""Suggests what to use instead of a command or an option that ``stack`` does not have.
+
+`stack.cli.compose_advice` has the advice for those of Docker Compose, such as ``kill``.
+"""
 
 from collections.abc import Sequence
 from typing import Final
+
+import click
+
+from stack.cli.compose_advice import REFUSED_COMMANDS, advice_for_option
 
 _MIN_SIMILARITY: Final = 0.7
 """A name that is less similar than this is taken for another word, and not for a typing error."""
 
 INSTEAD = {
-    "create": "'stack deploy' creates a stack, 'stack service create' a service",
+    **REFUSED_COMMANDS,
     "update": "'stack deploy' updates a stack, 'stack service update' a service",
     **dict.fromkeys(("remove", "delete", "destroy"), "'stack rm STACK' removes a stack"),
-    "scale": "'stack service scale SERVICE=REPLICAS' scales a service",
-    **dict.fromkeys(("pause", "kill"), "'stack stop SERVICE' stops a service"),
-    "unpause": "'stack start SERVICE' starts a stopped service",
     **dict.fromkeys(("tunnel", "forward"), "'stack port-forward SERVICE PORT' forwards a port"),
     **dict.fromkeys(("shell", "ssh"), "'stack exec SERVICE sh' opens a shell in a task"),
     "compose": "leave it out: 'stack up -d' is 'docker compose up -d'",
-    "push": "'stack image push' pushes images to the cluster, 'stack deploy --build' builds and "
-    "pushes those of a file",
-    "port": "'stack services' lists the published ports, 'stack port-forward' reaches others",
-    "stats": "'stack top' shows what nodes and tasks use",
-    "volumes": "'stack volume ls' lists volumes",
-    "images": "'stack image ls' lists the images that the cluster keeps, 'stack config --images' "
-    "those of a file",
-    "events": "'stack audit' lists changes, 'stack status STACK' shows the present state",
     "inspect": "'stack service inspect', 'stack node inspect' and others show single objects",
     **dict.fromkeys(("list", "stacks"), "'stack ls' lists stacks"),
     "tasks": "'stack ps STACK' lists the tasks of a stack",
@@ -62,6 +58,24 @@ IN_GROUPS = {
 }
 """The same for commands of groups, where the most similar name does something else."""
 
+_DESTRUCTIVE_WORDS: Final = frozenset(
+    (
+        "prune",
+        "remove",
+        "rm",
+        "rmi",
+        "force",
+        "yes",
+        "overwrite",
+        "renew",
+        "volumes",
+        "depose",
+        "take",
+        "use",
+    )
+)
+"""An option with one of these words in its name may lose something, so it is never a guess."""
+
 
 def suggest(name: str, commands: Sequence[str]) -> str:
     """Return a sentence about what to use instead of an unknown command; "" if none is similar."""
@@ -77,6 +91,21 @@ def suggest(name: str, commands: Sequence[str]) -> str:
             return f"Did you mean '{similar[0]}'?"
         name = similar[0]
     return sentence(INSTEAD[name])
+
+
+def explain_option(error: click.NoSuchOption) -> str:
+    """Return the message for an unknown option, with advice or with harmless similar options."""
+    path = error.ctx.command_path if error.ctx else ""
+    _, _, command = path.partition(" ")
+    message = f"No such option {error.option_name!r}."
+    if advice := advice_for_option(command, error.option_name):
+        return f"{message} {sentence(advice)}"
+    similar = [
+        repr(option)
+        for option in error.possibilities or ()
+        if _DESTRUCTIVE_WORDS.isdisjoint(option.split("-"))
+    ]
+    return f"{message} Did you mean {' or '.join(similar)}?" if similar else message
 
 
 def sentence(hint: str) -> str:

@@ -6,9 +6,9 @@ from contextlib import closing
 import click
 from click.shell_completion import BashComplete, FishComplete, ZshComplete
 
-from stack.console.command_context import given_context, given_host, pass_client, print_warnings
+from stack.console.command_context import api_client, given_context, given_host, print_warnings
 from stack.console.output.rows import Row
-from stack.console.output.tables import Listing, format_options
+from stack.console.output.tables import Listing, format_options, list_form
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.dial import become_root, connect_streams
@@ -73,9 +73,18 @@ _COLUMNS = {"Name": "PROGRAM", "Version": "VERSION", "ApiVersion": "API VERSION"
 
 @click.command("version")
 @format_options
-@pass_client
-def version(client: EngineClient, *, listing: Listing) -> None:
+@click.option("-f", "short_form", type=list_form, metavar="FORM", help="The same as --format.")
+@click.option("--short", is_flag=True, help="Print only the version number of this client.")
+@click.pass_context
+def version(ctx: click.Context, *, listing: Listing, short_form: str | None, short: bool) -> None:
     """Show the versions of this client, of the stackd it connects to, and of the engine there."""
+    if short:
+        say(package_version())
+        return
+    listing.form = short_form or listing.form
+    if listing.form == "pretty":  # Compose's word for the default
+        listing.form = "table"
+    client = api_client(ctx)
     rows: list[Row] = [{"Name": "stack", "Version": package_version(), "ApiVersion": ""}]
     try:
         rows += _server_rows(client)

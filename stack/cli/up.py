@@ -1,4 +1,4 @@
-"""``stack up`` and ``stack pull``: Compose's commands on top of `stack.cli.deploy`."""
+"""``stack up``: Compose's command on top of `stack.cli.deploy`."""
 
 from concurrent.futures import ThreadPoolExecutor, wait
 from typing import Any, Final
@@ -6,16 +6,11 @@ from typing import Any, Final
 import click
 
 from stack.cli.deploy import deploy
-from stack.cli.deployable import stack_of
 from stack.cli.lifecycle import restart, services_argument, stop
 from stack.cli.logs import stack_logs
-from stack.console.command_context import api_client, pass_client
-from stack.console.image_options import ImageOptions, StackPinning
-from stack.console.project import ProjectOptions, load_project
+from stack.console.command_context import api_client
 from stack.console.terminal import say
-from stack.deploy.image_digests import image_of
 from stack.deploy.progress import has_ended
-from stack.deploy.stack_reader import read_stack
 from stack.engine.client import EngineClient
 from stack.errors import UsageError
 
@@ -74,17 +69,3 @@ def _follow_logs(ctx: click.Context, client: EngineClient, names: list[str], sin
     except KeyboardInterrupt:
         ctx.invoke(stop, names=names)
         raise
-
-
-@click.command()
-@services_argument
-@click.option("--with-registry-auth", "with_login", is_flag=True, help="Use your registry logins.")
-@pass_client
-def pull(client: EngineClient, names: tuple[str, ...], *, with_login: bool) -> None:
-    """Look up the project's newest images, and fail if one is missing. Nothing is changed."""
-    loaded = load_project(ProjectOptions(services=names, no_deps=True), "")
-    wanted = stack_of(loaded, lambda: client, strict=False)
-    pinning = StackPinning(ImageOptions("always", with_login, is_preview=True), client)
-    for spec in pinning.pinned(wanted, read_stack(client, wanted)).services:
-        say(f"{spec['Name']}: {image_of(spec)}", err=True)
-    say("The nodes pull these images when 'stack up -d' deploys them.", err=True)

@@ -27,6 +27,14 @@ _ESCAPES = {
 
 _LINE_ESCAPES = {code: text for code, text in _ESCAPES.items() if chr(code) not in "\n\t"}
 
+ANSI_CHOICES: Final = ("auto", "never", "always")
+_settings = {"ansi": "auto"}
+
+
+def use_ansi(choice: str) -> None:
+    """Apply one of `ANSI_CHOICES` to all further output; "always" forces only colours."""
+    _settings["ansi"] = choice
+
 
 def size() -> tuple[int, int]:
     """The columns and lines of the terminal at standard output, else 80 and 24; COLUMNS wins."""
@@ -42,6 +50,8 @@ def size() -> tuple[int, int]:
 
 def is_capable(stream: TextIO) -> bool:
     """Whether a stream is a terminal that shows colours and can be redrawn; ignores NO_COLOR."""
+    if _settings["ansi"] == "never":
+        return False
     return stream.isatty() and os.environ.get("TERM", "") != "dumb"
 
 
@@ -78,6 +88,8 @@ def one_line(text: str) -> str:
 
 
 def _has_colors(*, err: bool) -> bool:
+    if _settings["ansi"] == "always":
+        return True
     return not os.environ.get("NO_COLOR") and is_capable(sys.stderr if err else sys.stdout)
 
 

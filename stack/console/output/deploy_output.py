@@ -15,6 +15,7 @@ import msgspec
 from stack.console import terminal
 from stack.console.command_context import now_s, print_warnings
 from stack.console.output.terminal_table import shortened
+from stack.console.project_choice import root_option
 from stack.console.terminal import GREEN, RED, YELLOW, say
 from stack.deploy.events import (
     AddressEvent,
@@ -105,6 +106,15 @@ class Output:
                     say(line, err=True)
             case EndEvent():
                 pass  # `stack.cli.main` prints the error
+
+
+class QuietOutput(Output):
+    """Shows only the warnings and failures of a deployment."""
+
+    def show(self, event: AnyEvent) -> None:
+        """Print an event if it is a problem."""
+        if isinstance(event, WarningEvent | FailureEvent):
+            super().show(event)
 
 
 class LiveView(Output):
@@ -209,10 +219,14 @@ class JsonLines(Output):
 
 
 def output_of(form: str = "auto") -> Output:
-    """Return the output for a value of ``--output``."""
+    """Return the output for a value of ``--output``; for "auto", ``--progress`` decides."""
+    if form == "auto":
+        form = root_option("progress") or "auto"
+    if form == "quiet":
+        return QuietOutput()
     if form == "json":
         return JsonLines()
-    if form == "auto" and terminal.is_capable(sys.stdout):
+    if form in ("auto", "tty") and terminal.is_capable(sys.stdout):
         return LiveView()
     return Output()
 

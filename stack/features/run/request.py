@@ -100,7 +100,7 @@ def invoke_command(name: str, **options: object) -> None:
 
 def _names_files(project: ProjectOptions) -> bool:
     """Whether the command line names compose files, files of variables, or their directory."""
-    before_command = root_option("file") or root_option("env_file")
+    before_command = any(map(root_option, ("file", "env_file", "project_directory")))
     return bool(project.files or project.env_files or project.directory or before_command)
 
 

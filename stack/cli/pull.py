@@ -1,0 +1,55 @@
+"""``stack pull``: looks up the images of a project, which the nodes pull when it is deployed."""
+
+import click
+
+from stack.cli.deployable import stack_of
+from stack.cli.lifecycle import services_argument
+from stack.console.command_context import pass_client, print_warnings
+from stack.console.image_options import ImageOptions, StackPinning
+from stack.console.option_groups import choice_option
+from stack.console.project import ProjectOptions, load_project
+from stack.console.terminal import say
+from stack.deploy.image_digests import ResolveImage, image_of
+from stack.deploy.stack_reader import read_stack
+from stack.engine.client import EngineClient
+from stack.errors import EngineError, EngineUnreachable, StackError
+
+_POLICIES: dict[str, ResolveImage] = {"always": "always", "missing": "changed"}
+
+
+@click.command()
+@services_argument
+@click.option("--with-registry-auth", "with_login", is_flag=True, help="Use your registry logins.")
+@click.option("--include-deps", is_flag=True, help="Include the services' dependencies.")
+@choice_option("--policy", _POLICIES, "With missing, deployed images are not looked up again.")
+@click.option("--ignore-pull-failures", is_flag=True, help="Only warn of a missing image.")
+@click.option("--ignore-buildable", is_flag=True, expose_value=False, help="Always enabled.")
+@click.option("-q", "--quiet", is_flag=True, help="Do not list the images.")
+@pass_client
+def pull(
+    client: EngineClient,
+    names: tuple[str, ...],
+    *,
+    with_login: bool,
+    include_deps: bool,
+    policy: str,
+    ignore_pull_failures: bool,
+    quiet: bool,
+) -> None:
+    """Look up the project's newest images, and fail if one is missing. Nothing is changed."""
+    loaded = load_project(ProjectOptions(services=names, no_deps=not include_deps), "")
+    wanted = stack_of(loaded, lambda: client, strict=False)
+    pinning = StackPinning(ImageOptions(_POLICIES[policy], with_login, is_preview=True), client)
+    try:
+        pinned = pinning.pinned(wanted, read_stack(client, wanted))
+    except StackError as error:
+        is_of_cluster = isinstance(error, EngineError | EngineUnreachable)
+        if is_of_cluster or not ignore_pull_failures:
+            raise
+        print_warnings(str(error).splitlines())
+        return
+    if quiet:
+        return
+    for spec in pinned.services:
+        say(f"{spec['Name']}: {image_of(spec)}", err=True)
+    say("The nodes pull these images when 'stack up -d' deploys them.", err=True)
