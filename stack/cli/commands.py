@@ -42,6 +42,7 @@ class Entry(NamedTuple):
 SECTIONS = {
     "Stacks": {
         "deploy": Entry("cli.deploy:deploy", "Deploy or update a stack from a compose file."),
+        "migrate": Entry("cli.migrate:migrate", "Take over a project that Docker Compose runs."),
         "build": Entry("cli.build:build", "Build the images of a compose project."),
         "diff": Entry("cli.diff:diff", "Show what a deployment would change."),
         "status": Entry("cli.status:status", "Show the status of a stack's services."),

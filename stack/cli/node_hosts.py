@@ -112,19 +112,21 @@ def add(
     managers and once for workers, unless you set STACK_SUDO_PASSWORD and
     STACK_WORKER_SUDO_PASSWORD.
     """
-    addresses = dict(map(_with_address, hosts))
+    addresses = dict(map(with_address, hosts))
     if managers and managers > len(addresses):
         raise UsageError(f"--managers {managers}: more than the number of hosts")
-    client = _connect_to_cluster(ctx)
+    client = connect_to_cluster(ctx)
     if client and encrypt is not None and encrypt != is_encrypted(client.cluster()):
         option = "--encrypt" if encrypt else "--no-encrypt"
         raise UsageError(f"{option} is for a new cluster: see 'stack cluster encryption'")
     with Packages(packages) as brought, open_fleet() as fleet:
         request = Request(addresses, managers, encrypt is not False, timeout_s)
         addition = Addition(fleet, brought, request, lambda text: print_warnings([text]))
-        summary = addition.run(client, _remember, lambda question: confirm(question, yes=yes))
+        summary = addition.run(
+            client, remember_manager, lambda question: confirm(question, yes=yes)
+        )
         say(f"\n{summary}")
-        _raise_failures(fleet, addition.hosts)
+        raise_failures(fleet, addition.hosts)
     program = "stack" if shutil.which("stack") else sys.argv[0]
     say(f"Next: {program} deploy -c docker-compose.yml NAME")
 
@@ -150,7 +152,7 @@ def uninstall(
     If the nodes have volumes with data, it lists them and changes nothing until you pass --volumes.
     Removing the last manager deletes the cluster. After a failure, run the command again.
     """
-    client = _connect_to_cluster(ctx)
+    client = connect_to_cluster(ctx)
     with open_fleet() as fleet, Removal(fleet, client, names, timeout_s) as removal:
         if removal.report_data() and not volumes:
             raise StackError("nothing was changed: choose with --volumes move, keep or delete")
@@ -167,12 +169,12 @@ def uninstall(
         removal.run(
             volumes or "keep",
             lambda api, name, node: move_volume(api, name, source=node, no_mirror=False),
-            _remember if is_remembered else lambda _: None,
+            remember_manager if is_remembered else lambda _: None,
         )
-        _raise_failures(fleet, removal.hosts)
+        raise_failures(fleet, removal.hosts)
 
 
-def _with_address(text: str) -> tuple[Destination, str]:
+def with_address(text: str) -> tuple[Destination, str]:
     """Split ``HOST=ADDRESS`` into the SSH destination and the address, which is "" if not given."""
     host, has_address, address = text.partition("=")
     destination = parse_destination(host)
@@ -182,7 +184,7 @@ def _with_address(text: str) -> tuple[Destination, str]:
         raise UsageError(f"{destination}: {error}") from None
 
 
-def _connect_to_cluster(ctx: click.Context) -> EngineClient | None:
+def connect_to_cluster(ctx: click.Context) -> EngineClient | None:
     """Connect to the cluster that commands go to, or return None if there is no cluster yet.
 
     There is none if commands go to a Docker Engine only because the user has named no server.
@@ -210,7 +212,7 @@ def _connect_to_cluster(ctx: click.Context) -> EngineClient | None:
     return None
 
 
-def _remember(manager: Destination | None) -> None:
+def remember_manager(manager: Destination | None) -> None:
     """Make later commands go to this manager; None forgets the cluster."""
     remember_cluster(manager.endpoint.url if manager else "", os.environ)
     if manager:
@@ -218,7 +220,8 @@ def _remember(manager: Destination | None) -> None:
         click.get_current_context().call_on_close(find_manager)  # to learn all managers
 
 
-def _raise_failures(fleet: Fleet, hosts: list[Host]) -> None:
+def raise_failures(fleet: Fleet, hosts: list[Host]) -> None:
+    """Fail if one of these hosts has dropped out of the fleet."""
     if failed := [host.name for host in hosts if host in fleet.failures]:
         raise StackError(f"failed on {', '.join(failed)}: run the same command again to finish")
 

@@ -48,6 +48,24 @@ def dial_stdio(ctx: click.Context) -> None:
         ) from None
 
 
+@system.command("migrate")
+@click.argument("action", type=click.Choice(["migrate", "settle", "undo", "finish"]))
+@click.argument("project")
+@click.option("--discard-files", "discards_files", is_flag=True, help="As for 'stack migrate'.")
+@click.option("--timeout", "timeout_s", type=float, required=True, help="Seconds to wait.")
+@click.pass_context
+def migrate(
+    ctx: click.Context, action: str, project: str, *, discards_files: bool, timeout_s: float
+) -> None:
+    """Carry out a step of a migration on this host.
+
+    'stack migrate' runs this command on the server.
+    """
+    from stack.cli.migrate import migrate_here  # slow to import
+
+    migrate_here(ctx, action, project, discards_files=discards_files, timeout_s=timeout_s)
+
+
 VARIABLE = "_STACK_COMPLETE"
 """The environment variable with which the script requests completions from click."""
 

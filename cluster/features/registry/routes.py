@@ -79,12 +79,18 @@ async def blob_state(api: RequestContext, request: ApiRequest) -> web.StreamResp
     to copy, or is null if the managers have all that is needed. Unless ``AllAttestations`` is
     false, the attestations of other platforms are needed too.
 
+    With ``whole``, the digest is that of an image, and ``Complete`` covers all its blobs.
+
     Raises:
         InvalidArgument: it is no name of an image.
         PermissionDenied: the caller's deploy token does not cover the name, or has no room left.
     """
     digest = request.parameter("digest")
     images = api.node.part(ImageReplication)
+    if strict_flag(request.query, "whole"):
+        is_known = any(image.digest == digest for image in images.images)
+        is_whole = is_known and digest not in await images.files.incomplete()
+        return json_response({"Complete": is_whole})
     pushed = [image for image in images.images if image.digest == digest and not image.is_stored]
     name = request.query.get("name", "")
     if name.endswith(f"@{digest}"):

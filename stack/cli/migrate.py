@@ -1,0 +1,220 @@
+"""``stack migrate``, and ``stack system migrate``, which is its part on the server.
+
+`stack.features.migrate` does the work. This module gives it the commands that it builds on.
+"""
+
+import os
+import re
+import tempfile
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+import click
+
+from stack.cli.deployable import deployable
+from stack.cli.node_hosts import (
+    connect_to_cluster,
+    open_fleet,
+    package_option,
+    raise_failures,
+    remember_manager,
+    with_address,
+)
+from stack.compose.loader import Loaded
+from stack.console.command_context import api_client, print_warnings
+from stack.console.confirmation import confirm, yes_option
+from stack.console.duration_type import seconds_option
+from stack.console.terminal import say
+from stack.engine.client import EngineClient
+from stack.engine.endpoint import DOCKER_SOCKET, Endpoint
+from stack.engine.local_engine import LocalEngine
+from stack.engine.own_cluster import own_cluster
+from stack.errors import StackError, UsageError
+from stack.features.migrate import switch
+from stack.features.migrate.migration import Migration, Request
+from stack.features.migrate.record import locked
+from stack.features.volumes.transfers import move_volume
+from stack.hosts import adding
+from stack.hosts.destination import THIS_HOST, Destination
+from stack.hosts.fleet import Fleet
+from stack.hosts.host import Host
+from stack.hosts.package import Packages
+from stack.hosts.removal import Removal
+from stack.hosts.steps import membership
+from stack.translate.stack_spec import StackSpec
+
+_TIMEOUT_S: Final = 300.0
+"""The default of --timeout. A site is down for this long if its tasks neither start nor fail."""
+
+_PROJECT_NAME: Final = re.compile("[a-z0-9][a-z0-9_-]*")
+
+_EPILOG: Final = """\b
+Examples:
+  stack migrate root@h1 shop --dry-run    say what would happen
+  stack migrate root@h1 shop              take the project over
+  stack migrate root@h1 shop --finish     remove the old containers
+
+\b
+Exit codes:
+  0  done, or with --dry-run: nothing speaks against it
+  1  refused because something would be lost, or failed
+  2  wrong usage or an invalid compose file
+  3  the deployment failed, and Compose runs the project again
+"""
+
+
+@click.command(epilog=_EPILOG)
+@click.argument("host", metavar="[USER@]HOST[:PORT][=ADDRESS]")
+@click.argument("project")
+@click.option("--dry-run", is_flag=True, help="Only say what would happen; change nothing.")
+@click.option("--undo", is_flag=True, help="Return to Compose, on the current data.")
+@click.option("--finish", is_flag=True, help="Remove the old containers; this rules out --undo.")
+@click.option(
+    "--leave",
+    is_flag=True,
+    help="Finish, move all data to other nodes while the site runs, and remove HOST from the "
+    "cluster.",
+)
+@click.option(
+    "--discard-files",
+    "discards_files",
+    is_flag=True,
+    help="Go ahead without the files that containers have written outside of their volumes.",
+)
+@package_option
+@seconds_option(
+    "--timeout", "timeout_s", default=_TIMEOUT_S, text="How long to wait for tasks, apt or a node."
+)
+@yes_option
+@click.pass_context
+def migrate(  # noqa: PLR0913
+    ctx: click.Context,
+    host: str,
+    project: str,
+    *,
+    dry_run: bool,
+    undo: bool,
+    finish: bool,
+    leave: bool,
+    discards_files: bool,
+    packages: tuple[str, ...],
+    timeout_s: float,
+    yes: bool,
+) -> None:
+    """Take over a project that Docker Compose runs on a server.
+
+    PROJECT is the name that 'docker compose ls' shows there. The server joins the cluster, or
+    founds one, while the site still serves. Then the old containers are stopped and kept, and the
+    stack runs their images on their data. If that fails, they start again.
+
+    The command says first what will happen, and changes nothing if something would be lost. After
+    an interruption, run it again.
+    """
+    actions = {"--dry-run": dry_run, "--undo": undo, "--finish": finish, "--leave": leave}
+    given = [option for option, is_given in actions.items() if is_given]
+    if len(given) > 1:
+        raise UsageError(f"{' and '.join(given)} exclude each other")
+    destination, address = with_address(host)
+    _check_name(project)
+    with open_fleet() as fleet:
+        fleet.managers.add(destination)
+        [server] = fleet.connect([destination])
+        if server in fleet.failures:
+            raise StackError(f"{server.name}: {fleet.failures[server]}")
+        cluster = _Cluster(ctx, fleet, packages, {destination: address}, timeout_s, yes)
+        cluster.connect(server)
+        migration = Migration(server, cluster, Request(project, timeout_s, discards_files, yes))
+        if dry_run:
+            migration.rehearse()
+        elif undo:
+            migration.undo()
+        elif finish:
+            migration.finish()
+        elif leave:
+            migration.leave()
+        else:
+            migration.migrate()
+
+
+def _check_name(project: str) -> None:
+    if not _PROJECT_NAME.fullmatch(project):
+        raise UsageError(
+            f"invalid project name {project!r}: 'docker compose ls' on the server shows the names"
+        )
+
+
+@dataclass
+class _Cluster:
+    """Implements `stack.features.migrate.migration.Cluster`."""
+
+    ctx: click.Context
+    fleet: Fleet
+    packages: tuple[str, ...]
+    addresses: dict[Destination, str]
+    timeout_s: float
+    yes: bool
+    _client: EngineClient | None = None
+    _unknown_manager: Destination | None = None  # of a cluster that this machine does not remember
+
+    def connect(self, server: Host) -> None:
+        """Connect to the cluster that commands go to, or else to the one that `server` manages."""
+        self._client = connect_to_cluster(self.ctx)
+        if self._client is None and membership(server).get("ControlAvailable"):
+            self._unknown_manager = server.destination
+            self._client = self.ctx.with_resource(EngineClient(server.destination.endpoint))
+
+    def client(self) -> EngineClient | None:
+        return self._client
+
+    def add(self, destination: Destination, *, as_manager: bool) -> None:
+        addresses = {destination: self.addresses.get(destination, "")}
+        request = adding.Request(addresses, 1 if as_manager else None, True, self.timeout_s)  # noqa: FBT003
+        known = None if destination == self._unknown_manager else self._client
+        with Packages(self.packages) as brought:
+            addition = adding.Addition(
+                self.fleet, brought, request, lambda text: print_warnings([text])
+            )
+            addition.run(known, remember_manager, lambda question: confirm(question, yes=self.yes))
+            raise_failures(self.fleet, addition.hosts)
+        if self._client is None:
+            self._client = self.ctx.with_resource(EngineClient(destination.endpoint))
+
+    def uninstall(self, destination: Destination) -> None:
+        client = self._client
+        assert client is not None
+        is_remembered = client.endpoint.url == own_cluster(os.environ)
+        follows = is_remembered or self._unknown_manager is not None
+        with Removal(self.fleet, client, [str(destination)], self.timeout_s) as removal:
+            removal.report_data()
+            removal.run(
+                "move",
+                lambda api, name, node: move_volume(api, name, source=node, no_mirror=False),
+                remember_manager if follows else lambda _: None,
+            )
+            raise_failures(self.fleet, removal.hosts)
+
+
+def migrate_here(
+    ctx: click.Context, action: str, project: str, *, discards_files: bool, timeout_s: float
+) -> None:
+    """Carry out ``stack system migrate``."""
+    _check_name(project)
+    client = api_client(ctx)
+
+    def translate(loaded: Loaded) -> StackSpec:
+        os.chdir(loaded.directory)  # for the commands that print the values of secrets
+        return deployable(loaded, lambda: client, strict=False)
+
+    with locked(project), tempfile.TemporaryDirectory() as directory:
+        host = Host(THIS_HOST, Path(directory), lambda _, text: say(text))
+        engine = ctx.with_resource(LocalEngine(Endpoint("unix", DOCKER_SOCKET)))
+        server = switch.Server(host, engine, client, translate, project, timeout_s)
+        if action == "migrate":
+            switch.migrate(server, discards_files=discards_files)
+        elif action == "settle":
+            switch.settle(server)
+        elif action == "undo":
+            switch.undo(server)
+        else:
+            switch.finish(server)

@@ -1,0 +1,88 @@
+"""Compares a container of Compose with its service in the compose files, for `obstacles`.
+
+They differ if the files were edited since, or if a variable came from a shell. No value of a
+variable, and no command, is ever part of the result.
+"""
+
+import posixpath
+from collections.abc import Iterator
+
+from stack.compose.types import Compose, Mount, Port, Service
+from stack.engine_api.host_paths import normal_path
+from stack.engine_api.well_known import PREDEFINED_NETWORKS
+from stack.features.migrate.containers import Container, Settings, port_text
+from stack.features.migrate.facts import Facts
+from stack.translate.object_names import full_image, full_name
+
+
+def differences(facts: Facts, service: Service, container: Container) -> Iterator[str]:
+    """Yield what a container has otherwise than the files say, such as "the variable KEY"."""
+    running = facts.settings[container.id]
+    image = facts.settings.get(container.image_id, Settings())
+    wanted = {**image.environment, **service.environment}
+    for name in sorted(wanted.keys() | running.environment.keys()):
+        # Compose takes a variable of the image away if the file names it without a value.
+        is_taken_away = name not in running.environment and name not in service.environment
+        if wanted.get(name) != running.environment.get(name) and not is_taken_away:
+            yield f"the variable {name}"
+    is_built = service.image in facts.compose.built_images
+    if not is_built and full_image(service.image) != full_image(running.image):
+        yield f"the image ({running.image} runs)"
+    if _is_other_command(service.entrypoint, running.entrypoint, image.entrypoint):
+        yield "the entrypoint"
+    if _is_other_command(service.command, running.command, image.command):
+        yield "the command"
+    if (service.user or image.user) != running.user:
+        yield "the user"
+    if not service.network_mode and set(map(_port_text, service.ports)) != running.ports:
+        yield "the published ports"
+    yield from _other_mounts(facts.compose, service, container)
+    joined = {
+        full_name(facts.compose.name, facts.compose.networks[one.name]) for one in service.networks
+    }
+    for name in sorted(container.networks.keys() - joined - PREDEFINED_NETWORKS.keys()):
+        yield f"the network {name}"
+
+
+def file_targets(service: Service) -> set[str]:
+    """Return the paths at which Compose puts the secrets and configs of a service."""
+    secrets = {posixpath.join("/run/secrets", one.target or one.source) for one in service.secrets}
+    configs = {posixpath.join("/", one.target or one.source) for one in service.configs}
+    return set(map(normal_path, secrets | configs))
+
+
+def _is_other_command(
+    in_file: tuple[str, ...], running: tuple[str, ...], of_image: tuple[str, ...]
+) -> bool:
+    """Whether a command or entrypoint differs. Without one in the file, it may be missing."""
+    if any(in_file):
+        return in_file != running
+    return any(running) and running != of_image
+
+
+def _port_text(port: Port) -> str:
+    published = str(port.published)
+    if port.published_end:
+        published += f"-{port.published_end}"
+    return port_text(port.host_ip, published, f"{port.target}/{port.protocol}")
+
+
+def _other_mounts(compose: Compose, service: Service, container: Container) -> Iterator[str]:
+    named = (one for one in service.mounts if one.source and one.type in {"bind", "volume"})
+    wanted = {normal_path(one.target): _source_of(compose, one) for one in named}
+    running = {one.target: one for one in container.mounts}
+    for target in sorted((wanted.keys() | running.keys()) - file_targets(service)):
+        mounted = running.get(target)
+        if mounted is None:
+            yield f"the mount at {target} (it has none)"
+        elif mounted.is_anonymous:
+            if target in wanted and wanted[target] != mounted.source:
+                yield f"the mount at {target} (its data is in an anonymous volume)"
+        elif wanted.get(target) != mounted.source:
+            yield f"the mount at {target} (it has {mounted.source})"
+
+
+def _source_of(compose: Compose, mount: Mount) -> str:
+    if mount.type == "bind":
+        return normal_path(mount.source)
+    return full_name(compose.name, compose.volumes[mount.source])

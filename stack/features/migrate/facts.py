@@ -1,0 +1,61 @@
+"""Holds what is known of a server and its Compose project. `survey` collects it."""
+
+from collections.abc import Mapping
+from typing import Literal
+
+import msgspec
+
+from stack.compose.types import Compose, Service
+from stack.features.migrate.containers import Container, Settings
+
+
+class PathFacts(msgspec.Struct, frozen=True, kw_only=True):
+    """A mounted path of the project on the server.
+
+    An "empty" path is missing, or a directory without files. `is_tracked` says that git tracks all
+    its files. `changed_at` is a time in UTC, such as "2026-12-30T05:00:00".
+    """
+
+    kind: Literal["empty", "directory", "text", "binary", "special"]
+    is_tracked: bool = False
+    changed_at: str = ""
+
+
+class Facts(msgspec.Struct, frozen=True, kw_only=True):
+    """A Compose project on a server.
+
+    Attributes:
+        compose: the project as its files describe it.
+        directory: the project's directory.
+        containers: the project's containers, whether they run or not.
+        others: all other containers of the server.
+        settings: those of containers and images, by their IDs.
+        written: by container ID, the files that were written outside of mounts.
+        paths: the mounted paths of the project, by their absolute names.
+        starters: the systemd units and crontabs that start the project.
+    """
+
+    compose: Compose
+    directory: str
+    containers: tuple[Container, ...]
+    others: tuple[Container, ...] = ()
+    settings: Mapping[str, Settings] = {}
+    written: Mapping[str, tuple[str, ...]] = {}
+    paths: Mapping[str, PathFacts] = {}
+    starters: tuple[str, ...] = ()
+
+    @property
+    def services(self) -> list[Service]:
+        """The services that are deployed: those that run, and those that they depend on."""
+        by_name = {one.name: one for one in self.compose.services}
+        names = [name for name in by_name if any(one.is_live for one in self.containers_of(name))]
+        for name in names:  # the loop also visits the names that it appends
+            needed = (key for key, one in by_name[name].depends_on.items() if one.required)
+            names += [key for key in needed if key in by_name and key not in names]
+        return [one for one in self.compose.services if one.name in names]
+
+    def containers_of(self, service: str) -> list[Container]:
+        """Return the containers of a service by their numbers: the live ones, if there are any."""
+        own = [one for one in self.containers if one.service == service and not one.is_one_off]
+        live = [one for one in own if one.is_live]
+        return sorted(live or own, key=lambda one: one.number)

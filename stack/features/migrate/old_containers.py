@@ -1,0 +1,208 @@
+"""Stops, starts and removes the containers and networks of Compose, on the server's own engine.
+
+Every function can be repeated, and finishes what an interrupted call has begun.
+"""
+
+import contextlib
+import functools
+from collections.abc import Callable, Iterable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import Final
+
+from stack.deploy.poller import Poller
+from stack.engine.connection import Connection
+from stack.engine.payloads import Json
+from stack.engine_api.well_known import NAMESPACE_LABEL, TASK_ID_LABEL
+from stack.errors import EngineError, NotFound, StackError
+from stack.features.migrate.containers import ONE_OFF_LABEL, PROJECT_LABEL, Container, container_of
+from stack.features.migrate.plan import in_start_order
+from stack.features.migrate.record import Record
+
+_KEPT_OF_NETWORKS: Final = (
+    *("Name", "Driver", "Internal", "Attachable", "EnableIPv6", "IPAM", "Options", "Labels"),
+)
+
+
+def present_containers(engine: Connection, project: str) -> list[Container]:
+    """Return the containers that Compose has for a project now."""
+    listed = _listed(engine, f"{PROJECT_LABEL}={project}", ONE_OFF_LABEL)
+    return [container_of(_inspect(engine, one["Id"])) for one in listed]
+
+
+def local_networks(engine: Connection, names: Iterable[str]) -> tuple[Json, ...]:
+    """Return the engine's networks that have one of these names."""
+    wanted = set(names)
+    return tuple(one for one in engine.request("GET", "/networks") if one["Name"] in wanted)
+
+
+def stop_containers(engine: Connection, record: Record) -> None:
+    """Stop all containers of the project for good, each after those that depend on it.
+
+    The engine starts a stopped container again with itself unless its restart policy is "no".
+    """
+    containers = present_containers(engine, record.project)
+    _for_each(engine, containers, _forbid_restarts)
+    live = [one for one in containers if one.is_live]
+    with ThreadPoolExecutor(max(len(live), 1)) as threads:
+        stops: dict[str, list[Callable[[], None]]] = {}  # by service: each waits for one container
+
+        def stop(container: Container, earlier: Sequence[Callable[[], None]]) -> None:
+            for wait in earlier:
+                wait()
+            with engine.another() as own:
+                own.timeout_s += max(container.grace_s, 0)
+                own.request("POST", f"/containers/{container.id}/stop")
+
+        for group in reversed(in_start_order(live, record.needs)):
+            for container in group:
+                dependents = (
+                    name for name in stops if container.service in record.needs.get(name, ())
+                )
+                earlier = [wait for name in dependents for wait in stops[name]]
+                future = threads.submit(stop, container, earlier)
+                stops.setdefault(container.service, []).append(future.result)
+        for wait in (one for waits in stops.values() for one in waits):
+            wait()
+
+
+def remove_networks(engine: Connection, record: Record) -> None:
+    """Remove the networks whose names the stack needs. No old container can start without them."""
+    for network in record.networks:
+        with contextlib.suppress(NotFound):
+            engine.request("DELETE", f"/networks/{network['Id']}")
+
+
+def wait_for_tasks_to_end(engine: Connection, project: str, timeout_s: float) -> None:
+    """Wait until the engine has no container of the stack, whatever the managers believe."""
+
+    def are_gone() -> bool:
+        return not _listed(engine, f"{NAMESPACE_LABEL}={project}", TASK_ID_LABEL)
+
+    late = StackError(f"containers of the stack {project} are still there: see 'docker ps -a'")
+    Poller().wait_until(are_gone, lambda: late, timeout_s)
+
+
+def restore_networks(engine: Connection, record: Record) -> None:
+    """Create the networks of Compose again, and connect the stopped containers to them.
+
+    A container refers to a network by its ID, so it does not find a new one of the same name.
+    """
+    for network in record.networks:
+        if _ensure_network(engine, network) == network["Id"]:
+            continue
+        name = network["Name"]
+        members = [one for one in record.containers if name in one.networks]
+        _for_each(engine, members, functools.partial(_reconnect, network=name))
+
+
+def start_containers(engine: Connection, record: Record, timeout_s: float) -> None:
+    """Give the containers their restart policies back, and start those that ran, as Compose does.
+
+    A dependency that does not become healthy keeps no container from being started.
+
+    Raises:
+        StackError: a container does not start, or does not become healthy.
+    """
+    _for_each(engine, record.containers, _allow_restarts)
+    live = [one for one in record.containers if one.is_live]
+    problems: list[str] = []
+
+    def start(own: Connection, container: Container) -> None:
+        try:
+            own.request("POST", f"/containers/{container.id}/start")
+        except EngineError as error:
+            problems.append(f"container {container.name} does not start: {error}")
+
+    def wait_until_healthy(containers: Iterable[Container]) -> None:
+        for container in containers:
+            if not problems and not _becomes_healthy(engine, container, timeout_s):
+                problems.append(f"container {container.name} has not become healthy")
+
+    for group in in_start_order(live, record.needs):
+        needs = (need for one in group for need in record.needs.get(one.service, {}).items())
+        awaited = {name for name, condition in needs if condition == "service_healthy"}
+        wait_until_healthy(one for one in live if one.service in awaited)
+        _for_each(engine, group, start)
+    wait_until_healthy(live)
+    if problems:
+        raise StackError("\n".join(problems))
+
+
+def remove_containers(engine: Connection, project: str) -> None:
+    """Remove the containers and the remaining networks of a project, and none of its volumes."""
+    for container in present_containers(engine, project):
+        with contextlib.suppress(NotFound):
+            engine.request("DELETE", f"/containers/{container.id}", {"force": "1"})
+    query = {"filters": {"label": {f"{PROJECT_LABEL}={project}": True}}}
+    for network in engine.request("GET", "/networks", query):
+        with contextlib.suppress(EngineError):  # other containers use it
+            engine.request("DELETE", f"/networks/{network['Id']}")
+
+
+def _listed(engine: Connection, *labels: str) -> list[Json]:
+    query = {"all": "1", "filters": {"label": dict.fromkeys(labels, True)}}
+    return list(engine.request("GET", "/containers/json", query))
+
+
+def _inspect(engine: Connection, container_id: str) -> Json:
+    return dict(engine.request("GET", f"/containers/{container_id}/json"))
+
+
+def _for_each(
+    engine: Connection,
+    containers: Sequence[Container],
+    work: Callable[[Connection, Container], None],
+) -> None:
+    """Work on containers at the same time, and skip those that have been removed."""
+
+    def attempt(container: Container) -> None:
+        with engine.another() as own, contextlib.suppress(NotFound):
+            work(own, container)
+
+    with ThreadPoolExecutor(max(len(containers), 1)) as threads:
+        list(threads.map(attempt, containers))
+
+
+def _forbid_restarts(engine: Connection, container: Container) -> None:
+    if container.restart_policy.get("Name", "") not in {"", "no"}:
+        body = {"RestartPolicy": {"Name": "no"}}
+        engine.request("POST", f"/containers/{container.id}/update", body=body)
+
+
+def _allow_restarts(engine: Connection, container: Container) -> None:
+    body = {"RestartPolicy": container.restart_policy}
+    engine.request("POST", f"/containers/{container.id}/update", body=body)
+
+
+def _ensure_network(engine: Connection, network: Json) -> str:
+    """Create a network of Compose unless it exists, and return its ID."""
+    for found in local_networks(engine, [network["Name"]]):
+        if found["Driver"] == network["Driver"]:
+            return str(found["Id"])
+        with contextlib.suppress(NotFound):  # the stack's, which the node is about to remove
+            engine.request("DELETE", f"/networks/{found['Id']}")
+    request = {key: network.get(key) for key in _KEPT_OF_NETWORKS}
+    try:
+        created = engine.request("POST", "/networks/create", body=request)
+    except EngineError:  # another network has got its addresses meanwhile
+        created = engine.request("POST", "/networks/create", body={**request, "IPAM": None})
+    return str(created["Id"])
+
+
+def _reconnect(engine: Connection, container: Container, network: str) -> None:
+    if network in _inspect(engine, container.id)["NetworkSettings"]["Networks"]:
+        body = {"Container": container.id, "Force": True}
+        engine.request("POST", f"/networks/{network}/disconnect", body=body)
+    body = {"Container": container.id, "EndpointConfig": container.networks[network]}
+    engine.request("POST", f"/networks/{network}/connect", body=body)
+
+
+def _becomes_healthy(engine: Connection, container: Container, timeout_s: float) -> bool:
+    """Wait for the first result of a container's health check; True if it has no such check."""
+
+    def health() -> str:
+        return container_of(_inspect(engine, container.id)).health
+
+    with contextlib.suppress(StackError):
+        Poller().wait_until(lambda: health() != "starting", StackError, timeout_s)
+    return health() in {"", "healthy"}

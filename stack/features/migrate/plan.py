@@ -1,0 +1,308 @@
+"""Predicts what a migration makes of a project's data and services; `report` puts it into words.
+
+The deployment itself decides about the project's paths (`stack.project_files.decision`). That needs
+a cluster and the server's disk, so the prediction follows its rules from the few `facts` that a
+shell can collect.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Literal, NamedTuple
+
+import msgspec
+
+from stack.compose.types import Mount, Service, Volume
+from stack.engine_api.anonymous_volumes import anonymous_name
+from stack.engine_api.host_paths import is_within, may_hold_data, normal_path
+from stack.engine_api.project_files import shown_path
+from stack.engine_api.well_known import SCRATCH
+from stack.features.migrate.containers import Container
+from stack.features.migrate.facts import Facts, PathFacts
+from stack.project_files.names import relative_path, volume_key
+from stack.project_files.uses import Use, uses_in
+from stack.translate.object_names import full_name, scoped
+
+Kind = Literal[
+    "named", "remote", "anonymous", "directory", "file", "empty", "editable", "sent", "host"
+]
+"""What a mount is, and so what becomes of it.
+
+"remote" is a volume with a driver or device. A "directory" or "file" of the project has data, an
+"empty" one may get some, and an "editable" one has only the project's files and may be written.
+The files of a "sent" path are only read. A "host" path stays a bind mount.
+"""
+
+_WITH_DATA = ("named", "anonymous", "directory", "file", "empty")
+
+
+class Place(NamedTuple):
+    """Where a service mounts something."""
+
+    service: str
+    target: str
+    is_written: bool
+
+
+class Storage(msgspec.Struct, frozen=True, kw_only=True):
+    """A volume or a mounted path.
+
+    `shown` is its name in the compose file, and `volume` that in the cluster, if it has one.
+    """
+
+    kind: Kind
+    shown: str
+    volume: str = ""
+    places: tuple[Place, ...] = ()
+    has_backups: bool = False
+    is_scratch: bool = False
+
+    @property
+    def has_data(self) -> bool:
+        """Whether it is a volume that is lost with its node."""
+        return self.kind in _WITH_DATA and not self.is_scratch
+
+    @property
+    def is_binding(self) -> bool:
+        """Whether its services must run on one node."""
+        if self.kind == "host":
+            return any(one.is_written for one in self.places) and may_hold_data(self.shown)
+        return self.has_data or self.kind == "editable"
+
+
+class Group(NamedTuple):
+    """Services that run on one node, and the storage that keeps them there."""
+
+    services: tuple[str, ...]
+    storage: tuple[Storage, ...]
+
+
+class AnonymousVolume(msgspec.Struct, frozen=True, kw_only=True):
+    """An anonymous volume `old` of Compose, and the volume `new` of its slot in the stack."""
+
+    old: str
+    new: str
+    service: str  # with the stack's prefix
+    slot: int
+    target: str
+
+
+class Plan(msgspec.Struct, frozen=True, kw_only=True):
+    """What a migration does.
+
+    Attributes:
+        groups: every deployed service is in one. A group without storage can run on any node.
+        left_out: the services that do not run, and are not deployed.
+        front: the services that visitors reach, and the built ones directly behind them.
+        longest_stop_s: how long stopping takes if all containers have to be killed.
+    """
+
+    storage: tuple[Storage, ...]
+    groups: tuple[Group, ...]
+    left_out: tuple[str, ...]
+    ports: tuple[int, ...]
+    front: tuple[str, ...]
+    longest_stop_s: int
+
+
+def make_plan(facts: Facts) -> Plan:
+    """Return the plan for a project."""
+    services = facts.services
+    names = [one.name for one in services]
+    storage = _merged([*_of_mounts(facts), *_of_anonymous(facts)])
+    ports = {port.published for one in services for port in one.ports}
+    return Plan(
+        storage=storage,
+        groups=_groups(names, [one for one in storage if one.is_binding]),
+        left_out=tuple(one.name for one in facts.compose.services if one.name not in names),
+        ports=tuple(sorted(ports - {0})),
+        front=_front(facts),
+        longest_stop_s=_longest_stop_s(facts),
+    )
+
+
+def anonymous_volumes(facts: Facts) -> Iterator[AnonymousVolume]:
+    """Yield the anonymous volumes that containers may have written to."""
+    for service in facts.services:
+        name = scoped(facts.compose.name, service.name)
+        first_slot = 0 if service.deploy.mode.startswith("global") else 1
+        named = {normal_path(one.target) for one in service.mounts if one.source}
+        for slot, container in enumerate(facts.containers_of(service.name), first_slot):
+            for mount in container.mounts:
+                if mount.is_anonymous and mount.is_written and mount.target not in named:
+                    new = anonymous_name(name, slot, mount.target)
+                    yield AnonymousVolume(
+                        old=mount.source, new=new, service=name, slot=slot, target=mount.target
+                    )
+
+
+def written_text_files(facts: Facts) -> list[str]:
+    """Return the mounted text files that containers may have written, by their absolute paths.
+
+    A deployment takes a text file for one of the project, which the next checkout replaces. The
+    migration knows more: these are not tracked, and have changed since their container was made.
+    """
+    uses = [one for one in uses_in(facts.compose) if one.is_data and not one.is_on_hosts]
+    return sorted({one.local for one in uses if _is_written_text(facts, one)})
+
+
+def in_start_order(
+    containers: Sequence[Container], needs: Mapping[str, Mapping[str, str]]
+) -> list[list[Container]]:
+    """Group containers so that each group needs only earlier ones; `needs` is by service."""
+    groups: list[list[Container]] = []
+    waiting = list(containers)
+    while waiting:
+        names = {one.service for one in waiting}
+        free = [one for one in waiting if names.isdisjoint(needs.get(one.service, ()))]
+        groups.append(free or waiting)
+        waiting = [one for one in waiting if one not in groups[-1]]
+    return groups
+
+
+def needs_of(facts: Facts) -> dict[str, dict[str, str]]:
+    """Return, by service, the services that it depends on, each with its condition."""
+    return {
+        service.name: {name: one.condition for name, one in service.depends_on.items()}
+        for service in facts.services
+    }
+
+
+def _is_written_text(facts: Facts, use: Use) -> bool:
+    found = facts.paths.get(use.local)
+    if found is None or found.kind != "text" or found.is_tracked or use.path.is_on_hosts is False:
+        return False
+    return any(found.changed_at > one.created_at for one in facts.containers_of(use.service.name))
+
+
+def _of_mounts(facts: Facts) -> Iterator[Storage]:
+    uses = list(uses_in(facts.compose))
+    for service in facts.services:
+        for mount in service.mounts:
+            use = next((one for one in uses if one.mount is mount), None)
+            if mount.type == "volume" and mount.source:
+                found = _of_volume(facts, facts.compose.volumes[mount.source])
+            elif use is not None and use.path.is_relative and not use.is_on_hosts:
+                found = _of_path(facts, use, uses)
+            elif mount.type == "bind":
+                found = Storage(kind="host", shown=normal_path(mount.source))
+            else:
+                continue
+            yield msgspec.structs.replace(found, places=(_place_of(service, mount),))
+
+
+def _place_of(service: Service, mount: Mount) -> Place:
+    return Place(service.name, mount.target, is_written=not mount.read_only)
+
+
+def _of_volume(facts: Facts, volume: Volume) -> Storage:
+    is_local = volume.driver in {"", "local"} and not (volume.driver_opts or {}).get("device")
+    return Storage(
+        kind="named" if is_local else "remote",
+        shown=volume.key,
+        volume=full_name(facts.compose.name, volume),
+        has_backups=bool(volume.policy.backups),
+        is_scratch=volume.role == SCRATCH,
+    )
+
+
+def _of_path(facts: Facts, use: Use, uses: Sequence[Use]) -> Storage:
+    """Return what a path of the project becomes, or the directory with data around it."""
+    written = {one.local for one in uses if one.is_data and not one.is_on_hosts}
+    around = sorted((one for one in written if is_within(use.local, one)), key=len)
+    if not around:
+        return Storage(kind="sent", shown=_shown(facts, use.local))
+    with_data = (one for one in around if _kind_of(facts, one) == "directory")
+    local = next(with_data, around[-1])
+    kind = _kind_of(facts, local)
+    if kind == "host":
+        return Storage(kind=kind, shown=local)
+    shown = _shown(facts, local)
+    is_file = facts.paths[local].kind in {"text", "binary"}
+    key = volume_key(shown.removeprefix("./"), is_file=is_file)
+    return Storage(
+        kind=kind,
+        shown=shown,
+        volume=scoped(facts.compose.name, key),
+        has_backups=bool(use.path.policy.backups),
+        is_scratch=use.path.role == SCRATCH,
+    )
+
+
+def _kind_of(facts: Facts, local: str) -> Kind:
+    """Return the kind of a path that may be written."""
+    found: PathFacts = facts.paths[local]
+    match found.kind:
+        case "special":
+            return "host"
+        case "empty":
+            return "empty"
+        case "directory":
+            return "editable" if found.is_tracked else "directory"
+        case "binary":
+            return "editable" if found.is_tracked else "file"
+        case "text":
+            return "file" if local in written_text_files(facts) else "editable"
+
+
+def _shown(facts: Facts, local: str) -> str:
+    for use in uses_in(facts.compose):
+        if use.path.home and is_within(local, use.local):
+            return f"~/{relative_path(local, use.path.home)}"
+    return shown_path(relative_path(local, facts.directory))
+
+
+def _of_anonymous(facts: Facts) -> Iterator[Storage]:
+    for volume in anonymous_volumes(facts):
+        service = volume.service.removeprefix(f"{facts.compose.name}_")
+        yield Storage(
+            kind="anonymous",
+            shown=f"{volume.target} of {service}",
+            volume=volume.new,
+            places=(Place(service, volume.target, is_written=True),),
+        )
+
+
+def _merged(mounted: Sequence[Storage]) -> tuple[Storage, ...]:
+    """Return each storage once, with all its places."""
+    merged: dict[str, Storage] = {}
+    for one in mounted:
+        key = one.volume or one.shown
+        before = merged.get(key)
+        if before is None:
+            merged[key] = one
+            continue
+        merged[key] = msgspec.structs.replace(
+            before,
+            places=(*before.places, *one.places),
+            has_backups=before.has_backups or one.has_backups,
+        )
+    return tuple(merged.values())
+
+
+def _groups(services: Sequence[str], binding: Sequence[Storage]) -> tuple[Group, ...]:
+    """Join the services that share storage, directly or through others."""
+    joined = {name: {name} for name in services}
+    for storage in binding:
+        members = set().union(*(joined[one.service] for one in storage.places))
+        joined.update(dict.fromkeys(members, members))
+    ordered = (tuple(one for one in services if one in joined[name]) for name in services)
+    return tuple(
+        Group(names, tuple(one for one in binding if one.places[0].service in names))
+        for names in dict.fromkeys(ordered)
+    )
+
+
+def _front(facts: Facts) -> tuple[str, ...]:
+    """Return the services that visitors reach, and the built ones directly behind them."""
+    reached = [one for one in facts.services if one.ports or one.http]
+    behind = {name for one in reached for name in one.depends_on}
+    return tuple(
+        one.name
+        for one in facts.services
+        if one in reached or (one.name in behind and one.image in facts.compose.built_images)
+    )
+
+
+def _longest_stop_s(facts: Facts) -> int:
+    live = [one for one in facts.containers if one.is_live]
+    groups = in_start_order(live, needs_of(facts))
+    return sum(max(one.grace_s for one in group) for group in groups)

@@ -1,0 +1,128 @@
+"""Keeps the state of a migration in a file on the server, from its first change until its end.
+
+The file is written before each phase, so a later run knows what a killed run may have done. Only
+the process that holds the project's lock writes it.
+"""
+
+import contextlib
+import fcntl
+import os
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Final, Literal
+
+import msgspec
+
+from stack.engine.payloads import Json
+from stack.errors import StackError
+from stack.features.migrate.containers import Container
+from stack.features.migrate.plan import AnonymousVolume
+from stack.hosts.host import Host
+
+RECORDS: Final = Path("/var/lib/stackyard-migrations")
+RUNS: Final = Path("/run/stackyard-migrate")
+"""Has the locks, and the output of the processes on the server."""
+
+_PRIVATE: Final = 0o700
+
+Phase = Literal["preparing", "switching", "migrated", "returning", "starting", "finishing"]
+"""How far a migration has come.
+
+| phase | the old containers | the stack |
+|---|---|---|
+| preparing | serve | has at most volumes |
+| switching | are being stopped, or have stopped | may be deployed |
+| migrated | have stopped | serves |
+| returning | have stopped | is being removed, and gives the data back |
+| starting | are being started | is gone |
+| finishing | are being removed | serves |
+"""
+
+
+class Record(msgspec.Struct, frozen=True, kw_only=True):
+    """What is needed to return a project to Compose.
+
+    Attributes:
+        home: the directory that ``~`` stands for in the project's paths.
+        needs: by service, the services that it depends on, each with its condition.
+        networks: Compose's networks whose names the stack needs, as the engine has shown them.
+        images: the images that were stored for the stack's services, by their full names.
+    """
+
+    project: str
+    directory: str
+    home: str
+    phase: Phase
+    containers: tuple[Container, ...]
+    needs: Mapping[str, Mapping[str, str]]
+    networks: tuple[Json, ...]
+    anonymous: tuple[AnonymousVolume, ...]
+    images: Mapping[str, str]
+
+
+def read_record(host: Host, project: str) -> Record | None:
+    """Return the record of a project on a server; None if no migration is under way."""
+    path = _path_of(project)
+    text = host.run('[ ! -e "$1" ] || cat "$1"', str(path))
+    try:
+        return msgspec.json.decode(text, type=Record) if text else None
+    except msgspec.DecodeError as error:
+        raise StackError(f"{path} on {host.name} cannot be read: {error}") from None
+
+
+def recorded_projects(host: Host) -> list[str]:
+    """Return the projects of a server whose migration has not ended."""
+    names = host.run('[ ! -d "$1" ] || ls "$1"', str(RECORDS)).split()
+    return [name.removesuffix(".json") for name in names if name.endswith(".json")]
+
+
+def enter_phase(record: Record, phase: Phase) -> Record:
+    """Store a record with a phase so that it survives a power failure, and return it."""
+    record = msgspec.structs.replace(record, phase=phase)
+    RECORDS.mkdir(mode=_PRIVATE, exist_ok=True)
+    path = _path_of(record.project)
+    new = path.with_suffix(".new")
+    with new.open("wb") as file:
+        file.write(msgspec.json.encode(record))
+        file.flush()
+        os.fsync(file.fileno())
+    new.replace(path)
+    sync_directory(RECORDS)
+    return record
+
+
+def remove_record(record: Record) -> None:
+    """End a migration."""
+    _path_of(record.project).unlink()
+    sync_directory(RECORDS)
+    with contextlib.suppress(OSError):  # it has other records, or files that were set aside
+        RECORDS.rmdir()
+
+
+def sync_directory(directory: Path) -> None:
+    """Write the names in a directory to the disk."""
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def lock_of(project: str) -> Path:
+    """Return the file that is locked while a process on the server works on a project."""
+    return RUNS / f"{project}.lock"
+
+
+@contextlib.contextmanager
+def locked(project: str) -> Iterator[None]:
+    """Wait for the project's lock and hold it, for this process and children that inherit it."""
+    RUNS.mkdir(mode=_PRIVATE, exist_ok=True)
+    with lock_of(project).open("a") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        os.set_inheritable(lock.fileno(), True)  # noqa: FBT003
+        (RUNS / f"{project}.pid").write_text(f"{os.getpid()}\n")
+        yield
+
+
+def _path_of(project: str) -> Path:
+    return RECORDS / f"{project}.json"

@@ -1,0 +1,120 @@
+"""Puts a `plan` into words: what will happen, and afterwards the steps to production."""
+
+import json
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from stack.features.migrate.plan import Group, Kind, Place, Plan, Storage
+
+SWITCH_S: Final = 5
+"""What a migration may add to Compose's own stop and start; `scripts/bench/migrate` measures it."""
+
+_OUTCOMES: Final[dict[Kind, str]] = {
+    "named": "stays the volume {volume}, without a copy",
+    "remote": "stays the volume {volume}, which every node must be able to mount",
+    "anonymous": "becomes the volume {volume}, without a copy",
+    "directory": "becomes the volume {volume} in place, without a copy",
+    "file": "is copied into the volume {volume}",
+    "empty": "is empty, and becomes the volume {volume}",
+    "editable": "becomes the volume {volume}, to which deployments bring your edits",
+    "sent": "is only read, so each deployment sends its files; changes on the server need one",
+    "host": "stays a path of the server, and is neither moved nor backed up",
+}
+
+
+def announcement(plan: Plan) -> Iterator[str]:
+    """Yield the lines that say what a migration will do."""
+    if plan.storage:
+        yield "Data:"
+    for one in plan.storage:
+        yield f"  {one.shown} {_OUTCOMES[one.kind].format(volume=one.volume)}"
+    yield "Services:"
+    yield from (f"  {_placement(group)}" for group in plan.groups)
+    for name in plan.left_out:
+        yield f"  {name} does not run, and is left out until the next 'stack deploy'"
+    yield "  All keep the images that they run now; the next deployment looks the tags up."
+    if plan.ports:
+        yield f"  Every node will accept connections on port {', '.join(map(str, plan.ports))}."
+    yield "Downtime:"
+    yield f"  As long as 'docker compose stop' and 'start' take, and up to {SWITCH_S} s more."
+    yield f"  Stopping takes up to {plan.longest_stop_s} s if containers have to be killed."
+
+
+def steps_to_production(plan: Plan, nodes: int) -> Iterator[str]:
+    """Yield the advice after a migration; `nodes` is the size of the cluster."""
+    steps = [*_backups(plan.storage), *_spreading(plan)]
+    if nodes == 1:
+        steps[:0] = [
+            "# Backups and failover need further servers:",
+            "stack node add --managers 2 root@SERVER2 root@SERVER3",
+        ]
+    if steps:
+        yield "Steps to production:"
+        yield from steps
+
+
+def _placement(group: Group) -> str:
+    names = ", ".join(group.services)
+    if not group.storage:
+        return f"{names} can spread over the nodes"
+    reasons = ", ".join(one.shown for one in group.storage)
+    if len(group.services) > 1:
+        return f"{names} stay together on one node, with {reasons}"
+    return f"{names} stays on one node, with {reasons}"
+
+
+def _backups(storage: Sequence[Storage]) -> Iterator[str]:
+    """Yield a compose file that turns on the backups that are missing."""
+    lacking = [one for one in storage if one.has_data and not one.has_backups]
+    paths = [one for one in lacking if one.kind not in {"named", "anonymous"}]
+    named = [one for one in lacking if one.kind == "named"]
+    if paths or named:
+        yield "# This data has no backups. Merge these lines into the compose file, and deploy:"
+    mounts: dict[str, list[str]] = {}
+    for one in paths:
+        place = one.places[0]
+        mounts.setdefault(place.service, []).append(_backed_up_mount(one, place))
+    if mounts:
+        yield "services:"
+    for service, lines in mounts.items():
+        yield from (f"  {service}:", "    volumes:", *lines)
+    if named:
+        yield "volumes:"
+    yield from (f"  {one.shown}: {{x-stack: {{backups: 1}}}}" for one in named)
+    # An anonymous volume is backed up with the other volumes of its service.
+    covered = {
+        place.service
+        for one in storage
+        if one.has_data and one.kind != "anonymous"
+        for place in one.places
+    }
+    for one in lacking:
+        if one.kind == "anonymous" and one.places[0].service not in covered:
+            yield f"# {one.shown} is anonymous, so it has no backups. If its data matters, save it:"
+            yield f"stack volume save {one.volume} -o {one.volume}.tar"
+
+
+def _backed_up_mount(storage: Storage, place: Place) -> str:
+    keys = f"type: bind, source: {json.dumps(storage.shown)}, target: {json.dumps(place.target)}"
+    if not place.is_written:
+        keys += ", read_only: true"
+    return f"      - {{{keys}, x-stack: {{backups: 1}}}}"
+
+
+def _spreading(plan: Plan) -> Iterator[str]:
+    """Yield what keeps the services that visitors reach on one node, and the ways out."""
+    for name in plan.front:
+        group = next(one for one in plan.groups if name in one.services)
+        own = [one for one in group.storage if any(name == at.service for at in one.places)]
+        if not own:
+            yield f"# {name} can use all servers, with this line in the service:"
+            yield "    deploy: {replicas: 3}"
+            continue
+        if data := [one.shown for one in own if one.kind != "editable"]:
+            yield f"# {name} cannot use other servers because of {', '.join(data)}."
+            yield "# Keep such files in object storage, or in a new volume on a file server:"
+            yield '    driver_opts: {type: nfs, o: "addr=SERVER", device: ":/PATH"}'
+        for one in (one for one in own if one.kind == "editable"):
+            yield f"# {name} stays on one node as it may write to {one.shown}. If it only reads:"
+            targets = (at.target for at in one.places if at.service == name)
+            yield from (f"      - {json.dumps(f'{one.shown}:{target}:ro')}" for target in targets)
