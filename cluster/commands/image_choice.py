@@ -2,8 +2,8 @@
 
 The rule: a service runs the image that was last built for its stack, unless that was rolled back.
 Otherwise it keeps the image that it runs. An *explicit* push, as by ``stack image push``, counts as
-a build for every stack, and a rollback does not undo it. A stack that has neither gets the last
-build of another stack.
+a build for every stack, and a rollback does not undo it. A stack that builds no image of that name
+takes the last build of another stack, if that is newer than the last explicit push.
 
 A build is *rolled back* once a service has had it and has then got another image of the same name,
 no matter who changed the service. Building it again takes that back. `with_deployments` records
@@ -55,7 +55,8 @@ def choose_image(
     `of_runs` were built under that name only for ``stack run``, and only such a task gets them.
     """
     stack = purpose.stack
-    if own := _last_pushed_for(images, stack):
+    own = _last_pushed_for(images, stack)
+    if own is not None and not _follows_other_stack(images, purpose):
         choice = _own_choice(images, own, stack)
     else:
         choice = _choice_of_other_stacks(images, purpose)
@@ -104,6 +105,13 @@ def with_deployments(named: Named, service: Service) -> Iterator[PushedImage]:
                     is_replaced=is_replaced,
                 )
                 yield replace(record, deployments=latest_stamps((*record.deployments, stamp)))
+
+
+def _follows_other_stack(images: Sequence[PushedImage], purpose: Purpose) -> bool:
+    """Whether a stack never builds the image, and another stack's build was pushed last."""
+    builders = {one.stack for image in images for one in image.builds} - {""}
+    newest = max(images, key=lambda image: image.pushed_at)
+    return bool(newest.last_built_for) and not purpose.is_built and purpose.stack not in builders
 
 
 def _own_choice(images: Sequence[PushedImage], last: PushedImage, stack: str) -> ImageChoice | None:
