@@ -4,7 +4,6 @@ Without --build, a deployment builds only the images that the cluster lacks, as 
 up`` does. `stack.console.image_options` finds out which images these are.
 """
 
-import os
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from functools import cache
@@ -18,6 +17,7 @@ from stack.cli.built_images import Pushable, push_for_run, pushable_images, rena
 from stack.cli.deployable import deployable
 from stack.compose.builds import Build, dependency_images, read_builds
 from stack.compose.loader import Loaded
+from stack.console.build_node import build_on_option, building_engine
 from stack.console.command_context import api_client, print_warnings
 from stack.console.image_options import ImageOptions, StackPinning
 from stack.console.project import ProjectOptions, load_project, project_options
@@ -31,7 +31,7 @@ from stack.deploy.plan_file import PlanFile, check_plan
 from stack.deploy.stack_reader import read_stack
 from stack.deploy.trial import try_stack
 from stack.engine.client import EngineClient
-from stack.engine.local_engine import LocalEngine, find_local_engine
+from stack.engine.local_engine import LocalEngine
 from stack.errors import ComposeError, EngineError, StackError, UsageError
 from stack.features.registry.push import as_if_pushed, check_server, push_images
 from stack.translate.object_names import full_image
@@ -43,6 +43,7 @@ from stack.translate.stack_spec import StackSpec
 @project_options
 @build_options
 @former_build_options
+@build_on_option
 @click.option("--dry-run", is_flag=True, help="List the images that would be built, in order.")
 @click.option(
     "--push/--no-push",
@@ -64,8 +65,8 @@ def build(
     The images are pushed to the cluster, and the stack's next deployment uses them. A warning says
     if that is not possible.
 
-    Services with 'build:' and no 'image:' get the image STACK-SERVICE. Docker's client does the
-    build. Set $STACK_BUILD_HOST to build on a different Docker Engine.
+    Services with 'build:' and no 'image:' get the image STACK-SERVICE. This machine's engine builds
+    them, unless you pass --build-on or name another engine in $STACK_BUILD_HOST.
     """
     connect = cache(lambda: api_client(ctx))
     loaded = _load_named(project, arguments, connect)
@@ -175,7 +176,7 @@ def _build_for(
 
     The images in `for_run` get their names for ``stack run``.
     """
-    endpoint = find_local_engine(os.environ)
+    endpoint = building_engine()
     builds = for_nodes(builds, loaded.root, client, endpoint, lambda text: print_warnings([text]))
     build_images(renamed_for_run(builds, for_run), endpoint, show_progress)
     return LocalEngine(endpoint)
@@ -211,7 +212,7 @@ def supply_images(
     wanted = _without_unbuildable(client, lacking)
     if not wanted:
         return {}
-    engine = LocalEngine(find_local_engine(os.environ))
+    engine = LocalEngine(building_engine())
     to_build = {image for image, unbuilt in wanted.items() if unbuilt.kind != "local"}
     to_push = [
         image for image in wanted if image in to_build or _is_only_here(client, engine, image)
@@ -244,7 +245,7 @@ def _without_unbuildable(
     errors = []
     warnings = []
     for image, unbuilt in lacking.items():
-        obstacle = why_not_built(client, image)
+        obstacle = why_not_built(client, image, building_engine)
         if not obstacle:
             buildable[image] = unbuilt
         elif unbuilt.kind == "missing":

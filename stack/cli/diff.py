@@ -10,6 +10,7 @@ import msgspec
 
 from stack.cli.build import built_stack
 from stack.cli.deployable import deployable
+from stack.console.build_node import build_on_option
 from stack.console.command_context import api_client, print_warnings
 from stack.console.files import write_private
 from stack.console.image_options import ImageOptions, StackPinning, image_options
@@ -56,6 +57,7 @@ Exit codes:
     is_flag=True,
     help="Build images with the Docker Engine on this machine, and compare them; none is pushed.",
 )
+@build_on_option
 @click.pass_context
 def diff(
     ctx: click.Context,

@@ -1,7 +1,7 @@
 """Builds the images of a project with the local engine, and brings them to the cluster.
 
 Docker's client does the build, so that Dockerfiles, ``.dockerignore`` and caches work as they do
-with ``docker compose build``.
+with ``docker compose build``. A machine without that client uses `stack.deploy.api_build`.
 """
 
 import os
@@ -10,6 +10,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -21,12 +22,12 @@ from stack.deploy.image_digests import Distribution, has_registry, image_of, wit
 from stack.deploy.step_images import step_specs, with_step_images
 from stack.engine.client import EngineClient
 from stack.engine.endpoint import Endpoint
-from stack.engine.local_engine import LocalEngine, find_local_engine
+from stack.engine.local_engine import LocalEngine
+from stack.engine.ssh_forwarding import local_socket
 from stack.errors import EngineError, NotFound, StackError, UsageError, reason_of
 from stack.translate.object_names import full_image
 from stack.translate.stack_spec import StackSpec
 
-_NO_DOCKER = "cannot build: the command 'docker' is not installed here (Debian: docker-cli)"
 _NO_BUILDX = "secrets, ssh and additional_contexts need Docker's plugin buildx: install it"
 _CONNECTION_VARIABLES = {"DOCKER_CONTEXT", "DOCKER_TLS", "DOCKER_TLS_VERIFY", "DOCKER_CERT_PATH"}
 """Variables that say how to reach the cluster; buildx would use TLS on the engine's socket too."""
@@ -50,6 +51,11 @@ def build_images(
     has_buildx = _has_buildx(builds[0], engine)
     if builds[0].builder and not has_buildx:
         raise UsageError("--builder needs Docker's plugin buildx: install it")
+    if not _has_docker():
+        from stack.deploy.api_build import check_api_build  # the docker SDK is slow to import
+
+        for build in builds:
+            check_api_build(build)
     for build in builds:
         if build.progress != "quiet":
             notify(f"building {build.image}")
@@ -75,7 +81,7 @@ def describe_builder(build: Build, engine: Endpoint) -> str | None:
     return done.stdout.decode(errors="replace")
 
 
-def why_not_built(client: EngineClient, image: str) -> str:
+def why_not_built(client: EngineClient, image: str, find_engine: Callable[[], Endpoint]) -> str:
     """Return why a deployment cannot build and push an image, and what to do; "" if it can."""
     way_out = "push it to a registry that `image:` names"
     try:
@@ -85,13 +91,12 @@ def why_not_built(client: EngineClient, image: str) -> str:
     except EngineError as error:
         return f"and it cannot be pushed ({error}): {way_out}"
     try:
-        with LocalEngine(find_local_engine(os.environ)) as engine:
+        with LocalEngine(find_engine()) as engine:
             engine.has(image)
-        if shutil.which("docker") is None:
-            raise UsageError(_NO_DOCKER)
     except StackError as error:
         return (
-            f"and this machine cannot build it ({error}): run `stack build --push` on one that can"
+            f"and this machine cannot build it ({error}). You can also run `stack build --push` "
+            "on a machine that can"
         )
     return ""
 
@@ -125,7 +130,13 @@ def pin_images(wanted: StackSpec, pushed: Mapping[str, Distribution]) -> StackSp
     return msgspec.structs.replace(wanted, services=tuple(services))
 
 
+def _has_docker() -> bool:
+    return shutil.which("docker") is not None
+
+
 def _has_buildx(build: Build, engine: Endpoint) -> bool:
+    if not _has_docker():
+        return False
     nowhere = subprocess.DEVNULL
     return _docker(["buildx", "version"], build, engine, nowhere, nowhere).returncode == 0
 
@@ -142,22 +153,44 @@ def _not_applied(build: Build, *, has_buildx: bool) -> Iterator[str]:
 
 
 def _build(build: Build, engine: Endpoint, *, has_buildx: bool) -> None:
+    with _inline_dockerfile(build) as dockerfile:
+        if _has_docker():
+            _build_with_client(build, engine, dockerfile, has_buildx=has_buildx)
+        else:
+            from stack.deploy.api_build import build_through_api  # slow to import
+
+            build_through_api(build, engine, dockerfile or dockerfile_path(build))
+
+
+@contextmanager
+def _inline_dockerfile(build: Build) -> Iterator[str]:
+    """Yield the path of a file with `build.dockerfile_inline`, or "" if the build has none."""
+    if not build.dockerfile_inline:
+        yield ""
+        return
     with tempfile.TemporaryDirectory(prefix="stack-build-") as directory:
-        dockerfile = ""
-        if build.dockerfile_inline:
-            path = Path(directory) / "Dockerfile"
-            path.write_text(build.dockerfile_inline)
-            dockerfile = str(path)
-        arguments = build_arguments(build, has_buildx=has_buildx, dockerfile=dockerfile)
-        errors = sys.stderr.fileno()
-        output = subprocess.DEVNULL if build.progress == "quiet" else errors
-        code = _docker(arguments, build, engine, output, errors).returncode
+        path = Path(directory) / "Dockerfile"
+        path.write_text(build.dockerfile_inline)
+        yield str(path)
+
+
+def _build_with_client(
+    build: Build, engine: Endpoint, dockerfile: str, *, has_buildx: bool
+) -> None:
+    arguments = build_arguments(build, has_buildx=has_buildx, dockerfile=dockerfile)
+    errors = sys.stderr.fileno()
+    output = subprocess.DEVNULL if build.progress == "quiet" else errors
+    code = _docker(arguments, build, engine, output, errors).returncode
     if code:
         is_plain = not (build.secrets or build.ssh or build.bases or build.additional_contexts)
-        raise StackError(
+        error = StackError(
             f"services.{build.service}.build: docker build failed with code {code}"
             + ("" if has_buildx or is_plain else f": {_NO_BUILDX}")
         )
+        if build.platforms:  # which the nodes may have chosen
+            platforms = " and ".join(build.platforms)
+            error.add_note(f"the build was for {platforms}; `platform:` chooses another platform")
+        raise error
 
 
 def build_arguments(build: Build, *, has_buildx: bool, dockerfile: str = "") -> list[str]:
@@ -235,15 +268,16 @@ def _docker(
     """Run Docker's client with the project's variables."""
     variables = {**os.environ, **build.environment}
     environment = {k: v for k, v in variables.items() if k not in _CONNECTION_VARIABLES}
-    environment["DOCKER_HOST"] = engine.url
     # Default attestations have a timestamp, which would give an unchanged image another digest.
     environment.setdefault("BUILDX_NO_DEFAULT_ATTESTATIONS", "1")
     command = ["docker", *arguments]
     sys.stderr.flush()
     try:
-        return subprocess.run(command, env=environment, stdout=output, stderr=errors, check=False)
-    except FileNotFoundError:
-        raise UsageError(_NO_DOCKER) from None
+        with local_socket(engine) as local:
+            environment["DOCKER_HOST"] = local.url
+            return subprocess.run(
+                command, env=environment, stdout=output, stderr=errors, check=False
+            )
     except (OSError, ValueError) as error:  # a variable is too long, or has a null byte
         raise UsageError(
             f"services.{build.service}.build: cannot start docker with the project's variables "

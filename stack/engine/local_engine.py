@@ -13,9 +13,13 @@ from stack.engine.connection import Connection
 from stack.engine.endpoint import DOCKER_SOCKET, STACKD_SOCKET, Endpoint, find_address
 from stack.engine.payloads import Json
 from stack.engine_api.well_known import REGISTRY_AUTH_HEADER
-from stack.errors import NotFound, UsageError
+from stack.errors import EngineUnreachable, NotFound, UsageError, reason_of
 
 VARIABLE = "STACK_BUILD_HOST"
+_OTHER_ENGINES = (
+    f"start it, name another one in {VARIABLE}, or build on a node of the cluster with "
+    "--build-on NODE"
+)
 
 
 def find_local_engine(environment: Mapping[str, str]) -> Endpoint:
@@ -36,15 +40,20 @@ def find_local_engine(environment: Mapping[str, str]) -> Endpoint:
     if usual.scheme == "unix" and usual.address != STACKD_SOCKET:
         return usual
     if not os.path.exists(DOCKER_SOCKET):  # noqa: PTH110 - never raises
-        raise UsageError(
-            f"no Docker Engine at {DOCKER_SOCKET} to build with: start it, name another one in "
-            f"{VARIABLE}, or build on a node of the cluster with --build-on NODE"
-        )
+        raise UsageError(f"no Docker Engine at {DOCKER_SOCKET} to build with: {_OTHER_ENGINES}")
     return Endpoint("unix", DOCKER_SOCKET)
 
 
 class LocalEngine(Connection):
     """The requests about images that `stack.features.registry.push` needs."""
+
+    def _unreachable(self, error: Exception) -> EngineUnreachable:
+        """Return the error for a failed connection; -H does not choose this engine."""
+        self._prefix = ""
+        return EngineUnreachable(
+            f"cannot connect to the Docker Engine at {self.endpoint.url} ({reason_of(error)}): "
+            f"{_OTHER_ENGINES}"
+        )
 
     def has(self, image: str) -> bool:
         """Whether the engine has an image."""

@@ -51,6 +51,7 @@ PARTS = (
         "both-engines",
         "28,20.10",
         (
+            "tests/e2e/test_build_engines.py",
             "tests/e2e/test_client_tools.py",
             "tests/e2e/test_compose_projects.py",
             "tests/e2e/test_deploy.py",

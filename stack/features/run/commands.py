@@ -13,6 +13,7 @@ from typing import Any, Final
 
 import click
 
+from stack.console.build_node import build_on_option
 from stack.console.command_context import if_unsupported, pairs, pass_client, print_warnings
 from stack.console.container_terminal import Session, exit_code
 from stack.console.option_groups import repeated_option
@@ -60,6 +61,7 @@ _RETRIES: Final = 60
 @click.option("--rm", is_flag=True, expose_value=False, help="Ignored: this is the default.")
 @click.option("--no-deps", is_flag=True, help="Do not start the services that it depends on.")
 @click.option("--build", is_flag=True, help="Build the image first.")
+@build_on_option
 @click.option("--with-registry-auth", "with_login", is_flag=True, help="Send your registry login.")
 @source_options
 @pass_client

@@ -29,7 +29,6 @@ def done(cli: Cli, monkeypatch: pytest.MonkeyPatch) -> list[str]:
 
     monkeypatch.setattr("stack.cli.build.build_images", build)
     monkeypatch.setattr("stack.cli.build.push_images", push)
-    monkeypatch.setattr("shutil.which", lambda name: name)
     monkeypatch.setenv("STACK_BUILD_HOST", cli.host)
     cli.engine.pushers[DIGEST] = "ann"
     cli.engine.digests["mine:latest"] = ""
@@ -74,7 +73,7 @@ def test_only_a_policy_builds_again_what_runs(
 def test_a_policy_that_cannot_be_followed_here_leaves_the_image_to_its_registry(
     cli: Cli, done: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("shutil.which", lambda _: None)
+    monkeypatch.setenv("STACK_BUILD_HOST", f"unix://{Path.cwd()}/none.sock")
     write("image: public, build: ., pull_policy: build")
     cli(*DEPLOY)
     assert "has pull_policy: build, and this machine cannot build it" in cli.err
