@@ -235,7 +235,8 @@ class LogBroker:
             reader.known[task.id] = task
             if task.node_id in self._listeners:
                 self._order(reader, task)
-            else:
+            elif state.node(task.node_id) is not None or reader.selection.task_id:
+                # The log of a removed node is gone, which only the reader of its task must learn.
                 reader.missing[task.id] = task.node_id
                 absent.setdefault(task.node_id, task)
         for task in absent.values():

@@ -134,11 +134,13 @@ class RetiredRoot(ObjectStruct, frozen=True, kw_only=True, gc=False):
 class RemovedNode(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """A removed node, whose certificates are rejected; by `until` all of them have expired.
 
-    `id` can also be the digest of one certificate of a demoted manager.
+    `id` can also be the digest of one certificate of a demoted manager. `hostname` is for the
+    tasks that the node has left in the history.
     """
 
     id: NodeId
     until: Timestamp
+    hostname: str = ""
 
 
 class AlertReceiver(SpecStruct, frozen=True, kw_only=True, gc=False):

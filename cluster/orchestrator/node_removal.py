@@ -76,6 +76,7 @@ def _revoke_certificates(tx: Transaction, node: Node) -> None:
         return
     ends = [issued.not_after for issued in node.certificates]
     until = max((*ends, tx.now + cluster.node_cert_expiry_ns)) + GRACE_NS
-    remembered = (removed for removed in cluster.removed_nodes if removed.until > tx.now)
-    removed_nodes = (*remembered, RemovedNode(id=node.id, until=Timestamp(until)))
+    remembered = (one for one in cluster.removed_nodes if one.until > tx.now)
+    removed = RemovedNode(id=node.id, until=Timestamp(until), hostname=node.hostname)
+    removed_nodes = (*remembered, removed)
     tx.update(replace(cluster, removed_nodes=removed_nodes))

@@ -7,6 +7,7 @@ import os
 import shutil
 import sys
 import time
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
@@ -171,7 +172,7 @@ def uninstall(
             lambda api, name, node: move_volume(api, name, source=node, no_mirror=False),
             remember_manager if is_remembered else lambda _: None,
         )
-        raise_failures(fleet, removal.hosts)
+        raise_failures(fleet, removal.hosts, removal.advice_for_dead_hosts())
 
 
 def with_address(text: str) -> tuple[Destination, str]:
@@ -220,10 +221,13 @@ def remember_manager(manager: Destination | None) -> None:
         click.get_current_context().call_on_close(find_manager)  # to learn all managers
 
 
-def raise_failures(fleet: Fleet, hosts: list[Host]) -> None:
-    """Fail if one of these hosts has dropped out of the fleet."""
+def raise_failures(fleet: Fleet, hosts: list[Host], advice: Sequence[str] = ()) -> None:
+    """Fail if one of these hosts has dropped out of the fleet; `advice` names other ways out."""
     if failed := [host.name for host in hosts if host in fleet.failures]:
-        raise StackError(f"failed on {', '.join(failed)}: run the same command again to finish")
+        error = StackError(f"failed on {', '.join(failed)}: run the same command again to finish")
+        for line in advice:
+            error.add_note(line)
+        raise error
 
 
 def open_fleet(*, err: bool = False) -> Fleet:

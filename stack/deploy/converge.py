@@ -4,7 +4,9 @@
 """
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Mapping
+from contextlib import suppress
+from itertools import filterfalse
 from typing import Final
 
 from stack.deploy.events import ServiceEvent, WarningEvent
@@ -15,7 +17,7 @@ from stack.engine.client import EngineClient, Filters
 from stack.engine.payloads import Task
 from stack.engine_api import rollout_rules
 from stack.engine_api.timestamps import unix_time
-from stack.errors import NotConverged, RolledBack, TimedOut, Unschedulable
+from stack.errors import EngineError, NotConverged, RolledBack, TimedOut, Unschedulable
 from stack.translate.object_names import stack_label
 
 Notify = Callable[[ServiceEvent | WarningEvent], None]
@@ -114,10 +116,32 @@ def read_progress(
         ]
 
     found = judge()
+    if any(one.facts.former and not one.facts.filled for one in found):
+        _drop_lost_tasks(everything, current, _down_nodes(client))
+        found = judge()
     if not any(one.waiting for one in found):
         return found
     phases.update((one.name, one.phase) for one in found)
     return judge()  # with the phases known, dependencies that are met are no longer named
+
+
+def _down_nodes(client: EngineClient) -> set[str]:
+    with suppress(EngineError):  # only a remark depends on them
+        return {node["ID"] for node in client.nodes() if node["Status"]["State"] == "down"}
+    return set()
+
+
+def _drop_lost_tasks(
+    everything: dict[str, list[Task]], current: Mapping[str, list[Task]], down: Collection[str]
+) -> None:
+    """Remove the tasks of earlier specs that count as running only as their node cannot report."""
+    present = {task["ID"] for tasks in current.values() for task in tasks}
+
+    def is_lost(task: Task) -> bool:
+        return task.get("NodeID") in down and task["ID"] not in present and not has_ended(task)
+
+    for tasks in everything.values():
+        tasks[:] = filterfalse(is_lost, tasks)
 
 
 def notify_changes(services: Iterable[Progress], notified: Notified, notify: Notify) -> None:

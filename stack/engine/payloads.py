@@ -73,6 +73,7 @@ class Task(TypedDict, total=False):
     ServiceID: str
     Slot: int
     NodeID: str
+    RemovedNodeName: str  # only if its node has been removed
     Status: TaskStatus
     DesiredState: str
     CreatedAt: str

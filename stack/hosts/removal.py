@@ -5,6 +5,7 @@ It is the reverse of `stack.hosts.adding`.
 
 import contextlib
 import re
+import shlex
 from collections.abc import Callable, Sequence
 from typing import Final, Self
 
@@ -50,6 +51,8 @@ class Removal:
         self.hosts = fleet.connect(self._destination(name, nodes) for name in names)
         found = fleet.each(self.hosts, lambda host: self._find_node(host, nodes))
         self._nodes = {host: node for host, node in found.items() if node}
+        self._all_nodes = nodes
+        self._named = dict(zip(self.hosts, names, strict=True))
         self._staying = [node for node in nodes if node not in self._nodes.values()]
         self._volumes: dict[Host, list[str]] = {}
         self._moved: dict[Host, list[str]] = {}  # their old copies are deleted
@@ -119,6 +122,29 @@ class Removal:
                 fleet.each(staying, lambda host: step(host, "close_firewall", *addresses))
 
         fleet.each(self.hosts, lambda host: self._uninstall(host, deletes_all=volumes == "delete"))
+
+    def advice_for_dead_hosts(self) -> list[str]:
+        """Say how to remove each node that is down, and whose host has failed in this run."""
+        advice = []
+        for host in self.hosts:
+            node = self._down_node_of(host)
+            if host not in self._fleet.failures or node is None:
+                continue
+            name = shlex.quote(node_name(node))
+            commands = f"`stack node rm {name}`"
+            if node.get("ManagerStatus"):
+                commands = f"`stack node demote {name}` and {commands}"
+            advice.append(f"node {name} is down: if it will not return, run {commands}")
+        return advice
+
+    def _down_node_of(self, host: Host) -> Node | None:
+        """Find a host's node without asking the host."""
+        for node in self._all_nodes:
+            is_named = self._named[host] in (node["ID"], node_name(node))
+            is_there = self._destinations.get(node["ID"]) == host.destination
+            if (is_named or is_there) and node["Status"]["State"] == "down":
+                return node
+        return None
 
     def _report_backups(self, host: Host, listed: Json, node_id: str | None) -> list[str]:
         """Print what becomes of a host's backups, and record which may be deleted.

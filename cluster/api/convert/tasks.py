@@ -32,6 +32,7 @@ def task_json(task: Task, state: ClusterState, *, with_swap: bool = False) -> di
     if task.one_off:
         shown["Name"] = task.name
     shown |= kept(Slot=task.slot, NodeID=task.node_id)
+    shown |= kept(RemovedNodeName=_name_of_removed_node(task, state))
     shown["Status"] = _status(_with_container(task.status))
     shown["DesiredState"] = task.desired_state.spelled
     shown |= kept(GenericResources=msgspec.to_builtins(task.assigned_generic_resources))
@@ -46,6 +47,13 @@ def task_json(task: Task, state: ClusterState, *, with_swap: bool = False) -> di
     if task.is_of_job:
         shown["JobIteration"] = kept(Index=task.job_iteration)
     return shown
+
+
+def _name_of_removed_node(task: Task, state: ClusterState) -> str:
+    """Return the name of a task's node if clients can no longer look it up, else ""."""
+    if not task.node_id or state.cluster is None or state.node(task.node_id) is not None:
+        return ""
+    return next((one.hostname for one in state.cluster.removed_nodes if one.id == task.node_id), "")
 
 
 def _with_container(status: TaskStatus) -> TaskStatus:

@@ -135,7 +135,7 @@ def _task_row(
         "ID": short_id(task["ID"]),
         "Name": task.get("Name") or f"{name}.{task.get('Slot') or node_id}",
         "Image": _image(task.get("Spec") or {}),
-        "Node": nodes.get(node_id, node_id),
+        "Node": nodes.get(node_id) or task.get("RemovedNodeName", node_id),
         "DesiredState": task.get("DesiredState", "").capitalize(),
         "CurrentState": f"{state} {age(status.get('Timestamp', ''), now_s)}".strip(),
         "Error": status.get("Err", ""),

@@ -145,6 +145,14 @@ async def test_an_absent_node_is_named_and_not_awaited(world: World) -> None:
             assert sorted(await _rest(reader)) == [("t1", b"a\n"), ("t2", ABSENT)]
 
 
+async def test_a_removed_node_is_named_only_to_the_reader_of_its_task(world: World) -> None:
+    world.store.put(_task("t3", "gone"))
+    with world.broker.open(world.of_service, LogOptions()) as reader:
+        assert [task for task, _ in await _rest(reader)] == ["t1", "t2"]
+    with world.broker.open(LogSelection(task_id=TaskId("t3")), LogOptions()) as reader:
+        assert [task for task, _ in await _rest(reader)] == ["t3"]
+
+
 async def test_a_node_that_disconnects_during_a_log_is_named(world: World) -> None:
     with ExitStack() as stack:
         async with world.node("n1") as one, world.node("n2") as two:

@@ -121,3 +121,25 @@ def test_no_manager_is_drained_whose_vote_is_needed(
     nodes.append({"ID": "h3", "ManagerStatus": {"Reachability": "unreachable"}})
     with pytest.raises(StackError, match="no majority: first bring back or demote h3"):
         cluster.removal()
+
+
+@pytest.mark.parametrize(
+    ("more", "commands"),
+    [
+        ({}, "run `stack node rm h2`"),
+        ({"ManagerStatus": {"Leader": False}}, "run `stack node demote h2` and `stack node rm h2`"),
+    ],
+)
+def test_a_dead_host_gets_the_commands_that_remove_its_node(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, more: dict[str, Any], commands: str
+) -> None:
+    def refuse(_: Host) -> None:
+        raise StackError("no route to host")
+
+    monkeypatch.setattr(Host, "connect", refuse)
+    assert cluster.removal().advice_for_dead_hosts() == [], "its node is ready"
+    manager, other = cluster.nodes()
+    dead = {**other, "Status": {"State": "down"}, **more}
+    monkeypatch.setattr(cluster, "nodes", lambda: [manager, dead])
+    (advice,) = cluster.removal().advice_for_dead_hosts()
+    assert advice.endswith(commands)
