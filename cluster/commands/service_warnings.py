@@ -35,11 +35,9 @@ _MAX_NAMED: Final = 3
 
 
 def service_warnings(state: ClusterState, spec: ServiceSpec) -> tuple[str, ...]:
-    """Return a sentence for each setting without effect."""
+    """Return a sentence for each setting that calls for an action."""
     return (
-        *_ignored_network_settings(spec),
         *unused_addresses(state, spec),
-        *_unsupported_by_engines(state, spec),
         *_ports_on_older_nodes(state, spec),
         *_open_beside_restricted(spec),
         *_unencrypted_ingress(state, spec),
@@ -48,6 +46,14 @@ def service_warnings(state: ClusterState, spec: ServiceSpec) -> tuple[str, ...]:
         *(text for one in state.admission for text in one.warnings(state, spec)),
         *(f"{text}: {remedy}" for _, text, remedy in other_writers(state, spec)),
     )
+
+
+def unapplied_warnings(state: ClusterState, spec: ServiceSpec) -> tuple[str, ...]:
+    """Return a sentence for each setting without effect, for a change of a single service.
+
+    A deployment leaves them out, as the client reports the same at the lines of the compose file.
+    """
+    return (*_ignored_network_settings(spec), *_unsupported_by_engines(state, spec))
 
 
 def failure_warnings(spec: ServiceSpec) -> tuple[str, ...]:

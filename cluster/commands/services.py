@@ -16,7 +16,7 @@ from cluster.commands.files import with_references
 from cluster.commands.lookup import find_service
 from cluster.commands.service_names import name_from_id
 from cluster.commands.service_validation import check_references, validate_service_spec
-from cluster.commands.service_warnings import failure_warnings, service_warnings
+from cluster.commands.service_warnings import failure_warnings, service_warnings, unapplied_warnings
 from cluster.commands.stack_revisions import archive_if_empty
 from cluster.commands.storage_warnings import anonymous_warnings, change_warnings
 from cluster.errors import ClusterError, FailedPrecondition, Unimplemented
@@ -280,7 +280,8 @@ def _accepted(
     if not is_deployed:
         changed = change_warnings(before, state, [spec.name])
         anonymous = anonymous_warnings(before, state, spec.name)
-        warnings = (*failure_warnings(spec), *warnings, *anonymous, *changed)
+        unapplied = unapplied_warnings(state, spec)
+        warnings = (*failure_warnings(spec), *unapplied, *warnings, *anonymous, *changed)
     return Accepted(service_id=service.id, warnings=warnings)
 
 

@@ -135,10 +135,9 @@ def _of_translation(
     except ComposeError as error:
         yield rules.of_loader(rules.NOT_LOADED, str(error), ())
         return
-    yield from (
-        rules.of_loader(rules.NOT_APPLIED, note, ())
-        for note in (*wanted.notes, *unfollowed_schedules(wanted))
-    )
+    yield from map(rules.of_notice, wanted.notes)
+    for note in unfollowed_schedules(wanted):
+        yield rules.of_loader(rules.NOT_APPLIED, note, ())
     if project is not None:
         yield from kept_storage(project, wanted)
     reported = {(one.rule, one.path) for one in known}

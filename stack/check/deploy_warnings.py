@@ -2,9 +2,10 @@
 
 from collections.abc import Callable, Collection, Iterator
 
-from stack.check.project import Project
+from stack.check.project import Project, ServicePart
 from stack.check.rules import RULES
 from stack.compose.source import read_from_disk
+from stack.translate.object_names import scoped
 from stack.translate.stack_spec import StackSpec
 
 
@@ -27,9 +28,9 @@ def deploy_warnings(
         from stack.check.kept_storage import kept_storage  # which takes time to load
 
         findings += kept_storage(project, wanted)
-    keys = (name.removeprefix(f"{wanted.name}_") for name in changed)
-    places = tuple(f"services.{key}." for key in keys)
-    for rule_id in rules:
+    services = _changed_services(project, wanted, changed)
+    for rule_id, rule in rules.items():
+        places = tuple(f"services.{one.name}." for one in services if rule.is_in_deploy(one))
         found = [
             one for one in findings if one.rule == rule_id and f"{one.path}.".startswith(places)
         ]
@@ -39,3 +40,28 @@ def deploy_warnings(
         more = f", and {len(others)} more that `stack check` lists" if others else ""
         problem = f"{first.mark}: {first.path}: {first.message}"
         yield f"{problem}. Instead: {first.instead} ({rule_id}{more})"
+
+
+def selinux_warnings(
+    wanted: StackSpec, changed: Collection[str], has_selinux: Callable[[], bool]
+) -> Iterator[str]:
+    """Yield one warning if the `changed` services ask for SELinux labels that the engine needs.
+
+    Most engines ignore those labels, so only ``stack check`` reports them there.
+    """
+    if wanted.tree is None:
+        return
+    project = Project(wanted.tree, read_file=read_from_disk)
+    services = _changed_services(project, wanted, changed)
+    mounts = (mount for service in services for mount in service.items("volumes"))
+    labelled = [mount.place for mount in mounts if mount.below("bind").has("selinux")]
+    if labelled and has_selinux():
+        problem = "SELinux labels are not applied, so containers may be denied paths of the nodes"
+        remedy = "label those paths for containers on each node"
+        yield f"{labelled[0].mark}: {labelled[0].path}: {problem}: {remedy}"
+
+
+def _changed_services(
+    project: Project, wanted: StackSpec, changed: Collection[str]
+) -> list[ServicePart]:
+    return [one for one in project.services if scoped(wanted.name, one.name) in changed]

@@ -89,7 +89,7 @@ def _lacks_start_period(project: Project, service: ServicePart) -> bool:
     "start-interval",
     Severity.WARNING,
     "healthcheck.start_interval",
-    "Older Docker Engines do not support this setting. stack deploy lists the affected nodes.",
+    "Older Docker Engines do not support this setting.",
     "set a short interval, or upgrade the engines",
 )
 def _start_interval(service: ServicePart) -> FoundInService:

@@ -13,6 +13,7 @@ import msgspec
 from stack.check.project import Place
 from stack.compose.loader import Loaded
 from stack.compose.tree import Mapping as Tree
+from stack.compose.tree import Mark
 from stack.engine.payloads import Json
 from stack.engine_api.well_known import EXTENSION_LABEL, PLAIN_IMAGE
 from stack.errors import ComposeError
@@ -53,14 +54,22 @@ def translated(loaded: Loaded) -> StackSpec:
         wanted = stack_spec(loaded.compose, loaded.root)
     except ComposeError as error:
         raise ComposeError(_with_line(loaded.root, str(error))) from None
-    notes = tuple(_with_line(loaded.root, note) for note in wanted.notes)
+    notes = tuple(
+        msgspec.structs.replace(note, mark=_mark_of(loaded.root, note.text))
+        for note in wanted.notes
+    )
     return msgspec.structs.replace(wanted, notes=notes)
 
 
 def _with_line(root: Tree, text: str) -> str:
+    return f"{_mark_of(root, text)}: {text}"
+
+
+def _mark_of(root: Tree, text: str) -> Mark:
+    """Return the place of the key with which a text begins."""
     from stack.check.compose_keys import place_of_key  # most projects have no such text
 
-    return f"{place_of_key(root, text.partition(': ')[0]).mark}: {text}"
+    return place_of_key(root, text.partition(": ")[0]).mark
 
 
 def refusals(wanted: StackSpec, present: Iterable[Json] = ()) -> list[Refusal]:

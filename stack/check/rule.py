@@ -30,6 +30,7 @@ class Finding(msgspec.Struct, frozen=True):
 
 Found = Iterator[tuple[Place, str] | tuple[Place, str, str]]  # place, message, a fix of its own
 FoundInService = Iterator[tuple[Place | str, str]]  # the same; a key stands for its place
+InDeploy = bool | Callable[[ServicePart], bool]
 _About = tuple[str, Severity, str, str, str]  # the first members of a `Rule`
 
 
@@ -37,7 +38,7 @@ class Rule(msgspec.Struct, frozen=True):
     """A rule: its ID, severity, texts for users, and the function that applies it.
 
     With `in_deploy`, ``stack deploy`` warns of its findings too, because the user has to act and no
-    other message says so.
+    other message says so. A function decides that for each service.
     """
 
     id: str
@@ -46,7 +47,11 @@ class Rule(msgspec.Struct, frozen=True):
     why: str
     instead: str
     find: Callable[[Project], Found] = lambda _: iter(())
-    in_deploy: bool = False
+    in_deploy: InDeploy = False
+
+    def is_in_deploy(self, service: ServicePart) -> bool:
+        """Whether a deployment warns of the rule's findings in a service."""
+        return self.in_deploy(service) if callable(self.in_deploy) else self.in_deploy
 
     def finding(self, place: Place, message: str, instead: str = "") -> Finding:
         """Make a finding of the rule; `instead` replaces the rule's general fix."""
@@ -58,13 +63,13 @@ class RuleTable(list[Rule]):
     """Rules in the order of their functions, which decorators add."""
 
     def add(
-        self, *about: *_About, in_deploy: bool = False
+        self, *about: *_About, in_deploy: InDeploy = False
     ) -> Callable[[Callable[[Project], Found]], None]:
         """Add a rule whose function looks at a whole project."""
         return lambda find: self.append(Rule(*about, find, in_deploy))
 
     def add_for_services(
-        self, *about: *_About, in_deploy: bool = False
+        self, *about: *_About, in_deploy: InDeploy = False
     ) -> Callable[[Callable[[ServicePart], FoundInService]], None]:
         """Add a rule whose function looks at one service at a time."""
 

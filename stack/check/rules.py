@@ -41,7 +41,7 @@ NOT_APPLIED = Rule(
     "not-applied",
     Severity.WARNING,
     "Key or value without effect",
-    "The key is valid, but a stack does not apply it. stack deploy prints the same warning.",
+    "The key is valid, but a stack does not apply it. stack deploy warns if you have to act.",
     "do as the message says, else remove the key; see docs/compose.md",
 )
 

@@ -183,7 +183,7 @@ def _hostname(service: ServicePart) -> FoundInService:
     "Containers on the same node get the address of one task instead of the service's, and "
     "keep it after the next update.",
     "remove hostname: the service's name resolves in its networks anyway",
-    in_deploy=True,
+    in_deploy=lambda service: service.is_many,  # with one task it works as in Compose
 )
 def _hostname_of_service(service: ServicePart) -> FoundInService:
     name = service.text("hostname")

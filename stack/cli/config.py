@@ -189,7 +189,7 @@ def _report_as_deployed(
     report([*further, *path_warnings, *wanted.notes, *refused], strict=project.strict)
 
 
-def _first_deployed(loaded: Loaded) -> tuple[StackSpec, list[str]]:
+def _first_deployed(loaded: Loaded) -> tuple[StackSpec, list[Notice]]:
     """Translate a project as for a new stack; also return the warnings about its mounted paths."""
     from stack.check.project_paths import first_deployed
     from stack.check.refusals import translated
@@ -197,7 +197,7 @@ def _first_deployed(loaded: Loaded) -> tuple[StackSpec, list[str]]:
     loaded, notes = first_deployed(loaded)
     if errors := [str(one) for one in notes if one.level == "error"]:
         raise ComposeError("\n".join(errors))
-    return translated(loaded), [str(one) for one in notes if one.level == "warning"]
+    return translated(loaded), [one.notice for one in notes if one.level == "warning"]
 
 
 def _text(resolved: Resolved, options: _Options) -> str:

@@ -65,22 +65,31 @@ class Preflight(msgspec.Struct):
         self, client: EngineClient, wanted: StackSpec, steps: Sequence[Step], verdict: Verdict
     ) -> None:
         """Show the warnings about the steps, and fail if nodes lack what tasks need to start."""
-        from stack.check.deploy_warnings import deploy_warnings  # an unchanged stack needs no rules
+        # An unchanged stack needs no rules.
+        from stack.check.deploy_warnings import deploy_warnings, selinux_warnings
 
         changed = {step.name for step in steps if _is_changed_service(step)}
         rule_warnings = deploy_warnings(wanted, changed, self.ignored, lambda: len(client.nodes()))
+        label_warnings = selinux_warnings(wanted, changed, lambda: _has_selinux(client))
         refused = {}  # maps the description of what nodes lack to the failure that it causes
         if not self.is_detached:
             refused = {text: failure for text, failure in verdict.lacks if failure}
         lacks = (text for text, _ in verdict.lacks if text not in refused)
         manager_warnings = verdict.warnings if verdict.is_tried or self.is_dry else ()
-        for text in (*rule_warnings, *manager_warnings, *lacks):
+        for text in (*rule_warnings, *label_warnings, *manager_warnings, *lacks):
             self.show(WarningEvent(message=text))
         if refused:  # with the exit code that the deployment would have ended with
             kind = StackError if "failed" in refused.values() else Unschedulable
             error = kind("\n".join(refused))
             error.add_note("nothing was deployed; use --detach to deploy the stack anyway")
             raise error
+
+
+def _has_selinux(client: EngineClient) -> bool:
+    """Whether the engine of the connected node uses SELinux; False if a token may not ask."""
+    with suppress(EngineError):
+        return any("name=selinux" in one for one in client.info().get("SecurityOptions") or ())
+    return False
 
 
 def _is_changed_service(step: Step) -> bool:

@@ -21,7 +21,6 @@ from msgspec.structs import replace
 from stack.check.refusals import translated
 from stack.compose.loader import Loaded
 from stack.compose.path_choices import PathChoices
-from stack.console.command_context import print_warnings
 from stack.console.project import report
 from stack.console.terminal import one_line, say
 from stack.engine.client import EngineClient
@@ -118,9 +117,7 @@ def _report(layout: Layout, *, strict: bool) -> None:
     notes.sort(key=lambda one: order[one.key])
     if errors := [str(one) for one in notes if one.level == "error"]:
         raise ComposeError("\n".join(errors))
-    warnings = [one for one in notes if one.level == "warning"]
-    print_warnings(str(one) for one in warnings if one.is_harmless)
-    report((str(one) for one in warnings if not one.is_harmless), strict=strict)
+    report((one.notice for one in notes if one.level == "warning"), strict=strict)
     for note in (one for one in notes if one.level == "note"):
         say(f"note: {one_line(str(note))}", err=True)
 

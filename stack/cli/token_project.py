@@ -8,7 +8,7 @@ from stack.cli.project_paths import stack_with_paths
 from stack.compose.loader import load
 from stack.compose.resolve import Options, Resolved, resolve
 from stack.console.command_context import print_warnings
-from stack.console.project import ProjectOptions
+from stack.console.project import ProjectOptions, report
 from stack.engine.client import EngineClient
 from stack.translate.stack_spec import StackSpec
 
@@ -20,7 +20,7 @@ def planned_stack(client: EngineClient, project: ProjectOptions, name: str) -> S
     unread = {key: {"external": True} for key in resolved.root.entries_at("secrets")}
     root = resolved.root.with_values({"secrets": unread})
     loaded = load(source, name, resolved=replace(resolved, root=root))
-    print_warnings(loaded.notices)
+    report(loaded.notices, strict=False)
     print_warnings(
         f"{key}: a token cannot use it, as it is outside the stack: remove name and external"
         for key in _keys_outside(resolved, name)

@@ -50,7 +50,7 @@ def read_deploy(service: Reader, notice: _Notify) -> Deploy:
     if rollback_config and rollback_config.failure_action == "rollback":
         rollback_config = replace(rollback_config, failure_action="pause")
         problem = "'rollback' is treated as 'pause', as a rollback is not rolled back: write pause"
-        notice(back.notice("failure_action", problem))
+        notice(back.notice("failure_action", problem, in_deploy=False))
     may_be_job = not any(map(service.has, _SERVER_KEYS))
     job_members = {"labels": {MAY_COMPLETE_LABEL: "true"}} if may_be_job else {}
     return deploy.read(
@@ -129,10 +129,12 @@ def _restart_policy(service: Reader, policy: Reader, notice: _Notify) -> Restart
             raise policy.fail("condition", problem)
         known = _CONDITIONS[condition]
         if known != condition:
-            notice(policy.notice("condition", f"{condition!r} is treated as {known!r}"))
+            problem = f"{condition!r} is treated as {known!r}"
+            notice(policy.notice("condition", problem, in_deploy=False))
         condition = known
     if service.has("restart"):
-        notice(service.notice("restart", "not applied: deploy.restart_policy overrides it"))
+        problem = "not applied: deploy.restart_policy overrides it"
+        notice(service.notice("restart", problem, in_deploy=False))
     return policy.read(RestartPolicy, condition=condition)
 
 

@@ -41,6 +41,11 @@ _UNSET = (
     "the value has a variable that is not set, defaulting to an empty string: "
     "for a literal dollar sign write $$, or put the value in single quotes"
 )
+_AFTER_CARRIAGE_RETURN = re.compile(r"\r[ \t]*(?:export[ \t]+)?[\w.-]+=")
+_CARRIAGE_RETURNS = (
+    "a carriage return (CR) does not end a line, so the variables after it are not set: "
+    "save the file with LF or CRLF line ends"
+)
 _KEPT_COMMENT = (
     "the comment becomes part of the value: "
     "move it to a line of its own, or put the value in quotes, an empty one too"
@@ -66,7 +71,8 @@ def read_env_text(
         file: its name, for messages.
         environment: where variables in values are looked up first.
         fallback: where they are looked up last, after the file itself.
-        warn: called for each value with a variable that is not set, or with a comment in it.
+        warn: called for each value with a variable that is not set, or with a comment in it,
+            and for lines that end with a carriage return alone.
 
     Raises:
         ComposeError: a line is not ``KEY=value``, or text follows a closing quote.
@@ -83,6 +89,8 @@ def read_env_text(
             value = values.get(name)
         return fallback(name) if value is None and fallback else value
 
+    if joined := _AFTER_CARRIAGE_RETURN.search(text):
+        warn(Notice(Mark(file, text.count("\n", 0, joined.start()) + 1), _CARRIAGE_RETURNS))
     position = 0
     while start := _START.search(text, position):
         position = _assignment(text, start.start(1), file, lookup, values, doubts)

@@ -94,6 +94,7 @@ class Key(msgspec.Struct, frozen=True):
 
     status: Status = "applied"
     note: str = ""  # the reason, for the warning or error
+    in_deploy: bool = True  # of that warning; see `Notice`
     value: Value = "any"
     form: Form = "plain"
     merge: Merge = "deep"
@@ -329,7 +330,7 @@ _PORTS = list_of(
     fields(
         {
             **rows(TEXT, "name", "mode", "host_ip", "protocol"),
-            "app_protocol": ignored(TEXT),
+            "app_protocol": also(ignored(TEXT), in_deploy=False),
             "target": also(INTEGER, lowest=0, keep=True),
             "published": Key(value="text", accepts="string|integer"),
         },
@@ -479,7 +480,7 @@ SERVICE = {
         "every_([0-9]+[wdhms])+",
         note="always, missing, never, build, if_not_present, refresh, daily, weekly or every_12h",
     ),
-    "pull_refresh_after": ignored(TEXT),
+    "pull_refresh_after": also(ignored(TEXT), in_deploy=False),
     # permissions and namespaces
     **rows(NAMES, "cap_add", "cap_drop"),
     "group_add": also(_VALUES, items=also(TEXT, accepts="string|number")),

@@ -96,9 +96,13 @@ class Reader:
         path = f"{self.path}.{key}" if self.path else key
         return fail(self.mark(key), path, problem)
 
-    def notice(self, key: str, problem: str, *, harmless: bool = False) -> Notice:
+    def notice(
+        self, key: str, problem: str, *, harmless: bool = False, in_deploy: bool = True
+    ) -> Notice:
         """A warning about a key."""
-        return Notice(self.mark(key), f"{self.path}.{key}: {problem}", harmless)
+        return Notice(
+            self.mark(key), f"{self.path}.{key}: {problem}", harmless, in_deploy=in_deploy
+        )
 
     def below(self, key: str) -> Reader:
         """A reader of the mapping under a key; an empty one if the key is missing."""

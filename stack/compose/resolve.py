@@ -227,7 +227,8 @@ class _ProjectLoader:
             tree = extender.extend_all(_merged(included, tree), file, directory)
             if "version" in tree.entries:
                 mark = tree.entries["version"].key_mark
-                self.warn(Notice(mark, "version: obsolete, ignored", harmless=True))
+                problem = "version: obsolete, ignored"
+                self.warn(Notice(mark, problem, harmless=True, in_deploy=False))
                 tree = tree.without("version")
             root = finish(merge_values(root, tree, ROOT, ""), ROOT)
         assert isinstance(root, Mapping)

@@ -123,7 +123,7 @@ def _command(reader: Reader, context: LoadContext) -> tuple[str, ...]:
             "an empty value keeps the image's command, as in Docker Compose: "
             "to drop that, name the program in entrypoint"
         )
-        context.notice(reader.notice("command", problem))
+        context.notice(reader.notice("command", problem, in_deploy=False))
     return words
 
 

@@ -31,12 +31,17 @@ class Mark(msgspec.Struct, frozen=True, gc=False):
 
 
 class Notice(msgspec.Struct, frozen=True):
-    """A warning; loading continues."""
+    """A warning; loading continues.
+
+    A deployment prints it only with `in_deploy`, which says that the user has to act, as for the
+    rules of ``stack check``. That command reports all notices, and --strict counts all.
+    """
 
     mark: Mark
     text: str
     harmless: bool = False  # not an error with --strict, as the stack runs as the file says
     unset_variable: str = ""
+    in_deploy: bool = True
 
     def __str__(self) -> str:
         return f"{self.mark}: {self.text}"

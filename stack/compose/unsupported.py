@@ -66,7 +66,7 @@ def _check_key(row: Key, entry: Entry, path: str) -> Iterator[Notice]:
         raise fail(mark, path, f"not supported: {row.note}")
     if row.status == "ignored":
         note = f": {row.note}" if row.note else ""
-        yield Notice(mark, f"{path}: not applied{note}")
+        yield Notice(mark, f"{path}: not applied{note}", in_deploy=row.in_deploy)
         return
     if row.status == "stored":
         yield Notice(mark, f"{path}: stored with the service, but has no effect yet")
@@ -91,6 +91,12 @@ _INSTEAD = {
     "enable_ip_masquerade": "tasks reach other hosts unless their networks have internal: true",
     "host_binding_ipv4": "ports are published on all addresses unless each names one",
 }
+_AS_IN_A_CLUSTER = {
+    "enable_icc": "true",
+    "enable_ip_masquerade": "true",
+    "host_binding_ipv4": "0.0.0.0",  # noqa: S104 (a value in a file)
+}.items()
+"""Options of a bridge with the values that describe a cluster network too."""
 
 
 def cluster_driver(network: Reader, warn: Callable[[Notice], None]) -> str:
@@ -107,10 +113,13 @@ def cluster_driver(network: Reader, warn: Callable[[Notice], None]) -> str:
         raise network.fail("driver", f"{problem}: {_LOCAL_DRIVERS[driver]}")
     for name, entry in network.node.entries_at("driver_opts").items():
         if name.startswith(_BRIDGE_OPTION):
-            why = _INSTEAD.get(name.removeprefix(_BRIDGE_OPTION), "a cluster network has no bridge")
-            warn(Notice(entry.key_mark, f"{network.path}.driver_opts.{name}: not applied: {why}"))
+            option = name.removeprefix(_BRIDGE_OPTION)
+            why = _INSTEAD.get(option, "a cluster network has no bridge")
+            text = f"{network.path}.driver_opts.{name}: not applied: {why}"
+            is_same = option == "name" or (option, entry.value.text) in _AS_IN_A_CLUSTER
+            warn(Notice(entry.key_mark, text, in_deploy=not is_same))
     if driver not in DEFAULT_DRIVERS:
         return driver
     text = f"{network.path}.driver: {driver} becomes overlay, so that the network spans all nodes"
-    warn(Notice(network.mark("driver"), text, harmless=True))
+    warn(Notice(network.mark("driver"), text, harmless=True, in_deploy=False))
     return ""

@@ -109,15 +109,32 @@ def load_project(project: ProjectOptions, stack: str, *, builds: bool = False) -
 
 
 def report(notices: Iterable[Notice | str], *, strict: bool) -> None:
-    """Print warnings to standard error, each once.
+    """Print the warnings that need an action to standard error, each once.
+
+    The other notices are left to ``stack check``. A plain text always needs an action.
 
     Raises:
-        ComposeError: `strict` is set and there is a warning that is not harmless.
+        ComposeError: `strict` is set and there is a notice that is not harmless.
     """
-    notices = list(notices)
-    harmless = {str(one) for one in notices if not isinstance(one, str) and one.harmless}
-    texts = dict.fromkeys(map(str, notices))
-    print_warnings(text for text in texts if text in harmless or not strict)
-    refused = [text for text in texts if text not in harmless]
-    if strict and refused:
-        raise ComposeError("\n".join([*refused, "aborted because of --strict"]))
+    unset: list[Notice] = []
+    shown: list[Notice | str] = []
+    refused: list[str] = []
+    for one in notices:
+        if strict and (isinstance(one, str) or not one.harmless):
+            refused.append(str(one))
+        elif isinstance(one, Notice) and one.unset_variable:
+            unset.append(one)
+        elif isinstance(one, str) or one.in_deploy:
+            shown.append(one)
+    print_warnings([*_in_one_line(unset), *shown])
+    if refused:
+        raise ComposeError("\n".join([*dict.fromkeys(refused), "aborted because of --strict"]))
+
+
+def _in_one_line(unset: list[Notice]) -> list[Notice]:
+    """Merge the notices about unset variables into one, at the place of the first."""
+    names = dict.fromkeys(one.unset_variable for one in unset)
+    if len(names) <= 1:
+        return unset[:1]
+    text = f"variables {', '.join(names)} are not set, defaulting to empty strings"
+    return [Notice(unset[0].mark, text)]

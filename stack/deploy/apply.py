@@ -134,16 +134,15 @@ def apply_at_once(
     Requests of their own come first for labels of existing secrets and configs, and for registry
     logins of unchanged services.
 
-    `about` holds the other members of the request, such as author and lease.
+    `about` holds the other members of the request, such as author and lease. `notify` is called
+    with each object once the server has accepted the request.
 
     Raises:
         OutOfSequence: a service has changed since it was read; the request is not applied.
         EngineError: the API refused; the request is not applied.
     """
     kept: list[str] = []
-    followers = _restarted_with_dependencies(steps)
     for step in steps:
-        _notify_of(step, followers, notify)
         match step.action, step.kind:
             case "keep", _:
                 _send_login(client, step, logins.get(step.name, ""))
@@ -151,6 +150,9 @@ def apply_at_once(
             case "update", "secret" | "config":
                 _update_file(client, step)
     answer = client.deploy_stack(stack, {**about, **deployment_request(steps, logins)})
+    followers = _restarted_with_dependencies(steps)
+    for step in steps:
+        _notify_of(step, followers, notify)
     return Applied(
         service_ids=(*kept, *answer["Services"]),
         warnings=tuple(dict.fromkeys(answer["Warnings"])),

@@ -10,6 +10,7 @@ from typing import Any, Literal, NamedTuple
 
 import msgspec
 
+from stack.deploy.change_lines import change_lines, shown_value
 from stack.deploy.events import Action, Kind
 from stack.deploy.plan import ObservedStack, Step, comparable
 from stack.engine.payloads import Json, Task
@@ -133,12 +134,9 @@ def text_lines(change: ObjectChange) -> Iterator[str]:
             yield from file_lines
         elif field.path.startswith(".") and field.before == field.after:
             yield f"    ~ {field.path}: its content has changed"
-        elif field.before is None:
-            yield f"    + {field.path}: {_shown(field.after)}"
-        elif field.after is None:
-            yield f"    - {field.path}: {_shown(field.before)}"
         else:
-            yield f"    ~ {field.path}: {_shown(field.before)} -> {_shown(field.after)}"
+            for line in change_lines(field.path, field.before, field.after):
+                yield f"    {line}"
     if change.because:
         reasons = ", ".join(change.because)
         if change.restarts:
@@ -163,7 +161,7 @@ def _file_lines(field: FieldChange) -> Iterator[str]:
                 is_object_id = change.path.endswith("ID") and not change.path.startswith("File.")
                 if not is_object_id:
                     member = "" if change.path == name_member else f".{change.path}"
-                    shown = f"{_shown(change.before)} -> {_shown(change.after)}"
+                    shown = f"{shown_value(change.before)} -> {shown_value(change.after)}"
                     yield f"    ~ {place}{member}: {shown}"
 
 
@@ -292,7 +290,3 @@ def _variables(before: Iterable[str], after: Iterable[str]) -> Iterator[FieldCha
 def _variable_values(assignments: Iterable[str]) -> dict[str, str]:
     parts = (assignment.partition("=") for assignment in assignments)
     return {name: value for name, _, value in parts}
-
-
-def _shown(value: Any) -> str:
-    return value if value == HIDDEN else json.dumps(value, ensure_ascii=False, sort_keys=True)

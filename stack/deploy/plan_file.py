@@ -18,10 +18,10 @@ from stack.translate.stack_spec import StackSpec
 
 _FORMAT: Final = 1
 _DESCRIBING: Final = (
-    *("name", "services", "disabled", "notes", "networks", "secrets", "configs"),
+    *("name", "services", "disabled", "networks", "secrets", "configs"),
     *("external_networks", "external_secrets", "external_configs"),
 )
-"""The members of a `StackSpec` that a plan's digest covers."""
+"""The members of a `StackSpec` that a plan's digest covers, besides its notes."""
 
 _SCRYPT_COST: Final = 16384
 _SCRYPT_BLOCK_SIZE: Final = 8
@@ -135,11 +135,10 @@ def _differences(before: Base, after: Base) -> Iterator[str]:
 
 
 def _digest(wanted: StackSpec, salt: str) -> str:
-    notes = tuple(note.partition(": ")[2] for note in wanted.notes)  # without file and line
-    wanted = msgspec.structs.replace(wanted, notes=notes)
     # The digests of images count, no matter who built them. Other members name paths of this
     # machine, and plans travel; the data of a first fill is no part of a plan.
     described = {name: msgspec.to_builtins(getattr(wanted, name)) for name in _DESCRIBING}
+    described["notes"] = [note.text for note in wanted.notes]  # without file and line
     text = json.dumps(described, sort_keys=True).encode()
     digest = hashlib.scrypt(
         text, salt=salt.encode(), n=_SCRYPT_COST, r=_SCRYPT_BLOCK_SIZE, p=1, dklen=_DIGEST_BYTES

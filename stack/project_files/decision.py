@@ -17,6 +17,8 @@ A `Use` is one mount of a path, and `local` is always an absolute path on this m
 `stack.project_files.mounting` applies the decision.
 """
 
+import posixpath
+
 from msgspec.structs import replace
 
 from stack.engine_api.host_paths import is_within
@@ -27,6 +29,7 @@ from stack.project_files.content import LARGE_READ_ONLY, READ_ONLY, WRITABLE
 from stack.project_files.deliveries import plan_deliveries
 from stack.project_files.facts import Node
 from stack.project_files.layout import IF_ON_HOSTS, Layout, OnHost, in_format_1, some
+from stack.project_files.line_ends import say_broken_scripts
 from stack.project_files.recorded import keep_recorded
 from stack.project_files.records import read_records
 from stack.project_files.uses import Use
@@ -200,8 +203,10 @@ def _place_read_only(layout: Layout, use: Use) -> None:
         _report_missing_files(layout, use, had_files=layout.had_files(local) or was_bound)
     if not content.entries:
         text = f"{layout.shown(local)} does not exist, so containers get an empty directory"
-        layout.say("warning", use, text, f"create it; {IF_ON_HOSTS}")
+        is_file = posixpath.splitext(local)[1] not in {"", ".d"}  # which no directory can replace
+        layout.say("warning", use, text, f"create it; {IF_ON_HOSTS}", in_deploy=is_file)
     layout.say_left_out(use, content)
+    say_broken_scripts(layout, use, content)
     entries = content.entries or (Entry(layout.relative(local), "", "directory"),)
     if layout.facts.archive_format < 2:
         entries = tuple(replace(in_format_1(one), is_private=False) for one in entries)

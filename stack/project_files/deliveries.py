@@ -34,6 +34,7 @@ from stack.project_files.layout import (
     some,
     without_content,
 )
+from stack.project_files.line_ends import say_broken_scripts
 from stack.project_files.names import archive_key
 from stack.project_files.two_places import FOR_EVER, passed_over_until
 from stack.project_files.uses import Use
@@ -148,6 +149,7 @@ class _Plan:
             is_copied_once = False
         if not (is_copied_once or content.problem):
             layout.say_left_out(self._use, content)
+            say_broken_scripts(layout, self._use, content)
             return content
         if self._held.taken is not None:
             return Content()

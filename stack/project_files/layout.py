@@ -16,7 +16,7 @@ from typing import Final, Literal, NamedTuple
 import msgspec
 
 from stack.compose.path_choices import PathChoices
-from stack.compose.tree import Mark
+from stack.compose.tree import Mark, Notice
 from stack.compose.types import Compose, Volume
 from stack.engine_api.host_paths import PATH_LABEL, is_within, normal_path, overlap
 from stack.engine_api.path_records import PathRecord
@@ -40,8 +40,8 @@ Level = Literal["error", "warning", "note"]
 class Note(NamedTuple):
     """An error, warning or note about a mount; `instead` tells the user what to do.
 
-    A deployment prints it only if it `is_news`. ``--strict`` lets a warning pass if it
-    `is_harmless`.
+    A deployment passes over it unless it `is_news`. A warning becomes a `Notice`, which explains
+    `is_harmless` and `in_deploy`.
     """
 
     level: Level
@@ -51,9 +51,16 @@ class Note(NamedTuple):
     instead: str
     is_news: bool
     is_harmless: bool
+    in_deploy: bool = True
+
+    @property
+    def notice(self) -> Notice:
+        """The note in the form of the loader's warnings."""
+        text = ": ".join(filter(None, (self.key, self.text, self.instead)))
+        return Notice(self.mark, text, self.is_harmless, in_deploy=self.in_deploy)
 
     def __str__(self) -> str:
-        return ": ".join(filter(None, (str(self.mark), self.key, self.text, self.instead)))
+        return str(self.notice)
 
 
 class OnHost(msgspec.Struct, frozen=True):
@@ -270,9 +277,12 @@ class Layout:
         *,
         news: bool = True,
         harmless: bool = False,
+        in_deploy: bool = True,
     ) -> None:
         """Add a note at the line of a mount."""
-        self.notes.append(Note(level, use.path.mark, use.path.key, text, instead, news, harmless))
+        path = use.path
+        note = Note(level, path.mark, path.key, text, instead, news, harmless, in_deploy)
+        self.notes.append(note)
 
     def say_data_left(self, use: Use, name: str) -> None:
         """Warn that a mount no longer shows the data of a path on a host, or of a volume."""

@@ -5,16 +5,18 @@ requests themselves.
 """
 
 from collections.abc import Iterator
+from functools import partial
 
 from msgspec.structs import replace
 
 from stack.compose.short_syntax import is_address
+from stack.compose.tree import Mark, Notice
 from stack.compose.types import Compose, RestartPolicy, Service
 from stack.engine_api.extensions import Dependency
 from stack.errors import ComposeError
 
 
-def prepared(compose: Compose) -> tuple[Compose, tuple[str, ...]]:
+def prepared(compose: Compose) -> tuple[Compose, tuple[Notice, ...]]:
     """Return the project with its pre-deploy jobs, and notes on what is not applied as it stands.
 
     Raises:
@@ -33,9 +35,9 @@ def prepared(compose: Compose) -> tuple[Compose, tuple[str, ...]]:
                     "name one, or leave mode: host out"
                 )
     return compose, tuple(
-        f"services.{service.name}.{key}: {text}"
+        notice
         for service in compose.services
-        for key, text in _not_applied(service, is_built=service.image in compose.built_images)
+        for notice in _not_applied(service, is_built=service.image in compose.built_images)
     )
 
 
@@ -117,34 +119,42 @@ _NETWORK_MODES = ("", "bridge", "default", "host", "none")
 _PULL_POLICIES = ("", "always", "never", "missing", "if_not_present")
 
 
-def _not_applied(service: Service, *, is_built: bool) -> Iterator[tuple[str, str]]:
-    """Yield each key of a service whose value has no effect, with a sentence about it."""
+def _not_applied(service: Service, *, is_built: bool) -> Iterator[Notice]:
+    """Yield a notice, without file and line, for each value of a service that has no effect."""
+    notice = partial(_notice, service)
     policy = service.pull_policy
     if policy not in _PULL_POLICIES and not (policy == "build" and is_built):
-        yield "pull_policy", f"{policy} is not applied: a node pulls the image when it has none"
+        text = f"{policy} is not applied: a node pulls the image when it has none"
+        yield notice("pull_policy", text, in_deploy=False)
     if service.container_name and not is_one(service):
-        yield "container_name", "not applied: the service may have several tasks"
+        yield notice("container_name", "not applied: the service may have several tasks")
     if service.platform.count("/") > 1:
-        yield (
-            "platform",
-            f"the variant in {service.platform} is not applied: nodes differ by architecture only",
-        )
+        why = "nodes differ by architecture only"
+        text = f"the variant in {service.platform} is not applied: {why}"
+        yield notice("platform", text, in_deploy=False)
     if service.network_mode not in _NETWORK_MODES:
         instead = "declare it as an external network, and name it in networks"
-        yield "network_mode", f"tasks do not join the network {service.network_mode}: {instead}"
+        text = f"tasks do not join the network {service.network_mode}: {instead}"
+        yield notice("network_mode", text)
     for index, server in enumerate(service.dns):
         if server and not is_address(server):
             problem = "Docker Engine 28 starts no task with it: write one address without a port"
-            yield f"dns[{index}]", f"{server} is not an IP address, and {problem}"
+            yield notice(f"dns[{index}]", f"{server} is not an IP address, and {problem}")
     why = _why_no_address(service)
     for network in service.networks:
         for key in ("ipv4_address", "ipv6_address"):
             address = getattr(network.settings, key)
             if address and why:
-                yield f"networks.{network.name}.{key}", f"{address} is not given to tasks: {why}"
+                text = f"{address} is not given to tasks: {why}"
+                yield notice(f"networks.{network.name}.{key}", text)
     for index, mount in enumerate(service.mounts):
         if mount.selinux:
-            yield f"volumes[{index}]", f"the SELinux label {mount.selinux} is not applied"
+            text = f"the SELinux label {mount.selinux} is not applied"
+            yield notice(f"volumes[{index}]", text, in_deploy=False)  # see `selinux_warnings`
+
+
+def _notice(service: Service, key: str, text: str, *, in_deploy: bool = True) -> Notice:
+    return Notice(Mark(""), f"services.{service.name}.{key}: {text}", in_deploy=in_deploy)
 
 
 def _why_no_address(service: Service) -> str:

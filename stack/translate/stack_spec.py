@@ -6,6 +6,7 @@ from typing import TypeVar
 import msgspec
 
 from stack.compose.tree import Mapping as Tree
+from stack.compose.tree import Notice
 from stack.compose.types import Compose, DeclaredObject, FormerReading
 from stack.engine.payloads import Json
 from stack.engine_api.path_records import PathRecord
@@ -68,7 +69,7 @@ class StackSpec(msgspec.Struct, frozen=True):
     external_secrets: tuple[str, ...] = ()  # must exist already
     configs: tuple[Json, ...] = ()  # bodies of POST /configs/create
     external_configs: tuple[str, ...] = ()  # must exist already
-    notes: tuple[str, ...] = ()  # values that are not applied as they stand
+    notes: tuple[Notice, ...] = ()  # values that are not applied as they stand
     built_images: tuple[str, ...] = ()  # as in `Compose`
     disabled: tuple[str, ...] = ()  # full names of the services whose profiles are not enabled
     first_fills: tuple[FirstFill, ...] = ()

@@ -137,7 +137,7 @@ def check_rules_block() -> str:
     """Return the rules of ``stack check`` as text."""
     parts = []
     for rule in RULES:
-        also = ", also in stack deploy" * rule.in_deploy
+        also = ", also in stack deploy" * bool(rule.in_deploy)
         lines = [f"{rule.id} ({rule.severity.value}{also}): {rule.title}"]
         for text in (rule.why, f"Instead: {rule.instead}."):
             lines += textwrap.wrap(

@@ -111,7 +111,7 @@ def test_a_bridge_spans_the_nodes_once_a_local_one_of_its_name_is_removed(shop: 
     shop.docker("network", "create", "--label", "com.docker.stack.namespace=shop", "shop_default")
     assert "'docker network rm shop_default'" in deploy(shop, file, code=1).stderr
     shop.docker("network", "rm", "shop_default")
-    assert "bridge becomes overlay" in deploy(shop, file).stderr
+    deploy(shop, file)
     one, other = shop.wait_running("shop_web", 2)
     address = shop.inspect(other)["NetworkSettings"]["Networks"]["shop_default"]["IPAddress"]
     shop.enter(one, "ping", "-c", "1", "-w", "30", address)

@@ -189,7 +189,7 @@ def test_an_edit_replaces_exactly_the_tasks_that_mount_it(shop: Shop) -> None:
 
 
 def test_a_checkout_without_the_files_does_not_take_them_away(shop: Shop) -> None:
-    assert "does not exist, so containers get an empty" in shop.deploy(web=["./certs:/certs:ro"])
+    assert "warning" not in shop.deploy(web=["./certs:/certs:ro"])
     shop.deploy()
     shop.write({"certs/key": "k"})
     shop.deploy()

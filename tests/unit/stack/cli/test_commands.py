@@ -59,10 +59,10 @@ def test_an_update_with_an_outdated_version_is_repeated_once(cli: Cli) -> None:
 
 def test_warnings_of_server_and_file_are_printed_once_to_stderr(cli: Cli) -> None:
     cli.engine.warnings = ["unable to pin image"]
-    Path("c.yml").write_text(FILE + "version: '3'\n")
+    Path("c.yml").write_text(FILE + "x-a: [$UNSET, $UNSET]\n")
     cli(*DEPLOY, "-c", "c.yml")
     assert cli.err.splitlines() == [
-        "warning: c.yml:6: version: obsolete, ignored",
+        "warning: c.yml:6: variable UNSET is not set, defaulting to an empty string",
         "warning: unable to pin image",
     ]
 
@@ -179,6 +179,13 @@ def test_status_says_that_the_old_version_still_runs(
 
     monkeypatch.setattr(EngineClient, "tasks", outdated)
     assert cli("status", "shop").count("the old version still runs") == 2
+    nodes = EngineClient.nodes
+
+    def dead(client: EngineClient) -> object:
+        return [{**node, "Status": {"State": "down"}} for node in nodes(client)]
+
+    monkeypatch.setattr(EngineClient, "nodes", dead)
+    assert "old version" not in cli("status", "shop")
 
 
 def test_a_server_without_revisions_is_explained(cli: Cli) -> None:

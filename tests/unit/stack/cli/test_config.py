@@ -119,7 +119,6 @@ def test_strict_rejects_keys_that_are_not_applied(capsys: pytest.CaptureFixture[
     )
     config(capsys, "-c", "s.yml")
     assert config(capsys, "-c", "s.yml", "--strict", code=2).splitlines() == [
-        "warning: s.yml:1: version: obsolete, ignored",
         "error: s.yml:3: services.a.ports[0].app_protocol: not applied",
         "aborted because of --strict",
     ]

@@ -90,6 +90,33 @@ def test_changed_fields_and_restarts_are_shown(shop: Cli) -> None:
     assert shop.engine.requests == []
 
 
+def test_a_changed_list_is_shown_item_by_item_and_whole_in_json(shop: Cli) -> None:
+    keys = "volumes: ['/a:/a', '/b:/b', '/c:/c'], command: [serve, -a, -b, --password=canary]"
+    change("db: {image: i,", f"db: {{image: i, {keys},")
+    shop(*DEPLOY)
+    change("'/b:/b', '/c:/c'", "'/other:/b', '/d:/d'")
+    change("-a, -b", "-x, -a")
+    lines = shop("diff", code=10).replace("TaskTemplate.ContainerSpec.", "").splitlines()
+    assert [line.strip() for line in lines[1:-1]] == [
+        '+ Args[1]: "-x"',
+        '- Args[2]: "-b"',
+        '~ Mounts[/b].Source: "/b" -> "/other"',
+        '- Mounts[/c]: {"Source": "/c", "Target": "/c", "Type": "bind"}',
+        '+ Mounts[/d]: {"Source": "/d", "Target": "/d", "Type": "bind"}',
+    ]
+    (service,) = json.loads(shop("diff", "--format", "json", code=10))
+    assert [(len(one["before"]), len(one["after"])) for one in service["fields"]] == [
+        (4, 4),
+        (3, 3),
+    ]
+    shop(*DEPLOY)
+    change("canary]", "canary2]")
+    change("'/a:/a', '/other:/b'", "'/other:/b', '/a:/a'")
+    assert "Args: (not shown) -> (not shown)" in shop("diff", code=10)
+    assert "Mounts: the order has changed" in shop.out
+    assert "canary" not in shop.out
+
+
 def test_a_change_without_restarts_shows_none(shop: Cli) -> None:
     shop(*DEPLOY)
     change("replicas: 2", "replicas: 1")
@@ -129,7 +156,7 @@ def test_a_plan_can_be_deployed_while_the_stack_is_unchanged(shop: Cli) -> None:
 
 
 def test_a_plan_does_not_depend_on_where_the_files_say_something(shop: Cli) -> None:
-    change("db: {image: i,", "db: {image: i, pull_policy: daily,")
+    change("db: {image: i,", "db: {image: i, pull_policy: daily, dns: a.test,")
     shop("diff", "-o", "plan.json", code=10)
     assert "warning: docker-compose.yml:11: services.db." in shop.err
     moved = Path("docker-compose.yml").rename("moved.yml")
@@ -219,7 +246,7 @@ def test_a_changed_hook_is_shown_without_its_variables(shop: Cli) -> None:
     hook = "pre_stop: [{command: bye, environment: {COLOUR: canary-in-hook}}]"
     change("secrets: [pass]", f"secrets: [pass]\n    {hook}")
     found = shop("diff", code=10)
-    assert "+ Labels.com.stackyard.ext.pre_stop: " in found
+    assert "+ Labels.com.stackyard.ext.pre_stop[0]: " in found
     assert "Labels.com.stackyard.ext.pre_stop" in found.splitlines()[-1], "new tasks, and why"
     assert "canary" not in found
 

@@ -21,7 +21,11 @@ from cluster.model.node_paths import FEATURE, PathsOrder, PathsReport
 from cluster.model.resources import DiscreteResource, GenericResource
 from cluster.model.task_state import TaskState
 from cluster.store.formats import FORMAT_FEATURES
+from stack.check.deploy_warnings import selinux_warnings
+from stack.check.refusals import translated
 from stack.cli.main import run
+from stack.compose.loader import load
+from stack.compose.source import Source, SourceFile
 from tests.compat.memory_node import MANAGER_ID, MemoryNode
 from tests.support.builders import make_node, make_task
 from tests.support.manual_clock import ManualClock
@@ -31,6 +35,7 @@ from tests.unit.stack.engine_server import EngineServer, serving
 GPU = GenericResource(discrete_resource_spec=DiscreteResource(kind="gpu", value=1))
 HAS = {"h1": {"/all", "/one", "/two"}, "h2": {"/all", "/two"}, "h3": {"/all"}}
 ON_H3 = "deploy: {placement: {constraints: [node.hostname == h3]}}"
+BRIDGE = "com.docker.network.bridge"
 SOCKET = "volumes: ['/var/run/docker.sock:/s']"
 
 
@@ -210,6 +215,85 @@ async def test_rules_of_check_warn_once_of_changed_services_unless_silenced(shop
     assert not await shop.deploy(f"{SOCKET}\n{ON_H3}", "-d", code=0, more=other)
     assert not await shop.deploy(SOCKET, "-d", "--ignore", "engine-socket", code=0, more=other)
     assert "unknown rule" in await shop.deploy(SOCKET, "--ignore", "socket", code=2)
+
+
+@pytest.mark.parametrize(
+    ("web", "more", "reported"),
+    [
+        ("user: a", "version: '3'", "version: obsolete"),
+        ("user: a", "networks: {default: {driver: bridge}}", "bridge becomes overlay"),
+        ("user: a", f"networks: {{default: {{driver_opts: {{{BRIDGE}.name: br0}}}}}}", "no bridge"),
+        ("volumes: ['/all:/a:z']", "", "volumes[0]"),
+        ("hostname: web", "", "hostname-service"),
+        ("ports: [{target: 80, app_protocol: http}]", "", "app_protocol: not applied"),
+        ("pull_policy: daily\npull_refresh_after: 1h", "", "pull_refresh_after: not applied"),
+        ("restart: always\ndeploy: {restart_policy: {condition: always}}", "", "treated as 'any'"),
+        ("command: []", "", "keeps the image's command"),
+        ("healthcheck: {test: a, start_interval: 1s}", "", "start-interval"),
+    ],
+)
+async def test_what_needs_no_action_is_left_to_check(
+    shop: Shop, web: str, more: str, reported: str
+) -> None:
+    assert "warning" not in await shop.deploy(web, "-d", code=0, more=more)
+    assert run(["check", "--offline"]) == 0
+    assert reported in shop.capsys.readouterr().out
+
+
+@pytest.mark.parametrize(
+    ("web", "more", "said"),
+    [
+        ("hostname: web\nscale: 2", "", "hostname-service"),
+        ("user: a", f"networks: {{default: {{driver_opts: {{{BRIDGE}.host_binding_ipv4: 127.0.0.1}}}}}}", "all addresses"),
+        ("networks: {default: {mac_address: '02:42:ac:11:00:02'}}", "", "has no effect"),
+        ("user: $ONE\nenvironment: [A=$TWO, B=$ONE, C=$THREE]", "", "compose.yml:4: variables ONE, TWO, THREE are not set"),
+        ("env_file: mac.env", "", "mac.env:1: a carriage return (CR) does not end a line"),
+    ],
+)  # fmt: skip
+async def test_what_needs_an_action_takes_one_line(
+    shop: Shop, web: str, more: str, said: str
+) -> None:
+    Path("mac.env").write_bytes(b"# settings\rA=1\rB=2\r")
+    lines = (await shop.deploy(web, "-d", code=0, more=more)).splitlines()
+    (warning,) = (line for line in lines if line.startswith("warning"))
+    assert said in warning
+
+
+def test_a_label_for_selinux_gets_a_warning_where_the_engine_uses_it(tmp_path: Path) -> None:
+    text = b"services: {web: {image: i, volumes: ['/a:/a:z', '/b:/b:Z']}}"
+    wanted = translated(load(Source((SourceFile("c.yml", text),), str(tmp_path), {}), "shop"))
+    (warning,) = selinux_warnings(wanted, ["shop_web"], lambda: True)
+    assert warning.startswith("c.yml:1: services.web.volumes[0]: SELinux labels are not applied")
+    assert not list(selinux_warnings(wanted, [], lambda: True))
+
+
+async def test_a_refused_deployment_names_nothing_as_created(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    _, made = await shop.api("POST", "/stackyard/tokens/create", {"Name": "ci", "Stacks": ["shop"]})
+    monkeypatch.setenv("STACK_TOKEN", made["Token"])
+    Path("compose.yml").write_text("services: {web: {image: i}}\nnetworks: {default: {name: own}}")
+    command = ["-H", shop.host, "deploy", "-d", "--resolve-image", "never", "shop"]
+    assert await asyncio.to_thread(run, command) == 1
+    out, err = shop.capsys.readouterr()
+    assert "networks.default" in err
+    assert "Creating" not in out + err
+    assert shop.is_empty
+
+
+async def test_the_tasks_of_a_removed_node_keep_its_name(shop: Shop) -> None:
+    await shop.deploy("user: a", "-d", code=0)
+    memory = shop.node.memory
+    assert memory is not None
+    (service,) = memory.view().services
+    node = make_node("k3x9", state="down")
+    node = replace(node, description=replace(node.description, hostname="dead-host"))
+    await memory.update(lambda tx: tx.create(node))
+    await memory.update(lambda tx: tx.create(make_task("t1", service, node="k3x9")))
+    for command in (["node", "rm", "dead-host"], ["ps", "shop", "--format", "{{.Node}}"]):
+        shop.capsys.readouterr()
+        assert await asyncio.to_thread(run, ["-H", shop.host, *command]) == 0
+    assert shop.capsys.readouterr().out == "dead-host\n"
 
 
 async def test_more_tasks_than_the_nodes_can_run_get_a_warning(shop: Shop) -> None:

@@ -24,7 +24,7 @@ from tests.unit.stack.engine_server import EngineServer, serving
 Place = tuple[str, int]  # a file below the project's directory, and a line
 
 PLACE = re.compile(r"(?:error: |warning: )?(\S+?):(\d+):")
-HARMLESS = re.compile(r"^warning: .*(version: obsolete|bridge becomes overlay|with --build$)")
+HARMLESS = re.compile(r"^warning: .*with --build$")
 WARNED = ("powershell",)  # only some engines refuse its slip
 
 

@@ -85,7 +85,7 @@ def test_applied_keys_are_accepted(
     monkeypatch.chdir(tmp_path)
     Path("compose.yml").write_text("version: '3'\n" + SERVICE.format("networks: [front], expose: [80]"))  # fmt: skip
     assert run(["config", "--strict", "-q"]) == 0
-    assert capsys.readouterr().err == "warning: compose.yml:1: version: obsolete, ignored\n"  # fmt: skip
+    assert capsys.readouterr().err == ""
 
 
 def test_docker_swarm_gets_what_only_stackd_refuses(cli: Cli) -> None:

@@ -54,6 +54,37 @@ def said(given: Source) -> list[str]:
 
 
 @pytest.mark.parametrize(
+    ("mount", "command", "warning", "in_deploy"),
+    [
+        ("./conf.d:/a:ro", "a", "./conf.d does not exist", False),
+        ("./nginx.conf:/a:ro", "a", "./nginx.conf does not exist", True),
+        ("./bin/start.sh:/a:ro", "a", "./bin/start.sh: a script with CRLF", True),
+        ("./bin:/app", "sh /app/start.sh", "./bin/start.sh: a script with CRLF", True),
+        ("./bin:/app:ro", "python3 /app/module.py", "./bin/start.sh: a script with CRLF", False),
+    ],
+)
+def test_a_deployment_warns_of_a_path_only_if_it_keeps_the_service_from_running(
+    tmp_path: Path, mount: str, command: str, warning: str, *, in_deploy: bool
+) -> None:
+    files = {
+        "bin/start.sh": "#!/bin/sh\r\ntrue\r\n",
+        "bin/module.py": "#!/usr/bin/python3\r\n",
+        "bin/fine.sh": "#!/bin/sh\necho '\r\n'\n",
+    }
+    given = source(tmp_path, web(mount, more=f"    command: {command}\n"), files=files)
+    _, notes = first_deployed(load(given, "shop"))
+    (note,) = (one for one in notes if one.level == "warning")
+    assert note.text.startswith(warning)
+    assert note.notice.in_deploy == in_deploy
+    assert any(line.startswith(f"warning 4: {warning}") for line in said(given))
+
+
+def test_braces_in_the_name_of_a_path_are_text(tmp_path: Path) -> None:
+    (mount,) = mounts(source(tmp_path, web("'./{{name}}:/d'")))
+    assert mount["Type"] == "volume"
+
+
+@pytest.mark.parametrize(
     ("mount", "expected"),
     [
         ("./data/:/d", "shop_dir-data"),

@@ -355,7 +355,7 @@ def test_pull_policies_are_in_the_label(policy: str, wanted: Json | None) -> Non
 def test_values_that_are_not_applied_give_a_warning(settings: dict[str, Any], key: str) -> None:
     web = Service(name="web", image="app:1", network_mode="none", **settings)
     (note,) = stack_spec(Compose(name="st", services=(web,))).notes
-    assert note.startswith(f"services.web.{key}")
+    assert note.text.startswith(f"services.web.{key}")
 
 
 def test_ordinary_values_give_no_warning() -> None:
