@@ -6,7 +6,7 @@ from pathlib import Path
 
 from tests.support.built_project import BROKEN, BuiltProject
 from tests.support.small_image import SMALL, import_small
-from tools.lab.cluster import MANAGER, Cluster
+from tools.lab.cluster import MANAGER, Cluster, wait_for
 
 LAPTOP = 2
 OTHER_LAPTOP = 3
@@ -41,6 +41,22 @@ def test_an_image_that_was_rolled_back_does_not_return(cluster: Cluster, tmp_pat
     assert project.running_code() == "good"
     project.stack(f"{UP} --build")  # the same bytes, on purpose
     assert project.running_code() == "newer"
+
+
+def test_a_rollback_by_the_cluster_counts_although_no_client_sees_it(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    import_small(cluster.lab, LAPTOP)
+    policy = "deploy: {update_config: {failure_action: rollback}}"
+    project = BuiltProject(cluster, tmp_path, "unwatched", LAPTOP, policy)
+    project.edit("good")
+    project.stack(UP)
+    project.edit(BROKEN)
+    project.stack("deploy --build --detach")
+    wait_for("the rollback", lambda: "rollback_completed" in str(cluster.service("unwatched_web")))
+    project.stack("down")
+    assert ROLLED_BACK in project.stack(UP).stderr
+    assert project.running_code() == "good"
 
 
 def test_an_experiment_on_the_manager_is_not_deployed(cluster: Cluster, tmp_path: Path) -> None:
