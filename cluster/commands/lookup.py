@@ -46,7 +46,9 @@ def find_node(state: ClusterState, text: str) -> Node:
 def find_task(state: ClusterState, text: str) -> Task:
     """Return the task with this ID, name or ID prefix."""
     # Tasks have no index by name: search all only for a text that cannot be an ID.
-    named = [t for t in state.tasks if t.name == text] if "." in text or "-" in text else []
+    # Only a one-off task can have a name without a dot or a hyphen.
+    candidates = state.tasks if "." in text or "-" in text else state.tasks.find("one-off", "")
+    named = [task for task in candidates if task.name == text]
     return _find(state.tasks, text, named, "task")
 
 

@@ -111,10 +111,8 @@ def check_change(
     for item in (former, change.item):
         if item is not None:
             _check_owner(state, before, item, token)
-    if isinstance(change.item, Task) and (change.item.is_restarted or change.item.one_off):
-        started = state.service_of(change.item)
-        if started is not None:
-            check_service(token, state, started.spec, others)
+    if isinstance(change.item, Task):
+        _check_task(change.item, state, token, others)
     if isinstance(change, Deleted) or not isinstance(change.item, Service):
         return
     spec = change.item.spec
@@ -203,6 +201,18 @@ def _check_owner(
         return  # handlers record what a token does outside the state, and old entries make room
     elif not (isinstance(item, Cluster) and _has_only_own_paths(before.cluster, item, token)):
         raise denied(token, f"change a {type(item).__name__.lower()}")
+
+
+def _check_task(task: Task, state: ClusterState, token: DeployToken, others: OtherStacks) -> None:
+    """Check that a token restarts, runs or sets the stop timeout of only what it may deploy."""
+    if task.is_restarted or task.one_off or task.stop_timeout:
+        service = state.service_of(task)
+        if service is not None:
+            check_service(token, state, service.spec, others)
+    name = task.one_off.name if task.one_off and task.is_wanted else ""
+    prefix = f"{stack_of(task.service_labels)}_"
+    if name and not name.startswith(prefix):  # other containers would find it by that name
+        raise denied(token, f"name a container {name}", f"the name has to begin with {prefix}")
 
 
 def _has_only_own_paths(former: Cluster | None, cluster: Cluster, token: DeployToken) -> bool:

@@ -217,10 +217,14 @@ def _for_node(state: ClusterState, task: Task) -> Task:
     """Return a task as its node gets it.
 
     A one-off task loses its login. A service that ``stack`` has deployed gets `KEEPS_LABEL`, with
-    which the node keeps the data of its anonymous volumes.
+    which the node keeps the data of its anonymous volumes. A stop timeout is sent only together
+    with the order to stop.
     """
     if task.one_off:  # nodes store tasks, which must not hold a login
-        task = replace(task, one_off=OneOff(is_sole_writer=task.one_off.is_sole_writer))
+        one_off = OneOff(is_sole_writer=task.one_off.is_sole_writer, name=task.one_off.name)
+        task = replace(task, one_off=one_off)
+    if task.stop_timeout is not None:
+        task = replace(task, stop_timeout=task.valid_stop_timeout)
     if is_deployed_by_stack(state, task.service_name, task.service_labels):
         task = replace(task, service_labels={**task.service_labels, KEEPS_LABEL: "true"})
     return task

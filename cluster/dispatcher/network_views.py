@@ -479,6 +479,7 @@ def _endpoints_of(state: ClusterState, task: Task) -> dict[NetworkId, TaskEndpoi
         endpoint = _endpoint(state, task, attachment, index) if index else None
         if has_ports:
             endpoint = _with_ipv6(state, task, attachment.network_id, endpoint)
+            endpoint = _standing_in(state, task, attachment.network_id, endpoint)
         endpoints[attachment.network_id] = endpoint
     return endpoints
 
@@ -505,6 +506,17 @@ def _endpoint(
         state=shown,
         has_resolvers=_has_resolvers(task),
     )
+
+
+def _standing_in(
+    state: ClusterState, task: Task, network_id: NetworkId, endpoint: TaskEndpoint | None
+) -> TaskEndpoint | None:
+    """In the ingress network, show a one-off task as one of the service whose ports it serves."""
+    service_id = task.one_off.stands_in_for if task.one_off else ""
+    network = state.network(network_id)
+    if not (service_id and endpoint and network and network.spec.ingress):
+        return endpoint
+    return replace(endpoint, service_id=ServiceId(service_id))
 
 
 def _with_ipv6(

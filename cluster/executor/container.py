@@ -83,7 +83,7 @@ from cluster.model.observed_container import ObservedContainer
 from cluster.model.port_guard import ContainerGuards
 from cluster.model.registry_login import RegistryAuth
 from cluster.model.stack import stack_of
-from cluster.model.task import Task
+from cluster.model.task import StopTimeout, Task
 from cluster.model.units import SECOND_NS
 from cluster.task_group import wait_at_most
 from stack.engine_api.anonymous_volumes import keeps_anonymous
@@ -142,6 +142,8 @@ class ContainerController:
         self._container_changed = asyncio.Event()
         self.unapplied: dict[str, str] = {}  # see `VolumeFills.make_ready`
         self._steps: dict[int, ContainerController] = {}
+        self._stop_timeout = task.stop_timeout
+        self._grace_limit: asyncio.Timeout | None = None  # while the container has time to stop
         self._checks_early = False  # needs a look at the storage before the container starts
         # Whether the container may have the slot's newest data in the engine's anonymous volumes.
         self._may_hand_over = self.task.is_wanted or not self.task.status.state.is_terminal
@@ -166,6 +168,16 @@ class ContainerController:
         if keeps_anonymous(task.service_labels) and not keeps_anonymous(self.task.service_labels):
             self.task = msgspec.structs.replace(self.task, service_labels=task.service_labels)
             self._request_adoption()
+        if task.stop_timeout is not None:
+            self._follow_stop_timeout(task.stop_timeout)
+
+    def _follow_stop_timeout(self, timeout: StopTimeout) -> None:
+        """Take another time to stop; for a container that is stopping, it begins now."""
+        former_s = self._grace_s()
+        self._stop_timeout = timeout
+        limit = self._grace_limit
+        if limit is not None and not limit.expired() and self._grace_s() != former_s:
+            limit.reschedule(asyncio.get_running_loop().time() + self._grace_s())
 
     def _request_adoption(self) -> None:
         """Have the engine's own anonymous volumes adopted, if the container may have any."""
@@ -422,7 +434,7 @@ class ContainerController:
         if container is None or container.phase != "running":
             return
         await self._signal(container.stop_signal or DEFAULT_STOP_SIGNAL)
-        await wait_at_most(stop_grace_s(self.task), self.wait_end())
+        await self._wait_for_grace_period()
         if self._runs():
             await self._signal("SIGKILL")
             await wait_at_most(KILL_GRACE_S, self.wait_end())
@@ -432,6 +444,20 @@ class ContainerController:
             raise Unavailable(f"container {container.container_id[:SHORT_ID]} does not stop")
         await self._drop_guards(container.container_id)
         await self._node.slots.release(self.task)
+
+    async def _wait_for_grace_period(self) -> None:
+        """Wait until the container ends or its time is over; `update` may give it another time."""
+        try:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(self._grace_s()) as self._grace_limit:
+                    await self.wait_end()
+        finally:
+            self._grace_limit = None
+
+    def _grace_s(self) -> float:
+        if self._stop_timeout is None:
+            return stop_grace_s(self.task)
+        return self._stop_timeout.grace_ns / SECOND_NS
 
     async def _drop_guards(self, container_id: str) -> None:
         """Free the ports for the next task at once; ``stack-netd`` would notice it later."""

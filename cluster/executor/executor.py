@@ -47,7 +47,7 @@ from cluster.model.node import ANNOUNCES_RESTART, NodeDescription
 from cluster.model.node_images import ImagesOrder, ImagesReport
 from cluster.model.observed_container import RunningContainer
 from cluster.model.port_guard import FEATURE as PORTS
-from cluster.model.task import Task
+from cluster.model.task import STOP_TIMEOUTS, Task
 from cluster.task_group import run_beside
 from stack.engine_api.project_files import FEATURE as FILES
 from stack.engine_api.project_files import FEATURE_2 as FILES_2
@@ -58,7 +58,17 @@ STEP_PAUSE_S: Final = 0.5
 SETTINGS_EVENTS: Final = {"type": ["daemon", "plugin"], "event": ["reload", "enable", "disable"]}
 RETRY_PAUSE_S: Final = 1.0
 
-_FEATURES: Final = (HOOKS, PORTS, CONTAINERS, IPV6, ENCRYPTION, ANNOUNCES_RESTART, FILES, FILES_2)
+_FEATURES: Final = (
+    HOOKS,
+    PORTS,
+    CONTAINERS,
+    IPV6,
+    ENCRYPTION,
+    ANNOUNCES_RESTART,
+    FILES,
+    FILES_2,
+    STOP_TIMEOUTS,
+)
 
 
 class DockerExecutor:

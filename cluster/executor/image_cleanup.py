@@ -99,7 +99,8 @@ async def clean_up(
     before = await asyncio.to_thread(measure, directories)
     removed = []
     problem = ""
-    for image in unused if order.prune else ():
+    named = set(map(_key, order.remove))
+    for image in (one for one in unused if order.prune or one.keys & named):
         try:
             for container in (one for one in ended if one.get("ImageID") == image.id):
                 await engine.remove_ended(container["Id"])

@@ -1,11 +1,14 @@
 """Images on the engines of nodes, and the messages with which the leader has them cleaned up."""
 
 from collections.abc import Mapping
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from cluster.model.ids import NodeId
 from cluster.model.registry_login import RegistryAuth
 from cluster.model.spec_struct import ObjectStruct
+
+REMOVES_IMAGES: Final = "remove-images"
+"""What a node reports if it follows `ImagesOrder.remove`."""
 
 
 class UsedImages(NamedTuple):
@@ -35,6 +38,7 @@ class ImagesOrder(ObjectStruct, frozen=True, kw_only=True, gc=False):
     spare: tuple[str, ...] = ()
     pull: tuple[str, ...] = ()  # pull these with `auth` instead; older nodes only count
     auth: RegistryAuth | None = None
+    remove: tuple[str, ...] = ()  # remove these, if they are unused; older nodes only count
 
 
 class ImagesReport(ObjectStruct, frozen=True, kw_only=True, gc=False):

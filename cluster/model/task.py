@@ -25,6 +25,12 @@ _ID_CHARACTERS_IN_NAME: Final = 12  # of a one-off task; as many as lists show o
 ONE_OFF: Final = "run"
 """What a node reports if it accepts one-off tasks."""
 
+RUN_OPTIONS: Final = "run-options"
+"""What a node reports if it knows the names and the ports of one-off tasks."""
+
+STOP_TIMEOUTS: Final = "stop-timeouts"
+"""What a node reports if it follows a `StopTimeout`."""
+
 
 class ContainerStatus(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """The engine's state of the task's container; `hostname` is the container's own."""
@@ -61,6 +67,13 @@ class Stay(ObjectStruct, frozen=True, kw_only=True, gc=False):
     virtual_ips: tuple[VirtualIp, ...] = ()
 
 
+class StopTimeout(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """Replaces the stop grace period of a task that is told to stop before `until`."""
+
+    grace_ns: int = 0
+    until: Timestamp = Timestamp(0)
+
+
 class OneOff(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """Marks a task of ``stack run``. It has no stored service, so nothing replaces it."""
 
@@ -72,6 +85,8 @@ class OneOff(ObjectStruct, frozen=True, kw_only=True, gc=False):
     is_sole_writer: bool = False  # it has the command of a service whose data takes one writer
     shares_paths: bool = False  # copied from that service
     has_service: bool = False  # that service was deployed when the task was created
+    name: str = ""  # of the task and its container, if the user has chosen one
+    stands_in_for: ServiceId = ServiceId("")  # the stopped service whose published ports it serves
 
 
 class Task(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="task", tag_field="kind"):
@@ -79,10 +94,10 @@ class Task(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="task", tag_fi
 
     Writers: `desired_state`, `start_after` the orchestrator; `node_id` the scheduler (the
     orchestrator for global services); `assigned_generic_resources` the scheduler; `is_moving` the
-    rebalancer; `is_restarted` and `stay` the API; `status` and `running_since` as in
-    `task_state.TRANSITIONS`; `networks` the allocator, once, and `default_log_driver` with it; the
-    rest is fixed when the task is made. The scheduler also shuts down former writers of storage,
-    and `anonymous_targets` follow those of the service.
+    rebalancer; `is_restarted`, `stay` and `stop_timeout` the API; `status` and `running_since` as
+    in `task_state.TRANSITIONS`; `networks` the allocator, once, and `default_log_driver` with it;
+    the rest is fixed when the task is made. The scheduler also shuts down former writers of
+    storage, and `anonymous_targets` follow those of the service.
     """
 
     id: TaskId
@@ -111,6 +126,7 @@ class Task(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="task", tag_fi
     stay: Stay | None = None  # applies only while the task is wanted
     one_off: OneOff | None = None
     anonymous_targets: tuple[str, ...] = ()  # where its slot has data in anonymous volumes
+    stop_timeout: StopTimeout | None = None
 
     @property
     def is_of_job(self) -> bool:
@@ -128,7 +144,8 @@ class Task(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="task", tag_fi
     def name(self) -> str:
         """Name of the task, and of its container without the ID: ``web.1`` or ``web.<node id>``."""
         if self.one_off:
-            return f"{self.service_name}-run-{self.id[:_ID_CHARACTERS_IN_NAME]}"
+            generated = f"{self.service_name}-run-{self.id[:_ID_CHARACTERS_IN_NAME]}"
+            return self.one_off.name or generated
         return f"{self.service_name}.{self.slot or self.node_id}"
 
     @property
@@ -151,6 +168,20 @@ class Task(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="task", tag_fi
     def is_active(self) -> bool:
         """Whether the task should run and has not ended."""
         return self.is_wanted and not self.status.state.is_terminal
+
+    @property
+    def valid_stop_timeout(self) -> StopTimeout | None:
+        """The task's `stop_timeout`, if the order to stop has come in time."""
+        timeout = self.stop_timeout
+        if timeout is None or self.is_wanted or self.meta.updated_at > timeout.until:
+            return None
+        return timeout
+
+    @property
+    def stop_grace_ns(self) -> int:
+        """How long its container may take to stop."""
+        timeout = self.valid_stop_timeout
+        return self.spec.stop_grace_ns if timeout is None else timeout.grace_ns
 
     def observed(self, status: TaskStatus) -> Task:
         """Return the task with a new status from its node."""

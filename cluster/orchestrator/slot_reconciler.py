@@ -326,7 +326,7 @@ class SlotReconciler:
 
 def stop_deadline(task: Task, stopped_at: Timestamp) -> Timestamp:
     """Return until when others wait for the end of a task that was told to stop."""
-    grace_ns = task.spec.stop_grace_ns
+    grace_ns = task.stop_grace_ns
     if extensions_of(task.spec).pre_stop:
         grace_ns += PRE_STOP_TIMEOUT_NS
     return after(stopped_at, grace_ns + STOP_TIMEOUT_NS)

@@ -78,6 +78,7 @@ PASSED_OVER: Final = frozenset(
         "PlainEndpoint.address6",
         "PortExtensions.allow",
         "PortExtensions.allow_at",
+        "RemovedNode.hostname",  # without it, the tasks of that node show its ID
         "Service.anonymous_targets",
         "Service.follows_storage",  # without it, a service is placed as that manager would
         "Service.nodes_with_paths",  # the same
@@ -85,6 +86,7 @@ PASSED_OVER: Final = frozenset(
         "Task.anonymous_targets",
         "Task.one_off",  # without it, the task is stopped like that of a removed service
         "Task.stay",  # without it, a task of a removed service is stopped at once
+        "Task.stop_timeout",  # it is refused while a manager would drop it
         "TaskStatus.head_start_ns",
         "TaskStatus.is_unconfirmed",
         "TaskStatus.warnings",

@@ -242,7 +242,9 @@ class ClusterState(ObjectStruct, frozen=True, kw_only=True, gc=False, eq=False):
         """Return a task's service; for a one-off task a stand-in, so that the same rules apply."""
         if task.one_off is None:
             return self.service(task.service_id)
-        spec = ServiceSpec(name=task.service_name, labels=task.service_labels)
+        spec = ServiceSpec(
+            name=task.service_name, labels=task.service_labels, endpoint_spec=task.endpoint_spec
+        )
         return Service(
             id=task.service_id,
             meta=task.meta,

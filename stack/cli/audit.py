@@ -5,10 +5,11 @@ from typing import Final
 
 import click
 
-from stack.console.command_context import if_unsupported, parse_since, pass_client
+from stack.console.command_context import if_unsupported, pass_client
 from stack.console.option_groups import text_option
 from stack.console.output.rows import table_columns
 from stack.console.output.tables import Listing, date_and_time, list_options
+from stack.console.points_in_time import unix_time_of
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.errors import NotFound
@@ -25,7 +26,7 @@ _SHOWN_CHANGES = 3
 @click.command()
 @text_option("--stack NAME", "Show only changes of this stack.")
 @text_option(
-    "--since TIME", "Show only entries since then: an age such as 10m or 48h, or a Unix time."
+    "--since TIME", "Show only entries since then: an age such as 48h, a date, or a Unix time."
 )
 @click.option(
     "-n",
@@ -46,7 +47,8 @@ def audit(client: EngineClient, *, stack: str, since: str, limit: int, listing: 
     with if_unsupported(
         NotFound(HTTPStatus.NOT_FOUND, "the server does not support audit logs: connect to stackd")
     ):
-        found = client.audit(stack=stack, since=parse_since(since, client), limit=limit)
+        since = unix_time_of("--since", since, client.now_s)
+        found = client.audit(stack=stack, since=since, limit=limit)
     rows = found if listing.form == "json" else [_row(one) for one in found]
     if listing.form == "table":
         for row in rows:

@@ -19,6 +19,7 @@ import click
 
 from stack.cli.task_target import find_target, reaching
 from stack.console.command_context import pass_client
+from stack.console.compose_options import index_option
 from stack.engine.client import EngineClient
 from stack.engine.containers import Containers, PathStat
 from stack.engine_api.docker_phrases import NO_SUCH_CONTAINER
@@ -37,9 +38,16 @@ _STANDARD_STREAM: Final = "-"
 @click.option("-a", "--archive", is_flag=True, help="Preserve user and group IDs.")
 @click.option("-L", "--follow-link", is_flag=True, help="Follow a symbolic link in SOURCE.")
 @click.option("-q", "--quiet", is_flag=True, expose_value=False, help="Ignored: cp prints nothing.")
+@index_option
 @pass_client
 def cp(
-    client: EngineClient, source: str, destination: str, *, archive: bool, follow_link: bool
+    client: EngineClient,
+    source: str,
+    destination: str,
+    *,
+    archive: bool,
+    follow_link: bool,
+    index: int,
 ) -> None:
     """Copy files between this host and the container of a task, on any node.
 
@@ -52,7 +60,7 @@ def cp(
     if place is None or (remote_source and remote_destination):
         raise UsageError("give one path as TASK:PATH and the other as a local path")
     task, path = place
-    found = find_target(client, task)
+    found = find_target(client, task, index)
     remote = _ContainerPath(client.containers, found.container, path, archive)
     with reaching(client, found):
         if remote_source:

@@ -5,7 +5,7 @@
 """
 
 import functools
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 import click
 from msgspec.structs import replace
@@ -16,6 +16,7 @@ from stack.cli.deployable import apply_rules, deployable, stack_of
 from stack.cli.preflight import Preflight
 from stack.compose.path_choices import PathChoices
 from stack.compose.source import open_file
+from stack.console.build_node import build_on_option
 from stack.console.command_context import api_client
 from stack.console.image_options import ImageOptions, StackPinning, image_options
 from stack.console.option_groups import option_group, repeated_option, text_option
@@ -29,6 +30,7 @@ from stack.deploy.image_digests import Distribution, Unbuilt
 from stack.deploy.options import StackOptions, WaitOptions
 from stack.deploy.plan import Step
 from stack.deploy.plan_file import PlanFile, read_plan
+from stack.deploy.pull_policy import Pull
 from stack.deploy.secret_values import with_secret_values
 from stack.engine.client import EngineClient
 from stack.engine_api.extensions import routes_of
@@ -109,6 +111,7 @@ _path_options = option_group(
     "--dry-run pushes none. Without it, only images that the cluster lacks are built.",
 )
 @click.option("--no-build", is_flag=True, help="Do not build images, even missing ones.")
+@build_on_option
 @click.option(
     "--store-images",
     "stores",
@@ -140,8 +143,10 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
     stores: bool,
     require_variables: bool,
     ignored: tuple[str, ...],
-    names: tuple[str, ...] = (),  # these two and the returned stack are for `stack up`
+    names: tuple[str, ...] = (),  # the rest and the returned stack are for `stack up`
     no_deps: bool = False,
+    pull: Pull = "policy",
+    adapt: Callable[[StackSpec], StackSpec] = lambda wanted: wanted,
 ) -> int | StackSpec:
     """Deploy or update a stack from a compose file.
 
@@ -163,7 +168,9 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
         if stack and not plan:
             check_new_stack(stack, lambda: api_client(ctx), project, is_preview=dry_run)
         stack = stack or (plan.stack if plan else "")
-        images = replace(images, may_build=not (builds or no_build or plan), stores=stores)
+        images = replace(
+            images, may_build=not (builds or no_build or plan), stores=stores, pull=pull
+        )
         prune = plan.prune if plan else stack_options.prune
         preflight = Preflight(
             output.show, prune, is_detached=waiting.is_detached, is_dry=dry_run, ignored=ignored
@@ -192,6 +199,7 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
             judge = functools.cache(lambda: apply_rules(wanted, connect))
             if any(misnamed_images(loaded.root)):  # the comparison asks about images
                 judge()
+        wanted = adapt(wanted)
         client = api_client(ctx)
         renewal = Renewal(client, wanted, names, output.show, waiting.timeout_s) if renew else None
         if dry_run:
@@ -213,9 +221,10 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
             check = functools.partial(preflight.before_build, client, wanted)
             return supply_images(client, loaded, lacking, check)
 
-        images = replace(images, strict=project.strict)
         choices = DeployOptions(
-            images=StackPinning(images, client, supply if images.may_build else None),
+            images=StackPinning(
+                replace(images, strict=project.strict), client, supply if images.may_build else None
+            ),
             waiting=waiting,
             plan=plan,
             stack=stack_options,

@@ -9,6 +9,7 @@ import click
 
 from stack.cli.task_target import find_target, reaching
 from stack.console.command_context import pass_client
+from stack.console.compose_options import index_option
 from stack.console.container_terminal import Session, exit_code
 from stack.console.option_groups import text_option
 from stack.console.process_options import Process, process_options
@@ -32,6 +33,7 @@ _keys_option = text_option("--detach-keys KEYS", "Keys that detach, such as ctrl
 @click.argument("command", nargs=-1, required=True, metavar="COMMAND [ARG]...")
 @process_options
 @click.option("--privileged", is_flag=True, help="Give the command extended privileges.")
+@index_option
 @_keys_option
 @pass_client
 def exec_(
@@ -41,6 +43,7 @@ def exec_(
     command: tuple[str, ...],
     process: Process,
     privileged: bool,
+    index: int,
     detach_keys: str,
 ) -> int:
     """Run a command in the container of a task, on any node.
@@ -48,7 +51,7 @@ def exec_(
     For a SERVICE, its first running task is used. The command gets a terminal if you run it from
     one. 'stack exec' exits with the command's exit code.
     """
-    found = find_target(client, target)
+    found = find_target(client, target, index)
     containers = client.containers
     request: Json = {
         "Cmd": command,
@@ -92,6 +95,7 @@ def _retry_while_paused(name: str, request: Callable[[], T]) -> T:
 @click.command()
 @click.argument("target", metavar="SERVICE|TASK")
 @click.option("--no-stdin", is_flag=True, help="Do not connect standard input.")
+@index_option
 @click.option(
     "--sig-proxy/--no-sig-proxy",
     default=True,
@@ -101,14 +105,20 @@ def _retry_while_paused(name: str, request: Callable[[], T]) -> T:
 @_keys_option
 @pass_client
 def attach(
-    client: EngineClient, target: str, *, no_stdin: bool, sig_proxy: bool, detach_keys: str
+    client: EngineClient,
+    target: str,
+    *,
+    no_stdin: bool,
+    index: int,
+    sig_proxy: bool,
+    detach_keys: str,
 ) -> int:
     """Connect to the main process of a task, on any node.
 
     For a SERVICE, its first running task is used. If the process ends, 'stack attach' exits with
     the same exit code.
     """
-    found = find_target(client, target)
+    found = find_target(client, target, index)
     container = found.container
     containers = client.containers
     with reaching(client, found):

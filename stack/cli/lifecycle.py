@@ -6,9 +6,17 @@
 from collections.abc import Callable, Sequence
 
 import click
+from msgspec.structs import replace
 
 from stack.cli.anonymous_data import check_kept, discard_anonymous, renew_option
 from stack.console.command_context import pass_client, print_warnings
+from stack.console.compose_options import (
+    default_flag,
+    stop_timeout_option,
+    timeout_of_wait,
+    wait_timeout_option,
+    with_time_to_stop,
+)
 from stack.console.duration_type import TASKS_TIMEOUT_S, seconds_option
 from stack.console.output.deploy_output import output_of
 from stack.console.project_choice import stack_here
@@ -20,10 +28,12 @@ from stack.deploy.options import WaitOptions
 from stack.deploy.plan import in_order
 from stack.deploy.poller import Poller
 from stack.deploy.service_stops import change_service, stop_services
+from stack.deploy.stop_timeouts import stopping_within
 from stack.deploy.stopping import restart_spec, start_spec
 from stack.engine.client import EngineClient
-from stack.engine.payloads import Json
-from stack.errors import StackError
+from stack.engine.payloads import Json, Service
+from stack.engine_api.extensions import dependencies_of
+from stack.errors import StackError, UsageError
 from stack.translate.object_names import stack_label
 
 services_argument = click.argument("names", nargs=-1, metavar="[SERVICE]...")
@@ -34,12 +44,22 @@ services_argument = click.argument("names", nargs=-1, metavar="[SERVICE]...")
 @seconds_option(
     "--timeout", "timeout_s", default=TASKS_TIMEOUT_S, text="How long to wait for the tasks."
 )
+@stop_timeout_option
 @renew_option
 @pass_client
-def stop(client: EngineClient, names: tuple[str, ...], *, timeout_s: float, renew: bool) -> None:
+def stop(
+    client: EngineClient,
+    names: tuple[str, ...],
+    *,
+    timeout_s: float,
+    stop_s: int | None,
+    renew: bool,
+) -> None:
     """Stop services of the project, dependents first. Their replica counts are remembered."""
     specs = _chosen(client, names, keeps_data=not renew)
-    stop_services(client, specs, _say_stopped, Poller(), timeout_s, print_warnings)
+    timeout_s = with_time_to_stop(timeout_s, stop_s, len(specs))
+    with stopping_within(client, _services_of(client, specs), stop_s):
+        stop_services(client, specs, _say_stopped, Poller(), timeout_s, print_warnings)
     if renew:
         discard_anonymous(client, [one["Name"] for one in specs], _say, Poller(), timeout_s)
 
@@ -47,9 +67,19 @@ def stop(client: EngineClient, names: tuple[str, ...], *, timeout_s: float, rene
 @click.command()
 @services_argument
 @wait_time_options
+@default_flag("--wait", "the command always waits until the services run")
+@wait_timeout_option
 @pass_client
-def start(client: EngineClient, names: tuple[str, ...], *, waiting: WaitOptions) -> None:
+def start(
+    client: EngineClient,
+    names: tuple[str, ...],
+    *,
+    waiting: WaitOptions,
+    wait_timeout_s: int | None,
+) -> None:
     """Start stopped services of the project, and those that they depend on."""
+    if wait_timeout_s is not None:
+        waiting = replace(waiting, timeout_s=timeout_of_wait(wait_timeout_s, waiting.stable_s))
     chosen = [one["Name"] for one in _chosen(client, names)]
     all_specs = [service["Spec"] for service in client.services()]
     with_dependencies = in_order(all_specs, chosen)
@@ -59,14 +89,56 @@ def start(client: EngineClient, names: tuple[str, ...], *, waiting: WaitOptions)
 @click.command()
 @services_argument
 @wait_time_options
+@stop_timeout_option
+@click.option("--no-deps", is_flag=True, help="Fail if other services would restart with these.")
 @renew_option
 @pass_client
-def restart(client: EngineClient, names: list[str], *, waiting: WaitOptions, renew: bool) -> None:
+def restart(
+    client: EngineClient,
+    names: list[str],
+    *,
+    waiting: WaitOptions,
+    stop_s: int | None,
+    no_deps: bool,
+    renew: bool,
+) -> None:
     """Restart services of the project in a rolling update. To apply changes, use 'stack up'."""
     specs = _chosen(client, names, keeps_data=not renew)
-    if renew:
-        discard_anonymous(client, [one["Name"] for one in specs], _say, Poller(), waiting.timeout_s)
-    _update_and_wait(client, specs, restart_spec, waiting)
+    services = _services_of(client, specs)
+    followers = _restarted_with(client, services)
+    if no_deps and followers:
+        raise UsageError(
+            f"--no-deps: {followers[0]['Spec']['Name']} has 'restart: true' in its depends_on,"
+            " which the cluster always follows: leave out --no-deps, or remove that setting"
+        )
+    if stop_s is not None:
+        running = client.tasks(
+            {"service": [one["ID"] for one in services], "desired-state": "running"}
+        )
+        timeout_s = with_time_to_stop(waiting.timeout_s, stop_s, len(running))
+        waiting = replace(waiting, timeout_s=timeout_s)
+    with stopping_within(client, [*services, *followers], stop_s):
+        if renew:
+            full_names = [one["Name"] for one in specs]
+            discard_anonymous(client, full_names, _say, Poller(), waiting.timeout_s)
+        _update_and_wait(client, specs, restart_spec, waiting)
+
+
+def _services_of(client: EngineClient, specs: list[Json]) -> list[Service]:
+    names = {one["Name"] for one in specs}
+    return [one for one in client.services() if one["Spec"]["Name"] in names]
+
+
+def _restarted_with(client: EngineClient, services: list[Service]) -> list[Service]:
+    """Return the other services that the managers restart when one of these has restarted."""
+    names = {one["Spec"]["Name"] for one in services}
+    followers = []
+    for service in client.services():
+        needed = dependencies_of(service["Spec"].get("Labels") or {})
+        follows = any(how.restart for name, how in needed.items() if name in names)
+        if follows and service["Spec"]["Name"] not in names:
+            followers.append(service)
+    return followers
 
 
 def _chosen(client: EngineClient, names: Sequence[str], *, keeps_data: bool = False) -> list[Json]:

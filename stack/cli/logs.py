@@ -3,27 +3,34 @@
 from __future__ import annotations
 
 import sys
+import threading
 from collections.abc import Iterable, Iterator
-from concurrent.futures import ThreadPoolExecutor, as_completed
+from concurrent.futures import FIRST_EXCEPTION, ThreadPoolExecutor, wait
 from contextlib import suppress
 from itertools import chain, groupby
 from operator import attrgetter
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import click
 import msgspec
 
-from stack.console.command_context import parse_since, pass_client
+from stack.cli.log_selection import before, of_replica
+from stack.console.command_context import pass_client
+from stack.console.compose_options import index_option, no_color_option
 from stack.console.option_groups import option_group, text_option
 from stack.console.output.tables import short_id
+from stack.console.points_in_time import unix_time_of
 from stack.console.project_choice import stack_here
 from stack.console.service_names import find_service
 from stack.console.terminal import one_line
 from stack.engine.client import EngineClient
 from stack.engine.log_lines import LogLine, in_order_of_time
 from stack.engine.payloads import Json, Service, node_name
-from stack.errors import NotDeployed, NotFound, StackError
+from stack.errors import NotDeployed, NotFound, StackError, UsageError
 from stack.translate.object_names import stack_label
+
+_LAST_LINES_S: Final = 1
+"""How long --follow waits after the time of --until for lines that are still on their way."""
 
 
 class _Format(msgspec.Struct, frozen=True):
@@ -31,6 +38,8 @@ class _Format(msgspec.Struct, frozen=True):
 
     follow: bool
     since: str
+    until: str
+    index: int
     tail: str
     timestamps: bool
     raw: bool
@@ -41,8 +50,12 @@ _options = option_group(
     _Format,
     click.option("-f", "--follow", is_flag=True, help="Follow the log output."),
     text_option(
-        "--since TIME", "Show only lines since then: an age such as 10m or 1h30m, or a Unix time."
+        "--since TIME",
+        "Show only lines since then: an age such as 10m or 1h30m, a date such as "
+        "2026-01-31T19:00:00 (local time, unless it ends with Z or +01:00), or a Unix time.",
     ),
+    text_option("--until TIME", "Show only lines up to then; TIME is as for --since."),
+    index_option,
     click.option(
         "-n",
         "--tail",
@@ -51,13 +64,16 @@ _options = option_group(
         help="Number of lines to show from the end of each task's log.",
     ),
     click.option("-t", "--timestamps", is_flag=True, help="Show timestamps."),
-    click.option("--raw", is_flag=True, help="Do not prefix lines with their task."),
+    click.option(
+        "--raw", "--no-log-prefix", is_flag=True, help="Do not prefix lines with their task."
+    ),
 )
 
 
 @click.command("logs")
 @click.argument("name", metavar="SERVICE|TASK")
 @_options
+@no_color_option
 @pass_client
 def logs(client: EngineClient, name: str, *, shown: _Format) -> None:
     """Show the logs of a service or task.
@@ -71,6 +87,7 @@ def logs(client: EngineClient, name: str, *, shown: _Format) -> None:
 @click.command("logs")
 @click.argument("names", nargs=-1, metavar="[STACK|SERVICE|TASK]...")
 @_options
+@no_color_option
 @pass_client
 def stack_logs(client: EngineClient, names: tuple[str, ...], *, shown: _Format) -> None:
     """Show the logs of a stack, service or task; by default of the project in this directory.
@@ -103,35 +120,54 @@ class _Source(NamedTuple):
 
 def _show(client: EngineClient, sources: list[_Source], shown: _Format) -> None:
     """Print the logs of all sources: sorted by time, or with --follow as they arrive."""
-    since = parse_since(shown.since, client)
+    since = unix_time_of("--since", shown.since, client.now_s)
+    until = unix_time_of("--until", shown.until, client.now_s)
+    if shown.index:
+        _check_replica(client, sources, shown.index)
+    left_s = float(until) - client.now_s() + _LAST_LINES_S if until else None
+    follows = shown.follow and (left_s is None or left_s > 0)
 
     def read(source: _Source) -> Iterator[list[LogLine]]:
-        has_times = shown.timestamps or not shown.follow
+        has_times = shown.timestamps or bool(until) or not follows
         query = {
             "stdout": 1,
             "stderr": 1,
             "details": 1,
-            "follow": int(shown.follow),
+            "follow": int(follows),
             "timestamps": int(has_times),
             "tail": shown.tail,
             "since": since or None,
         }
         with client.another() as own_client:
             framed = not source.has_terminal
-            yield from own_client.logs(source.place, query, framed=framed, timestamps=has_times)
+            log = own_client.logs(source.place, query, framed=framed, timestamps=has_times)
+            if shown.index:
+                log = of_replica(client, log, shown.index)
+            yield from before(log, float(until)) if until else log
 
-    if not shown.follow:
+    if not follows:
         _print(client, in_order_of_time(chain.from_iterable(map(read, sources))), shown)
-    elif len(sources) == 1:
+    elif len(sources) == 1 and left_s is None:
         _print(client, read(sources[0]), shown)
     else:
         threads = ThreadPoolExecutor(len(sources))
         try:
             running = [threads.submit(_print, client, read(one), shown) for one in sources]
-            for one in as_completed(running):
+            limit_s = left_s and min(left_s, threading.TIMEOUT_MAX)
+            for one in wait(running, limit_s, FIRST_EXCEPTION).done:
                 one.result()
         finally:  # the threads end with the process
             threads.shutdown(wait=False, cancel_futures=True)
+
+
+def _check_replica(client: EngineClient, sources: list[_Source], index: int) -> None:
+    """Refuse --index unless the only source is a service that has such a replica."""
+    kind, _, service_id = sources[0].place.partition("/")
+    if len(sources) != 1 or kind != "services":
+        raise UsageError("--index: name exactly one service")
+    if not any(task.get("Slot") == index for task in client.tasks({"service": service_id})):
+        name = client.service(service_id)["Spec"]["Name"]
+        raise StackError(f"--index: {name} has no replica {index}: see 'stack service ps {name}'")
 
 
 def _print(client: EngineClient, log: Iterable[list[LogLine]], shown: _Format) -> None:

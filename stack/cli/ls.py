@@ -5,8 +5,10 @@ from collections import defaultdict
 
 import click
 
+from stack.cli.container_states import ALIVE, STATES, checked_states, services_in, tasks_in
 from stack.cli.filters import SERVICE_KEYS, TASK_KEYS, Wanted, filter_option, of_tasks, within
 from stack.console.command_context import pass_client
+from stack.console.compose_options import default_flag
 from stack.console.output.listings import SERVICE_COLUMNS, service_rows, show_schedules, show_tasks
 from stack.console.output.rows import WORDS
 from stack.console.output.tables import Listing, list_options
@@ -121,26 +123,70 @@ def services(client: EngineClient, stack: str, *, wanted: Wanted, listing: Listi
 
 @click.command()
 @names_argument
-@filter_option(*TASK_KEYS)
+@filter_option("status", *TASK_KEYS)
+@click.option(
+    "-a",
+    "--all",
+    "with_stopped",
+    is_flag=True,
+    help="With --services, also list those that do not run. Tasks are always listed in full.",
+)
+@click.option(
+    "--services",
+    "names_services",
+    is_flag=True,
+    help="Print the short names of the services that run.",
+)
+@click.option(
+    "--status",
+    multiple=True,
+    type=click.Choice(STATES),
+    metavar="STATE",
+    help="List only what Compose calls running, restarting, created, exited, dead or removing; "
+    "replaced tasks are left out. Repeatable.",
+)
+@default_flag("--orphans", "services that are no longer in the file are always listed")
 @list_options
 @pass_client
-def ps(client: EngineClient, names: tuple[str, ...], *, wanted: Wanted, listing: Listing) -> None:
+def ps(
+    client: EngineClient,
+    names: tuple[str, ...],
+    *,
+    wanted: Wanted,
+    with_stopped: bool,
+    names_services: bool,
+    status: tuple[str, ...],
+    listing: Listing,
+) -> None:
     """List the tasks of a stack, including those that have ended, with full error messages.
 
     The default is the compose project in this directory. Name a STACK, or services of the project.
     """
+    states = checked_states([*status, *wanted.get("status", ())])
+    wanted = {key: values for key, values in wanted.items() if key != "status"}
     stack, short_names = stack_and_services(client, names)
     named = [find_service(client, name) for name in short_names]
     if named:
         wanted = within(wanted, "service", *(one["ID"] for one in named))
     tasks = client.tasks(within(of_tasks(client, wanted), "label", stack_label(stack)))
+    if names_services:
+        listed = named or client.services({"label": stack_label(stack)})
+        if states or not with_stopped:
+            listed = services_in(states or ALIVE, listed, tasks)
+        for name in sorted(one["Spec"]["Name"].removeprefix(f"{stack}_") for one in listed):
+            say(name)
+        return
+    if states:
+        show_tasks(client, tasks_in(states, tasks), listing)
+        return
     all_services = client.services() if listing.form == "table" or not tasks else ()
     own_services = [
         one
         for one in named or all_services
         if (one["Spec"].get("Labels") or {}).get(NAMESPACE_LABEL) == stack
     ]
-    if not tasks and not named and not any(map(is_scheduled, own_services)):
+    is_known = bool(named) or any(map(is_scheduled, own_services))
+    if not (tasks or is_known or with_stopped):
         raise StackError(f"nothing found in stack: {stack}")
     show_tasks(client, tasks, listing)
     show_schedules(own_services, listing)

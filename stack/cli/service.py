@@ -11,7 +11,9 @@ import click
 from stack.cli.filters import SERVICE_KEYS, TASK_KEYS, Wanted, filter_option, of_tasks, within
 from stack.cli.logs import logs
 from stack.cli.service_spec import create, rollback, update
+from stack.cli.up_choices import parse_scale
 from stack.console.command_context import pass_client, print_warnings
+from stack.console.compose_options import default_flag
 from stack.console.confirmation import confirm, yes_option
 from stack.console.output.listings import SERVICE_COLUMNS, service_rows, show_schedules, show_tasks
 from stack.console.output.tables import Listing, list_options, object_format_option, show_objects
@@ -22,7 +24,7 @@ from stack.engine.payloads import Json
 from stack.engine_api.host_paths import PATH_LABEL
 from stack.engine_api.phrases import NOT_SHARED
 from stack.engine_api.well_known import SCRATCH, SHARED, VOLUME_LABEL
-from stack.errors import StackError, UsageError
+from stack.errors import StackError
 from stack.features.cron.commands import run, runs
 
 
@@ -70,6 +72,7 @@ def inspect(client: EngineClient, names: tuple[str, ...], *, form: str) -> None:
 
 @service.command("scale")
 @click.argument("scales", nargs=-1, required=True, metavar="SERVICE=REPLICAS...")
+@default_flag("-d, --detach", "the command does not wait for the tasks")
 @pass_client
 def scale(client: EngineClient, scales: tuple[str, ...]) -> None:
     """Scale replicated services.
@@ -77,16 +80,9 @@ def scale(client: EngineClient, scales: tuple[str, ...]) -> None:
     For example: stack service scale shop_web=5. 'stack services STACK' lists the names. The next
     'stack deploy' resets the number to 'replicas' in the compose file.
     """
-    for name, replicas in [_parse_scale(text) for text in scales]:
+    for name, replicas in [parse_scale(text) for text in scales]:
         _scale(client, name, replicas)
         say(f"{name} scaled to {replicas}")
-
-
-def _parse_scale(text: str) -> tuple[str, int]:
-    name, sign, number = text.rpartition("=")
-    if not sign or not name or not (number.isascii() and number.isdigit()):
-        raise UsageError(f"invalid scale {text!r}: expected SERVICE=REPLICAS, such as web=5")
-    return name, int(number)
 
 
 @repeated_if_changed

@@ -23,7 +23,7 @@ from stack.translate.stack_spec import StackSpec
 def request_from_files(client: EngineClient, service: ServiceOfFiles) -> Json:
     """Return the request that would deploy only this service, and deploy what it depends on."""
     project = _project_of_only(service)
-    images = ImageOptions("always", service.sends_login, is_for_run=True)
+    images = ImageOptions("always", service.sends_login, is_for_run=True, pull=service.pull)
     loaded = load_project(project, "")
     if service.builds_image:
         wanted = built_stack(client, project, "", images, is_dry=False, judge=lambda *_: None)
@@ -65,6 +65,7 @@ def _deploy_dependencies(service: ServiceOfFiles, wanted: StackSpec) -> None:
         names=tuple(name.removeprefix(f"{wanted.name}_") for name in missing),
         detach=True,
         with_login=service.sends_login,
+        pull=service.pull,
         files=service.project.files,
         env_files=service.project.env_files,
         directory=service.project.directory,

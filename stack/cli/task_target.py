@@ -13,7 +13,7 @@ from stack.engine.payloads import Service, Task, node_name
 from stack.engine_api.docker_phrases import NO_SUCH_CONTAINER
 from stack.engine_api.phrases import NOT_HEALTHY_YET
 from stack.engine_api.well_known import NAMESPACE_LABEL
-from stack.errors import NotFound, StackError
+from stack.errors import NotFound, StackError, UsageError
 from stack.translate.object_names import stack_label
 
 _SHOWN_TASKS = 6
@@ -32,12 +32,12 @@ class Target(NamedTuple):
     full_text: str = ""  # what was named, with its stack
 
 
-def find_target(client: EngineClient, text: str) -> Target:
+def find_target(client: EngineClient, text: str, index: int = 0) -> Target:
     """Return the container that a user names.
 
     That is a service (then its first running task is meant, or one that is not healthy yet), a task
     such as ``shop_web.2``, for global services ``agent.NODE``, or a container. `service_called`
-    says when a name without its stack will do.
+    says when a name without its stack will do. An `index` above 0 chooses a replica of a service.
 
     Raises:
         NotFound: there is no such task, it does not run, or its service is not deployed.
@@ -47,9 +47,14 @@ def find_target(client: EngineClient, text: str) -> Target:
     service, place = _service_and_place(services, text)
     if service is None:
         refuse_name_of_project(services, re.sub(r"\.[0-9]+$", "", text))
-        # a container, or the ID of a task
+    if index and (service is None or place):
+        raise UsageError(f"--index: {text} is no service: name a service, or leave out --index")
+    if service is None:  # a container, or the ID of a task
         return Target(text, text, _stack_hint(client, services, text))
     full_name = service["Spec"]["Name"]
+    if index and "Global" in service["Spec"]["Mode"]:
+        raise UsageError(f"--index: {full_name} is global: name a task by its node, as {text}.NODE")
+    place = str(index) if index else place
     tasks = client.tasks({"service": service["ID"], "desired-state": "running"})
     running = [one for one in tasks if one["Status"]["State"] == "running"]
     starting = [one for one in tasks if NOT_HEALTHY_YET.begins(one["Status"].get("Err", ""))]

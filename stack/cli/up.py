@@ -1,71 +1,209 @@
-"""``stack up``: Compose's command on top of `stack.cli.deploy`."""
+"""``stack up``: Compose's command on top of `stack.cli.deploy`.
 
-from concurrent.futures import ThreadPoolExecutor, wait
-from typing import Any, Final
+`up_choices` changes what is deployed, and `attached_up` follows the logs afterwards.
+"""
+
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack
+from typing import Any, NamedTuple
 
 import click
 
+from stack.cli.attached_up import Attachment, ExitWatch, attachment_options, follow_logs
 from stack.cli.deploy import deploy
 from stack.cli.lifecycle import restart, services_argument, stop
-from stack.cli.logs import stack_logs
+from stack.cli.up_choices import UpChoices, choice_options
 from stack.console.command_context import api_client
-from stack.console.terminal import say
+from stack.console.compose_options import (
+    default_flag,
+    no_color_option,
+    pull_option,
+    stop_timeout_option,
+    timeout_of_wait,
+    wait_timeout_option,
+    with_time_to_stop,
+)
+from stack.console.option_groups import option_group
+from stack.deploy.converge import list_ended
 from stack.deploy.progress import has_ended
+from stack.deploy.service_stops import change_service
+from stack.deploy.stop_timeouts import stopping_within
+from stack.deploy.stopping import restart_spec
 from stack.engine.client import EngineClient
+from stack.engine.payloads import Json
 from stack.errors import UsageError
+from stack.translate.object_names import scoped, stack_label
+from stack.translate.stack_spec import StackSpec
 
-_POLL_S: Final = 1
-"""How often the command looks whether all tasks have ended, while it follows their logs."""
+_LEFT_OUT = ("stack", "is_detached", "dry_run", "plan_path", "prune")
 
-_LAST_LINES_S: Final = 2
-"""How long it then waits for lines that are still on their way."""
+_CHANGING_PATHS = ("overwrite", "use_directory", "use_volume", "take_over")
 
-_LEFT_OUT = ("stack", "is_detached", "dry_run", "plan_path")
+
+class _Recreation(NamedTuple):
+    """Which services get new containers even if they have not changed."""
+
+    force_recreate: bool
+    always_recreate_deps: bool
+
+    def forced(self, wanted: StackSpec, named: Sequence[str]) -> list[str]:
+        """Return their full names; the services that are not `named` are dependencies."""
+        forced = list(named) if self.force_recreate else []
+        if self.always_recreate_deps:
+            forced += (spec["Name"] for spec in wanted.services if spec["Name"] not in named)
+        return forced
+
+
+_recreation_options = option_group(
+    "recreation",
+    _Recreation,
+    click.option("--force-recreate", is_flag=True, help="Also restart unchanged services."),
+    click.option(
+        "--always-recreate-deps", is_flag=True, help="Also restart unchanged dependencies."
+    ),
+)
 
 
 @click.command(params=[one for one in deploy.params if one.name not in _LEFT_OUT])
 @services_argument
 @click.option("-d", "--detach", "--wait", is_flag=True, help="Return once the services run.")
+@wait_timeout_option
+@stop_timeout_option
 @click.option("--no-deps", is_flag=True, help="Do not deploy the services' dependencies.")
-@click.option("--force-recreate", is_flag=True, help="Also restart unchanged services.")
+@pull_option
+@_recreation_options
+@choice_options
+@click.option(
+    "--prune",
+    is_flag=True,
+    help="After success, remove all that the file does not name or its profiles do not enable.",
+)
+@click.option("--dry-run", is_flag=True, help="Only show what would change.")
+@attachment_options
+@no_color_option
+@default_flag("--quiet-pull", "the nodes pull images without printing progress")
+@default_flag("-y, --yes", "the command asks no questions")
 @click.pass_context
-def up(ctx: click.Context, /, *, detach: bool, force_recreate: bool, **options: Any) -> None:
+def up(
+    ctx: click.Context,
+    /,
+    *,
+    detach: bool,
+    wait_timeout_s: int | None,
+    stop_s: int | None,
+    recreation: _Recreation,
+    choices: UpChoices,
+    attachment: Attachment,
+    **options: Any,
+) -> int:
     """Deploy the project, or some services with their dependencies, and wait until they run.
 
     Without -d it then follows their logs, and Ctrl-C stops them. Exit codes are those of 'deploy'.
     """
-    if options["names"] and options["prune"]:
-        raise UsageError("--prune and --remove-orphans need the whole project: name no services")
+    _check_exclusions(options, recreation, choices, attachment, detach=detach)
+    if wait_timeout_s is None:
+        options["timeout_s"] = with_time_to_stop(options["timeout_s"], stop_s)
+    else:
+        options["timeout_s"] = timeout_of_wait(wait_timeout_s, options["stable_s"])
+    options["prune"] = options["prune"] or choices.remove_orphans
     client = api_client(ctx)
     former_templates = {
         one["Spec"]["Name"]: one["Spec"]["TaskTemplate"] for one in client.services()
     }
     since = str(client.now_s() - 1)  # a little earlier, so that no first line is missed
-    wanted = ctx.invoke(deploy, **options)
-    names = [f"{wanted.name}_{one}" for one in options["names"]]
-    names = names or [one["Name"] for one in wanted.services]
-    if force_recreate:
-        unchanged = [
-            name
-            for name in names
-            if client.service(name)["Spec"]["TaskTemplate"] == former_templates.get(name)
-        ]
-        if unchanged:
-            ctx.invoke(restart, names=unchanged, timeout_s=options["timeout_s"], stable_s=0)
-    if not detach:
-        _follow_logs(ctx, client, names, since)
+    earlier: set[str] = set()
+    with ExitStack() as until_deployed:
 
+        def adapt(described: StackSpec) -> StackSpec:
+            """Apply the options that need the loaded project, before anything is changed."""
+            adapted = choices.applied_to(described)
+            attachment.check(adapted)
+            if attachment.aborts:
+                earlier.update(list_ended(client, adapted.name))
+            if stop_s is not None and not options["dry_run"]:
+                present = client.services({"label": stack_label(adapted.name)})
+                until_deployed.enter_context(stopping_within(client, present, stop_s))
+            return adapted
 
-def _follow_logs(ctx: click.Context, client: EngineClient, names: list[str], since: str) -> None:
-    """Print the logs of services until all their tasks have ended; Ctrl-C stops the services."""
+        # A container that is expected to exit must not count as a failed deployment.
+        wanted = ctx.invoke(deploy, adapt=adapt, is_detached=attachment.aborts, **options)
+        if options["dry_run"]:
+            return 0
+        names = [scoped(wanted.name, one) for one in options["names"]]
+        names = names or [one["Name"] for one in wanted.services]
+        forced = recreation.forced(wanted, names)
+        if unchanged := _unchanged(client, forced, former_templates):
+            _restart(ctx, unchanged, options["timeout_s"], is_detached=attachment.aborts)
+    if detach:
+        return 0
+    shown = attachment.shown(wanted, names)
+    if attachment.aborts:
+        watch = ExitWatch(client, wanted, attachment, earlier, options["timeout_s"])
+        watch.start_ended_again()
+        try:
+            follow_logs(ctx, shown, attachment, since, watch.is_over)
+        finally:
+            ctx.invoke(stop, names=[one["Name"] for one in wanted.services], stop_s=stop_s)
+        return watch.exit_code()
     try:
-        say("Following the logs; Ctrl-C stops the services.", err=True)
-        thread = ThreadPoolExecutor(1)  # ends with the process
-        logs = thread.submit(ctx.invoke, stack_logs, names=names, since=since, follow=True)
-        while not logs.done() and not all(map(has_ended, client.tasks({"service": names}))):
-            wait([logs], _POLL_S)
-        if wait([logs], _LAST_LINES_S).done:
-            logs.result()
+        follow_logs(ctx, shown, attachment, since, lambda: _have_ended(client, names))
     except KeyboardInterrupt:
-        ctx.invoke(stop, names=names)
+        ctx.invoke(stop, names=names, stop_s=stop_s)
         raise
+    return 0
+
+
+def _check_exclusions(
+    options: Mapping[str, Any],
+    recreation: _Recreation,
+    choices: UpChoices,
+    attachment: Attachment,
+    *,
+    detach: bool,
+) -> None:
+    if options["prune"] and (options["names"] or choices.remove_orphans):
+        raise UsageError(
+            "--prune removes all but the whole project's enabled services: to name services, or to"
+            " keep those of other profiles, use only --remove-orphans"
+        )
+    changes_data = options["renew"] or any(options[name] for name in _CHANGING_PATHS)
+    if choices.no_recreate and (any(recreation) or changes_data):
+        raise UsageError(
+            "--no-recreate excludes the options that need new containers: --force-recreate,"
+            " --always-recreate-deps, -V, --overwrite, --use-directory, --use-volume, --take-over"
+        )
+    if options["pull"] == "always" and options["resolve"] != "always":
+        raise UsageError(
+            f"--pull always and --resolve-image {options['resolve']} exclude each other"
+        )
+    if attachment.aborts and (detach or options["atomic"]):
+        raise UsageError(
+            "--abort-on-container-exit, --abort-on-container-failure and --exit-code-from wait for"
+            " a container to exit: leave out -d, --wait and --atomic"
+        )
+    if detach and (attachment.attach or attachment.attach_dependencies):
+        raise UsageError("--attach and --attach-dependencies follow logs: leave out -d and --wait")
+
+
+def _unchanged(
+    client: EngineClient, names: Sequence[str], former_templates: Mapping[str, Json]
+) -> list[str]:
+    """Return the services for which the deployment has made no new tasks."""
+    return [
+        name
+        for name in names
+        if client.service(name)["Spec"]["TaskTemplate"] == former_templates.get(name)
+    ]
+
+
+def _restart(ctx: click.Context, names: list[str], timeout_s: float, *, is_detached: bool) -> None:
+    if not is_detached:
+        ctx.invoke(restart, names=names, timeout_s=timeout_s, stable_s=0)
+        return
+    client = api_client(ctx)
+    for name in names:
+        change_service(client, name, restart_spec)
+
+
+def _have_ended(client: EngineClient, names: Sequence[str]) -> bool:
+    return all(map(has_ended, client.tasks({"service": names})))

@@ -1,6 +1,6 @@
 """Connects commands to the API, and has small things that many commands share.
 
-These are the clock, the parsing of --since and of KEY=VALUE options, and the printing of warnings.
+These are the clock, the parsing of KEY=VALUE options, and the printing of warnings.
 
 A remote token is a deploy token that includes the managers' addresses. The remembered cluster is
 the default that ``stack node add`` or ``stack cluster use`` has stored on this machine.
@@ -168,19 +168,6 @@ def if_unsupported(instead: StackError) -> Iterator[None]:
 def now_s() -> float:
     """This machine's Unix time, for what it writes itself; see `EngineClient.now_s`."""
     return time.time()  # noqa: TID251 (the only clock of the command line)
-
-
-def parse_since(text: str, client: EngineClient) -> str:
-    """Convert the value of --since, an age such as 10m or a Unix time, to a Unix time."""
-    if not text or text.replace(".", "", 1).isdigit():
-        return text
-    from stack.compose.quantities import duration_ns  # few commands have --since
-
-    try:
-        age_ns = duration_ns(text)
-    except ValueError as error:
-        raise UsageError(f"--since: {error}") from None
-    return f"{client.now_s() - age_ns / 1e9:.9f}"
 
 
 def pairs(option: str, texts: Sequence[str]) -> dict[str, str]:

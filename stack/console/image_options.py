@@ -5,17 +5,19 @@
 
 import os
 from collections.abc import Callable, Collection, Iterable, Mapping
-from functools import cache
+from functools import cache, partial
 
 import click
 import msgspec
 
+from stack.console.build_node import building_engine
 from stack.console.command_context import print_warnings
 from stack.console.option_groups import option_group
 from stack.console.project import report
 from stack.console.terminal import say
 from stack.deploy import image_digests
 from stack.deploy.plan import ObservedStack
+from stack.deploy.pull_policy import SPARING, Pull, SparingLookup
 from stack.deploy.step_images import observed_steps, step_specs, with_step_images
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
@@ -35,6 +37,7 @@ class ImageOptions(msgspec.Struct, frozen=True):
     may_build: bool = True  # images that the cluster lacks may be built
     stores: bool = False  # --store-images: lookups use logins, even if services get none
     is_for_run: bool = False  # builds are for a one-off task, and no deployment takes them
+    pull: Pull = "policy"  # --pull of `up` and `run`
 
     def logins(self, services: Iterable[Json]) -> dict[str, str]:
         """The encoded registry login of each service, by the service's name."""
@@ -123,15 +126,12 @@ class StackPinning:
 
             wanted = pin_images(wanted, self._supplied)
         built = image_digests.buildable_images(wanted)
-        if self._lookup is None:
-            lookup = image_digests.registry_lookup(
-                self._client, wanted.name, built, is_for_run=choice.is_for_run
-            )
-            self._lookup = cache(lookup)
         steps = tuple(step for spec in wanted.services for step in step_specs(spec))
         specs = (*wanted.services, *steps)
         known = {**observed.services, **observed_steps(observed.services.values())}
         with_steps = msgspec.structs.replace(observed, services=known)
+        if self._lookup is None:
+            self._lookup = cache(self._new_lookup(wanted.name, built, with_steps))
         resolved = image_digests.resolve_images(
             specs,
             with_steps,
@@ -162,6 +162,17 @@ class StackPinning:
             wanted, services=tuple(with_step_images(spec, steps) for spec in services)
         )
 
+    def _new_lookup(
+        self, stack: str, built: Collection[str], observed: ObservedStack
+    ) -> image_digests.Lookup:
+        choice = self._choice
+        lookup = partial(
+            image_digests.registry_lookup, self._client, stack, built, is_for_run=choice.is_for_run
+        )
+        if choice.pull not in SPARING:
+            return lookup()
+        return SparingLookup(choice.pull, lookup(is_pushed=True), lookup(), observed, self._local)
+
     def _announce(self, unbuilt: Mapping[str, image_digests.Unbuilt]) -> None:
         """Say which images a deployment would build, or why it could not."""
         for image, one in unbuilt.items():
@@ -169,7 +180,7 @@ class StackPinning:
 
             if one.kind == "local":
                 continue
-            if obstacle := why_not_built(self._client, image):
+            if obstacle := why_not_built(self._client, image, building_engine):
                 report([f"{one.text}, {obstacle}"], strict=False)
             else:
                 say(f"{one.text}: stack deploy builds and pushes it", err=True)

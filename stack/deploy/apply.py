@@ -165,10 +165,12 @@ def apply_at_once(
 def named_services(wanted: StackSpec, *, prune: bool) -> Json:
     """Return the members of a request that say which services stay.
 
-    Services of disabled profiles stay too, unless the deployment prunes.
+    Services of disabled profiles stay too, unless the deployment prunes them.
     """
     names = [spec["Name"] for spec in wanted.services]
-    return {"Named": names if prune else [*names, *wanted.disabled], "Prune": prune}
+    if wanted.keeps_disabled or not prune:
+        names += wanted.disabled
+    return {"Named": names, "Prune": prune}
 
 
 def deployment_request(steps: Iterable[Step], logins: Mapping[str, str]) -> Json:

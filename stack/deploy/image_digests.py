@@ -200,11 +200,17 @@ def hides_registry(image: str, built: Mapping[str, Buildable], lookup: Lookup) -
 
 
 def registry_lookup(
-    client: EngineClient, stack: str, built: Collection[str] = (), *, is_for_run: bool = False
+    client: EngineClient,
+    stack: str,
+    built: Collection[str] = (),
+    *,
+    is_for_run: bool = False,
+    is_pushed: bool = False,
 ) -> Lookup:
     """Return a lookup for a stack, which opens another connection if that of `client` is busy.
 
-    `built` are the full names of the images that the stack's files can build.
+    `built` are the full names of the images that the stack's files can build. With `is_pushed` it
+    finds only images that were pushed to the cluster.
     """
     turn = threading.Lock()
 
@@ -213,7 +219,12 @@ def registry_lookup(
         try:
             with client.another() as other:
                 result = (client if has_turn else other).distribution(
-                    image, login, stack, is_built=full_image(image) in built, is_for_run=is_for_run
+                    image,
+                    login,
+                    stack,
+                    is_built=full_image(image) in built,
+                    is_for_run=is_for_run,
+                    is_pushed=is_pushed,
                 )
             digest = result["Descriptor"]["digest"]
         except StackError as error:
@@ -350,11 +361,12 @@ def _for_service(
     if current is None or not (found.keeps_running and running and is_new):
         return found, remark_on(image, found.remark, found.other_stack, is_new=is_new)
     kind = "newer of other stack" if found.remark == "taken from other stack" else found.remark
-    kept = Distribution(running, _platforms_of(current["Spec"]))
+    kept = Distribution(running, platforms_of(current["Spec"]))
     return kept, remark_on(image, kind, found.other_stack, is_new=False)
 
 
-def _platforms_of(spec: Json) -> tuple[Json, ...]:
+def platforms_of(spec: Json) -> tuple[Json, ...]:
+    """The platforms to which a service's spec limits its tasks."""
     placement = spec["TaskTemplate"].get("Placement") or {}
     return tuple(placement.get("Platforms") or ())
 
@@ -424,7 +436,7 @@ def _find_known_digest(spec: Json, observed: ObservedStack, local: Local) -> _Kn
         return _Known()
     if len(set(running.values())) == 1:
         name, digest = next(iter(running.items()))
-        pin = Distribution(digest, _platforms_of(observed.services[name]["Spec"]))
+        pin = Distribution(digest, platforms_of(observed.services[name]["Spec"]))
         return _Known(f": using {digest}, with which {name} runs", pin)
     local_digests = local(image)
     if local_digests is None:

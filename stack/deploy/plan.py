@@ -13,6 +13,7 @@ import msgspec
 from stack.deploy.events import Action, Kind, ObjectEvent
 from stack.deploy.file_versions import base_of, is_version_of, rename_credential_spec, with_versions
 from stack.deploy.step_images import with_running_images
+from stack.deploy.stopping import start_spec
 from stack.engine.payloads import FileKind, Json, Named, Service
 from stack.engine_api.extensions import dependencies_of, routes_of
 from stack.engine_api.host_paths import may_hold_data, normal_path
@@ -98,10 +99,38 @@ def make_plan(wanted: StackSpec, observed: ObservedStack, *, prune: bool) -> lis
     steps += _file_steps("secret", wanted.secrets, observed.secrets)
     steps += _file_steps("config", wanted.configs, observed.configs)
     names = observed.names
-    steps += [_service_step(spec, observed, names) for spec in in_order(wanted.services)]
+    for spec in in_order(wanted.services):
+        current = observed.services.get(spec["Name"])
+        if wanted.keeps_existing and current is not None:
+            steps.append(_start_step(current, spec["Mode"], names))
+        else:
+            steps.append(_service_step(spec, observed, names))
     if prune:
-        steps += _removals(wanted, observed)
+        kept = _kept_names(wanted, observed)
+        steps += (one for one in _removals(wanted, observed) if one.name not in kept[one.kind])
     return steps
+
+
+def _start_step(current: Service, mode: Json, names: Mapping[str, str]) -> Step:
+    """Return the step that only starts a service, with the replicas of `mode`."""
+    spec = plain(current["Spec"])
+    start_spec(spec)
+    if mode.keys() == spec["Mode"].keys():
+        spec["Mode"] = mode
+    if comparable(current["Spec"], names) == comparable(spec, names):
+        return Step("keep", "service", spec["Name"], current=current)
+    return Step("update", "service", spec["Name"], spec, current)
+
+
+def _kept_names(wanted: StackSpec, observed: ObservedStack) -> Mapping[str, set[str]]:
+    """Return by kind what a prune must leave: services that stay as they are, and what they use."""
+    services = set(wanted.disabled) if wanted.keeps_disabled else set()
+    if wanted.keeps_existing:
+        services.update(spec["Name"] for spec in wanted.services)
+    specs = [one["Spec"] for name, one in observed.services.items() if name in services]
+    words = set(re.findall(r"[\w.-]+", str(specs)))  # pre_start steps name objects inside a label
+    used = words | {name for object_id, name in observed.names.items() if object_id in words}
+    return {"service": services, "secret": used, "config": used, "network": used}
 
 
 def _removals(wanted: StackSpec, observed: ObservedStack) -> Iterator[Step]:

@@ -96,7 +96,7 @@ class Removal:
             ]
         remove = self._remove_together if at_once else self._remove_each
         remove([step for step in removals if step.kind != "network"])
-        self._wait_for_tasks(tasks, self._timeout_s * (1 + len(needed)))
+        self.wait_for_tasks(tasks, self._timeout_s * (1 + len(needed)))
         remove(networks)
 
     def stop_services(self, removals: Iterable[Step]) -> None:
@@ -104,7 +104,7 @@ class Removal:
         for step in removals:
             tasks = [task["ID"] for task in self._client.tasks({"service": step.object_id})]
             self._try_to_remove(step)
-            self._wait_for_tasks(tasks, self._timeout_s)
+            self.wait_for_tasks(tasks, self._timeout_s)
 
     def _remove_together(self, steps: Sequence[Step]) -> None:
         """Remove objects with one request, or in two parts if the server refuses that.
@@ -168,7 +168,8 @@ class Removal:
             return error
         return None
 
-    def _wait_for_tasks(self, tasks: list[str], timeout_s: float) -> None:
+    def wait_for_tasks(self, tasks: list[str], timeout_s: float) -> None:
+        """Wait until the tasks with these IDs are gone."""
         parts = [tasks[at : at + _IDS_A_REQUEST] for at in range(0, len(tasks), _IDS_A_REQUEST)]
 
         def look() -> bool:

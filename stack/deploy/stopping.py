@@ -40,6 +40,17 @@ def start_spec(spec: Json) -> None:
         constraints.remove(STOPPED_CONSTRAINT)
 
 
+def is_stopped(spec: Json) -> bool:
+    """Whether a spec has one of the marks that `stop_spec` leaves, and was not scaled since."""
+    labels = spec.get("Labels") or {}
+    ((mode, counts),) = spec["Mode"].items()
+    if mode not in _COUNTS:
+        placement = spec["TaskTemplate"].get("Placement") or {}
+        return STOPPED_CONSTRAINT in (placement.get("Constraints") or ())
+    is_marked = STOPPED_LABEL in labels or labels.get(_CRONJOB) == "stopped"
+    return is_marked and not counts.get(_COUNTS[mode])
+
+
 def restart_spec(spec: Json) -> None:
     """Replace all tasks as an update does, and start a service that is stopped."""
     start_spec(spec)

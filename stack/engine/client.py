@@ -119,10 +119,12 @@ class EngineClient(Connection):
         *,
         is_built: bool = False,
         is_for_run: bool = False,
+        is_pushed: bool = False,
     ) -> Json:
         """Return what the cluster knows of an image for a stack, or else the image's registry.
 
-        `is_built` says that the stack's files can build the image.
+        `is_built` says that the stack's files can build the image. With `is_pushed` no registry is
+        asked, unless the server is of an older release.
 
         Raises:
             EngineError: the registry rejected the request, or does not respond.
@@ -132,6 +134,7 @@ class EngineClient(Connection):
             "stack": stack or None,
             "built": 1 if is_built else None,
             "run": 1 if is_for_run else None,
+            "pushed": 1 if is_pushed else None,
         }
         return self.request("GET", path, query, headers=_login_header(login))
 

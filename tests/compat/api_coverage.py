@@ -310,6 +310,8 @@ OWN_OPERATIONS: dict[str, str] = {
     "GET /metrics": "unit/cluster/api/test_metrics.py::test_a_manager_shows_the_cluster_and_its_engine",
     "POST /stackyard/services/{id}/scale": _ACTIONS,
     "POST /stackyard/services/{id}/restart": _ACTIONS,
+    "POST /stackyard/tasks/stop-timeout": "unit/cluster/api/test_stop_timeouts.py::test_the_time_reaches_the_node_only_with_the_order_to_stop",
+    "POST /stackyard/images/remove": "e2e/test_compose_options.py::test_pull_chooses_the_image_and_rmi_removes_it",
     "POST /stackyard/runs": "e2e/test_run.py::test_input_output_options_and_exit_code_are_passed_on",
     "POST /stackyard/runs/{id}": "e2e/test_run.py::test_input_output_options_and_exit_code_are_passed_on",
     "DELETE /stackyard/runs/{id}": "e2e/test_run.py::test_input_output_options_and_exit_code_are_passed_on",

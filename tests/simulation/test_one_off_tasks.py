@@ -8,7 +8,7 @@ from cluster.commands.stacks import Deployment, WantedService
 from cluster.dispatcher.assignments import Assignments
 from cluster.errors import FailedPrecondition
 from cluster.features.run.feature import RUN
-from cluster.features.run.rules import LEASE_S, create_run, end_runs, is_due, start_run
+from cluster.features.run.rules import LEASE_S, RunOptions, create_run, end_runs, is_due, start_run
 from cluster.features.volumes.rules import check_pause
 from cluster.locality.homes import homes_of
 from cluster.locality.storage import mounted_by
@@ -40,7 +40,7 @@ class Runs(Hosts):
         client = replace(template, container_spec=replace(template.container, args=("psql",)))
         spec = replace(service.spec, task_template=client)
         wanted = Deployment(services=(WantedService(spec=spec),))
-        self.do(lambda tx: create_run(tx, wanted, self.new_id, is_detached=is_detached))
+        self.do(lambda tx: create_run(tx, wanted, self.new_id, RunOptions(is_detached=is_detached)))
         assert self.task.status.state <= TaskState.READY
         self.do(lambda tx: start_run(tx, self.task.id))
         return self.task

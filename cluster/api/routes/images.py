@@ -43,9 +43,11 @@ async def digest(api: RequestContext, request: ApiRequest) -> web.StreamResponse
 
     With ``stack``, a pushed image must be usable by that stack. Otherwise it must be usable by all
     stacks that the caller may deploy. ``built`` says that the stack's files can build the image,
-    and ``run`` that it is for a one-off task; see `cluster.commands.image_choice`.
+    and ``run`` that it is for a one-off task; see `cluster.commands.image_choice`. With ``pushed``
+    no registry is asked.
 
     Raises:
+        NotFound: with ``pushed``, if no such image was pushed.
         PermissionDenied: for a deploy token: the pushed image may belong to another stack, or the
             registry is an address of the node itself or of its link.
     """
@@ -58,6 +60,8 @@ async def digest(api: RequestContext, request: ApiRequest) -> web.StreamResponse
     )
     if (choice := _chosen_image(api, image, purpose)) is not None:
         return json_response(_choice_json(choice, token))
+    if strict_flag(request.query, "pushed"):
+        raise NotFound(f"image {image} was not pushed to the cluster")
     login = request.http.headers.get(REGISTRY_AUTH_HEADER, "")
     if token is not None:
         check_registry(token, api.state, image)

@@ -1,4 +1,4 @@
-"""Handles requests for tasks and their logs; restarting one is an extension of the API."""
+"""Handles requests for tasks and their logs; restarts and stop timeouts extend the API."""
 
 import asyncio
 from http import HTTPStatus
@@ -17,24 +17,34 @@ from cluster.api.error_response import empty_response, raw_json_response
 from cluster.api.filters import Filters
 from cluster.api.json_cache import json_list
 from cluster.api.log_stream import stream_logs
+from cluster.api.payloads.decoding import decode_body
 from cluster.api.payloads.swap import SWAP_SINCE
 from cluster.api.request import ApiRequest
-from cluster.api.routing import Routes
+from cluster.api.routing import NOT_AUDITED, Routes
 from cluster.commands.lookup import find_node, find_service, find_task_or_attachment
 from cluster.commands.service_actions import restart_task
+from cluster.commands.stop_timeouts import clear_stop_timeout, set_stop_timeout
 from cluster.errors import InvalidArgument
 from cluster.model.attachment import Attachment
+from cluster.model.ids import ServiceId
 from cluster.model.logs import LogSelection
 from cluster.model.service import Service
+from cluster.model.spec_struct import SpecStruct
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.orchestrator.outdated_tasks import OutdatedCheck
 from cluster.store.state import ClusterState
+from stack.engine_api.stop_timeouts import LONGEST_S
 
 ROUTES = Routes()
 
 _FILTERS = ("id", "name", "label", "service", "node", "desired-state", "_up-to-date", "runtime")
 _STATES = frozenset(state.spelled for state in TaskState)
+
+
+class _StopTimeoutBody(SpecStruct, frozen=True, kw_only=True, gc=False):
+    services: tuple[str, ...] = ()
+    seconds: int | None = None
 
 
 @ROUTES.add("GET", "/tasks", tokens="stack", dashboard="look", is_plain=True)
@@ -81,6 +91,29 @@ async def replace_task(api: RequestContext, request: ApiRequest) -> web.StreamRe
     """Restart one task: a new one takes its place."""
     text = request.parameter("id")
     await api.leased_store(request).update(lambda tx: restart_task(tx, text))
+    return empty_response(HTTPStatus.NO_CONTENT)
+
+
+@ROUTES.add("POST", "/stackyard/tasks/stop-timeout", audit=NOT_AUDITED, tokens="stack")
+async def change_stop_timeout(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Give the tasks of ``Services`` so many ``Seconds`` if they are stopped within a minute.
+
+    Without ``Seconds`` they get their stop grace period back. Services are named by their IDs, as
+    they may have been removed while their tasks still run.
+    """
+    store = api.store
+    wanted = decode_body(await request.body(), _StopTimeoutBody)
+    seconds = wanted.seconds
+    visible = api.state
+    ids = [
+        one for one in map(ServiceId, sorted({*wanted.services})) if visible.tasks_of_service(one)
+    ]
+    if seconds is None:
+        await store.update(lambda tx: clear_stop_timeout(tx, ids))
+    elif 0 <= seconds <= LONGEST_S:
+        await store.update(lambda tx: set_stop_timeout(tx, ids, seconds))
+    else:
+        raise InvalidArgument(f"Seconds: {seconds} is not between 0 and {LONGEST_S}")
     return empty_response(HTTPStatus.NO_CONTENT)
 
 

@@ -15,7 +15,7 @@ from cluster.features.registry.storage.image_store import ImageStore
 from cluster.features.registry.storage.replication import ImageReplication
 from cluster.metrics import of_managers
 from cluster.metrics.page import MetricsPage
-from cluster.model.node_images import ImagesOrder, ImagesReport
+from cluster.model.node_images import REMOVES_IMAGES, ImagesOrder, ImagesReport
 from cluster.rpc import methods
 
 
@@ -51,6 +51,7 @@ def _on_node(node: NodeContext) -> None:
 
     node.executor.parts.images.pushed.provide(registry)
     node.executor.parts.fills.blobs.provide(blobs)
+    node.capabilities.append(REMOVES_IMAGES)
     node.servers.append(registry.serving)
     node.queries.handle(ImagesOrder, respond, methods.REPORT_IMAGES)
 

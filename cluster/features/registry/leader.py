@@ -3,10 +3,12 @@
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from cluster.dispatcher.dispatcher import Dispatcher
 from cluster.dispatcher.node_queries import why_missing
 from cluster.model.ids import NewId
-from cluster.model.node_images import ImagesOnNode, ImagesOrder, ImagesReport
+from cluster.model.node_images import REMOVES_IMAGES, ImagesOnNode, ImagesOrder, ImagesReport
 from cluster.store.transaction import ClusterStore
 
 IMAGES_TIMEOUT_S: Final = 15.0
@@ -32,11 +34,25 @@ class NodeImages(NamedTuple):
                 these it has and does not use otherwise.
             prune: remove what can be pulled again.
         """
-        nodes = tuple(self.store.view().nodes)
         order = ImagesOrder(
             id=self.new_id(), used=tuple(sorted(used)), spare=tuple(sorted(spare)), prune=prune
         )
-        timeout_s = PRUNE_TIMEOUT_S if prune else IMAGES_TIMEOUT_S
+        return await self._ask_all(order, PRUNE_TIMEOUT_S if prune else IMAGES_TIMEOUT_S)
+
+    async def remove(self, images: Iterable[str], used: Iterable[str]) -> list[ImagesOnNode]:
+        """Have each node remove these images, unless they are `used` or exist only there."""
+        order = ImagesOrder(
+            id=self.new_id(), used=tuple(sorted(used)), remove=tuple(sorted(images))
+        )
+        older = {node.id for node in self.store.view().nodes if not node.supports(REMOVES_IMAGES)}
+        ignored = ImagesReport(
+            error="its stackd is too old; 'stack image prune' removes them later"
+        )
+        answers = await self._ask_all(order, PRUNE_TIMEOUT_S)
+        return [replace(one, answer=ignored) if one.node_id in older else one for one in answers]
+
+    async def _ask_all(self, order: ImagesOrder, timeout_s: float) -> tuple[ImagesOnNode, ...]:
+        nodes = tuple(self.store.view().nodes)
         responses = await self.dispatcher.queries.run(
             {node.id: order for node in nodes}, ImagesReport, timeout_s=timeout_s
         )

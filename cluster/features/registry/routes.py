@@ -29,6 +29,7 @@ from cluster.commands.stack_revisions import check_stack_name
 from cluster.commands.token_scope import denied
 from cluster.errors import ClusterError, InvalidArgument
 from cluster.features.registry.leader import NodeImages
+from cluster.features.registry.removal import plan_removal
 from cluster.features.registry.storage.replication import ImageReplication, used_images
 from cluster.log import log
 from cluster.model.audit import AuditedChange
@@ -51,6 +52,11 @@ _JUST_PUSHED_NS: Final = 600 * SECOND_NS
 class _PushBody(SpecStruct, frozen=True, kw_only=True, gc=False):
     name: str = ""
     digest: str = ""
+
+
+class _RemovalBody(SpecStruct, frozen=True, kw_only=True, gc=False):
+    stack: str = ""
+    images: tuple[str, ...] = ()
 
 
 @ROUTES.add("GET", "/stackyard/images", dashboard="look", is_plain=True)
@@ -198,6 +204,36 @@ async def prune(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
         {
             "Removed": [_image_json(image) for image in removed],
             "FreedBytes": freed,
+            "Nodes": [_node_json(node) for node in nodes],
+        }
+    )
+
+
+@ROUTES.add("POST", "/stackyard/images/remove", audit="image remove")
+async def remove(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Remove the ``Images`` of a ``Stack`` from managers and engines, also those of its revisions.
+
+    ``Kept`` names the images that stay, because a service or another stack uses them.
+    """
+    store = api.store
+    wanted = decode_body(await request.body(), _RemovalBody)
+    if not wanted.images:
+        return json_response({"Removed": [], "Kept": [], "Nodes": []})
+    images = api.node.part(ImageReplication)
+    await api.node.ensure_current()
+    plan = plan_removal(store.view(), images.images, wanted.stack, wanted.images)
+    await api.run_to_completion(images.remove(plan.records))
+    if plan.records:
+        names = [image.name for image in plan.records]
+        author = api.author
+        action = api.action
+        await store.update(lambda tx: record_removed_images(tx, author, action, names))
+    queries = api.node.leading_part(NodeImages)
+    nodes = await api.run_to_completion(queries.remove(plan.of_nodes, plan.used))
+    return json_response(
+        {
+            "Removed": [_image_json(image) for image in plan.records],
+            "Kept": plan.kept,
             "Nodes": [_node_json(node) for node in nodes],
         }
     )

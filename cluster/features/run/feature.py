@@ -5,7 +5,7 @@ from typing import Final
 from cluster.features.interface import Feature, ManagerContext, NodeContext
 from cluster.features.run import routes, rules
 from cluster.features.run.leader import RunLeases
-from cluster.model.task import ONE_OFF
+from cluster.model.task import ONE_OFF, RUN_OPTIONS
 
 
 def _on_manager(manager: ManagerContext) -> None:
@@ -13,6 +13,7 @@ def _on_manager(manager: ManagerContext) -> None:
 
 
 def _on_node(node: NodeContext) -> None:
+    node.capabilities.append(RUN_OPTIONS)
     if "exec" not in node.forbidden:
         node.capabilities.append(ONE_OFF)
 

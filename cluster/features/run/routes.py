@@ -19,7 +19,7 @@ from cluster.api.routing import NOT_AUDITED, Routes
 from cluster.commands.token_scope import denied
 from cluster.errors import InvalidArgument, NotFound
 from cluster.features.run.leader import RunLeases
-from cluster.features.run.rules import create_run, end_runs, start_run
+from cluster.features.run.rules import RunOptions, create_run, end_runs, start_run
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
 from cluster.task_group import wait_at_most
@@ -34,11 +34,16 @@ async def make_run(api: RequestContext, request: ApiRequest) -> web.StreamRespon
     """Create a one-off task from a deployment with one service; it needs no lock of the stack.
 
     With ``own-command`` it has the service's command. ``IsGuarded`` tells the client that the
-    managers keep such a task and the service apart.
+    managers keep such a task and the service apart. With ``ports`` it publishes the ports in the
+    spec, and ``name`` names it. ``HasOptions`` tells the client that these two are understood.
     """
     store = api.store
-    detach = strict_flag(request.query, "detach")
-    is_own = strict_flag(request.query, "own-command")
+    options = RunOptions(
+        is_detached=strict_flag(request.query, "detach"),
+        has_own_command=strict_flag(request.query, "own-command"),
+        has_ports=strict_flag(request.query, "ports"),
+        name=request.query.get("name", ""),
+    )
     _check_token(api)
     wanted = decode_deployment(await request.body(), request.version)
     if len(wanted.services) != 1:
@@ -46,10 +51,9 @@ async def make_run(api: RequestContext, request: ApiRequest) -> web.StreamRespon
     api.check_own("service", wanted.services[0].spec.name, wanted.services[0].spec.labels)
     for network in wanted.networks:
         await check_network(api, network)
-    task = await store.update(
-        lambda tx: create_run(tx, wanted, api.new_id, is_detached=detach, has_own_command=is_own)
-    )
-    return json_response({"ID": task.id, "IsGuarded": True}, status=HTTPStatus.CREATED)
+    task = await store.update(lambda tx: create_run(tx, wanted, api.new_id, options))
+    created = {"ID": task.id, "IsGuarded": True, "HasOptions": True}
+    return json_response(created, status=HTTPStatus.CREATED)
 
 
 @ROUTES.add("POST", "/stackyard/runs/{id}", audit=NOT_AUDITED, tokens="stack")

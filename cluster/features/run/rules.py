@@ -4,6 +4,7 @@ A one-off task is a *run*. Its *origin* is the deployed service whose settings i
 one.
 """
 
+import re
 from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final, NamedTuple
@@ -16,7 +17,8 @@ from cluster.commands.service_validation import validate_service_spec
 from cluster.commands.stack_revisions import has_services
 from cluster.commands.stacks import Deployment, create_objects, with_file_ids
 from cluster.commands.token_scope import registry_of
-from cluster.errors import ClusterError, FailedPrecondition
+from cluster.errors import AlreadyExists, ClusterError, FailedPrecondition, InvalidArgument
+from cluster.features.run import ports
 from cluster.locality.runs import tasks_at_work, why_not_beside
 from cluster.locality.storage import has_storage_of_slots, storage_map, uses_of
 from cluster.model.container import HealthCheck, Mount
@@ -26,8 +28,9 @@ from cluster.model.placement import Placement
 from cluster.model.registry_login import RegistryAuth
 from cluster.model.service import RestartPolicy, Service, ServiceSpec, TaskSpec
 from cluster.model.stack import stack_of
-from cluster.model.task import ONE_OFF, OneOff, Task
+from cluster.model.task import ONE_OFF, RUN_OPTIONS, OneOff, Task
 from cluster.model.task_state import TaskState
+from cluster.model.units import QUOTED_CHARACTERS
 from cluster.model.volume_mounts import is_single
 from cluster.orchestrator.slot_reconciler import new_task
 from cluster.orchestrator.slots import with_desired_state
@@ -39,6 +42,20 @@ from stack.engine_api.well_known import EXTENSION_LABEL
 
 LEASE_S: Final = 30.0  # a task ends when its client has been silent for so long
 _PROXY_LABELS: Final = ("traefik.", "caddy")  # with these, a proxy would send requests to the task
+_NAME: Final = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{1,62}")  # fits both the engine and DNS
+
+
+class RunOptions(NamedTuple):
+    """The choices of a user that a service's spec cannot express.
+
+    `has_own_command` means that the user has named no command. The task then counts as having the
+    service's command, even if the deployed service has another one or does not exist yet.
+    """
+
+    is_detached: bool = False
+    has_own_command: bool = False
+    has_ports: bool = False
+    name: str = ""
 
 
 class _Place(NamedTuple):
@@ -49,23 +66,17 @@ class _Place(NamedTuple):
     node_id: NodeId
 
 
-def create_run(
-    tx: Transaction,
-    wanted: Deployment,
-    new_id: NewId,
-    *,
-    is_detached: bool,
-    has_own_command: bool = False,
-) -> Task:
+def create_run(tx: Transaction, wanted: Deployment, new_id: NewId, options: RunOptions) -> Task:
     """Create a task that waits for `start_run`, and the objects that come with its one service.
 
-    The task is refused whenever that service would be. `has_own_command` means that the user has
-    named no command. The task then counts as having the service's command, even if the deployed
-    service has another one or does not exist yet.
+    The task is refused whenever that service would be.
 
     Raises:
+        AlreadyExists: its name is taken.
+        InvalidArgument: its name is invalid, or a service has one of its ports.
         FailedPrecondition: it has the command of a service that runs on the same data.
     """
+    _check_options(tx.state, options)
     [sent] = wanted.services
     task_id = new_id()
     stack = stack_of(sent.spec.labels)
@@ -74,20 +85,29 @@ def create_run(
         origin = None
     made = create_objects(tx, stack, wanted, new_id)
     spec = _for_one_run(with_file_ids(tx.state, sent.spec), origin.id if origin else task_id)
+    stands_in_for = ServiceId("")
+    if options.has_ports:
+        if origin is not None and ports.can_stand_in(tx.state, sent.spec, origin):
+            stands_in_for = origin.id
+        spec = ports.with_ports_of(spec, sent.spec, stands_in=bool(stands_in_for))
     spec = validate_service_spec(tx.state, spec, origin.spec if origin else None, must_start=True)
     tx.admit(spec)
     version = origin.spec_version if origin and sent.service_id else tx.revision
     service = Service(id=ServiceId(task_id), meta=Meta(), spec=spec, spec_version=version)
+    if options.has_ports and not stands_in_for:
+        ports.check_free(tx.state, service, origin)
     # This task may use what other runs have made, so that must stay until it has ended too.
     shared = _made_by_runs(tx.state, stack)
     one_off = OneOff(
         auth=sent.auth or _stored_login(tx.state, spec),
         made=tuple(sorted({*made.networks, *made.secrets, *made.configs, *shared})),
-        is_detached=is_detached,
+        is_detached=options.is_detached,
         ends_with_stack=has_services(tx.state, stack),
-        is_sole_writer=_is_sole_writer(spec, origin, has_own_command=has_own_command),
+        is_sole_writer=_is_sole_writer(spec, origin, has_own_command=options.has_own_command),
         shares_paths=origin is not None and origin.shares_paths,
         has_service=origin is not None,
+        name=options.name,
+        stands_in_for=stands_in_for,
     )
     task = new_task(service, 1, task_id, now=tx.now, desired_state=TaskState.READY)
     if origin is not None:
@@ -127,6 +147,10 @@ def is_due(state: ClusterState, task: Task, silent_s: float) -> bool:
         return True
     if any(attachment.network_id not in state.networks for attachment in task.networks):
         return True
+    if task.one_off.stands_in_for:
+        origin = state.service(task.one_off.stands_in_for)
+        if origin is None or not ports.is_idle(state, origin):
+            return True  # else it would get a share of the service's requests, or none at all
     node = state.node(task.node_id)
     return node is not None and node.spec.availability == "drain"
 
@@ -143,6 +167,35 @@ def end_runs(tx: Transaction, task_ids: Iterable[str]) -> None:
         for object_id in sorted(set(task.one_off.made) - still_needed):
             with suppress(ClusterError):  # it is gone, or a deployment has taken it over
                 _remove_object(tx, object_id)
+
+
+def _check_options(state: ClusterState, options: RunOptions) -> None:
+    """Refuse a name that is invalid or taken, and options that an older stackd would ignore."""
+    name = options.name
+    if not name and not options.has_ports:
+        return
+    for node in state.nodes:
+        may_name_it = bool(name) and node.supports(ONE_OFF) and node.status.state != "down"
+        is_involved = node.role == "manager" or may_name_it
+        if is_involved and node.description and not node.supports(RUN_OPTIONS):
+            raise FailedPrecondition(
+                f"stackd on {node.shown_name} is too old for --name, --publish and"
+                " --service-ports: run 'stack cluster upgrade'"
+            ).naming_no_others()
+    if not name:
+        return
+    if not _NAME.fullmatch(name):
+        raise InvalidArgument(
+            f"--name: {name[:QUOTED_CHARACTERS]!r} cannot name a container: use 2 to 63 letters,"
+            " digits, dots, hyphens and underscores, and begin with a letter or digit"
+        )
+    is_of_task = any(task.name == name for task in state.tasks if not _is_removed(task))
+    if is_of_task or state.service_by_name(name) is not None:
+        raise AlreadyExists(f"--name: {name} is in use by a task or service: choose another name")
+
+
+def _is_removed(task: Task) -> bool:
+    return task.desired_state is TaskState.REMOVE and task.status.state.is_terminal
 
 
 def _remove_object(tx: Transaction, object_id: str) -> None:

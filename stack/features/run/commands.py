@@ -5,7 +5,6 @@ not have. This module starts the task, and connects the terminal to it. The task
 the managers stop it unless this client keeps renewing that lease.
 """
 
-import shlex
 import threading
 import time
 from contextlib import suppress
@@ -14,7 +13,8 @@ from typing import Any, Final
 import click
 
 from stack.console.build_node import build_on_option
-from stack.console.command_context import if_unsupported, pairs, pass_client, print_warnings
+from stack.console.command_context import if_unsupported, pass_client, print_warnings
+from stack.console.compose_options import default_flag, pull_option
 from stack.console.container_terminal import Session, exit_code
 from stack.console.option_groups import repeated_option
 from stack.console.process_options import Process, process_options
@@ -23,10 +23,10 @@ from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.docker_phrases import NO_SUITABLE_NODE, NON_ZERO_EXIT
-from stack.engine_api.well_known import NO_ENTRYPOINT
 from stack.errors import EngineUnreachable, NotFound, StackError, Unavailable, Unschedulable
+from stack.features.run.container_options import ContainerOptions, container_options
+from stack.features.run.ports import open_ports
 from stack.features.run.request import run_request
-from stack.translate.braces import as_text
 
 _RUNS: Final = "/stackyard/runs"
 
@@ -55,10 +55,11 @@ _RETRIES: Final = 60
 @click.argument("service", metavar="SERVICE")
 @click.argument("command", nargs=-1, metavar="[COMMAND [ARG]...]")
 @process_options
-@click.option("--entrypoint", type=shlex.split, metavar="COMMAND", help="Replace the entrypoint.")
-@repeated_option("-l, --label KEY=VALUE", "Label the container. Repeatable.")
+@container_options
 @repeated_option("-v, --volume SOURCE:TARGET", "Add a mount, as in the file. Repeatable.")
-@click.option("--rm", is_flag=True, expose_value=False, help="Ignored: this is the default.")
+@default_flag("--rm", "this is the default")
+@pull_option
+@default_flag("--quiet-pull", "the node pulls the image without printing progress")
 @click.option("--no-deps", is_flag=True, help="Do not start the services that it depends on.")
 @click.option("--build", is_flag=True, help="Build the image first.")
 @build_on_option
@@ -69,35 +70,44 @@ def run(
     client: EngineClient,
     command: tuple[str, ...],
     process: Process,
-    entrypoint: list[str] | None,
-    label: tuple[str, ...],
+    options: ContainerOptions,
     **choice: Any,
 ) -> int:
     """Run a command in a new container of a service, on the node that has its data.
 
-    The container uses the deployed service's settings. With -c, -v or --build, or if SERVICE is not
-    deployed, it uses the compose file instead. 'stack run' exits with the command's exit code.
+    The container uses the deployed service's settings. With -c, -v, --build or --pull always, or
+    if SERVICE is not deployed, it uses the compose file instead. 'stack run' exits with the
+    command's exit code.
     """
-    labels = pairs("--label", label)
     request = run_request(client, **choice)
     spec = request["Services"][0]["Spec"]
     container = spec["TaskTemplate"]["ContainerSpec"]
-    has_own_command = not command and entrypoint is None
-    _apply_options(container, command, process, entrypoint, labels)
+    has_own_command = not command and options.entrypoint is None
+    options.apply(spec, command, process)
     with if_unsupported(StackError("the server cannot run this: see 'stack cluster upgrade'")):
-        query = {"detach": int(process.detach), "own-command": int(has_own_command)}
+        query = {
+            "detach": int(process.detach),
+            "own-command": int(has_own_command),
+            "ports": int(options.has_ports),
+            "name": options.name or None,
+        }
         created = client.request("POST", _RUNS, query, request)
     path = f"{_RUNS}/{created['ID']}"
     is_over = threading.Event()
     keeps_running = False
     threading.Thread(target=_renew, args=(client.another(), path, is_over), daemon=True).start()
     try:
+        if (options.name or options.has_ports) and not created.get("HasOptions"):
+            raise StackError(
+                "the managers are too old for --name, --publish and --service-ports:"
+                " run 'stack cluster upgrade'"
+            )
         if has_own_command and not created.get("IsGuarded"):
             _refuse_second_server(client, spec["Name"], container)
         task = _wait(client, path, "ready")
         if not process.detach:
-            return _attach_until_exit(client, path, task, has_terminal=process.has_terminal)
-        say(_wait(client, path, "running")["Name"])
+            return _attach_until_exit(client, path, task, spec, has_terminal=process.has_terminal)
+        say(_start(client, path, spec)["Name"])
         keeps_running = True
         return 0
     finally:
@@ -105,31 +115,6 @@ def run(
         if not keeps_running:
             with suppress(StackError), client.another() as fresh:  # else its lease runs out
                 fresh.request("DELETE", path)
-
-
-def _apply_options(
-    container: Json,
-    command: tuple[str, ...],
-    process: Process,
-    entrypoint: list[str] | None,
-    labels: dict[str, str],
-) -> None:
-    """Change the service's container spec as the command line asks."""
-    if entrypoint is not None:
-        container.update(Command=entrypoint or list(NO_ENTRYPOINT), Args=[])
-    # The managers fill in Go templates, but a value from the command line is meant literally.
-    escaped = map(as_text, process.variables)
-    variables = [*container.get("Env", ()), *escaped]
-    by_name = {variable.partition("=")[0]: variable for variable in variables}
-    given = {
-        "Args": command,
-        "User": process.user,
-        "Dir": process.workdir,
-        "Env": list(by_name.values()),
-    }
-    container.update({name: value for name, value in given.items() if value})
-    container.update(TTY=process.has_terminal, OpenStdin=not process.detach)
-    container.setdefault("Labels", {}).update(labels)
 
 
 def _refuse_second_server(client: EngineClient, name: str, container: Json) -> None:
@@ -152,12 +137,14 @@ def _refuse_second_server(client: EngineClient, name: str, container: Json) -> N
         )
 
 
-def _attach_until_exit(client: EngineClient, path: str, task: Json, *, has_terminal: bool) -> int:
+def _attach_until_exit(
+    client: EngineClient, path: str, task: Json, spec: Json, *, has_terminal: bool
+) -> int:
     """Attach before the start, so that no output is lost, and return the exit code."""
     container = task["Status"]["ContainerStatus"]["ContainerID"]
     containers = client.containers
     attached = containers.attach(container, has_input=True)
-    _wait(client, path, "running")
+    _start(client, path, spec)
     session = Session(containers, f"containers/{container}", has_terminal, passes_signals=True)
     if not session.converse(*attached):
         raise KeyboardInterrupt
@@ -168,6 +155,14 @@ def _attach_until_exit(client: EngineClient, path: str, task: Json, *, has_termi
     print_warnings([f"the connection to {task['Name']} was lost: waiting; Ctrl-C stops it"])
     code = _wait(client, path, "complete")["Status"]["ContainerStatus"]["ExitCode"]
     raise StackError(f"the command ended with exit code {code}, but input or output may be missing")
+
+
+def _start(client: EngineClient, path: str, spec: Json) -> Json:
+    """Start the task and return it; say on which node its ports are, which the user cannot know."""
+    task = _wait(client, path, "running")
+    for line in dict.fromkeys(open_ports(client, spec, task)):
+        say(line, err=True)
+    return task
 
 
 def _wait(client: EngineClient, path: str, until: str) -> Json:

@@ -16,15 +16,14 @@ from stack.console.project import ProjectOptions
 from stack.console.project_choice import root_option, stack_here
 from stack.console.service_names import find_service, namesakes, service_called
 from stack.deploy.image_digests import Distribution, image_of, pusher_lookup, registry_lookup
-from stack.deploy.stopping import start_spec
+from stack.deploy.pull_policy import Pull
+from stack.deploy.stopping import is_stopped, start_spec
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Service
 from stack.engine_api.extensions import dependencies_of
 from stack.engine_api.well_known import (
     IMAGE_LABEL,
     NAMESPACE_LABEL,
-    STOPPED_CONSTRAINT,
-    STOPPED_LABEL,
 )
 from stack.errors import UsageError
 
@@ -37,6 +36,7 @@ class ServiceOfFiles(NamedTuple):
     extra_mounts: tuple[str, ...]
     builds_image: bool
     sends_login: bool
+    pull: Pull
     deploys_dependencies: bool
     deployed: frozenset[str]  # the names of all services in the cluster
 
@@ -54,6 +54,7 @@ def run_request(
     volume: tuple[str, ...],
     build: bool,
     with_login: bool,
+    pull: Pull,
 ) -> Json:
     """Return the request for one service, and start the stopped services that it depends on."""
     services = client.services()
@@ -61,7 +62,7 @@ def run_request(
     with suppress(UsageError):
         stack = stack_here()
     specs = {one["Spec"]["Name"]: one["Spec"] for one in services}
-    needs_files = _names_files(project) or volume or build or with_login
+    needs_files = _names_files(project) or volume or build or with_login or pull == "always"
     found = None if needs_files else _deployed_service(client, services, service, stack)
     if found:
         start_spec(found["Spec"])
@@ -75,12 +76,13 @@ def run_request(
             extra_mounts=volume,
             builds_image=build,
             sends_login=with_login,
+            pull=pull,
             deploys_dependencies=not no_deps,
             deployed=frozenset(specs),
         )
         request = from_files(client, wanted)
     needed = dependencies_of(request["Services"][0]["Spec"]["Labels"]).keys() & specs.keys()
-    stopped = [name for name in needed if _is_stopped(specs[name])]
+    stopped = [name for name in needed if is_stopped(specs[name])]
     if stopped and not no_deps:
         invoke_command("start", names=stopped)
     return request
@@ -139,8 +141,3 @@ def _warn_of_newer_image(client: EngineClient, spec: Json) -> None:
     if isinstance(found, Distribution) and found.digest != digest and not found.keeps_running:
         advice = "add --build to run your present source, or deploy first"
         print_warnings([f"the command uses the deployed {image}, not the newer one: {advice}"])
-
-
-def _is_stopped(spec: Json) -> bool:
-    """Whether a spec has one of the marks that ``stack stop`` leaves."""
-    return STOPPED_LABEL in str(spec) or STOPPED_CONSTRAINT in str(spec)

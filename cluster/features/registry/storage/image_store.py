@@ -302,10 +302,16 @@ class ImageStore:
         now = self._clock.now()
         kept = [record for record in self._images.values() if record.is_kept]
         recent = {record.digest for record in kept if _spared_until(record, unused_for_ns) > now}
+        return await self.remove(
+            record for record in kept if record.digest not in used and record.digest not in recent
+        )
+
+    async def remove(self, records: Iterable[PushedImage]) -> list[PushedImage]:
+        """Mark images as removed, and return their new records."""
+        now = self._clock.now()
         removed = [
-            msgspec.structs.replace(record, removed_at=now)
-            for record in kept
-            if record.digest not in used and record.digest not in recent
+            msgspec.structs.replace(record, removed_at=max(now, record.pushed_at))
+            for record in records
         ]
         if removed:
             await self.merge(removed)

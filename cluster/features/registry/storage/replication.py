@@ -6,7 +6,7 @@ do not know these methods, and are passed over.
 """
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
+from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Sequence
 from contextlib import aclosing
 from typing import Final
 
@@ -192,6 +192,12 @@ class ImageReplication:
         if removed:
             await self._exchange_with_all()
         return tuple(removed), await self.files.sweep(min(unused_for_ns, UNFINISHED_FOR_NS))
+
+    async def remove(self, records: Iterable[PushedImage]) -> None:
+        """Remove images from all managers."""
+        if await self.files.remove(records):
+            await self._exchange_with_all()
+            await self.files.sweep()
 
     # -- between managers --------------------------------------------------------------------
 

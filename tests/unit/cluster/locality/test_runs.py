@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from cluster.commands.stacks import Deployment, WantedService
 from cluster.dispatcher.assignments import Assignments
 from cluster.errors import FailedPrecondition
-from cluster.features.run.rules import create_run, end_runs, start_run
+from cluster.features.run.rules import RunOptions, create_run, end_runs, start_run
 from cluster.features.volumes.paths import use_path
 from cluster.locality.runs import contested
 from cluster.model.container import Mount
@@ -37,7 +37,9 @@ def run(model: ReportingHosts, service: Service, *args: str) -> Task:
     made: list[Task] = []
     model.do(
         lambda tx: made.append(
-            create_run(tx, wanted, model.new_id, is_detached=True, has_own_command=not args)
+            create_run(
+                tx, wanted, model.new_id, RunOptions(is_detached=True, has_own_command=not args)
+            )
         )
     )
     model.do(lambda tx: start_run(tx, made[0].id))

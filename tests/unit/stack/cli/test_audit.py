@@ -83,7 +83,7 @@ def test_options_become_the_query(cli: Cli) -> None:
     cli("audit", "--limit", "0", "--since", "10m")
     assert set(cli.engine.log_queries[-1]) == {"since"}
     cli("audit", "--since", "yesterday", code=2)
-    assert "--since: invalid duration 'yesterday'" in cli.err
+    assert "--since: 'yesterday' is no time" in cli.err
 
 
 def test_docker_swarm_has_no_audit_log(cli: Cli) -> None:

@@ -100,7 +100,7 @@ def test_a_service_is_the_same_alone_as_in_the_whole_project(cli: Cli) -> None:
 def test_up_refuses_unknown_services_and_pruning_a_part(cli: Cli) -> None:
     cli(*UP, "wbe", code=1)
     assert "no such service: wbe; the project has web, db" in cli.err
-    cli(*UP, "--remove-orphans", "db", code=2)
+    cli(*UP, "--prune", "db", code=2)
     assert not specs(cli)
 
 

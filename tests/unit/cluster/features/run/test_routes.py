@@ -4,12 +4,17 @@ import asyncio
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from cluster.commands.token_quota import MOST_TASKS
 from cluster.features.run.leader import RunLeases
 from cluster.features.run.rules import LEASE_S
+from cluster.model.endpoint import PortConfig, ServiceEndpoint
+from cluster.model.task import ONE_OFF, RUN_OPTIONS
+from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.compat.memory_node import MemoryNode
+from tests.support.builders import make_node
 from tests.support.manual_clock import ManualClock
 from tests.unit.cluster.api.test_token_access import (
     SHOP,
@@ -85,3 +90,66 @@ async def test_the_leader_ends_a_run_whose_client_is_silent(
         clock.advance(LEASE_S + 1)
         assert [task.is_wanted for task in (await anext(aiter(feed))).state.tasks] == [False]
         watching.cancel()
+
+
+@pytest.fixture
+async def upgraded(api: Client, node: MemoryNode) -> None:
+    description = make_node("m", features=[RUN_OPTIONS]).description
+    [manager] = node.memory.view().nodes
+    await node.memory.update(lambda tx: tx.update(replace(manager, description=description)))
+
+
+def with_port(published: int, stack: str = "shop") -> dict[str, Any]:
+    request = run(stack)
+    port = {"TargetPort": 80, "PublishedPort": published}
+    request["Services"][0]["Spec"]["EndpointSpec"] = {"Ports": [port]}
+    return request
+
+
+@pytest.mark.usefixtures("upgraded")
+async def test_a_run_has_ports_only_if_it_asks_for_them(api: Client, node: MemoryNode) -> None:
+    for query, modes in (("", []), ("?ports=1", ["host"])):
+        _, made = await api("POST", RUNS + query, with_port(8080))
+        endpoint = node.memory.view().tasks.get(made["ID"]).endpoint_spec
+        assert [port.publish_mode for port in (endpoint.ports if endpoint else ())] == modes
+
+
+@pytest.mark.usefixtures("upgraded")
+async def test_a_token_gets_no_port_or_name_that_its_services_could_not_have(
+    api: Client, node: MemoryNode
+) -> None:
+    def publish(tx: Transaction) -> None:
+        other = tx.state.service_by_name("other_web")
+        port = PortConfig(
+            protocol="tcp", target_port=80, published_port=8080, publish_mode="ingress"
+        )
+        tx.update(replace(other, endpoint=ServiceEndpoint(ports=(port,))))
+
+    await node.memory.update(publish)
+    api.token = await api.create_token(Allow=["exec"])
+    status, said = await api("POST", f"{RUNS}?ports=1", with_port(22))
+    assert (status, "--allow ports" in said["message"]) == (403, True)
+    status, said = await api("POST", f"{RUNS}?ports=1", with_port(8080))
+    assert (status, "other_web" in said["message"]) == (400, False)
+    status, said = await api("POST", f"{RUNS}?name=db", run())
+    assert (status, "begin with shop_" in said["message"]) == (403, True)
+    assert (await api("POST", f"{RUNS}?ports=1&name=shop_debug", with_port(8081)))[0] == 201
+
+
+@pytest.mark.usefixtures("upgraded")
+@pytest.mark.parametrize(
+    ("name", "status"), [("a", 400), ("-a", 400), ("a%20b", 400), ("shop_web", 409), ("one", 409)]
+)
+async def test_a_name_is_valid_and_free(api: Client, name: str, status: int) -> None:
+    await api("POST", f"{RUNS}?name=one", run())
+    assert (await api("GET", "/tasks/one"))[1]["Name"] == "one"
+    assert (await api("POST", f"{RUNS}?name={name}", run()))[0] == status
+
+
+@pytest.mark.usefixtures("upgraded")
+async def test_a_name_is_refused_while_a_node_would_ignore_it(
+    api: Client, node: MemoryNode
+) -> None:
+    await node.memory.update(lambda tx: tx.create(make_node("old", features=[ONE_OFF])))
+    _, said = await api("POST", f"{RUNS}?name=one", run())
+    assert "stackd on old is too old for --name" in said["message"]

@@ -1,0 +1,71 @@
+"""Describes tasks in Compose's terms, for ``stack ps --status`` and ``--services``.
+
+Compose has one container for each replica, and no history. So a task that has been replaced has no
+state here, and a service that ``stack stop`` has stopped counts as exited.
+"""
+
+from collections.abc import Collection, Iterable, Iterator
+from typing import Final
+
+from stack.deploy.progress import has_ended
+from stack.deploy.stopping import is_stopped
+from stack.engine.payloads import Service, Task
+from stack.errors import UsageError
+
+STATES: Final = ("created", "dead", "exited", "paused", "removing", "restarting", "running")
+
+ALIVE: Final = ("restarting", "running")
+"""The states that Compose lists without --all."""
+
+
+def checked_states(states: Collection[str]) -> Collection[str]:
+    """Return the values of ``--filter status=`` if all are states of containers."""
+    for state in states:
+        if state not in STATES:
+            raise UsageError(f"--filter: status={state} is not one of {', '.join(STATES)}")
+    return states
+
+
+def tasks_in(states: Collection[str], tasks: Iterable[Task]) -> list[Task]:
+    """Return the tasks that have one of the states and have not been replaced."""
+    return [task for task, state in _with_states(tasks) if state in states]
+
+
+def services_in(
+    states: Collection[str], services: Iterable[Service], tasks: Iterable[Task]
+) -> list[Service]:
+    """Return the services that have a container in one of the states."""
+    ids = {task["ServiceID"] for task in tasks_in(states, tasks)}
+    return [
+        service
+        for service in services
+        if service["ID"] in ids or ("exited" in states and is_stopped(service["Spec"]))
+    ]
+
+
+def _with_states(tasks: Iterable[Task]) -> Iterator[tuple[Task, str]]:
+    """Yield the live tasks, and the last task of each replica that has none, with their states."""
+    by_replica: dict[tuple[str, object], list[Task]] = {}
+    for task in tasks:
+        replica = (task["ServiceID"], task.get("Slot") or task.get("NodeID"))
+        by_replica.setdefault(replica, []).append(task)
+    for history in by_replica.values():
+        ended = sorted(filter(has_ended, history), key=lambda one: one.get("CreatedAt", ""))
+        live = [task for task in history if not has_ended(task)]
+        has_exited = bool(ended) and ended[-1]["Status"]["State"] != "shutdown"
+        for task in live or ended[-1:]:
+            yield task, _state(task, follows_exit=has_exited)
+
+
+def _state(task: Task, *, follows_exit: bool) -> str:
+    state = task["Status"]["State"]
+    if state in ("rejected", "orphaned"):
+        return "dead"
+    if has_ended(task):
+        return "exited"
+    if task.get("DesiredState") == "remove":
+        return "removing"
+    has_container_up = bool((task["Status"].get("ContainerStatus") or {}).get("PID"))
+    if state == "running" or has_container_up:  # a task is starting until it is healthy
+        return "running"
+    return "restarting" if follows_exit else "created"

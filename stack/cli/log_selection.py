@@ -1,0 +1,35 @@
+"""Selects the lines of a log for ``--index`` and ``--until``, which the API has no queries for."""
+
+import functools
+from collections.abc import Callable, Iterable, Iterator
+from datetime import datetime
+
+from stack.engine.client import EngineClient
+from stack.engine.log_lines import LogLine
+from stack.errors import NotFound
+
+Batches = Iterable[list[LogLine]]
+
+
+def of_replica(client: EngineClient, log: Batches, index: int) -> Iterator[list[LogLine]]:
+    """Keep the lines of the present and former tasks of one replica."""
+
+    @functools.cache
+    def is_of_replica(task_id: str) -> bool:
+        try:
+            return client.task(task_id).get("Slot") == index
+        except NotFound:  # it has just left the history
+            return False
+
+    return _kept(log, lambda line: is_of_replica(line.task_id))
+
+
+def before(log: Batches, until_s: float) -> Iterator[list[LogLine]]:
+    """Keep the lines up to a Unix time; they must have been read with timestamps."""
+    return _kept(log, lambda line: datetime.fromisoformat(line.timestamp).timestamp() <= until_s)
+
+
+def _kept(log: Batches, is_wanted: Callable[[LogLine], bool]) -> Iterator[list[LogLine]]:
+    for batch in log:
+        if lines := list(filter(is_wanted, batch)):
+            yield lines

@@ -1,0 +1,80 @@
+"""Removes the images of a project from the managers and the nodes, for ``stack down --rmi``."""
+
+from collections.abc import Collection, Iterable, Sequence
+from contextlib import suppress
+from typing import Final
+
+from stack.compose.resolve import Options, resolve
+from stack.console.command_context import if_unsupported, print_warnings
+from stack.console.project_choice import chosen_source, command_here
+from stack.console.terminal import say
+from stack.engine.client import EngineClient
+from stack.engine.payloads import Json, Service
+from stack.engine_api.well_known import IMAGE_LABEL
+from stack.errors import EngineError, NoComposeFile, StackError
+from stack.translate.object_names import scoped
+
+_PATH: Final = "/stackyard/images/remove"
+
+
+def images_to_remove(
+    stack: str, deployed: Iterable[Service], named: Collection[str], *, is_all: bool
+) -> list[str]:
+    """Return the images of the services with these full names, or of the whole project.
+
+    Unless `is_all`, only those count that have the name which a service without ``image`` gets.
+    """
+    images = {(one["Spec"]["Name"], one["Spec"]["Labels"].get(IMAGE_LABEL, "")) for one in deployed}
+    with suppress(NoComposeFile):  # the stack was named with -p
+        services = resolve(chosen_source(), Options(stack)).root.below("services")
+        for key in services.entries:
+            image = services.below(key).text_at("image") or _default_name(stack, key)
+            images.add((scoped(stack, key), image))
+    chosen = set()
+    for service, image in images:
+        is_local = image == _default_name(stack, service.removeprefix(f"{stack}_"))
+        if image and (is_all or is_local) and (service in named or not named):
+            chosen.add(image)
+    return sorted(chosen)
+
+
+def check_removable(client: EngineClient, stack: str) -> None:
+    """Refuse before any service is removed if the images would be refused afterwards."""
+    try:
+        _request(client, stack, ())
+    except EngineError as error:
+        error.add_note("nothing was removed; leave out --rmi")
+        raise
+
+
+def remove_images(client: EngineClient, stack: str, images: Sequence[str]) -> None:
+    """Remove images that the stack no longer runs, and say what was removed and what was kept."""
+    result = _request(client, stack, images)
+    for pushed in result["Removed"]:
+        say(f"Removed image {pushed['Name']}")
+    for node in result["Nodes"]:
+        for name in node["Removed"]:
+            say(f"Removed image {name} from {node['Node']}")
+    for name in result["Kept"]:
+        say(f"Image {name} stays, as another service or stack uses it", err=True)
+    if result["Removed"]:
+        say(
+            "A rollback cannot bring back images that were built or pushed;"
+            f" '{command_here('up', '-d')}' builds what is missing.",
+            err=True,
+        )
+    failed = (node for node in result["Nodes"] if node["Error"])
+    print_warnings(f"{node['Node']} keeps its images: {node['Error']}" for node in failed)
+
+
+def _request(client: EngineClient, stack: str, images: Sequence[str]) -> Json:
+    unsupported = StackError(
+        "this server does not support --rmi, so nothing was removed: leave it out, or run"
+        " 'stack cluster upgrade'"
+    )
+    with if_unsupported(unsupported):
+        return dict(client.request("POST", _PATH, None, {"Stack": stack, "Images": images}))
+
+
+def _default_name(stack: str, service: str) -> str:
+    return f"{stack}-{service}".lower()
