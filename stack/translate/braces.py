@@ -98,7 +98,8 @@ def _is_computed(value: str) -> bool:
     from stack.engine_api.go_template.parser import parse
     from stack.engine_api.go_template.values import TemplateError
 
-    functions = {**BUILTINS, "join": (str, 1, ANY)}
+    functions = dict(BUILTINS)
+    functions["join"] = (str, 1, ANY)  # which Swarm adds; it is not called here
     try:
         parse(value, functions)
         words = list(tokens(value))

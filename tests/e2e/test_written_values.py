@@ -3,12 +3,14 @@
 import json
 import tempfile
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlencode
 
 import pytest
 
+from stack.engine_api.well_known import NO_ENTRYPOINT
 from tests.support.deploying_machines import Machine, compose_host, laptop
 from tests.support.small_image import busybox_archive
 from tools.lab.cluster import HOSTS, Cluster
@@ -75,12 +77,23 @@ def test_entrypoints_commands_and_braces_are_those_of_compose(machine: Machine) 
 
     run = ("run", "--entrypoint", "", "-e", "A={{.Task.Slot}}", "kept", "sh", "-c", "echo $A")
     assert machine.run(directory, "stack", *run).stdout.splitlines()[-1] == "{{.Task.Slot}}"
-    imported = machine.cluster.stack("import", "values").stdout
-    assert "Hello {{ .Name }}" in imported
-    (directory / "compose.yaml").write_text(imported)
-    compared = machine.run(directory, "stack", "diff", "--resolve-image", "never")
+    imported = machine.directory / "imported"
+    machine.cluster.stack("import", "values", "-o", str(imported))
+    assert "Hello {{ .Name }}" in (imported / "docker-compose.yml").read_text()
+    compared = machine.run(imported, "stack", "diff", "--resolve-image", "never")
     assert "TaskTemplate" not in compared.stdout, compared.stdout
     assert compared.returncode in {0, 10}, compared.stdout
+
+
+def test_the_engine_clears_the_entrypoint_for_what_an_older_node_passes_on(
+    machine: Machine,
+) -> None:
+    engine = partial(machine.cluster.lab.engine, 2)
+    request = {"Image": IMAGE, "Entrypoint": NO_ENTRYPOINT, "Cmd": ["sleep", "1"]}
+    container = f"/containers/{engine('POST', '/containers/create', request)['Id']}"
+    program = engine("GET", f"{container}/json")["Path"]
+    engine("DELETE", container)
+    assert program == "sleep"
 
 
 @pytest.mark.parametrize(
