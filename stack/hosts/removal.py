@@ -230,7 +230,8 @@ class Removal:
             node = self._nodes[host]
             if move:
                 for name in _data_of(client, node):
-                    move(client, name, node["ID"])
+                    if name in _data_of(client, node):  # it may have followed an earlier move
+                        move(client, name, node["ID"])
             change_spec(client, node["ID"], {}, Availability="drain")
             if node["Status"]["State"] == "ready":
                 wait_until_empty(client, [node], timeout_s=self._timeout_s, report=host.say)
