@@ -167,9 +167,13 @@ class _Cluster:
     def client(self) -> EngineClient | None:
         return self._client
 
+    def is_known(self) -> bool:
+        return self._unknown_manager is None
+
     def add(self, destination: Destination, *, as_manager: bool) -> None:
         addresses = {destination: self.addresses.get(destination, "")}
-        request = adding.Request(addresses, 1 if as_manager else None, True, self.timeout_s)  # noqa: FBT003
+        managers = 1 if as_manager else None
+        request = adding.Request(addresses, managers, encrypt=True, timeout_s=self.timeout_s)
         known = None if destination == self._unknown_manager else self._client
         with Packages(self.packages) as brought:
             addition = adding.Addition(
@@ -184,13 +188,19 @@ class _Cluster:
         client = self._client
         assert client is not None
         is_remembered = client.endpoint.url == own_cluster(os.environ)
-        follows = is_remembered or self._unknown_manager is not None
+
+        def go_on_with(manager: Destination | None) -> None:
+            if is_remembered or not self.is_known():
+                remember_manager(manager)
+            if manager is not None:
+                self._client = self.ctx.with_resource(EngineClient(manager.endpoint))
+
         with Removal(self.fleet, client, [str(destination)], self.timeout_s) as removal:
             removal.report_data()
             removal.run(
                 "move",
                 lambda api, name, node: move_volume(api, name, source=node, no_mirror=False),
-                remember_manager if follows else lambda _: None,
+                go_on_with,
             )
             raise_failures(self.fleet, removal.hosts)
 

@@ -255,7 +255,10 @@ def _move_volumes_away(client: EngineClient, nodes: list[Node], *, no_mirror: bo
         for one in nodes:  # all first: no volume may move to a node that is drained next
             _update_node(client, one["ID"], {}, Availability="pause")
         for volume in _data_on(client, nodes).volumes:
-            move_volume(client, volume["Name"], source=volume["NodeID"], no_mirror=no_mirror)
+            name = volume["Name"]
+            # It may have followed an earlier move.
+            if any(one["Name"] == name for one in _data_on(client, nodes).volumes):
+                move_volume(client, name, source=volume["NodeID"], no_mirror=no_mirror)
     except BaseException:  # also Ctrl-C: services stopped for a move continue where they were
         for one in nodes:
             before = one["Spec"].get("Availability") or "active"

@@ -5,7 +5,6 @@ The other volume is then empty. No container may run with either of them.
 """
 
 import contextlib
-import os
 import tempfile
 from collections.abc import Iterable
 from pathlib import Path
@@ -13,7 +12,7 @@ from pathlib import Path
 from stack.console.command_context import print_warnings
 from stack.engine.connection import Connection
 from stack.engine_api.anonymous_volumes import anonymous_labels
-from stack.errors import EngineError, NotFound, StackError
+from stack.errors import EngineError, NotFound
 from stack.features.migrate.plan import AnonymousVolume
 from stack.features.migrate.record import Record, sync_directory
 
@@ -24,17 +23,14 @@ def hand_over(engine: Connection, record: Record) -> None:
         old = directory_of(engine, volume.old)
         if old is not None and has_files(old):
             labels = anonymous_labels(record.project, volume.service, volume.slot, volume.target)
-            body = {"Name": volume.new, "Labels": labels}
-            _move(old, Path(engine.request("POST", "/volumes/create", body=body)["Mountpoint"]))
+            _move(old, _ensure_volume(engine, volume.new, labels))
 
 
 def take_back(engine: Connection, volumes: Iterable[AnonymousVolume]) -> None:
     """Move the data back to Compose's volumes. Files that these have got meanwhile are kept."""
     for volume in volumes:
-        old = directory_of(engine, volume.old)
+        old = _ensure_volume(engine, volume.old, {})  # it may have been pruned
         new = directory_of(engine, volume.new)
-        if old is None:
-            raise StackError(f"volume {volume.old} is gone, so the data stays in {volume.new}")
         if new is not None and has_files(new):
             if has_files(old):
                 aside = Path(tempfile.mkdtemp(prefix="replaced-", dir=old.parent))
@@ -63,7 +59,13 @@ def directory_of(engine: Connection, volume: str) -> Path | None:
 
 def has_files(directory: Path) -> bool:
     """Whether a directory exists and is not empty."""
-    return directory.is_dir() and bool(os.listdir(directory))  # noqa: PTH208
+    return directory.is_dir() and any(directory.iterdir())
+
+
+def _ensure_volume(engine: Connection, name: str, labels: dict[str, str]) -> Path:
+    """Create a volume unless it exists, and return the directory with its files."""
+    body = {"Name": name, "Labels": labels}
+    return Path(engine.request("POST", "/volumes/create", body=body)["Mountpoint"])
 
 
 def _move(source: Path, target: Path) -> None:

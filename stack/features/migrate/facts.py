@@ -13,7 +13,7 @@ class PathFacts(msgspec.Struct, frozen=True, kw_only=True):
     """A mounted path of the project on the server.
 
     An "empty" path is missing, or a directory without files. `is_tracked` says that git tracks all
-    its files. `changed_at` is a time in UTC, such as "2026-12-30T05:00:00".
+    its files as they are. `changed_at` is a time in UTC, such as "2026-12-30T05:00:00".
     """
 
     kind: Literal["empty", "directory", "text", "binary", "special"]

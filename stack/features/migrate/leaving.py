@@ -1,11 +1,14 @@
 """Checks and prepares ``stack migrate --leave``; `stack.hosts.removal` then empties the server."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
+from stack.check.kept_storage import suits
 from stack.deploy.poller import Poller
 from stack.engine.client import EngineClient
-from stack.engine.payloads import Node, node_name
+from stack.engine.payloads import Json, Node, node_name
 from stack.errors import StackError
+from stack.features.migrate.containers import PROJECT_LABEL
+from stack.features.volumes.transfers import move_volume
 from stack.hosts.destination import Destination, remembered_destination
 
 
@@ -13,7 +16,7 @@ def check_can_leave(client: EngineClient, node: Node) -> None:
     """Refuse if services could not run without a node.
 
     Raises:
-        StackError: no other node takes tasks, or the node has data that cannot be moved.
+        StackError: some service fits no other node, or has data that cannot be moved.
     """
     name = node_name(node)
     if not _other_nodes(client.nodes(), node):
@@ -27,8 +30,22 @@ def check_can_leave(client: EngineClient, node: Node) -> None:
         for one in paths
         if one["Services"]
     ]
+    lines += _stranded_services(client, node)
     if lines:
-        raise StackError("\n".join(lines))
+        raise StackError("\n".join([*lines, "nothing was changed"]))
+
+
+def move_idle_volumes(client: EngineClient, node: Node, project: str) -> None:
+    """Move the project's volumes that no service uses, such as those of a stopped service.
+
+    Otherwise that service would start with an empty volume when it is deployed.
+    """
+    for one in client.volumes()["Volumes"]:
+        is_of_project = (one.get("Labels") or {}).get(PROJECT_LABEL) == project
+        is_local = one.get("Driver") == "local" and not (one.get("Options") or {}).get("device")
+        is_idle = one["NodeID"] == node["ID"] and one["Use"] == "own" and not one["Services"]
+        if is_of_project and is_local and is_idle:
+            move_volume(client, one["Name"], source=node["ID"], no_mirror=False)
 
 
 def successor_of(client: EngineClient, node: Node) -> Destination | None:
@@ -58,6 +75,40 @@ def wait_for_images(client: EngineClient, successor: Destination, timeout_s: flo
 
         late = StackError(f"{successor} is still copying the images: run the command again")
         Poller().wait_until(has_all, lambda: late, timeout_s)
+
+
+def _stranded_services(client: EngineClient, node: Node) -> Iterator[str]:
+    """Yield a line for each service that runs on a node, and that no other node could run."""
+    others = _other_nodes(client.nodes(), node)
+    tasks = client.tasks({"node": node["ID"], "desired-state": "running"})
+    running = {task.get("ServiceID") for task in tasks}
+    for service in client.services():
+        spec = service["Spec"]
+        if service["ID"] not in running or "Replicated" not in spec["Mode"]:
+            continue
+        placement = spec["TaskTemplate"].get("Placement") or {}
+        fitting = [one for one in others if suits(placement.get("Constraints") or (), one)]
+        mounts = spec["TaskTemplate"]["ContainerSpec"].get("Mounts") or ()
+        paths = sorted({one["Source"] for one in mounts if one["Type"] == "bind"})
+        if not fitting:
+            yield f"the constraints of {spec['Name']} suit no other node: change them, and deploy"
+        elif len(placement.get("Platforms") or ()) == 1 and _platform(node) not in map(
+            _platform, fitting
+        ):
+            yield f"the image of {spec['Name']} is for an architecture that no other node has"
+        elif paths and not _has_paths(client, fitting, paths):
+            yield f"{spec['Name']} mounts {', '.join(paths)}, which no other node has: copy it"
+
+
+def _platform(node: Node) -> Json:
+    return dict(node["Description"]["Platform"])
+
+
+def _has_paths(client: EngineClient, nodes: Sequence[Node], paths: list[str]) -> bool:
+    """Whether one of the nodes may have all these paths."""
+    ids = {one["ID"] for one in nodes}
+    answers = client.request("POST", "/stackyard/paths", body={"Paths": paths})["Nodes"]
+    return any(one["ID"] in ids and "missing" not in one["States"] for one in answers)
 
 
 def _other_nodes(nodes: Sequence[Node], node: Node) -> list[Node]:

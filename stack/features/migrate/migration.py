@@ -5,30 +5,38 @@ Each action first waits for the process of an earlier run on the server, and the
 """
 
 import shlex
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Protocol
 
 from stack.check.deploy_warnings import deploy_warnings
+from stack.check.project import Project
 from stack.check.refusals import refusals, translated
+from stack.check.rules import RULES
+from stack.compose.loader import Loaded
 from stack.console.command_context import print_warnings
 from stack.console.confirmation import confirm
+from stack.console.output.deploy_output import Output
 from stack.console.terminal import one_line, say
+from stack.deploy.converge import converge, list_ended
+from stack.deploy.options import WaitOptions
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Node
 from stack.errors import StackError
 from stack.features.migrate import leaving, phases, report, roles
 from stack.features.migrate.obstacles import files_outside_volumes, obstacles
 from stack.features.migrate.plan import Plan, make_plan
-from stack.features.migrate.record import read_record, recorded_projects
-from stack.features.migrate.server_process import run_on_server, wait_for_earlier_run
+from stack.features.migrate.record import SERVED_BY_STACK, read_record, recorded_projects
+from stack.features.migrate.server_process import (
+    ConnectionLost,
+    run_on_server,
+    wait_for_earlier_run,
+)
 from stack.features.migrate.survey import Survey, inspect_containers, project_of, survey
 from stack.hosts.destination import Destination, remembered_destination
 from stack.hosts.host import Host
 from stack.hosts.steps import membership, node_of, step
 from stack.translate.object_names import scoped, stack_label
-
-_UNCHANGED = "nothing was changed"
 
 
 class Cluster(Protocol):
@@ -36,6 +44,10 @@ class Cluster(Protocol):
 
     def client(self) -> EngineClient | None:
         """Return a connection to a manager; None while there is no cluster."""
+        ...
+
+    def is_known(self) -> bool:
+        """Whether later commands go to this cluster too."""
         ...
 
     def add(self, destination: Destination, *, as_manager: bool) -> None:
@@ -82,19 +94,21 @@ class Migration:
     def migrate(self) -> None:
         """Take the project over."""
         wait_for_earlier_run(self._host, self._project)
-        if read_record(self._host, self._project) is not None:
+        record = read_record(self._host, self._project)
+        if record is not None and record.phase in SERVED_BY_STACK:
+            self._check_deployed()
+            self._run("settle")
+            self._demote_again()
+        elif record is not None:
             self._run_as_manager("settle")
         if read_record(self._host, self._project) is not None:
-            self._check_deployed()
             self._say_migrated()
         elif self._is_finished():
             say(f"{self._project} runs on the cluster.")
         else:
             plan = self._announce()
             confirm(f"Migrate {self._project}?", yes=self._request.yes)
-            if self._cluster.client() is None or self._node() is None:
-                say(phases.JOINING)
-                self._cluster.add(self._host.destination, as_manager=False)
+            self._join()
             self._run_as_manager("migrate")
             self._say_migrated()
             for line in report.steps_to_production(plan, len(self._client().nodes())):
@@ -147,7 +161,10 @@ class Migration:
         if successor is not None:
             self._cluster.add(successor, as_manager=True)
             leaving.wait_for_images(client, successor, self._request.timeout_s)
+        if node is not None:
+            leaving.move_idle_volumes(client, node, self._project)
         self._cluster.uninstall(host.destination)
+        self._wait_for_stack()
         say(
             f"{host.name} has left the cluster. Its ports are closed: point DNS at the other nodes."
         )
@@ -174,7 +191,7 @@ class Migration:
                 f"the cluster has a stack {self._project} already: 'stack rm' removes it"
             )
         if refused:
-            raise StackError("\n".join([*map(one_line, refused), _UNCHANGED]))
+            raise StackError("\n".join([*map(one_line, refused), "nothing was changed"]))
         return plan
 
     def _check_files(self, found: Survey) -> list[str]:
@@ -185,6 +202,7 @@ class Migration:
         nodes = len(client.nodes()) if client else 1
         warnings: list[str] = [*map(str, found.loaded.notices), *wanted.notes]
         warnings += deploy_warnings(wanted, names, (), lambda: nodes)
+        warnings += _traefik_routes(found.loaded)
         print_warnings(warnings)
         self._shown.update(f"warning: {one_line(text)}" for text in warnings)
         return list(map(str, refusals(wanted)))
@@ -207,15 +225,31 @@ class Migration:
             )
         return f"{name} gets Stackyard, and founds a cluster."
 
+    def _join(self) -> None:
+        """Make the server a node, or finish that for an interrupted run."""
+        node = self._node()
+        if node is None or not remembered_destination(node) or not self._cluster.is_known():
+            say(phases.JOINING)
+            self._cluster.add(self._host.destination, as_manager=False)
+
     def _finish(self, ask: Callable[[], None]) -> None:
         if read_record(self._host, self._project) is not None:
             ask()
             self._run("finish")
         self._demote_again()
 
+    def _wait_for_stack(self) -> None:
+        client = self._client()
+        services = client.services({"label": stack_label(self._project)})
+        ids = [one["ID"] for one in services]
+        waiting = WaitOptions(self._request.timeout_s, stable_s=0.0)
+        ended = list_ended(client, self._project)
+        converge(client, self._project, ids, ended, waiting, Output().show)
+
     def _say_migrated(self) -> None:
         say(f"{self._project} runs on the cluster.")
-        say("Do not run 'docker compose up' for it any more, also not from a script or a unit.")
+        say(f"Deploy it with 'stack deploy {self._project}' from now on, with the same .env.")
+        say("Run neither 'docker compose up' nor 'down' for it, not even from a script or a unit.")
         say(f"  {self._command} --undo      returns to Compose, on the current data")
         say(f"  {self._command} --finish    removes the old containers")
         say(f"  {self._command} --leave     also moves the data, and removes the server")
@@ -227,7 +261,7 @@ class Migration:
             raise StackError(
                 f"{self._project} still runs with Compose: run '{self._command}' first"
             )
-        if record is not None and record.phase not in {"migrated", "finishing"}:
+        if record is not None and record.phase not in SERVED_BY_STACK:
             raise StackError(f"an earlier run was interrupted: run '{self._command}' first")
         self._check_deployed()
 
@@ -290,4 +324,20 @@ class Migration:
         arguments = [action, self._project, f"--timeout={self._request.timeout_s:f}"]
         if self._request.discards_files:
             arguments.append("--discard-files")
-        run_on_server(self._host, arguments, self._shown)
+        try:
+            run_on_server(self._host, arguments, self._shown)
+        except ConnectionLost:
+            raise
+        except StackError as error:
+            record = read_record(self._host, self._project)
+            if record is not None and record.phase not in {"preparing", *SERVED_BY_STACK}:
+                error.add_note(f"{self._project} may be down: run the same command again")
+            raise
+
+
+def _traefik_routes(loaded: Loaded) -> Iterator[str]:
+    """Yield the findings of ``stack check`` on routes in labels, which no node reads."""
+    rule = next(one for one in RULES if one.id == "traefik-route")
+    for found in rule.find(Project(loaded.root)):
+        one = rule.finding(*found)
+        yield f"{one.mark}: {one.path}: {one.message}. Instead: {one.instead}"

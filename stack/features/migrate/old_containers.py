@@ -5,6 +5,7 @@ Every function can be repeated, and finishes what an interrupted call has begun.
 
 import contextlib
 import functools
+import threading
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final
@@ -17,6 +18,9 @@ from stack.errors import EngineError, NotFound, StackError
 from stack.features.migrate.containers import ONE_OFF_LABEL, PROJECT_LABEL, Container, container_of
 from stack.features.migrate.plan import in_start_order
 from stack.features.migrate.record import Record
+
+_PORTS_FREE_S: Final = 20.0
+"""A node closes the published ports of a removed stack well within this time."""
 
 _KEPT_OF_NETWORKS: Final = (
     *("Name", "Driver", "Internal", "Attachable", "EnableIPv6", "IPAM", "Options", "Labels"),
@@ -43,26 +47,19 @@ def stop_containers(engine: Connection, record: Record) -> None:
     containers = present_containers(engine, record.project)
     _for_each(engine, containers, _forbid_restarts)
     live = [one for one in containers if one.is_live]
-    with ThreadPoolExecutor(max(len(live), 1)) as threads:
-        stops: dict[str, list[Callable[[], None]]] = {}  # by service: each waits for one container
+    tried = {one.id: threading.Event() for one in live}
 
-        def stop(container: Container, earlier: Sequence[Callable[[], None]]) -> None:
-            for wait in earlier:
-                wait()
-            with engine.another() as own:
-                own.timeout_s += max(container.grace_s, 0)
-                own.request("POST", f"/containers/{container.id}/stop")
+    def stop(own: Connection, container: Container) -> None:
+        try:
+            for other in live:
+                if container.service in record.needs.get(other.service, ()):
+                    tried[other.id].wait()
+            own.timeout_s += max(container.grace_s, 0)
+            own.request("POST", f"/containers/{container.id}/stop")
+        finally:
+            tried[container.id].set()
 
-        for group in reversed(in_start_order(live, record.needs)):
-            for container in group:
-                dependents = (
-                    name for name in stops if container.service in record.needs.get(name, ())
-                )
-                earlier = [wait for name in dependents for wait in stops[name]]
-                future = threads.submit(stop, container, earlier)
-                stops.setdefault(container.service, []).append(future.result)
-        for wait in (one for waits in stops.values() for one in waits):
-            wait()
+    _for_each(engine, live, stop)
 
 
 def remove_networks(engine: Connection, record: Record) -> None:
@@ -95,37 +92,30 @@ def restore_networks(engine: Connection, record: Record) -> None:
         _for_each(engine, members, functools.partial(_reconnect, network=name))
 
 
-def start_containers(engine: Connection, record: Record, timeout_s: float) -> None:
+def start_containers(engine: Connection, record: Record, timeout_s: float) -> list[str]:
     """Give the containers their restart policies back, and start those that ran, as Compose does.
 
-    A dependency that does not become healthy keeps no container from being started.
+    Returns the names of those that have not become healthy; the others are started all the same.
 
     Raises:
-        StackError: a container does not start, or does not become healthy.
+        StackError: a container does not start.
     """
     _for_each(engine, record.containers, _allow_restarts)
     live = [one for one in record.containers if one.is_live]
-    problems: list[str] = []
-
-    def start(own: Connection, container: Container) -> None:
-        try:
-            own.request("POST", f"/containers/{container.id}/start")
-        except EngineError as error:
-            problems.append(f"container {container.name} does not start: {error}")
+    unhealthy: list[str] = []
 
     def wait_until_healthy(containers: Iterable[Container]) -> None:
         for container in containers:
-            if not problems and not _becomes_healthy(engine, container, timeout_s):
-                problems.append(f"container {container.name} has not become healthy")
+            if not unhealthy and not _becomes_healthy(engine, container, timeout_s):
+                unhealthy.append(container.name)
 
     for group in in_start_order(live, record.needs):
         needs = (need for one in group for need in record.needs.get(one.service, {}).items())
         awaited = {name for name, condition in needs if condition == "service_healthy"}
         wait_until_healthy(one for one in live if one.service in awaited)
-        _for_each(engine, group, start)
+        _for_each(engine, group, _start)
     wait_until_healthy(live)
-    if problems:
-        raise StackError("\n".join(problems))
+    return unhealthy
 
 
 def remove_containers(engine: Connection, project: str) -> None:
@@ -197,6 +187,25 @@ def _reconnect(engine: Connection, container: Container, network: str) -> None:
     engine.request("POST", f"/networks/{network}/connect", body=body)
 
 
+def _start(engine: Connection, container: Container) -> None:
+    """Start a container, and try again while the node may still hold its published ports."""
+    errors: list[EngineError] = []
+
+    def has_started() -> bool:
+        try:
+            engine.request("POST", f"/containers/{container.id}/start")
+        except EngineError as error:
+            errors.append(error)
+            return False
+        return True
+
+    def late() -> StackError:
+        return StackError(f"container {container.name} does not start: {errors[-1]}")
+
+    _inspect(engine, container.id)  # raises NotFound if it has been removed
+    Poller().wait_until(has_started, late, _PORTS_FREE_S)
+
+
 def _becomes_healthy(engine: Connection, container: Container, timeout_s: float) -> bool:
     """Wait for the first result of a container's health check; True if it has no such check."""
 
@@ -205,4 +214,5 @@ def _becomes_healthy(engine: Connection, container: Container, timeout_s: float)
 
     with contextlib.suppress(StackError):
         Poller().wait_until(lambda: health() != "starting", StackError, timeout_s)
-    return health() in {"", "healthy"}
+        return health() in {"", "healthy"}
+    return False

@@ -6,11 +6,11 @@ shell can collect.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Literal, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 import msgspec
 
-from stack.compose.types import Mount, Service, Volume
+from stack.compose.types import Volume
 from stack.engine_api.anonymous_volumes import anonymous_name
 from stack.engine_api.host_paths import is_within, may_hold_data, normal_path
 from stack.engine_api.project_files import shown_path
@@ -31,13 +31,14 @@ Kind = Literal[
 The files of a "sent" path are only read. A "host" path stays a bind mount.
 """
 
-_WITH_DATA = ("named", "anonymous", "directory", "file", "empty")
+_WITH_DATA: Final = ("named", "anonymous", "directory", "file", "empty")
 
 
 class Place(NamedTuple):
-    """Where a service mounts something."""
+    """Where a service mounts something; `source` is the path or volume in the compose file."""
 
     service: str
+    source: str
     target: str
     is_written: bool
 
@@ -138,7 +139,7 @@ def written_text_files(facts: Facts) -> list[str]:
     """Return the mounted text files that containers may have written, by their absolute paths.
 
     A deployment takes a text file for one of the project, which the next checkout replaces. The
-    migration knows more: these are not tracked, and have changed since their container was made.
+    migration knows more: these differ from git's, and are newer than their container.
     """
     uses = [one for one in uses_in(facts.compose) if one.is_data and not one.is_on_hosts]
     return sorted({one.local for one in uses if _is_written_text(facts, one)})
@@ -186,11 +187,9 @@ def _of_mounts(facts: Facts) -> Iterator[Storage]:
                 found = Storage(kind="host", shown=normal_path(mount.source))
             else:
                 continue
-            yield msgspec.structs.replace(found, places=(_place_of(service, mount),))
-
-
-def _place_of(service: Service, mount: Mount) -> Place:
-    return Place(service.name, mount.target, is_written=not mount.read_only)
+            source = _shown(facts, use.local) if use is not None else found.shown
+            place = Place(service.name, source, mount.target, is_written=not mount.read_only)
+            yield msgspec.structs.replace(found, places=(place,))
 
 
 def _of_volume(facts: Facts, volume: Volume) -> Storage:
@@ -257,7 +256,7 @@ def _of_anonymous(facts: Facts) -> Iterator[Storage]:
             kind="anonymous",
             shown=f"{volume.target} of {service}",
             volume=volume.new,
-            places=(Place(service, volume.target, is_written=True),),
+            places=(Place(service, "", volume.target, is_written=True),),
         )
 
 

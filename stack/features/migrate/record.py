@@ -38,6 +38,8 @@ Phase = Literal["preparing", "switching", "migrated", "returning", "starting", "
 | finishing | are being removed | serves |
 """
 
+SERVED_BY_STACK: Final = ("migrated", "finishing")
+
 
 class Record(msgspec.Struct, frozen=True, kw_only=True):
     """What is needed to return a project to Compose.

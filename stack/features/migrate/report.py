@@ -9,6 +9,8 @@ from stack.features.migrate.plan import Group, Kind, Place, Plan, Storage
 SWITCH_S: Final = 5
 """What a migration may add to Compose's own stop and start; `scripts/bench/migrate` measures it."""
 
+_HTTP_PORT: Final = 80
+
 _OUTCOMES: Final[dict[Kind, str]] = {
     "named": "stays the volume {volume}, without a copy",
     "remote": "stays the volume {volume}, which every node must be able to mount",
@@ -42,7 +44,11 @@ def announcement(plan: Plan) -> Iterator[str]:
 
 def steps_to_production(plan: Plan, nodes: int) -> Iterator[str]:
     """Yield the advice after a migration; `nodes` is the size of the cluster."""
-    steps = [*_backups(plan.storage), *_spreading(plan)]
+    steps = [*_backups(plan.storage), *_anonymous_data(plan.storage), *_spreading(plan)]
+    if _HTTP_PORT in plan.ports:
+        steps.append(
+            "# For a domain with HTTPS, see docs/domains.md#a-site-that-already-uses-port-80"
+        )
     if nodes == 1:
         steps[:0] = [
             "# Backups and failover need further servers:",
@@ -73,7 +79,7 @@ def _backups(storage: Sequence[Storage]) -> Iterator[str]:
     mounts: dict[str, list[str]] = {}
     for one in paths:
         place = one.places[0]
-        mounts.setdefault(place.service, []).append(_backed_up_mount(one, place))
+        mounts.setdefault(place.service, []).append(_backed_up_mount(place))
     if mounts:
         yield "services:"
     for service, lines in mounts.items():
@@ -81,21 +87,21 @@ def _backups(storage: Sequence[Storage]) -> Iterator[str]:
     if named:
         yield "volumes:"
     yield from (f"  {one.shown}: {{x-stack: {{backups: 1}}}}" for one in named)
-    # An anonymous volume is backed up with the other volumes of its service.
-    covered = {
-        place.service
-        for one in storage
-        if one.has_data and one.kind != "anonymous"
-        for place in one.places
-    }
-    for one in lacking:
+
+
+def _anonymous_data(storage: Sequence[Storage]) -> Iterator[str]:
+    """Yield advice on the anonymous volumes that no other volume's backups would include."""
+    others = (one for one in storage if one.has_data and one.kind != "anonymous")
+    covered = {place.service for one in others for place in one.places}
+    for one in storage:
         if one.kind == "anonymous" and one.places[0].service not in covered:
-            yield f"# {one.shown} is anonymous, so it has no backups. If its data matters, save it:"
+            yield f"# {one.shown} is anonymous: it has no backups, and is given up with its node."
+            yield "# If that data matters, save it, and load it into a named volume:"
             yield f"stack volume save {one.volume} -o {one.volume}.tar"
 
 
-def _backed_up_mount(storage: Storage, place: Place) -> str:
-    keys = f"type: bind, source: {json.dumps(storage.shown)}, target: {json.dumps(place.target)}"
+def _backed_up_mount(place: Place) -> str:
+    keys = f"type: bind, source: {json.dumps(place.source)}, target: {json.dumps(place.target)}"
     if not place.is_written:
         keys += ", read_only: true"
     return f"      - {{{keys}, x-stack: {{backups: 1}}}}"
@@ -103,18 +109,21 @@ def _backed_up_mount(storage: Storage, place: Place) -> str:
 
 def _spreading(plan: Plan) -> Iterator[str]:
     """Yield what keeps the services that visitors reach on one node, and the ways out."""
+    is_held_by_data = False
     for name in plan.front:
         group = next(one for one in plan.groups if name in one.services)
         own = [one for one in group.storage if any(name == at.service for at in one.places)]
         if not own:
             yield f"# {name} can use all servers, with this line in the service:"
             yield "    deploy: {replicas: 3}"
-            continue
-        if data := [one.shown for one in own if one.kind != "editable"]:
-            yield f"# {name} cannot use other servers because of {', '.join(data)}."
-            yield "# Keep such files in object storage, or in a new volume on a file server:"
-            yield '    driver_opts: {type: nfs, o: "addr=SERVER", device: ":/PATH"}'
         for one in (one for one in own if one.kind == "editable"):
             yield f"# {name} stays on one node as it may write to {one.shown}. If it only reads:"
-            targets = (at.target for at in one.places if at.service == name)
-            yield from (f"      - {json.dumps(f'{one.shown}:{target}:ro')}" for target in targets)
+            mounts = (f"{at.source}:{at.target}:ro" for at in one.places if at.service == name)
+            yield from (f"      - {json.dumps(mount)}" for mount in mounts)
+        if data := [one.shown for one in own if one.kind != "editable"]:
+            yield f"# {name} cannot use other servers because of {', '.join(data)}."
+            is_held_by_data = True
+    if is_held_by_data:
+        yield "# Keep such files in object storage, or in a new volume on a file server:"
+        yield '    driver_opts: {type: nfs, o: "addr=SERVER", device: ":/PATH"}'
+        yield "# See docs/volumes.md#why-an-application-stays-on-one-node"

@@ -6,7 +6,9 @@ then copied to that path, unless it still is the directory itself. What a copy r
 
 import base64
 import contextlib
+import os
 import posixpath
+import stat
 import subprocess
 import tempfile
 import zlib
@@ -73,12 +75,12 @@ class ReturnedData:
         volumes = self._path_volumes()
         for volume in volumes:
             top = directory_of(self._engine, volume.name)
-            if top is None or top.is_symlink() or not top.is_dir() or not self._is_written(volume):
+            if top is None or top.is_symlink() or not self._is_written_here(volume):
                 continue
             inner = [
                 one.local for one in volumes if one != volume and is_within(one.local, volume.local)
             ]
-            self._copy(volume, top, inner)
+            _copy(volume, top, inner)
 
     def remove_volumes(self) -> None:
         """Remove the stack's volumes whose data has been returned, so that none is there twice.
@@ -95,7 +97,7 @@ class ReturnedData:
                 with contextlib.suppress(NotFound):
                     route = f"/stackyard/volumes/{one['Name']}"
                     self._client.request("DELETE", route, {"node": one["NodeID"]})
-        for name in paths | slots:  # the node may not have reported a new volume yet
+        for name in paths | slots:  # the node may not have reported a new one yet
             with contextlib.suppress(NotFound):
                 self._engine.request("DELETE", f"/volumes/{name}")
         route = f"/stackyard/project-paths/{self._record.project}"
@@ -125,6 +127,14 @@ class ReturnedData:
             if listed["Name"] == scoped(record.project, volume_key(path, is_file=is_file)):
                 yield _PathVolume(listed["Name"], path, local, is_file)
 
+    def _is_written_here(self, volume: _PathVolume) -> bool:
+        home = self._home_of(volume.name)
+        if home is not None and home["NodeID"] != self._node_id:
+            return False
+        nodes = sum(one["Name"] == volume.name for one in self._listed())
+        is_per_node = home is None and nodes > 1  # then another node might answer
+        return is_per_node or self._is_written(volume)
+
     def _is_written(self, volume: _PathVolume) -> bool:
         """Ask the volume's node, as its last report may lack the latest writes."""
         archive = base64.b64encode(zlib.compress(pack_archive(Archive()))).decode()
@@ -135,30 +145,47 @@ class ReturnedData:
             return False
         return found.get("Content") not in UNWRITTEN
 
-    def _copy(self, volume: _PathVolume, top: Path, inner: list[str]) -> None:
-        """Make a path equal to its volume, except for `inner` paths, which have other volumes."""
-        kept = Path(tempfile.mkdtemp(prefix=f"{volume.name}-replaced-", dir=RECORDS))
-        command = [*_RSYNC, f"--backup-dir={kept}"]
-        if volume.is_file:
-            command += [
-                str(top / posixpath.basename(volume.path)),
-                str(Path(volume.local).resolve()),
-            ]
-        else:
-            excluded = (*_NEVER_IN_VOLUMES, *(one.removeprefix(volume.local) for one in inner))
-            command += [f"--exclude={one}" for one in excluded]
-            command += ["--delete", f"{top}/", f"{volume.local}/"]
-        for step in (command, ["sync", "--file-system", volume.local]):
-            # The program inherits the project's lock, so a later run waits for it.
-            done = subprocess.run(
-                step, capture_output=True, text=True, close_fds=False, check=False
-            )
-            if done.returncode:
-                reason = done.stderr.strip().partition("\n")[0]
-                raise StackError(f"cannot copy volume {volume.name} to {volume.local}: {reason}")
-        try:
-            kept.rmdir()
-        except OSError:
-            say(f"{volume.local}: copied from {volume.name}; the replaced files are in {kept}")
-        else:
-            say(f"{volume.local}: copied from {volume.name}")
+
+def _copy(volume: _PathVolume, top: Path, inner: list[str]) -> None:
+    """Make a path equal to its volume, except for `inner` paths, which have other volumes.
+
+    Files that the path had before keep their owners and modes, with which Compose has worked.
+    """
+    kept = Path(tempfile.mkdtemp(prefix=f"{volume.name}-replaced-", dir=RECORDS))
+    target = Path(volume.local).resolve()
+    before = {path: path.lstat() for path in (target, *target.rglob("*")) if path.exists()}
+    command = [*_RSYNC, f"--backup-dir={kept}"]
+    if volume.is_file:
+        command += [str(top / posixpath.basename(volume.path)), str(target)]
+    else:
+        excluded = (*_NEVER_IN_VOLUMES, *(one.removeprefix(volume.local) for one in inner))
+        command += [f"--exclude={one}" for one in excluded]
+        command += ["--delete", f"{top}/", f"{target}/"]
+        target.mkdir(parents=True, exist_ok=True)
+    _run(command, volume)
+    for path, status in before.items():
+        _restore_access(path, status)
+    _run(["sync", "--file-system", str(target)], volume)
+    try:
+        kept.rmdir()
+    except OSError:
+        say(f"{volume.local}: copied from {volume.name}; the replaced files are in {kept}")
+    else:
+        say(f"{volume.local}: copied from {volume.name}")
+
+
+def _run(command: list[str], volume: _PathVolume) -> None:
+    """Run a program of a copy. It inherits the project's lock, so a later run waits for it."""
+    done = subprocess.run(command, capture_output=True, text=True, close_fds=False, check=False)
+    if done.returncode:
+        reason = done.stderr.strip().partition("\n")[0]
+        raise StackError(f"cannot copy volume {volume.name} to {volume.local}: {reason}")
+
+
+def _restore_access(path: Path, before: os.stat_result) -> None:
+    """Give a file or directory its former owner and mode, unless a link leads there now."""
+    if path.resolve() != path or not path.exists():
+        return
+    if stat.S_IFMT(path.lstat().st_mode) == stat.S_IFMT(before.st_mode):
+        os.chown(path, before.st_uid, before.st_gid)
+        path.chmod(stat.S_IMODE(before.st_mode) & ~stat.S_ISUID)

@@ -49,24 +49,27 @@ _IMAGES: Final = """docker image inspect --format '{{json .}}' "$@" """
 _FILE: Final = """[ ! -f "$1" ] || { echo found; head -c "$2" "$1" | base64; }"""
 _HOME: Final = """getent passwd "$(stat -c %u "$1")" | cut -d : -f 6"""
 
-# Prints the files with content that a running container has added or changed. Caches are left out
-# early, as they may have very many files.
+# Prints the files with content that a running container has added or changed, except its mount
+# points. Caches are left out early, as they may have very many files.
 _WRITTEN: Final = r"""
-root=/proc/$(docker container inspect --format '{{.State.Pid}}' "$1")/root
+process=/proc/$(docker container inspect --format '{{.State.Pid}}' "$1")
+[ -e "$process" ] || exit 0 # it is restarting, which is reported as such
+mount_points=$(cut -d ' ' -f 5 "$process/mountinfo")
 changes=$(docker diff "$1")
 printf '%s\n' "$changes" | grep -vE '^. /(tmp|var/cache)/|/(__pycache__|[.]cache)/' |
     while read -r change path; do
-        file=$root$path
+        file=$process/root$path
         if [ "$change" != D ] && [ ! -L "$file" ] && [ -f "$file" ] && [ -s "$file" ]; then
-            printf '%s\n' "$path"
+            printf '%s\n' "$mount_points" | grep -qxF -- "$path" || printf '%s\n' "$path"
         fi
     done | head -n 10000
 """
 
-# Prints a line for each path: its kind, whether git tracks all of it, and when it was changed. Git
-# only reads its index, and runs no program of the repository's configuration.
+# Prints a line for each path: its kind, whether it is as git tracks it, and when it was changed.
+# Git writes nothing, and runs no program of the repository's configuration.
 _PATHS: Final = """
 listed() { git -c safe.directory='*' -c core.fsmonitor= -C "$directory" ls-files "$@" 2>/dev/null; }
+hashes() { listed -z -- "$1" | xargs -0 git -C "$directory" hash-object --no-filters -- || true; }
 files() { find "$1/" ! -type d ! -name .gitkeep ! -name .gitignore ! -name .keep -print -quit; }
 for path; do
     directory=$path name=.
@@ -81,8 +84,10 @@ for path; do
         kind=special
     fi
     tracked=no
-    if listed -- "$name" | grep -q . && ! listed --others -x __pycache__ -- "$name" | grep -q .
-    then tracked=yes; fi
+    blobs=$(listed --stage -- "$name" | cut -d ' ' -f 2)
+    if [ -n "$blobs" ] && ! listed --others -x __pycache__ -- "$name" | grep -q .; then
+        [ "$blobs" != "$(hashes "$name")" ] || tracked=yes
+    fi
     echo "$kind $tracked $(date -u -r "$path" +%Y-%m-%dT%H:%M:%S 2>/dev/null || echo -)"
 done
 """

@@ -7,6 +7,7 @@ phase, and `settle` brings a migration that was killed to one of its two ends.
 import contextlib
 from collections.abc import Callable
 from dataclasses import dataclass
+from typing import Final
 
 import msgspec
 
@@ -23,14 +24,19 @@ from stack.deploy.rollout import follow_rollout
 from stack.deploy.trial import try_stack
 from stack.engine.client import EngineClient
 from stack.engine.local_engine import LocalEngine
-from stack.engine_api.host_paths import PATH_LABEL
 from stack.errors import NotConverged, RolledBack, StackError
 from stack.features.migrate import anonymous_data, old_containers, phases, placement
 from stack.features.migrate.facts import Facts
 from stack.features.migrate.images import StoredImages, store_images
 from stack.features.migrate.obstacles import obstacles
 from stack.features.migrate.plan import anonymous_volumes, make_plan, needs_of, written_text_files
-from stack.features.migrate.record import Record, enter_phase, read_record, remove_record
+from stack.features.migrate.record import (
+    SERVED_BY_STACK,
+    Record,
+    enter_phase,
+    read_record,
+    remove_record,
+)
 from stack.features.migrate.returned_data import UNWRITTEN
 from stack.features.migrate.survey import Survey, inspect_containers, survey
 from stack.features.migrate.way_back import break_own_lease, return_to_compose
@@ -39,7 +45,7 @@ from stack.project_files.names import volume_key
 from stack.translate.object_names import scoped, stack_label
 from stack.translate.stack_spec import StackSpec, TakeOver
 
-STABLE_S = 5.0
+_STABLE_S: Final = 5.0
 """How long all tasks must stay up, as with ``stack deploy``. The site serves during this time."""
 
 
@@ -83,17 +89,16 @@ def migrate(server: Server, *, discards_files: bool) -> None:
     try:
         switch.prepare()
         switch.carry_out()
-    except (StackError, OSError) as error:
+    except Exception as error:  # whatever has failed, the site must not stay down
         record = read_record(server.host, server.project)
-        has_stopped = record is not None and record.phase != "preparing"
-        if record is not None:
-            if has_stopped:
-                print_warnings([f"the switch has failed: {error}"])
-            server.return_to_compose(record)
-        if has_stopped:
-            raise RolledBack(f"{error}\n{server.project} runs with Compose again.") from None
-        error.add_note("Compose still serves.")
-        raise
+        if record is None or record.phase == "preparing":
+            if record is not None:
+                server.return_to_compose(record)
+            error.add_note("Compose still serves.")
+            raise
+        print_warnings([f"the switch has failed: {error}"])
+        server.return_to_compose(record)
+        raise RolledBack(f"{error}\n{server.project} runs with Compose again.") from None
     _complete(server, switch.record)
 
 
@@ -109,7 +114,7 @@ def settle(server: Server) -> bool:
     if record.phase == "switching" and _has_succeeded(server):
         _complete(server, record)
         return True
-    if record.phase in {"migrated", "finishing"}:
+    if record.phase in SERVED_BY_STACK:
         old_containers.stop_containers(server.engine, record)  # somebody may have started them
         return True
     server.return_to_compose(record)
@@ -131,7 +136,7 @@ def finish(server: Server) -> None:
     record = read_record(server.host, server.project)
     if record is None:
         return
-    if record.phase not in {"migrated", "finishing"}:
+    if record.phase not in SERVED_BY_STACK:
         raise StackError("an earlier run was interrupted: run the command without an option first")
     say(phases.FINISHING)
     record = enter_phase(record, "finishing")
@@ -222,7 +227,7 @@ class _Switch:
             wanted = server.translate(self._loaded)
         options = DeployOptions(
             images=self._images,
-            waiting=WaitOptions(server.timeout_s, STABLE_S),
+            waiting=WaitOptions(server.timeout_s, _STABLE_S),
             stack=StackOptions(atomic=True),
         )
         wanted = placement.held_on(wanted, self._held, self._node_id)
@@ -281,8 +286,10 @@ def _check_cluster(client: EngineClient, facts: Facts, node_id: str) -> None:
         if name not in kinds or one["Use"] == "copy" or one.get("Content") in UNWRITTEN:
             continue
         is_home = one["Use"] == "data" or "IsHome" in one
-        is_of_compose = one["NodeID"] == node_id and PATH_LABEL not in (one.get("Labels") or ())
-        if kinds[name] != "named" or (is_home and not is_of_compose):
+        is_here = one["NodeID"] == node_id
+        is_in_place = is_here and one.get("Directory") in facts.paths
+        is_foreign = is_home and not is_here if kinds[name] == "named" else not is_in_place
+        if is_foreign:
             raise StackError(
                 f"the cluster has other data in the volume {name} on {one['Node']}: save it with"
                 f" 'stack volume save', and remove it with 'stack volume rm --node {one['Node']}"

@@ -38,14 +38,13 @@ def return_to_compose(
         old_containers.restore_networks(engine, record)
         record = enter_phase(record, "starting")
     say(phases.STARTING)
-    try:
-        old_containers.start_containers(engine, record, timeout_s)
-    except StackError as error:
-        error.add_note(
-            f"Compose has all data again: see 'docker compose logs' in {record.directory}"
-        )
-        raise
+    unhealthy = old_containers.start_containers(engine, record, timeout_s)
     remove_record(record)
+    if unhealthy:
+        raise StackError(
+            f"Compose has the project and its data again, but container {unhealthy[0]} is not"
+            f" healthy: see 'docker compose logs' in {record.directory}"
+        )
 
 
 def break_own_lease(client: EngineClient, project: str) -> None:
