@@ -19,7 +19,8 @@ from cluster.allocator.address_allocator import (
     NoFreeAddress,
     with_prefix_length,
 )
-from cluster.allocator.ports import waiting_services, with_ports
+from cluster.allocator.ports import with_ports
+from cluster.allocator.proxy_ports import all_waiting
 from cluster.allocator.service_networks import (
     ingress_network,
     networks_to_join,
@@ -32,13 +33,13 @@ from cluster.model.ipv6 import ipv6_subnet, named_by
 from cluster.model.network import Network
 from cluster.model.node import Node
 from cluster.model.service import Service
-from cluster.model.stack import stack_of
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState, Writer, may_move
 from cluster.model.units import Timestamp
 from cluster.rules.services import fixed_address_problem
 from cluster.store.change import NOTHING, Change, Deleted, Plan
-from cluster.store.state import ClusterState
+from cluster.store.proxy import proxy_service
+from cluster.store.state import ClusterState, awaited_ports
 
 NEW_TASKS = "new tasks"
 """The key for all new tasks."""
@@ -89,8 +90,7 @@ class Allocator:
                 return (NODES,) if _is_incomplete(node, ingress_network(state)) else ()
             case Service() as service:
                 keys = [] if is_gone else [_SERVICE + service.id]
-                waiting = waiting_services(state, stack_of(service.spec.labels))
-                keys += [_SERVICE + one.id for one in waiting]
+                keys += [_SERVICE + one.id for one in _affected_by_ports(state, service)]
                 return [*keys, *_keys_of_waiting(state)]
             case Task() as task:
                 return self._keys_of_task(task, state, is_gone=is_gone)
@@ -326,6 +326,15 @@ def _incomplete_nodes(state: ClusterState) -> list[Node]:
     lacking = sorted({*nodes.ids("index", "0"), *nodes.ids("address", "")})
     found = filter(None, map(nodes.get, lacking)) if ingress else nodes
     return [node for node in found if _is_incomplete(node, ingress)]
+
+
+def _affected_by_ports(state: ClusterState, changed: Service) -> list[Service]:
+    """Return the services that may get or lose a published port after a change of a service."""
+    affected = all_waiting(state)
+    proxy = proxy_service(state)
+    if proxy is not None and awaited_ports(changed):
+        affected.append(proxy)
+    return affected
 
 
 def _keys_of_waiting(state: ClusterState) -> Iterable[str]:

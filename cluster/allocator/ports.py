@@ -10,6 +10,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from cluster.allocator.proxy_ports import ports_left_to_sites, ports_to_take_back
 from cluster.allocator.service_networks import has_ingress_ports, ingress_network
 from cluster.errors import FailedPrecondition, InvalidArgument
 from cluster.model.endpoint import PortConfig
@@ -17,7 +18,9 @@ from cluster.model.ids import ServiceId
 from cluster.model.service import Service, ServiceSpec
 from cluster.model.stack import stack_of
 from cluster.store.encryption import tunnel_ports
+from cluster.store.proxy import is_proxy
 from cluster.store.state import ClusterState, awaited_ports, port_key
+from stack.engine_api.proxy import HAND_OVER
 
 FIRST_DYNAMIC_PORT: Final = 30000
 LAST_DYNAMIC_PORT: Final = 32767
@@ -78,7 +81,7 @@ def with_ports(
 
     `outgoing` names services that are about to be removed. An ingress port of such a service stays
     with it, and `service` waits for that port, also through later changes. So a renamed service can
-    start beside the old one.
+    start beside the old one. The reverse proxy and a site wait for each other too (`proxy_ports`).
 
     Raises:
         InvalidArgument: another service has the port, on all nodes or on its tasks' nodes.
@@ -99,7 +102,9 @@ def with_ports(
     free = functools.cache(functools.partial(released.candidates, state, service))
     ports = _known_ports(service, service.spec)
     named = {port_key(port) for port in ports if port.publish_mode != "host"}
-    awaited = _held_ports(state, service, released, outgoing)
+    awaited = _held_ports(state, service, released, outgoing) | _ports_shared_with_proxy(
+        state, service
+    )
     for place, port in enumerate(spec.ports if spec else ()):
         if port in awaited:
             continue
@@ -141,6 +146,16 @@ def _held_ports(
     }
 
 
+def _ports_shared_with_proxy(state: ClusterState, service: Service) -> set[PortConfig]:
+    """Return the ports in a spec for which the reverse proxy and a site wait for each other."""
+    if is_proxy(service.spec):
+        keys = ports_left_to_sites(state, service)
+    else:
+        keys = ports_to_take_back(state, service)
+    ingress = (port for port in service.spec.ports if port.publish_mode != "host")
+    return {port for port in ingress if port_key(port) in keys}
+
+
 def _known_ports(service: Service, spec: ServiceSpec) -> list[PortConfig]:
     """Return the ports of a spec; a port without a published port keeps the one chosen before."""
     wanted = spec.endpoint_spec.ports if spec.endpoint_spec else ()
@@ -168,12 +183,20 @@ def _check_free(
     for index in indexes:
         holders = released.holders(state, index, port_key(port))
         if other := next((one for one in holders if one.id != service_id), None):
+            member = f"EndpointSpec.Ports[{number}].PublishedPort"
+            if is_proxy(other.spec):
+                error = InvalidArgument(
+                    f"port '{port.published_port}' is already in use by the reverse proxy, service "
+                    f"'{other.spec.name}': replace the port by x-stack: {{http: DOMAIN}}; "
+                    f"{HAND_OVER}"
+                )
+                raise error.at(member).naming_no_others()
             kind = "an ingress port" if index == "port" else "a host-published port"
             raise InvalidArgument.conflict(
                 "service",
                 f"port '{port.published_port}' is already in use by",
                 f"service '{other.spec.name}' ({other.id}) as {kind}",
-            ).at(f"EndpointSpec.Ports[{number}].PublishedPort")
+            ).at(member)
 
 
 def _choose(port: PortConfig, named: set[str], free: Iterator[int]) -> PortConfig:

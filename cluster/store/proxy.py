@@ -9,7 +9,7 @@ from cluster.model.secrets_configs import Secret
 from cluster.model.service import Service, ServiceSpec, TaskSpec
 from cluster.model.stack import stack_of
 from cluster.model.task import Task
-from cluster.store.state import ClusterState
+from cluster.store.state import ClusterState, awaited_ports, port_key
 from stack.engine_api.extensions import HttpRoute, routes_of
 from stack.engine_api.proxy import FILES_LABEL, SERVICE, STACK
 
@@ -19,7 +19,21 @@ SECRET_PREFIX: Final = f"{STACK}."
 def proxy_service(state: ClusterState) -> Service | None:
     """Return the proxy's service; no deploy token can make a service of its stack."""
     service = state.service_by_name(SERVICE)
-    return service if service is not None and stack_of(service.spec.labels) == STACK else None
+    return service if service is not None and is_proxy(service.spec) else None
+
+
+def is_proxy(spec: ServiceSpec) -> bool:
+    """Whether a spec is that of the proxy's service."""
+    return spec.name == SERVICE and stack_of(spec.labels) == STACK
+
+
+def lacking_ports(state: ClusterState) -> list[int]:
+    """Return the ports that the proxy waits for, because another service publishes them."""
+    proxy = proxy_service(state)
+    if proxy is None:
+        return []
+    awaited = awaited_ports(proxy)
+    return sorted({port.published_port for port in proxy.spec.ports if port_key(port) in awaited})
 
 
 def proxy_tasks(state: ClusterState) -> list[Task]:

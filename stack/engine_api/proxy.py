@@ -18,6 +18,10 @@ DIRECTORY: Final = "/run/entry"
 ON_MANAGERS: Final = "node.role==manager"
 UP_AGAIN: Final = "run 'stack proxy up' again, with the same options"
 
+HTTP_PORT: Final = 80
+HTTPS_PORT: Final = 443
+HAND_OVER: Final = 'see "A site that already uses port 80" in docs/domains.md'
+
 PATH_PART: Final = r"[A-Za-z0-9_~.-]{1,40}"
 MAX_LABELS: Final = 9
 MAX_PATH_PARTS: Final = 3

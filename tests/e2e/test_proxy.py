@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator
+import subprocess
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -15,7 +18,7 @@ from tests.support.dashboard_server import dashboard_address
 from tests.support.proxy_lab import Authority, import_caddy, set_names
 from tests.support.typed_commands import commands
 from tools.lab.cluster import Cluster, wait_for
-from tools.lab.host import ROOT
+from tools.lab.host import ROOT, environment
 from tools.soak.proxy import ANYWHERE, NAMES, ON_WORKERS, echo, get, load, run_soak, without_h3
 
 pytestmark = pytest.mark.timeout(900)  # the proxy moves several times
@@ -199,6 +202,87 @@ def test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_
     (token,) = (one for one in commands(PAGE) if one.startswith("stack token"))
     assert typed(cluster, tmp_path, token)[0] == 0
     cluster.stack("token", "rm", "ci")
+
+
+VISITS = """
+while [ ! -e "$1/done" ]; do
+  page=$(curl -fsL -m 10 --cacert "$2" http://old.test/) && echo "$(date +%s.%N) $page"
+  sleep 0.1
+done >"$1/visits"
+"""
+
+
+@contextmanager
+def visited(cluster: Cluster, root: Path, directory: Path) -> Iterator[Callable[[], float]]:
+    """Have a client keep asking for the site over HTTP, and follow its redirects.
+
+    The function waits for a new answer, and returns the longest gap since its last call.
+    """
+    visits = directory / "visits"
+    visits.touch()
+    judged = 0
+
+    def times() -> list[float]:
+        return [float(line.split()[0]) for line in visits.read_text().splitlines()]
+
+    def longest_gap_s() -> float:
+        nonlocal judged
+        before = len(times())
+        wait_for("the site to answer", lambda: len(times()) > before + 1)
+        new = times()[judged:]
+        judged += len(new) - 1
+        return round(max(later - earlier for earlier, later in pairwise(new)), 1)
+
+    argv = cluster.lab.argv_in(1, "sh", "-c", VISITS, "sh", str(directory), str(root))
+    with subprocess.Popen(argv, stdin=subprocess.DEVNULL, env=environment()):
+        try:
+            yield longest_gap_s
+        finally:
+            (directory / "done").touch()
+
+
+def test_a_site_on_port_80_moves_behind_the_proxy_and_gets_the_port_back_after_a_failure(
+    cluster: Cluster,
+    authority: Authority,
+    tmp_path: Path,
+    record_property: Callable[[str, object], None],
+) -> None:
+    set_names(cluster.lab, {"old.test": cluster.address(1)})
+    plain = {key: value for key, value in echo("site", "").items() if key not in {"x-stack", "deploy", "healthcheck"}}  # fmt: skip
+    published = {**plain, "ports": ["80:8080"]}
+    domain = {"x-stack": {"http": "old.test:8080"}}
+    failed_before = authority.counts()["failed checks"]
+
+    def on_port_80() -> str:
+        return get(cluster, authority.root, "http://old.test/")[-3:]
+
+    cluster.deploy("old", {"web": published})
+    with visited(cluster, authority.root, tmp_path) as longest_gap_s:
+        longest_gap_s()
+        code, said = typed(cluster, tmp_path, "stack proxy up", *authority.options)
+        assert (code, "--standby" in said) == (1, True), said
+        containers = cluster.container_ids("old_web")
+        assert typed(cluster, tmp_path, "stack proxy up --standby", *authority.options)[0] == 0
+        assert (on_port_80(), cluster.container_ids("old_web")) == ("200", containers)
+        record_property("s between answers while the proxy starts", longest_gap_s())
+        proxies = cluster.container_ids(SERVICE)
+
+        cluster.deploy("old", {"web": published | domain})
+        wait_for("no problem", lambda: typed(cluster, tmp_path, "stack proxy")[0] == 0, pause_s=1)
+        assert get(cluster, authority.root, "https://old.test/").startswith("site / ")
+        assert on_port_80() == "200"
+        record_property("s between answers while the site gets its domain", longest_gap_s())
+
+        cluster.deploy("old", {"web": plain | domain | {"command": ["false"]}}, "--atomic", code=3)
+        wait_for("the site to have its port back", lambda: on_port_80() == "200")
+        longest_gap_s()
+
+        cluster.deploy("old", {"web": plain | domain})
+        assert on_port_80() == "308"
+        record_property("s between answers while port 80 changes hands", longest_gap_s())
+    assert cluster.container_ids(SERVICE) == proxies
+    assert authority.counts()["failed checks"] == failed_before
+    assert typed(cluster, tmp_path, "stack proxy")[0] == 0
 
 
 def test_twenty_names_are_issued_and_renewed_for_two_replicas_without_a_failed_check(

@@ -3,16 +3,24 @@
 from collections.abc import Iterator
 from typing import Final
 
+from cluster.allocator.proxy_ports import STANDBY_FORMAT, ports_of_sites
 from cluster.errors import AlreadyExists, FailedPrecondition
 from cluster.features.proxy.rules import MAX_LOGIN_BYTES, MAX_LOGINS, credentials
 from cluster.model.ids import NetworkId
 from cluster.model.service import ServiceSpec
 from cluster.rules.extensions import PLACE
 from cluster.store.formats import use_format
-from cluster.store.proxy import is_older, mounted_secrets, owner_of, proxy_service
-from cluster.store.state import ClusterState, Leaving, Writer
+from cluster.store.proxy import (
+    is_older,
+    is_proxy,
+    lacking_ports,
+    mounted_secrets,
+    owner_of,
+    proxy_service,
+)
+from cluster.store.state import ClusterState, Leaving, Writer, port_key
 from stack.engine_api.extensions import HttpRoute, port_settings_of, routes_of
-from stack.engine_api.proxy import SERVICE, UP_AGAIN
+from stack.engine_api.proxy import HAND_OVER, HTTPS_PORT, SERVICE, UP_AGAIN
 
 MAX_DOMAINS: Final = 1000
 """The leader reads the certificates of all domains at once."""
@@ -36,6 +44,8 @@ def check_domains(tx: Writer, spec: ServiceSpec, leaving: Leaving) -> None:
     if spec.name == SERVICE:
         needed = _OLDER_PROXY_FORMAT if is_older(spec.task_template) else _PROXY_FORMAT
         use_format(tx, needed, "the reverse proxy")
+        if ports_of_sites(state, spec):
+            use_format(tx, STANDBY_FORMAT, "a reverse proxy that waits for its ports")
     routes = routes_of(spec.labels)
     if not routes:
         return
@@ -68,6 +78,7 @@ def domain_warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
     if proxy is not None and is_older(proxy.spec.task_template):
         for name in (route.name for route in routes if route.password or route.protocol):
             yield f"{name} is not served, as the reverse proxy is too old for it: {UP_AGAIN}"
+    yield from _port_warnings(state, spec)
     ports = port_settings_of(spec.labels)
     guarded = {port.target for port in ports if port.allow and port.protocol == "tcp"}
     for port in sorted(guarded & {route.port for route in routes}):
@@ -77,6 +88,24 @@ def domain_warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
         )
     if routes and _has_only_internal_networks(state, spec):  # routes add the ingress network
         yield f"service {spec.name}: http gives it outbound access despite its internal networks"
+
+
+def _port_warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
+    """Yield the ports that a service takes back from the proxy, and domains that lack port 443."""
+    proxy = proxy_service(state)
+    if proxy is None or is_proxy(spec):
+        return
+    named = set(map(port_key, spec.ports))
+    for port in proxy.endpoint.ports:
+        if port_key(port) in named:
+            number = port.published_port
+            yield f"service {spec.name} takes port {number} back from the reverse proxy"
+    is_lacking = HTTPS_PORT in lacking_ports(state)
+    if is_lacking and routes_of(spec.labels) and state.services.find("port", f"{HTTPS_PORT}/tcp"):
+        yield (
+            f"service {spec.name}: the reverse proxy serves no domain while another service "
+            f"publishes port {HTTPS_PORT}; {HAND_OVER}"
+        )
 
 
 def _conflicts(

@@ -4,9 +4,12 @@ After each failure the pause before the next order doubles. It is much longer if
 tried to validate the domain, because Let's Encrypt allows only five failed validations in an hour.
 """
 
+from collections.abc import Collection
 from typing import Final
 
 import msgspec
+
+from stack.engine_api.proxy import HTTP_PORT
 
 RENEW_AT_SHARE_LEFT: Final = 0.4
 """A certificate is renewed when this share of its lifetime is left. A proxy of an earlier release
@@ -73,8 +76,13 @@ def next_attempt(last: Attempt, now_s: int, *, is_here: bool) -> Attempt | None:
     )
 
 
-def challenge_kind(attempt: Attempt) -> str:
-    """Return the kind of challenge to prefer. The kinds alternate, as port 80 may be closed."""
+def challenge_kind(attempt: Attempt, lacking_ports: Collection[int] = ()) -> str:
+    """Return the kind of challenge to prefer. The kinds alternate, as port 80 may be closed.
+
+    While the proxy lacks one of its ports, it can only answer on the other.
+    """
+    if lacking_ports:
+        return "tls-alpn-01" if HTTP_PORT in lacking_ports else "http-01"
     return "http-01" if attempt.failures % 2 == 1 else "tls-alpn-01"
 
 

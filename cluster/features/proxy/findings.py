@@ -7,14 +7,14 @@ from cluster.features.proxy.rules import possible_replicas
 from cluster.model.cron import time_text
 from cluster.model.diagnosis import Finding, Severity, finding
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.store.proxy import proxy_service
+from cluster.store.proxy import lacking_ports, proxy_service
 from cluster.store.state import ClusterState
-from stack.engine_api.proxy import ON_MANAGERS, UP_AGAIN
+from stack.engine_api.proxy import HAND_OVER, ON_MANAGERS, UP_AGAIN
 
 
 def proxy_findings(state: ClusterState, now: Timestamp) -> list[Finding]:
     """Return the problems of the proxy and its domains; there are none unless it is deployed."""
-    return [*_replica_findings(state), *_certificate_findings(state, now)]
+    return [*_replica_findings(state), *_port_findings(state), *_certificate_findings(state, now)]
 
 
 def _replica_findings(state: ClusterState) -> Iterator[Finding]:
@@ -27,6 +27,16 @@ def _replica_findings(state: ClusterState) -> Iterator[Finding]:
     if possible_replicas(state, constraints or (ON_MANAGERS,)) > 1:
         text = "the reverse proxy has one replica, so all domains depend on one node"
         yield finding("warning", "services", None, text, UP_AGAIN, "reverse proxy")
+
+
+def _port_findings(state: ClusterState) -> Iterator[Finding]:
+    """Yield a finding for each port that the proxy still waits for."""
+    for port in lacking_ports(state):
+        text = f"the reverse proxy waits for port {port}, which another service publishes"
+        remedy = f"replace that service's port by a domain: {HAND_OVER}"
+        yield finding(
+            "warning", "services", None, text, remedy, f"port {port} of the reverse proxy"
+        )
 
 
 def _certificate_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:

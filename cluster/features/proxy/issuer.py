@@ -26,6 +26,7 @@ from cluster.features.proxy.certificates import own_certificate
 from cluster.log import log
 from cluster.model.cluster import RootCa
 from cluster.model.units import SECOND_NS
+from cluster.store.proxy import lacking_ports
 from cluster.store.state import ClusterState
 from cluster.task_group import unavailable_after
 from stack.engine_api.proxy import PROBE_PATH
@@ -110,7 +111,7 @@ class Issuer:
             )
             return Authority(root).sign_site(csr, name, self._clock.now()).encode()
         key = AccountKey(next(pem for file, pem in account.items() if file.endswith(".key")))
-        kind = attempts.challenge_kind(attempt)
+        kind = attempts.challenge_kind(attempt, lacking_ports(self._store.view()))
         connector = aiohttp.TCPConnector(ssl=ssl.create_default_context(cadata=ca.roots or None))
         async with aiohttp.ClientSession(connector=connector, trust_env=True) as session:
             client = AcmeClient(session, key, partial(self._publish, ca.directory(name), attempt))

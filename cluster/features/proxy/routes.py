@@ -11,7 +11,7 @@ from cluster.api.routing import Routes
 from cluster.features.proxy.certificates import DomainStatus, statuses
 from cluster.features.proxy.rules import possible_replicas
 from cluster.model.spec_struct import Json
-from cluster.store.proxy import claimed_routes, is_older, proxy_service, proxy_tasks
+from cluster.store.proxy import claimed_routes, is_older, lacking_ports, proxy_service, proxy_tasks
 
 ROUTES = Routes()
 _MAX_CONSTRAINTS: Final = 20  # bounds the work of a request, as each is tried on every node
@@ -49,6 +49,7 @@ async def show_proxy(api: RequestContext, request: ApiRequest) -> web.StreamResp
     found = {
         "IsDeployed": proxy_service(state) is not None,
         "IsOlder": any(is_older(task.spec) for task in proxy_tasks(state) if task.is_serving),
+        "AwaitedPorts": lacking_ports(state),
         "PossibleReplicas": possible_replicas(state, constraints),
         "Nodes": [node.shown_name for node in nodes if node is not None],
         "ClusterID": state.cluster.id if state.cluster is not None else "",

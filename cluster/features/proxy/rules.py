@@ -15,7 +15,7 @@ from cluster.model.constraint import node_fits
 from cluster.model.service import Service
 from cluster.model.task import Task
 from cluster.store import proxy
-from cluster.store.state import ClusterState
+from cluster.store.state import ClusterState, awaited_ports
 from stack.engine_api.extensions import HttpRoute
 from stack.engine_api.proxy import FILES_FEATURE
 
@@ -41,10 +41,11 @@ def can_answer(state: ClusterState) -> bool:
     """Return whether the proxy can answer a challenge.
 
     Some task must be serving, and all that are must have the present configuration. During an
-    update, a task may still be configured for another certificate authority.
+    update, a task may still be configured for another certificate authority. The proxy also needs
+    one of its ports.
     """
     service = proxy.proxy_service(state)
-    if service is None:
+    if service is None or (awaited_ports(service) and not service.endpoint.ports):
         return False
     in_use = {task.spec.container.configs for task in proxy.proxy_tasks(state) if task.is_serving}
     return in_use == {service.spec.task_template.container.configs}

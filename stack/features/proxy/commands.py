@@ -6,10 +6,12 @@
 import ipaddress
 import re
 import ssl
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
 import click
+from msgspec.structs import replace
 
 from stack.check.refusals import translated
 from stack.compose.loader import load
@@ -24,13 +26,21 @@ from stack.console.stack_removal import remove_stacks
 from stack.console.terminal import say
 from stack.console.wait_options import waiting_options
 from stack.deploy.deployment import Deployment, DeployOptions
+from stack.deploy.events import WarningEvent
 from stack.deploy.options import WaitOptions
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
-from stack.engine_api.proxy import ON_MANAGERS, STACK
+from stack.engine_api.proxy import HAND_OVER, ON_MANAGERS, SERVICE, STACK
 from stack.errors import StackError, UsageError
 from stack.features.proxy.probe import expiry_of, problems_of
-from stack.features.proxy.rules import IMAGE, LETS_ENCRYPT, LOCAL_CA, ProxyOptions, proxy_project
+from stack.features.proxy.rules import (
+    IMAGE,
+    LETS_ENCRYPT,
+    LOCAL_CA,
+    PORTS,
+    ProxyOptions,
+    proxy_project,
+)
 
 _STOP_TIMEOUT_S: Final = 60.0
 """How long ``stack proxy down`` waits for the tasks, which get 40 s to finish open requests."""
@@ -73,6 +83,11 @@ def proxy() -> None:
         "--image", default=IMAGE, metavar="IMAGE", help=f"Image of Caddy. Default: {IMAGE}."
     ),
 )
+@click.option(
+    "--standby",
+    is_flag=True,
+    help="Start although a service publishes port 80 or 443, and take each port when it is free.",
+)
 @waiting_options
 @image_options
 @output_option
@@ -81,6 +96,7 @@ def up(
     client: EngineClient,
     *,
     options: ProxyOptions,
+    standby: bool,
     waiting: WaitOptions,
     images: ImageOptions,
     output: Output,
@@ -98,12 +114,55 @@ def up(
                 f"no active, up-to-date node matches {', '.join(options.constraint)}: "
                 "change --constraint, or run 'stack cluster upgrade'"
             )
+        holders = _port_holders(client)
+        _check_ports(holders, found, is_standby=standby)
         content = proxy_project(options, found["ClusterID"], replicas)
         source = Source((SourceFile("stack proxy up", content),), str(Path.cwd()), {})
         wanted = translated(load(source, STACK, ()))
+        wanted = replace(wanted, tree=None)  # messages must not name lines of this generated file
         choices = DeployOptions(images=StackPinning(images, client), waiting=waiting)
         Deployment(client, wanted, output.show, choices, output.poller()).run()
+        for port, service in holders.items():
+            text = f"the reverse proxy waits for port {port}: {_next_steps(service)}"
+            output.show(WarningEvent(message=text))
     output.end(is_detached=waiting.is_detached)
+
+
+def _port_holders(client: EngineClient) -> dict[int, str]:
+    """Return the other services that publish the proxy's ports, by port."""
+    holders = {}
+    for service in client.services():
+        name = service["Spec"]["Name"]
+        for port in (service.get("Endpoint") or {}).get("Ports") or ():
+            is_tcp = port.get("Protocol", "tcp") == "tcp"
+            if is_tcp and port.get("PublishedPort") in PORTS and name != SERVICE:
+                holders[port["PublishedPort"]] = name
+    return dict(sorted(holders.items()))
+
+
+def _check_ports(holders: Mapping[int, str], found: Json, *, is_standby: bool) -> None:
+    """Refuse ports that other services have, unless the proxy is to wait for them and can."""
+    if not holders:
+        return
+    port, service = next(iter(holders.items()))
+    conflict = f"port '{port}' is already in use by service '{service}'"
+    if not is_standby:
+        raise StackError(
+            f"{conflict}. To keep that site up, repeat this command with --standby. Then "
+            f"{_next_steps(service)}"
+        )
+    if "AwaitedPorts" not in found:
+        raise StackError(
+            f"{conflict}, and --standby needs this release on all managers: run "
+            "'stack cluster upgrade'"
+        )
+
+
+def _next_steps(service: str) -> str:
+    return (
+        f"give {service} a domain with x-stack: {{http: DOMAIN}} and deploy it, and once "
+        f"'stack proxy' finds no problem, remove its port and deploy again; {HAND_OVER}"
+    )
 
 
 def _check(options: ProxyOptions) -> None:
@@ -147,6 +206,8 @@ def status(client: EngineClient, *, listing: Listing) -> int:
     rows = [_row(route, texts) for route, texts in zip(found["Routes"], problems, strict=True)]
     if found["Nodes"] and listing.form == "table" and not listing.quiet:
         say(f"The reverse proxy runs on {', '.join(found['Nodes'])}.")
+        for port in found.get("AwaitedPorts") or ():
+            say(f"It waits for port {port}, which another service still publishes.")
     listing.show(rows, _COLUMNS, "Address")
     print_warnings(dict.fromkeys(text for texts in problems for text in texts))
     if not found["Nodes"]:

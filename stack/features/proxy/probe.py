@@ -44,7 +44,7 @@ def problems_of(client: EngineClient, proxy: Json) -> list[list[str]]:
     def of_route(route: Json) -> list[str]:
         if proxy.get("IsOlder") and (route["HasPassword"] or route["Protocol"] != "http"):
             return [f"{route['Name']} needs a newer reverse proxy: {UP_AGAIN}"]
-        found = list(_connection_problems(route, proxy["ClusterID"], nodes))
+        found = list(_connection_problems(route, proxy, nodes))
         if route["IsShadowed"]:
             found.append(f"is claimed by {route['Service']} too: remove it from one service")
         found.append(certificate_problem(route, now_s))
@@ -74,14 +74,15 @@ def expiry_of(route: Json) -> str:
     return time.strftime("%Y-%m-%d %H:%M", time.gmtime(route["Certificate"]["Expires"]))
 
 
-def _connection_problems(route: Json, cluster_id: str, nodes: set[str]) -> Iterator[str]:
+def _connection_problems(route: Json, proxy: Json, nodes: set[str]) -> Iterator[str]:
     """Yield why visitors would not reach a route's service, for each address of its domain.
 
     `nodes` has the addresses of the cluster's nodes. On port 80, our proxy identifies itself with
-    the `cluster_id`.
+    the cluster's ID. A port that the `proxy` still waits for is not tested.
     """
     name = route["Name"]
     service = route["Service"]
+    awaited = proxy.get("AwaitedPorts") or ()
     try:
         found = socket.getaddrinfo(name, HTTP_PORT, flags=socket.AI_ADDRCONFIG)
         addresses = {str(socket_address[0]) for *_, socket_address in found}
@@ -89,14 +90,12 @@ def _connection_problems(route: Json, cluster_id: str, nodes: set[str]) -> Itera
         addresses = set()
         yield "has no address: add a DNS record with the public address of a node"
     for address in sorted(addresses):
-        status, body = _ask(address, name, "GET", PROBE_PATH, port=HTTP_PORT)
-        if not status and address in nodes:
-            yield f"points to {address}, where port 80 is closed: open it in the firewall"
-        elif not status:
-            yield f"points to {address}, which is not a node or has port 80 closed: check its DNS"
-        elif body != cluster_id:
-            yield f"points to {address}, where another server answers: correct its DNS record"
-        elif route["Certificate"] and route["Tasks"]:
+        problem = ""
+        if HTTP_PORT not in awaited:
+            problem = _problem_of_port_80(address, name, proxy["ClusterID"], nodes)
+        if problem:
+            yield problem
+        elif route["Certificate"] and route["Tasks"] and HTTPS_PORT not in awaited:
             status, body = _ask(address, name, "OPTIONS", route["Path"] or "/", port=HTTPS_PORT)
             if not status:
                 yield f"points to {address}, where port 443 does not answer: check the firewall"
@@ -106,6 +105,18 @@ def _connection_problems(route: Json, cluster_id: str, nodes: set[str]) -> Itera
     if route["Port"] and not route["Tasks"]:
         why = "is stopped" if route.get("IsStopped") else "has no running task"
         yield f"is routed to {service}, which {why}"
+
+
+def _problem_of_port_80(address: str, name: str, cluster_id: str, nodes: set[str]) -> str:
+    """Return why our proxy does not answer on port 80 of an address; "" if it does."""
+    status, body = _ask(address, name, "GET", PROBE_PATH, port=HTTP_PORT)
+    if not status and address in nodes:
+        return f"points to {address}, where port 80 is closed: open it in the firewall"
+    if not status:
+        return f"points to {address}, which is not a node or has port 80 closed: check its DNS"
+    if body != cluster_id:
+        return f"points to {address}, where another server answers: correct its DNS record"
+    return ""
 
 
 def _ask(address: str, name: str, method: str, path: str, *, port: int) -> tuple[int, str]:

@@ -20,9 +20,9 @@ from stack.engine_api.proxy import DIRECTORY, MAX_LABELS, MAX_PATH_PARTS, PATH_P
 IMAGE: Final = "caddy:2.11.7"
 LETS_ENCRYPT: Final = "https://acme-v02.api.letsencrypt.org/directory"
 LOCAL_CA: Final = "local"
+PORTS: Final = (proxy.HTTP_PORT, proxy.HTTPS_PORT)
 
 _ADDRESSES: Final = ("0.0.0.0", "[::]")  # noqa: S104
-_PORTS: Final = (80, 443)
 _HOST: Final = "{http.regexp.name.1}"
 """The domain of a request, once `_if_known` has checked it."""
 
@@ -79,7 +79,7 @@ def proxy_project(options: ProxyOptions, cluster_id: str, replicas: int) -> byte
         "entrypoint": ["caddy", "run", "--config", "/entry.json"],
         "labels": {proxy.FILES_LABEL: "1"},
         # With an IPv6 address of its own, Caddy sees the IPv6 addresses of clients.
-        "ports": [f"{address}:{port}:{port}" for port in _PORTS for address in _ADDRESSES],
+        "ports": [f"{address}:{port}:{port}" for port in PORTS for address in _ADDRESSES],
         "read_only": True,
         "environment": {"XDG_DATA_HOME": "/dev/shm"},  # noqa: S108
         "mem_limit": "1g",
