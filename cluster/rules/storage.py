@@ -20,6 +20,7 @@ from stack.engine_api.project_files import TARGETS
 from stack.engine_api.well_known import SCRATCH, VOLUME_LABEL
 
 _QUOTED_ERROR_CHARACTERS: Final = 100  # the decoder's error may repeat much of the label
+_LONGEST_SHOWN_NAME: Final = 255  # the engine makes no volume with a longer name
 
 
 def storage_problems(spec: ServiceSpec) -> Iterator[Problem]:
@@ -30,7 +31,7 @@ def storage_problems(spec: ServiceSpec) -> Iterator[Problem]:
             continue
         if text := _why_not_shareable(spec, mount):
             place = f"{CONTAINER}.Mounts[{number}].VolumeOptions.Labels.{VOLUME_LABEL}.shared"
-            yield Problem(place, text, "limit")
+            yield _of_volume(place, mount, text)
     try:
         same_paths_in(spec.labels)
     except msgspec.DecodeError:
@@ -95,14 +96,21 @@ def backup_problems(spec: ServiceSpec) -> Iterator[Problem]:
     for number, mount in enumerate(mounts_of(spec.task_template)):
         if mount.volume_options and BACKUPS_LABEL in (mount.volume_options.labels or ()):
             place = f"{CONTAINER}.Mounts[{number}].VolumeOptions.Labels.{BACKUPS_LABEL}"
-            yield from (Problem(place + key, text, "limit") for key, text in _of_mount(spec, mount))
+            yield from (Problem(place + key, text, "limit") for key, text in _of_policy(mount))
+            if text := _why_no_backups(spec, mount):
+                yield _of_volume(place, mount, text)
 
 
-def _of_mount(spec: ServiceSpec, mount: Mount) -> Iterator[tuple[str, str]]:
+def _of_volume(place: str, mount: Mount, text: str) -> Problem:
+    """Return a problem whose error names the volume, for commands that have no compose file."""
+    volume = mount.source[:_LONGEST_SHOWN_NAME] or f"at {shown(mount.target)}"
+    return Problem(place, text, "limit", message=f"volume {volume}: {text}")
+
+
+def _of_policy(mount: Mount) -> Iterator[tuple[str, str]]:
     """Yield each problem with its key, such as ".every", or "" if it is about the whole policy."""
     assert mount.volume_options is not None
     labels = mount.volume_options.labels or {}
-    driver = mount.volume_options.driver_config
     try:
         policy = policy_in(labels)
         yield from ((f".{key}", text) for key, text in policy.problems())
@@ -113,20 +121,25 @@ def _of_mount(spec: ServiceSpec, mount: Mount) -> Iterator[tuple[str, str]]:
     except msgspec.DecodeError as error:
         reason = str(error)[:_QUOTED_ERROR_CHARACTERS]
         yield "", f'is not of the form {{"copies": 1, "every_s": 900}}: {reason}'
+
+
+def _why_no_backups(spec: ServiceSpec, mount: Mount) -> str:
+    """Return why a volume of this service cannot have backups; "" if it can."""
+    assert mount.volume_options is not None
+    labels = mount.volume_options.labels or {}
+    driver = mount.volume_options.driver_config
     tasks = spec.total_completions if spec.is_job else spec.replicas
     is_on_each_node = spec.is_global or (tasks > 1 and ".Task.Slot" not in mount.source)
     if not mount.source or ".Node." in mount.source or ".Task.ID" in mount.source:
-        yield "", "only a volume with a fixed name gets backups: give it one"
-    elif ".Task.Slot" in mount.source and (spec.is_job or schedule_of(spec.labels)):
-        yield (
-            "",
-            "the tasks of a job have no fixed slot: run one task, and give the volume a name",
-        )
-    elif labels.get(VOLUME_LABEL) == SCRATCH:
-        yield "", "a scratch volume has no data to keep: leave out scratch or backups"
-    elif driver is not None and not is_own(driver.name, driver.options):
-        yield "", "the volume has its own driver or device: back up the underlying storage"
-    elif is_on_each_node and not is_shared(mount):
+        return "only a volume with a fixed name gets backups: give it one"
+    if ".Task.Slot" in mount.source and (spec.is_job or schedule_of(spec.labels)):
+        return "the tasks of a job have no fixed slot: run one task, and give the volume a name"
+    if labels.get(VOLUME_LABEL) == SCRATCH:
+        return "a scratch volume has no data to keep: leave out scratch or backups"
+    if driver is not None and not is_own(driver.name, driver.options):
+        return "the volume has its own driver or device: back up the underlying storage"
+    if is_on_each_node and not is_shared(mount):
         text = f"service {spec.name} has a volume of this name on each of its nodes: run one task,"
         text += "" if spec.is_global else " keep all tasks on one node with shared: true,"
-        yield "", text + " or give each a volume of its own, with {{.Task.Slot}} in the name"
+        return text + " or give each a volume of its own, with {{.Task.Slot}} in the name"
+    return ""

@@ -7,7 +7,7 @@ A `Use` is one mount of some storage by a service. A group is a set of services 
 node because they share storage.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from itertools import combinations, product
 from typing import Any
 
@@ -26,7 +26,13 @@ from cluster.rules.extensions import decode_extensions
 from stack.check.health_rules import is_database
 from stack.check.project import Part, Project, ServicePart
 from stack.check.rule import Finding
-from stack.check.storage_rules import STORAGE_APART, STORAGE_GROUP, VOLUME_MOVES, VOLUME_REPLICAS
+from stack.check.storage_rules import (
+    STORAGE_APART,
+    STORAGE_GROUP,
+    STORAGE_STAYS,
+    VOLUME_MOVES,
+    VOLUME_REPLICAS,
+)
 from stack.engine_api.backup_policy import BACKUPS_LABEL
 from stack.engine_api.host_paths import is_within
 from stack.translate.stack_spec import StackSpec
@@ -48,6 +54,7 @@ def kept_storage(project: Project, wanted: StackSpec) -> Iterator[Finding]:
     for group in storages.groups:
         if len(group.services) > 1:
             yield _of_group(group, by_name)
+    yield from _of_staying(project, services, by_name, storages)
 
 
 def suits(constraints: Iterable[str], node: Mapping[str, Any]) -> bool:
@@ -100,6 +107,42 @@ def _of_mounts(
             waited_for.add(use.storage)
             text = f"{part.name} waits while the node with the data in {mount.text('source')}"
             yield VOLUME_MOVES.finding(mount.place, f"{text} is away")
+
+
+def _of_staying(
+    project: Project,
+    services: list[Service],
+    parts: Mapping[str, ServicePart],
+    storages: StorageMap,
+) -> Iterator[Finding]:
+    """Yield one note that names all services which data keeps on a node.
+
+    There is none for a single service or group, which the other findings describe.
+    """
+    delivered = _delivered_volumes(services)
+    groups = set()
+    for service in services:
+        for use in uses_of(service):
+            if _keeps_on_node(parts[service.id], use, delivered):
+                members = storages.group_of(use.storage).services or (service,)
+                groups.add(frozenset(one.id for one in members))
+    if len(groups) < 2:
+        return
+    staying = frozenset().union(*groups)
+    names = ", ".join(parts[one.id].name for one in services if one.id in staying)
+    text = f"{names} each stay on the node that has their data"
+    if len(staying) == len(services):
+        text += ", so no service spreads over the nodes"
+    yield STORAGE_STAYS.finding(project.root.at("services"), text)
+
+
+def _keeps_on_node(service: ServicePart, use: Use, delivered: Collection[str]) -> bool:
+    """Whether a mount keeps all tasks of a service on one node; files of the project do not."""
+    mount = _mount_of(service, use)
+    if mount is None or not use.is_binding or use.is_of_slot or use.storage.kind == "temporary":
+        return False
+    is_of_project = mount.text("type") == "bind" and use.storage.kind != "path"
+    return not is_of_project or _is_data(use, has_files=use.storage.name in delivered)
 
 
 def _is_only_copy(use: Use) -> bool:

@@ -141,8 +141,16 @@ STORAGE_APART = Rule(
     "give them constraints that one node satisfies, or use a network file system",
     in_deploy=True,
 )
+STORAGE_STAYS = Rule(
+    "storage-stays",
+    Severity.NOTE,
+    "Services that do not spread over the nodes",
+    "A service runs on the node that has its data. After a move from Compose, that is the old "
+    "server for all of them.",
+    'see "Why an application stays on one node" in docs/volumes.md',
+)
 # `kept_storage` applies these.
-RULES += (VOLUME_REPLICAS, VOLUME_MOVES, STORAGE_GROUP, STORAGE_APART)
+RULES += (VOLUME_REPLICAS, VOLUME_MOVES, STORAGE_GROUP, STORAGE_APART, STORAGE_STAYS)
 
 
 @RULES.add(

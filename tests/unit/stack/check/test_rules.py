@@ -112,6 +112,7 @@ FOUND = [  # rule, file, line
     ("restore-errors", web("volumes: [data:/d]", top=RESTORED % "psql -U postgres"), 5),
     ("restore-errors", web("volumes: [data:/d]", top=RESTORED % "[sh, -c, 'zcat | psql']"), 5),
     ("storage-group", pair("data:/d"), 4),
+    ("storage-stays", web("volumes: [data:/d]", top="  db: {image: 'd:1', volumes: ['rows:/d']}\nvolumes: {data: , rows: }"), 1),
     ("storage-group", web("volumes: [data:/d]", top="  worker: {image: 'w:1', pre_start: [{command: a, volumes: ['data:/d']}]}\nvolumes: {data: }"), 4),
     ("storage-group", pair("data:/d", others=MANY, top=SHARED), 4),
     ("storage-group", pair("data:/d", top=SCRATCH), 4),
@@ -232,6 +233,7 @@ QUIET = [
     ("volume-replicas", web("volumes: [data:/d]", MANY, top=SCRATCH)),
     ("volume-replicas", pair("'/srv/up:/d:ro'", others=MANY)),
     ("storage-group", pair("'/srv/up:/d:ro'")),
+    ("storage-stays", pair("data:/d")),
     ("storage-group", pair(SAME % "/srv/up")),
     ("storage-group", pair("/var/run/docker.sock:/s")),
     ("storage-group", pair("data:/d", top=ON_DEVICE)),
@@ -429,6 +431,22 @@ def test_caddy_docker_proxy_is_led_to_the_stackd_of_a_manager() -> None:
     assert found["proxy-labels"].message.startswith(
         "caddy-docker-proxy needs caddy in deploy.labels"
     )
+
+
+def test_one_note_names_the_services_that_stay_with_their_data() -> None:
+    text = """
+        services:
+          db: {image: 'd:1', volumes: ['rows:/rows']}
+          web: {image: 'w:1', volumes: ['uploads:/uploads']}
+          nginx: {image: 'n:1', volumes: ['uploads:/srv:ro']}
+          %s
+        volumes: {rows: {x-stack: {backups: 1}}, uploads: }
+    """
+    [found] = (one for one in look(text % "") if one.rule == "storage-stays")
+    assert found.message.endswith("has their data, so no service spreads over the nodes")
+    [found] = (one for one in look(text % "api: {image: 'a:1'}") if one.rule == "storage-stays")
+    assert set(found.message.partition(" each stay")[0].split(", ")) == {"db", "web", "nginx"}
+    assert "no service" not in found.message
 
 
 def test_traefik_is_led_to_the_swarm_provider_even_on_a_manager() -> None:
