@@ -6,6 +6,7 @@ protocols or stopped services, and it reads certificates from Caddy's own storag
 """
 
 import base64
+import codecs
 import re
 from collections.abc import Iterator, Sequence
 from typing import Final
@@ -71,7 +72,8 @@ def credentials(secret: bytes) -> list[str]:
     """
     if len(secret) > _MAX_LOGINS_BYTES:
         return []
-    lines = [line for line in secret.splitlines() if line]
+    text = secret.removeprefix(codecs.BOM_UTF8)  # which editors on Windows add
+    lines = [line for line in text.splitlines() if line]
     if len(lines) > MAX_LOGINS:
         return []
     if not all(len(line) <= MAX_LOGIN_BYTES and _LOGIN.fullmatch(line) for line in lines):

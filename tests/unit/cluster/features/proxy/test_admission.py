@@ -10,6 +10,7 @@ import pytest
 
 from cluster.features.proxy import storage
 from cluster.features.proxy.feature import PROXY
+from cluster.features.proxy.rules import credentials
 from cluster.store.formats import FORMAT_FEATURES
 from stack.engine_api.extensions import routes_of
 from stack.engine_api.proxy import FILES_FEATURE, SERVICE, STACK
@@ -194,6 +195,10 @@ async def test_the_proxy_gets_a_second_replica_when_a_second_manager_can_run_it(
         assert len(list(PROXY.findings(shop.state, 0))) == findings
         await shop(*UP)
         assert shop.state.service_by_name(SERVICE).spec.replicas == replicas
+
+
+def test_a_byte_order_mark_is_no_part_of_the_first_login() -> None:
+    assert credentials("\ufeffann:hush\r\n".encode()) == credentials(b"ann:hush") != []
 
 
 @pytest.mark.parametrize("text", ["hunter2", "a:", "a:$2y$05$hunter2", "a:b\n" * 21, "a:" * 99])
