@@ -338,6 +338,6 @@ class Migration:
 def _traefik_routes(loaded: Loaded) -> Iterator[str]:
     """Yield the findings of ``stack check`` on routes in labels, which no node reads."""
     rule = next(one for one in RULES if one.id == "traefik-route")
-    for found in rule.find(Project(loaded.root)):
+    for found in rule.find(Project(loaded.root, read_file=lambda _: None)):
         one = rule.finding(*found)
         yield f"{one.mark}: {one.path}: {one.message}. Instead: {one.instead}"
