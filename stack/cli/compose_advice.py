@@ -10,7 +10,7 @@ _STOPS = "'stack stop SERVICE' stops a service"
 _ONLY_COMPOSE = "run it with 'docker compose', which reads the same files"
 _NEW_CODE = "'stack up -d --build' deploys changed code"
 _PINNED = "'stack pull' shows the digests, and each deployment pins the images to them"
-_RESULT = "'stack run SERVICE' ends with the exit code of a service, and 'stack down' cleans up"
+_QUIET_RUN = "'stack run' prints its progress to standard error, which you can redirect"
 
 REFUSED_COMMANDS: Final = {
     "bridge": _ONLY_COMPOSE,
@@ -57,10 +57,19 @@ REFUSED_OPTIONS: Final = {
         "--resolve-image-digests": _PINNED,
         "--variables": "'stack config --no-interpolate' shows each variable with its default",
     },
+    "cp": {
+        "--all": "name the one-off task, as 'stack ps' lists it",
+    },
+    "run": {
+        "-q --quiet": _QUIET_RUN,
+        "--quiet-build": _QUIET_RUN,
+        "--remove-orphans": "'stack up -d --remove-orphans' removes services that left the file",
+        "--use-aliases": "'stack run --name NAME' gives the container a name that services find",
+    },
     "up": {
-        "--abort-on-container-exit": _RESULT,
-        "--abort-on-container-failure": _RESULT,
-        "--exit-code-from": _RESULT,
+        "--menu": "'stack up' has no menu, and Ctrl-C stops the services",
+        "--no-start": "'stack up -d --scale SERVICE=0' creates a service without containers",
+        "--quiet-build": "'stack build -q' before 'stack up' builds without output",
         "-w --watch": _NEW_CODE,
     },
     "wait": {

@@ -23,7 +23,7 @@ from stack.console.stack_or_services import names_argument, refuse_service, stac
 from stack.console.terminal import say
 from stack.console.wait_options import wait_lock_option, wait_time_options, waiting_options
 from stack.deploy.converge import converge, list_ended
-from stack.deploy.deployment_status import last_rollout
+from stack.deploy.deployment_status import last_rollout, stack_state
 from stack.deploy.events import WarningEvent
 from stack.deploy.image_pulls import pull_job_images
 from stack.deploy.lease import StackLease, author
@@ -76,7 +76,7 @@ def history(client: EngineClient, stack: str, *, revision: int | None, listing: 
     rows = [_row(later, former, now_s) for later, former in zip_longest(found, found[1:])]
     has_files = any("ProjectFiles" in one for one in found)
     listing.show(rows, _COLUMNS | ({"NewFiles": "FILES"} if has_files else {}))
-    if listing.form == "table" and found and client.stack(stack).get("HasDrifted"):
+    if listing.form == "table" and found and stack_state(client, stack).get("HasDrifted"):
         say(
             f"\nThe stack differs from revision {found[0]['Number']}: another client has changed "
             "it, or a failed update was\nrolled back. The next deployment that changes something "

@@ -20,8 +20,9 @@ from stack.console.compose_options import index_option, no_color_option
 from stack.console.option_groups import option_group, text_option
 from stack.console.output.tables import short_id
 from stack.console.points_in_time import unix_time_of
-from stack.console.project_choice import stack_here
+from stack.console.project_choice import root_option, stack_here
 from stack.console.service_names import find_service
+from stack.console.stack_or_services import named_services
 from stack.console.terminal import one_line
 from stack.engine.client import EngineClient
 from stack.engine.log_lines import LogLine, in_order_of_time
@@ -100,6 +101,8 @@ def stack_logs(client: EngineClient, names: tuple[str, ...], *, shown: _Format) 
         services = client.services({"label": stack_label(name)})
         if not services and not names:
             raise StackError(f"nothing found in stack: {name}")
+        if services and root_option("project_name") and named_services([name], lambda: client):
+            services = []  # the project's service wins over the stack of that name
         sources += _sources(services) or [_find(client, name)]
     _show(client, sources, shown)
 

@@ -34,6 +34,7 @@ from stack.deploy.events import AnyEvent
 from stack.engine_api import docker_phrases, phrases
 from stack.engine_api.extensions import Extensions
 from tests.compat.api_coverage import FIELDS
+from tests.compat.compose_account import compose_commands_block
 from tests.compat.compose_differences import DIFFERENCES as COMPOSE_DIFFERENCES
 from tests.compat.compose_differences import EVERYWHERE
 from tests.compat.error_differences import DIFFERENCES as ERROR_DIFFERENCES
@@ -330,6 +331,7 @@ TEXTS = {
 MARKDOWN = {
     "decisions": ("docs/decisions/README.md", decisions_block),
     "commands": ("docs/commands.md", command_reference),
+    "compose-commands": ("docs/compose-commands.md", compose_commands_block),
     "routes": ("docs/api.md", routes_block),
     "metrics": ("docs/operations/metrics.md", metrics_block),
     "service-fields": ("docs/api.md", service_fields_block),

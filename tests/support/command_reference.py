@@ -111,7 +111,9 @@ def _section(
 
 
 def _names(records: list[tuple[str, str]]) -> str:
-    return ", ".join(re.findall(r"--[\w-]+", names)[0] for names, _ in records)
+    """List options by their first long name, or else by their short one."""
+    long_first = (re.findall(r"--[\w-]+", names) + names.split() for names, _ in records)
+    return ", ".join(names[0] for names in long_first)
 
 
 def _table(records: list[tuple[str, str]]) -> str:

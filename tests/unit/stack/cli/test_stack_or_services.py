@@ -41,6 +41,9 @@ def test_a_stack_wins_over_a_service_unless_the_project_is_named(cli: Cli) -> No
     assert listed(cli, "ps", "web") == ["web_cache.1", "web_db.1", "web_web.1"]
     assert listed(cli, "-p", "shop", "ps", "web") == ["shop_web.1"]
     assert cli("config", "web").startswith("name: web\n")
+    cli.engine.log_queries.clear()
+    cli("-p", "shop", "logs", "web")
+    assert len(cli.engine.log_queries) == 1
     cli("status", "web")
     cli(*DEPLOY, "web")
     assert "new stack" not in cli.err
