@@ -44,7 +44,7 @@ _NO_EMULATOR: Final = (
     "qemu-user-static; GitHub: docker/setup-qemu-action)"
 )
 _ONE_PLATFORM_ONLY: Final = (
-    "the engine keeps one platform for each image, unless it uses the containerd image store"
+    "an image with several platforms needs buildx, and an engine with the containerd image store"
 )
 
 
@@ -92,7 +92,7 @@ def for_nodes(
         try:
             platforms, problem = _choose(build, builder, named, required, of_nodes)
         except StackError as error:
-            raise StackError(f"{subject} {error}") from None
+            raise StackError(f"{subject} {error}. {_other_builder(client)}") from None
         if problem:
             warn(f"{subject} {problem}")
         for base in build.base_images:
@@ -206,10 +206,9 @@ def _choose(
         possible = [best]
     lacking = [one for one in useful if one not in possible]
     if lacking == useful or (lacking and required):
-        reason = "the compose file asks for" if named else "its nodes need"
+        reason = "you have chosen" if named else "its nodes need"
         raise StackError(
-            f"cannot be built for {lacking[0]}, which {reason}: {obstacles[lacking[0]]}. Or build "
-            "on a node of that platform with --build-on NODE. Nothing was built"
+            f"cannot be built for {lacking[0]}, which {reason}: {obstacles[lacking[0]]}"
         )
     shown = " and ".join(possible)
     if lacking:
@@ -224,6 +223,13 @@ def _choose(
             f"choose the platform {of_nodes[0]}, or name none"
         )
     return tuple(possible), ""
+
+
+def _other_builder(client: EngineClient | None) -> str:
+    """Return the advice to build on another machine; a deploy token may not use a node for that."""
+    if client is None or client.endpoint.token:
+        return "You can also build on a machine of that platform"
+    return "You can also build on a node of that platform, with --build-on NODE"
 
 
 def _obstacle(build: Build, builder: _Builder, platform: str, *, is_named: bool) -> str:
