@@ -36,7 +36,7 @@ from stack.project_files.layout import (
 )
 from stack.project_files.line_ends import say_broken_scripts
 from stack.project_files.names import archive_key
-from stack.project_files.two_places import FOR_EVER, passed_over_until
+from stack.project_files.two_places import FOR_EVER, is_named, passed_over_until
 from stack.project_files.uses import Use
 from stack.translate.stack_spec import FirstFill
 
@@ -98,6 +98,8 @@ class _Plan:
         layout = self._layout
         if self._held.has_node_data:
             self._plan_first_fill()
+        elif self._held.taken and is_named(layout, self._local, layout.choices.data_files):
+            return ()  # the node would take an equal file for the project's, and replace it later
         content = self._only_source() if self._is_beside_data else self._deliverable()
         entries = layout.with_mount_points(self._local, content.entries)
         if layout.facts.archive_format < 2:

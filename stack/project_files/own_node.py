@@ -57,7 +57,8 @@ def place_new_volume(layout: Layout, local: str, held: InVolume) -> InVolume:
         return two_places.choose_place(layout, local, held, node, local)
     use = layout.uses_of(local)[0]
     shown = layout.shown(local)
-    if held.is_file and _is_text(layout.read(local, WRITABLE)):
+    is_data = two_places.is_named(layout, local, choices.data_files)
+    if held.is_file and not is_data and _is_text(layout.read(local, WRITABLE)):
         return _mark_copied(layout, local, held, node)
     if why_not := _why_not_here(layout, local, held, node):
         is_one_volume = all(fits_one_node(one.service) for one in layout.uses_of(local))

@@ -60,6 +60,7 @@ class Container(msgspec.Struct, frozen=True, kw_only=True):
     grace_s: int = DEFAULT_GRACE_S
     mounts: tuple[Mounted, ...] = ()
     networks: Mapping[str, Json] = {}
+    published: tuple[str, ...] = ()  # ports of the server, such as "80/tcp"
 
     @property
     def is_live(self) -> bool:
@@ -105,6 +106,11 @@ def container_of(shown: Json) -> Container:
         restart_policy=shown["HostConfig"].get("RestartPolicy") or {},
         grace_s=DEFAULT_GRACE_S if grace_s is None else grace_s,
         mounts=_mounts(shown.get("Mounts") or ()),
+        published=tuple(
+            f"{one.get('HostPort')}/{target.partition('/')[2]}"
+            for target, bindings in (shown["HostConfig"].get("PortBindings") or {}).items()
+            for one in bindings or ()
+        ),
         networks={
             name: {key: endpoint.get(key) for key in _KEPT_OF_ENDPOINTS}
             for name, endpoint in endpoints.items()

@@ -12,12 +12,13 @@ from stack.features.migrate.containers import Container, Settings
 class PathFacts(msgspec.Struct, frozen=True, kw_only=True):
     """A mounted path of the project on the server.
 
-    An "empty" path is missing, or a directory without files. `is_tracked` says that git tracks all
-    its files as they are. `changed_at` is a time in UTC, such as "2026-12-30T05:00:00".
+    An "empty" path is missing, or a directory without files. `in_git` says whether git tracks all
+    its files as they are; that is "unknown" outside of a checkout. `changed_at` is a time in UTC,
+    such as "2026-12-30T05:00:00".
     """
 
     kind: Literal["empty", "directory", "text", "binary", "special"]
-    is_tracked: bool = False
+    in_git: Literal["same", "other", "unknown"] = "unknown"
     changed_at: str = ""
 
 

@@ -33,6 +33,7 @@ from stack.features.migrate.server_process import (
     wait_for_earlier_run,
 )
 from stack.features.migrate.survey import Survey, inspect_containers, project_of, survey
+from stack.features.migrate.taken_ports import taken_ports
 from stack.hosts.destination import Destination, remembered_destination
 from stack.hosts.host import Host
 from stack.hosts.steps import membership, node_of, step
@@ -186,6 +187,8 @@ class Migration:
         refused += self._check_files(found)
         if discards_files:
             print_warnings(files_outside_volumes(found.facts))
+        if client := self._cluster.client():
+            refused += taken_ports(client, self._project, found.facts.containers)
         if self._is_deployed():
             refused.append(
                 f"the cluster has a stack {self._project} already: 'stack rm' removes it"

@@ -16,7 +16,7 @@ from stack.engine_api.host_paths import is_within, may_hold_data, normal_path
 from stack.engine_api.project_files import shown_path
 from stack.engine_api.well_known import SCRATCH
 from stack.features.migrate.containers import Container
-from stack.features.migrate.facts import Facts, PathFacts
+from stack.features.migrate.facts import Facts
 from stack.project_files.names import relative_path, volume_key
 from stack.project_files.uses import Use, uses_in
 from stack.translate.object_names import full_name, scoped
@@ -135,14 +135,15 @@ def anonymous_volumes(facts: Facts) -> Iterator[AnonymousVolume]:
                     )
 
 
-def written_text_files(facts: Facts) -> list[str]:
-    """Return the mounted text files that containers may have written, by their absolute paths.
+def data_files(facts: Facts) -> tuple[str, ...]:
+    """Return the mounted single files that containers may have written, by their absolute paths.
 
-    A deployment takes a text file for one of the project, which the next checkout replaces. The
-    migration knows more: these differ from git's, and are newer than their container.
+    A deployment takes a text file or a tracked one for the project's, which the next checkout
+    replaces. Here a file counts as data if it differs from git's. Without git, that holds for a
+    binary file, and for a text file that is newer than a container which may write to it.
     """
     uses = [one for one in uses_in(facts.compose) if one.is_data and not one.is_on_hosts]
-    return sorted({one.local for one in uses if _is_written_text(facts, one)})
+    return tuple(sorted({one.local for one in uses if _is_data_file(facts, one)}))
 
 
 def in_start_order(
@@ -167,11 +168,14 @@ def needs_of(facts: Facts) -> dict[str, dict[str, str]]:
     }
 
 
-def _is_written_text(facts: Facts, use: Use) -> bool:
-    found = facts.paths.get(use.local)
-    if found is None or found.kind != "text" or found.is_tracked or use.path.is_on_hosts is False:
+def _is_data_file(facts: Facts, use: Use) -> bool:
+    found = facts.paths[use.local]
+    if found.kind not in {"text", "binary"} or use.path.is_on_hosts is False:
         return False
-    return any(found.changed_at > one.created_at for one in facts.containers_of(use.service.name))
+    if found.in_git != "unknown":
+        return found.in_git == "other"
+    containers = facts.containers_of(use.service.name)
+    return found.kind == "binary" or any(found.changed_at > one.created_at for one in containers)
 
 
 def _of_mounts(facts: Facts) -> Iterator[Storage]:
@@ -228,18 +232,16 @@ def _of_path(facts: Facts, use: Use, uses: Sequence[Use]) -> Storage:
 
 def _kind_of(facts: Facts, local: str) -> Kind:
     """Return the kind of a path that may be written."""
-    found: PathFacts = facts.paths[local]
+    found = facts.paths[local]
     match found.kind:
         case "special":
             return "host"
         case "empty":
             return "empty"
         case "directory":
-            return "editable" if found.is_tracked else "directory"
-        case "binary":
-            return "editable" if found.is_tracked else "file"
-        case "text":
-            return "file" if local in written_text_files(facts) else "editable"
+            return "editable" if found.in_git == "same" else "directory"
+        case "text" | "binary":
+            return "file" if local in data_files(facts) else "editable"
 
 
 def _shown(facts: Facts, local: str) -> str:

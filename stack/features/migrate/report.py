@@ -4,12 +4,11 @@ import json
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from stack.engine_api.proxy import HAND_OVER, HTTP_PORT
 from stack.features.migrate.plan import Group, Kind, Place, Plan, Storage
 
 SWITCH_S: Final = 5
 """What a migration may add to Compose's own stop and start; `scripts/bench/migrate` measures it."""
-
-_HTTP_PORT: Final = 80
 
 _OUTCOMES: Final[dict[Kind, str]] = {
     "named": "stays the volume {volume}, without a copy",
@@ -45,10 +44,9 @@ def announcement(plan: Plan) -> Iterator[str]:
 def steps_to_production(plan: Plan, nodes: int) -> Iterator[str]:
     """Yield the advice after a migration; `nodes` is the size of the cluster."""
     steps = [*_backups(plan.storage), *_anonymous_data(plan.storage), *_spreading(plan)]
-    if _HTTP_PORT in plan.ports:
-        steps.append(
-            "# For a domain with HTTPS, see docs/domains.md#a-site-that-already-uses-port-80"
-        )
+    if HTTP_PORT in plan.ports:
+        steps += [f"# For a domain with HTTPS, {HAND_OVER}. It begins with:"]
+        steps += ["stack proxy up --standby"]
     if nodes == 1:
         steps[:0] = [
             "# Backups and failover need further servers:",

@@ -83,12 +83,13 @@ for path; do
     else
         kind=special
     fi
-    tracked=no
+    in_git=unknown
+    if listed -- :/ | grep -q .; then in_git=other; fi
     blobs=$(listed --stage -- "$name" | cut -d ' ' -f 2)
     if [ -n "$blobs" ] && ! listed --others -x __pycache__ -- "$name" | grep -q .; then
-        [ "$blobs" != "$(hashes "$name")" ] || tracked=yes
+        [ "$blobs" != "$(hashes "$name")" ] || in_git=same
     fi
-    echo "$kind $tracked $(date -u -r "$path" +%Y-%m-%dT%H:%M:%S 2>/dev/null || echo -)"
+    echo "$kind $in_git $(date -u -r "$path" +%Y-%m-%dT%H:%M:%S 2>/dev/null || echo -)"
 done
 """
 
@@ -154,13 +155,23 @@ def survey(host: Host, project: str, shown: Sequence[Json]) -> Survey:
         others=tuple(container_of(one) for one in shown if project_of(one) != project),
         settings={one["Id"]: settings_of(one) for one in (*own, *map(json.loads, images))},
         written={one["Id"]: tuple(host.run(_WRITTEN, one["Id"]).splitlines()) for one in running},
-        paths=_paths(host, sorted({use.local for use in uses_in(loaded.compose)})),
+        paths=read_paths(host, sorted({use.local for use in uses_in(loaded.compose)})),
         starters=_starters(host, project, source.directory),
     )
     if len(facts.services) < len(loaded.compose.services):
         names = tuple(one.name for one in facts.services)
         loaded = msgspec.structs.replace(loaded, services=names, no_deps=True)
     return Survey(facts, loaded)
+
+
+def read_paths(host: Host, paths: Sequence[str]) -> dict[str, PathFacts]:
+    """Return what absolute paths are on a server."""
+    found = {}
+    for path, line in zip(paths, host.run(_PATHS, *paths).splitlines(), strict=True):
+        kind, in_git, changed_at = line.split()
+        members = {"kind": kind, "in_git": in_git, "changed_at": changed_at}
+        found[path] = msgspec.convert(members, PathFacts)
+    return found
 
 
 def _not_running(host: Host, project: str, shown: Sequence[Json]) -> StackError:
@@ -220,15 +231,6 @@ def _load(source: Source, project: str, running: set[str]) -> Loaded:
     known = resolve(source, Options(project)).whole.entries_at("services")
     options = Options(project, services=tuple(name for name in known if name in running))
     return load(source, project, resolved=resolve(source, options))
-
-
-def _paths(host: Host, paths: Sequence[str]) -> dict[str, PathFacts]:
-    found = {}
-    for path, line in zip(paths, host.run(_PATHS, *paths).splitlines(), strict=True):
-        kind, tracked, changed_at = line.split()
-        members = {"kind": kind, "is_tracked": tracked == "yes", "changed_at": changed_at}
-        found[path] = msgspec.convert(members, PathFacts)
-    return found
 
 
 def _starters(host: Host, project: str, directory: str) -> tuple[str, ...]:

@@ -12,6 +12,7 @@ from typing import Final
 import msgspec
 
 from stack.compose.loader import Loaded
+from stack.compose.path_choices import PathChoices
 from stack.console.command_context import print_warnings
 from stack.console.output.deploy_output import Output
 from stack.console.terminal import say
@@ -29,7 +30,7 @@ from stack.features.migrate import anonymous_data, old_containers, phases, place
 from stack.features.migrate.facts import Facts
 from stack.features.migrate.images import StoredImages, store_images
 from stack.features.migrate.obstacles import obstacles
-from stack.features.migrate.plan import anonymous_volumes, make_plan, needs_of, written_text_files
+from stack.features.migrate.plan import anonymous_volumes, data_files, make_plan, needs_of
 from stack.features.migrate.record import (
     SERVED_BY_STACK,
     Record,
@@ -41,9 +42,8 @@ from stack.features.migrate.returned_data import UNWRITTEN
 from stack.features.migrate.survey import Survey, inspect_containers, survey
 from stack.features.migrate.way_back import break_own_lease, return_to_compose
 from stack.hosts.host import Host
-from stack.project_files.names import volume_key
-from stack.translate.object_names import scoped, stack_label
-from stack.translate.stack_spec import StackSpec, TakeOver
+from stack.translate.object_names import stack_label
+from stack.translate.stack_spec import StackSpec
 
 _STABLE_S: Final = 5.0
 """How long all tasks must stay up, as with ``stack deploy``. The site serves during this time."""
@@ -174,7 +174,8 @@ class _Switch:
         self._server = server
         self._client = server.client
         self._facts = found.facts
-        self._loaded = found.loaded
+        choices = PathChoices(data_files=data_files(found.facts))
+        self._loaded = msgspec.structs.replace(found.loaded, choices=choices)
         self._node_id = server.node_id()
         self._held: set[str] = set()
 
@@ -207,7 +208,9 @@ class _Switch:
         )
         self.record = enter_phase(record, "preparing")
         # A single file is copied, so it has to wait until nothing writes to it.
-        self._take_over(wanted, [one for one in wanted.take_overs if not one.is_file])
+        directories = tuple(one for one in wanted.take_overs if not one.is_file)
+        early = msgspec.structs.replace(wanted, take_overs=directories)
+        print_warnings(take_over(client, early, lease_token=""))
         if wanted.send_packs is not None:
             wanted.send_packs()
         self._check_unchanged()
@@ -222,9 +225,6 @@ class _Switch:
         old_containers.remove_networks(server.engine, self.record)
         anonymous_data.hand_over(server.engine, self.record)
         wanted = server.translate(self._loaded)  # again, as containers have written until now
-        if files := self._written_files(wanted):
-            self._take_over(wanted, files)
-            wanted = server.translate(self._loaded)
         options = DeployOptions(
             images=self._images,
             waiting=WaitOptions(server.timeout_s, _STABLE_S),
@@ -239,32 +239,6 @@ class _Switch:
         if lacks := [one.message for one in verdict.lacks if one.failure]:
             raise StackError("\n".join(lacks))
         check_take_overs(self._client, wanted)
-
-    def _take_over(self, wanted: StackSpec, take_overs: list[TakeOver]) -> None:
-        chosen = msgspec.structs.replace(wanted, take_overs=tuple(take_overs))
-        print_warnings(take_over(self._client, chosen, lease_token=""))
-
-    def _written_files(self, wanted: StackSpec) -> list[TakeOver]:
-        """Return the take-overs that keep written text files from counting as the project's."""
-        records = wanted.path_table.after if wanted.path_table else ()
-        paths = {one.volume: one.path for one in records if one.is_file}
-        found = []
-        for local in written_text_files(self._facts):
-            path = local.removeprefix(f"{self._facts.directory}/")
-            volume = scoped(wanted.name, volume_key(path, is_file=True))
-            if volume in paths:
-                found.append(
-                    TakeOver(
-                        volume=volume,
-                        path=path,
-                        node_id=self._node_id,
-                        directory=local,
-                        is_file=True,
-                        replaces=False,
-                        place=local,
-                    )
-                )
-        return found
 
     def _check_unchanged(self) -> None:
         """Fail if Compose has replaced containers since they were read."""

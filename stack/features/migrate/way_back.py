@@ -18,6 +18,7 @@ from stack.errors import NotFound, StackError
 from stack.features.migrate import anonymous_data, old_containers, phases
 from stack.features.migrate.record import Record, enter_phase, remove_record
 from stack.features.migrate.returned_data import ReturnedData
+from stack.features.migrate.taken_ports import taken_ports
 from stack.translate.object_names import stack_label
 
 
@@ -60,6 +61,8 @@ def _empty_the_cluster(
     data = ReturnedData(client, engine, record)
     if record.phase == "migrated":
         _check_containers(engine, record)
+        if taken := list(taken_ports(client, project, record.containers)):
+            raise StackError("\n".join([*taken, "nothing was changed"]))
         _warn_of_newer_images(client, record)
         data.move_here()
     else:

@@ -1,0 +1,33 @@
+"""Finds the published ports of Compose's containers that other services of the cluster claim.
+
+Such a port is open on every node, so neither the stack nor an old container could have it.
+"""
+
+from collections.abc import Iterable, Iterator
+
+from stack.engine.client import EngineClient
+from stack.engine_api import proxy
+from stack.engine_api.well_known import NAMESPACE_LABEL
+from stack.features.migrate.containers import Container
+
+
+def taken_ports(
+    client: EngineClient, project: str, containers: Iterable[Container]
+) -> Iterator[str]:
+    """Yield a line for each such port, with its way out."""
+    needed = {port for one in containers if one.is_live for port in one.published}
+    for service in client.services():
+        spec = service["Spec"]
+        if (spec.get("Labels") or {}).get(NAMESPACE_LABEL) == project:
+            continue
+        ports = (spec.get("EndpointSpec") or {}).get("Ports") or ()
+        on_all_nodes = (one for one in ports if one.get("PublishMode") != "host")
+        claimed = {
+            f"{one.get('PublishedPort')}/{one.get('Protocol', 'tcp')}" for one in on_all_nodes
+        }
+        remedy = "give one of them another port"
+        if spec["Name"] == proxy.SERVICE:  # on standby, it takes a port as soon as that is free
+            claimed |= {f"{proxy.HTTP_PORT}/tcp", f"{proxy.HTTPS_PORT}/tcp"}
+            remedy = "remove the reverse proxy for now, with 'stack proxy down'"
+        for port in sorted(claimed & needed):
+            yield f"{project} needs port {port}, which service {spec['Name']} claims: {remedy}"
