@@ -65,6 +65,19 @@ def test_a_short_name_in_staging_never_reaches_production(cluster: Cluster, tmp_
         assert session.exit_code(limit_s=COMMAND_LIMIT_S) == 1
 
 
+def test_the_advice_in_place_of_compose_commands_works(cluster: Cluster, tmp_path: Path) -> None:
+    script = "trap 'echo reloaded' HUP; trap 'exit 0' TERM; while true; do sleep 1 & wait; done"
+    shop = Project(cluster, tmp_path / "shop", {"web": {**lean(), "command": ["sh", "-c", script]}})
+    shop(*UP, "--scale", "web=0")
+    assert not cluster.containers("shop_web")
+    shop(*UP)
+    shop("exec", "web", "kill", "-HUP", "1")
+    wait_for("the signal", lambda: "reloaded" in shop("logs", "web"))
+    shop("cp", "web:/etc/hostname", ".")
+    assert (shop.directory / "hostname").read_text()
+    shop("service", "rollback", "web")
+
+
 def test_commands_for_stacks_take_services(cluster: Cluster, tmp_path: Path) -> None:
     script = "until [ -e /tmp/go ]; do sleep 0.2; done; sleep 1; exit 7"
     check = {**lean(restart_policy={"condition": "none"}), "command": ["sh", "-c", script]}
