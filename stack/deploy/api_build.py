@@ -82,7 +82,7 @@ def build_through_api(build: Build, engine: Endpoint, dockerfile: str) -> None:
                 extra_hosts=_hosts(build),
                 container_limits={"memory": size_bytes(build.memory or "0")},
                 nocache=build.no_cache,
-                pull=build.pull,
+                pull=build.pull and not build.base_images,
                 rm=True,
                 forcerm=True,
                 decode=True,

@@ -68,16 +68,13 @@ def build_images(
 def describe_builder(build: Build, engine: Endpoint) -> str | None:
     """Return what ``docker buildx inspect`` says of a build's builder; None without buildx.
 
-    Raises:
-        StackError: buildx does not know the builder.
+    The text is empty if buildx cannot describe the builder; the build then reports why.
     """
     if not _has_buildx(build, engine):
         return None
     name = _builder(build)
     arguments = ["buildx", "inspect", "--", name] if name else ["buildx", "inspect"]
-    done = _docker(arguments, build, engine, subprocess.PIPE, subprocess.PIPE)
-    if done.returncode:
-        raise StackError(f"cannot build: {done.stderr.decode(errors='replace').strip()}")
+    done = _docker(arguments, build, engine, subprocess.PIPE, subprocess.DEVNULL)
     return done.stdout.decode(errors="replace")
 
 

@@ -21,7 +21,7 @@ from stack.deploy.dockerfile import read_dockerfile
 from stack.engine.client import EngineClient
 from stack.engine.endpoint import Endpoint
 from stack.engine.local_engine import LocalEngine
-from stack.engine.payloads import Json
+from stack.engine.payloads import Node
 from stack.errors import StackError
 from stack.translate.object_names import full_image
 
@@ -106,7 +106,7 @@ class _Cluster:
     """The platforms of a cluster's nodes, as far as the client may know them."""
 
     def __init__(self, client: EngineClient | None) -> None:
-        self._nodes: list[Json] = []
+        self._nodes: list[Node] = []
         self._of_all_nodes: list[str] = []
         if client is None:
             return
@@ -137,7 +137,7 @@ class _Cluster:
         return _distinct(sorted((*map(_platform_of, nodes), *self._of_all_nodes)))
 
 
-def _platform_of(node: Json) -> str:
+def _platform_of(node: Node) -> str:
     """Return the platform of a node, "" if the API does not show it."""
     platform = (node.get("Description") or {}).get("Platform") or {}
     architecture = platform.get("Architecture", "")
