@@ -20,8 +20,7 @@ STANDBY_FORMAT: Final = 4
 
 def all_waiting(state: ClusterState) -> list[Service]:
     """Return the services of all stacks that await a port."""
-    stacks = state.services.index("awaits port")
-    return [service for stack in stacks for service in state.services.find("awaits port", stack)]
+    return state.services.find("awaits port", "")
 
 
 def ports_of_sites(state: ClusterState, proxy: ServiceSpec) -> set[str]:

@@ -156,8 +156,8 @@ class ClusterState(ObjectStruct, frozen=True, kw_only=True, gc=False, eq=False):
             "port": lambda service: tuple(
                 port_key(port) for port in service.endpoint.ports if port.publish_mode != "host"
             ),
-            "awaits port": lambda service: (
-                (stack_of(service.spec.labels),) if awaited_ports(service) else ()
+            "awaits port": lambda service: (  # by stack, and all under ""
+                _distinct((stack_of(service.spec.labels), "")) if awaited_ports(service) else ()
             ),
             "global": lambda service: ("",) if service.spec.is_global else (),
             "host port": lambda service: tuple(

@@ -14,6 +14,8 @@ from typing import Final, NamedTuple
 from stack.check.project import Part, ServicePart
 from stack.engine_api.proxy import DOMAIN, ROUTE_PATH
 
+_LABEL: Final = r"traefik\.http\.(?P<kind>[a-z]+)\.(?P<name>[^.]+)\.(?P<setting>.+)"
+
 _QUOTED: Final = r"""[`"]([^`"]*)[`"]"""
 _HOST: Final = rf"Host\({_QUOTED}(?:,{_QUOTED})*\)"
 _HOSTS: Final = rf"{_HOST}(?:\|\|{_HOST})*"
@@ -98,8 +100,9 @@ def _sections(labels: Mapping[str, str], kind: str) -> dict[str, dict[str, str]]
     """Return the settings in the labels ``traefik.http.KIND.NAME.SETTING``, by name."""
     sections: dict[str, dict[str, str]] = {}
     for label, value in labels.items():
-        if found := re.fullmatch(rf"traefik\.http\.{kind}\.([^.]+)\.(.+)", label):
-            sections.setdefault(found[1], {})[found[2]] = value
+        found = re.fullmatch(_LABEL, label)
+        if found is not None and found["kind"] == kind:
+            sections.setdefault(found["name"], {})[found["setting"]] = value
     return sections
 
 
@@ -171,7 +174,7 @@ def _lost_settings(
     """Yield what else a router and its Traefik service set, and ``x-stack.http`` cannot say."""
     entry_points = set(router.get("entrypoints", "").lower().replace(",", " ").split())
     if entry_points and entry_points.isdisjoint(_PUBLIC_ENTRY_POINTS):
-        yield f"the limit of {name} to the entry point {', '.join(sorted(entry_points))}"
+        yield f"the limit of {name} to entrypoints={', '.join(sorted(entry_points))}"
     for key in router:
         if key not in {"middlewares", "entrypoints"} and not re.fullmatch(_KEPT_OF_ROUTER, key):
             yield f"the setting {key}"

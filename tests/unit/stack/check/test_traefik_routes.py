@@ -94,7 +94,7 @@ def test_without_a_label_the_port_is_the_lowest_or_is_called_a_guess() -> None:
             ["routers.app.middlewares=auth@docker, sso@file", "middlewares.auth.basicauth.users=a"],
             "the middleware auth (basicauth), the middleware sso@file",
         ),
-        (["routers.app.entrypoints=vpn"], "the limit of app to the entry point vpn"),
+        (["routers.app.entrypoints=vpn"], "the limit of app to entrypoints=vpn"),
         (["routers.app.tls.options=clients@file"], "the setting tls.options"),
         (["services.app.loadbalancer.sticky.cookie=true"], "the setting loadbalancer.sticky"),
         (["routers.admin.rule=Host(`a.test`) && ClientIP(`10.0.0.1`)"], "the router admin"),
