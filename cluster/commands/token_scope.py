@@ -163,6 +163,17 @@ def check_own(token: DeployToken, kind: str, name: str, labels: Labels | None) -
         ).at("Name")
 
 
+def check_container_name(token: DeployToken, name: str, labels: Labels | None) -> None:
+    """Check that a one-off task is named after its stack, as others find it by that name.
+
+    Raises:
+        PermissionDenied: it has a name, and that begins otherwise.
+    """
+    prefix = f"{stack_of(labels)}_"
+    if name and not name.startswith(prefix):
+        raise denied(token, f"name a container {name}", f"the name has to begin with {prefix}")
+
+
 def denied(token: DeployToken, what: str, way_out: str = "") -> PermissionDenied:
     """Return an error that names the denied operation and a way out."""
     if token.is_read_only:
@@ -209,10 +220,8 @@ def _check_task(task: Task, state: ClusterState, token: DeployToken, others: Oth
         service = state.service_of(task)
         if service is not None:
             check_service(token, state, service.spec, others)
-    name = task.one_off.name if task.one_off and task.is_wanted else ""
-    prefix = f"{stack_of(task.service_labels)}_"
-    if name and not name.startswith(prefix):  # other containers would find it by that name
-        raise denied(token, f"name a container {name}", f"the name has to begin with {prefix}")
+    if task.one_off and task.is_wanted:
+        check_container_name(token, task.one_off.name, task.service_labels)
 
 
 def _has_only_own_paths(former: Cluster | None, cluster: Cluster, token: DeployToken) -> bool:

@@ -16,7 +16,7 @@ from cluster.api.query import strict_flag
 from cluster.api.request import ApiRequest
 from cluster.api.routes.stacks import check_network
 from cluster.api.routing import NOT_AUDITED, Routes
-from cluster.commands.token_scope import denied
+from cluster.commands.token_scope import check_container_name, denied
 from cluster.errors import InvalidArgument, NotFound
 from cluster.features.run.leader import RunLeases
 from cluster.features.run.rules import RunOptions, create_run, end_runs, start_run
@@ -48,7 +48,10 @@ async def make_run(api: RequestContext, request: ApiRequest) -> web.StreamRespon
     wanted = decode_deployment(await request.body(), request.version)
     if len(wanted.services) != 1:
         raise InvalidArgument(f"Services: there are {len(wanted.services)}, and a run takes one")
-    api.check_own("service", wanted.services[0].spec.name, wanted.services[0].spec.labels)
+    spec = wanted.services[0].spec
+    api.check_own("service", spec.name, spec.labels)
+    if api.caller.token is not None:  # before an error says that another stack has the name
+        check_container_name(api.caller.token, options.name, spec.labels)
     for network in wanted.networks:
         await check_network(api, network)
     task = await store.update(lambda tx: create_run(tx, wanted, api.new_id, options))

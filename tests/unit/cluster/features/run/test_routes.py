@@ -131,8 +131,9 @@ async def test_a_token_gets_no_port_or_name_that_its_services_could_not_have(
     assert (status, "--allow ports" in said["message"]) == (403, True)
     status, said = await api("POST", f"{RUNS}?ports=1", with_port(8080))
     assert (status, "other_web" in said["message"]) == (400, False)
-    status, said = await api("POST", f"{RUNS}?name=db", run())
-    assert (status, "begin with shop_" in said["message"]) == (403, True)
+    for name in ("db", "other_web", "other_nothing"):  # the answer does not tell which exists
+        status, said = await api("POST", f"{RUNS}?name={name}", run())
+        assert (status, "begin with shop_" in said["message"]) == (403, True)
     assert (await api("POST", f"{RUNS}?ports=1&name=shop_debug", with_port(8081)))[0] == 201
 
 
