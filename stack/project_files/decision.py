@@ -203,7 +203,7 @@ def _place_read_only(layout: Layout, use: Use) -> None:
         _report_missing_files(layout, use, had_files=layout.had_files(local) or was_bound)
     if not content.entries:
         text = f"{layout.shown(local)} does not exist, so containers get an empty directory"
-        is_file = posixpath.splitext(local)[1] not in {"", ".d"}  # which no directory can replace
+        is_file = _is_named_like_file(local)  # which no directory can replace
         layout.say("warning", use, text, f"create it; {IF_ON_HOSTS}", in_deploy=is_file)
     layout.say_left_out(use, content)
     say_broken_scripts(layout, use, content)
@@ -285,3 +285,9 @@ def _say_what_travels(layout: Layout) -> None:
         if is_new and path.startswith(("../", "~/")) and use.is_enabled:
             text = f"{layout.shown(use.local)} lies outside the project, and is sent to the cluster"
             layout.say("note", use, text, IF_ON_HOSTS)
+
+
+def _is_named_like_file(path: str) -> bool:
+    """Whether a name is like ``nginx.conf``, ``.env`` or ``Caddyfile``, and not like ``conf.d``."""
+    name = posixpath.basename(path)
+    return name.endswith("file") or ("." in name and not name.endswith(".d"))

@@ -58,6 +58,8 @@ def said(given: Source) -> list[str]:
     [
         ("./conf.d:/a:ro", "a", "./conf.d does not exist", False),
         ("./nginx.conf:/a:ro", "a", "./nginx.conf does not exist", True),
+        ("./.htpasswd:/a:ro", "a", "./.htpasswd does not exist", True),
+        ("./Caddyfile:/a:ro", "a", "./Caddyfile does not exist", True),
         ("./bin/start.sh:/a:ro", "a", "./bin/start.sh: a script with CRLF", True),
         ("./bin:/app", "sh /app/start.sh", "./bin/start.sh: a script with CRLF", True),
         ("./bin:/app:ro", "python3 /app/module.py", "./bin/start.sh: a script with CRLF", False),
