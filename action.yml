@@ -22,7 +22,7 @@ inputs:
     description: Remove services that are no longer in the files.
     default: "false"
   timeout:
-    description: Time after which a deployment that has not converged is rolled back.
+    description: Time after which a deployment that has not converged is rolled back. The job waits as long for an earlier deployment of the stack.
     default: 10m
   options:
     description: Further arguments of `stack deploy`, one on each line, such as `--profile=workers`.

@@ -5,7 +5,8 @@ set -euo pipefail
 
 client=$(dirname "$0")/../../.client/stackyard
 summary=${STACKYARD_SUMMARY:-${GITHUB_STEP_SUMMARY:-/dev/null}}
-arguments=(--atomic --require-variables --output=plain "--timeout=${STACKYARD_TIMEOUT:-10m}")
+timeout=${STACKYARD_TIMEOUT:-10m} # the job of an earlier commit may hold the stack's lock for as long
+arguments=(--atomic --require-variables --output=plain "--timeout=$timeout" "--wait-lock=$timeout")
 logs=$(mktemp -d)
 trap 'rm -r "$logs"' EXIT
 

@@ -23,6 +23,7 @@ from stack.console.option_groups import option_group, repeated_option, text_opti
 from stack.console.output.deploy_output import JsonLines, Output, output_option
 from stack.console.project import ProjectOptions, load_project, project_options, report
 from stack.console.stack_or_services import check_new_stack
+from stack.console.terminal import show_progress
 from stack.console.wait_options import lock_options, waiting_options
 from stack.deploy.deployment import Deployment, DeployOptions
 from stack.deploy.events import AddressEvent, WarningEvent
@@ -228,6 +229,7 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
             waiting=waiting,
             plan=plan,
             stack=stack_options,
+            report_wait=show_progress,
             judge=judge,
             foresee=foresee,
             renew=renewal.discard if renewal else None,

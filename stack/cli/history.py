@@ -20,7 +20,7 @@ from stack.console.project import report
 from stack.console.project_choice import stack_argument
 from stack.console.service_names import find_service
 from stack.console.stack_or_services import names_argument, refuse_service, stack_and_services
-from stack.console.terminal import say
+from stack.console.terminal import say, show_progress
 from stack.console.wait_options import wait_lock_option, wait_time_options, waiting_options
 from stack.deploy.converge import converge, list_ended
 from stack.deploy.deployment_status import last_rollout, stack_state
@@ -151,7 +151,9 @@ def rollback(
     poller = output.poller()
     with (
         output.showing_errors(client),
-        StackLease.acquire(client, stack, author(), wait_s=wait_s, poller=poller) as lease,
+        StackLease.acquire(
+            client, stack, author(), wait_s=wait_s, poller=poller, report=show_progress
+        ) as lease,
     ):
         earlier_failures = list_ended(client, stack)
         request = {"Revision": revision, "Author": author(), "Lease": lease.token}

@@ -3,7 +3,7 @@
 from contextlib import suppress
 
 from stack.console.confirmation import confirm
-from stack.console.terminal import say
+from stack.console.terminal import say, show_progress
 from stack.deploy.lease import StackLease, author
 from stack.deploy.poller import Poller
 from stack.deploy.removal import remove_stack
@@ -34,7 +34,9 @@ def remove_stacks(
     )
     confirm(f"Remove {listed} with all secrets, configs and networks?", yes=yes)
     for stack in stacks:
-        with StackLease.acquire(client, stack, author(), wait_s=wait_s, poller=poller) as lease:
+        with StackLease.acquire(
+            client, stack, author(), wait_s=wait_s, poller=poller, report=show_progress
+        ) as lease:
             if lease.is_kept and services[stack]:
                 _save_revision(client, stack, lease.token)
             found = remove_stack(

@@ -112,6 +112,7 @@ class DeployOptions(msgspec.Struct, frozen=True, kw_only=True):
     waiting: WaitOptions
     plan: PlanFile | None = None
     stack: StackOptions = StackOptions()
+    report_wait: Callable[[str], None] = lambda _: None  # if another client holds the lease
     judge: Callable[[], None] | None = None
     foresee: Callable[[Sequence[Step]], None] = lambda _: None
     store: Callable[[Sequence[Step]], None] = lambda _: None
@@ -236,7 +237,12 @@ class Deployment:
         """Acquire the stack's lease, and switch to a poller that renews it."""
         options = self._options.stack
         lease = StackLease.acquire(
-            self._client, self._wanted.name, author(), wait_s=options.wait_s, poller=self._poller
+            self._client,
+            self._wanted.name,
+            author(),
+            wait_s=options.wait_s,
+            poller=self._poller,
+            report=self._options.report_wait,
         )
         if options.atomic and not lease.is_kept:
             raise UsageError("--atomic: the server keeps no revisions of stacks; stackd does")

@@ -7,6 +7,7 @@ was killed.  Servers that keep no stacks, such as Docker Swarm, have no leases.
 import contextlib
 import getpass
 import os
+from collections.abc import Callable
 from typing import Self
 
 from stack.deploy.poller import Poller
@@ -49,9 +50,18 @@ class StackLease:
 
     @classmethod
     def acquire(
-        cls, client: EngineClient, stack: str, holder: str, *, wait_s: float, poller: Poller
+        cls,
+        client: EngineClient,
+        stack: str,
+        holder: str,
+        *,
+        wait_s: float,
+        poller: Poller,
+        report: Callable[[str], None] = lambda _: None,
     ) -> Self:
         """Acquire the lease of a stack, waiting for another client to release it.
+
+        `report` gets one line when such a wait begins.
 
         Raises:
             Conflict: another client still holds it after `wait_s` seconds.
@@ -66,6 +76,8 @@ class StackLease:
             except Conflict:
                 if poller.now() - started >= wait_s:
                     raise
+                if not lease.was_waited_for:
+                    report(f"Waiting up to {wait_s:g} s for another deployment of {stack} to end")
                 lease.was_waited_for = True
                 poller.sleep(_POLL_S)
             else:

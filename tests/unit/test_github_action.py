@@ -25,6 +25,7 @@ def test_inputs_become_arguments_and_never_code(tmp_path: Path) -> None:
     done = job(tmp_path, 'printf "%s\\n" "$@"', **inputs)
     assert done.log.splitlines()[1:-1] == [
         *("deploy", "--atomic", "--require-variables", "--output=plain", "--timeout=10m"),
+        "--wait-lock=10m",
         *("--build", "--store-images", "--compose-file=my app.yml", "--compose-file=*"),
         *("--profile=a; b", "--", "$(echo x)"),
     ]

@@ -210,7 +210,9 @@ def test_registries_are_queried_once_unless_another_deployment_interferes(
     with serving(server, tmp_path / "stacks") as host:
         assert run(["-H", host, "deploy", "--detach", "shop"]) == 0
     assert server.asked_registries == ["i:latest"] * asked
-    assert capsys.readouterr().err.count(TAG_ONLY) == 1
+    said = capsys.readouterr().err
+    assert said.count(TAG_ONLY) == 1
+    assert said.count("Waiting up to 60 s for another deployment of shop to end") == refused
     assert len(server.deployments) == 1
 
 
