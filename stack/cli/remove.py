@@ -5,7 +5,7 @@ has Compose's meaning if it is given services or one of Compose's options. `stac
 and `stack.deploy.service_removal` do the work, and `removed_volumes` does that of -v.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -13,7 +13,7 @@ import click
 import msgspec
 
 from stack.cli.removed_volumes import NO_VOLUMES, chosen_volumes
-from stack.console.command_context import pass_client
+from stack.console.command_context import pass_client, print_warnings
 from stack.console.compose_options import default_flag, stop_timeout_option, with_time_to_stop
 from stack.console.confirmation import confirm, yes_option
 from stack.console.duration_type import seconds_option
@@ -21,7 +21,7 @@ from stack.console.option_groups import option_group
 from stack.console.project_choice import command_here, declared_services, stack_here
 from stack.console.stack_or_services import named_services
 from stack.console.stack_removal import remove_stacks
-from stack.console.terminal import say
+from stack.console.terminal import say, show_progress
 from stack.console.wait_options import wait_lock_option
 from stack.deploy.lease import StackLease, author
 from stack.deploy.poller import Poller
@@ -30,6 +30,7 @@ from stack.deploy.stop_timeouts import stopping_within
 from stack.deploy.stopping import is_stopped
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Service
+from stack.engine_api.extensions import dependencies_of
 from stack.errors import StackError, UsageError
 from stack.features.registry.removal import check_removable, images_to_remove, remove_images
 from stack.translate.object_names import scoped, stack_label
@@ -219,12 +220,28 @@ def _remove_services(
     must_be_stopped: bool,
 ) -> None:
     """Remove services under the stack's lock; another client may have started them before that."""
-    with StackLease.acquire(client, stack, author(), wait_s=times.wait_s, poller=Poller()) as lease:
+    with StackLease.acquire(
+        client, stack, author(), wait_s=times.wait_s, poller=Poller(), report=show_progress
+    ) as lease:
         present = [client.service(one["ID"]) for one in services]
         started = [one for one in present if must_be_stopped and not is_stopped(one["Spec"])]
         if started:
             raise StackError(f"{_names(started)[0]} was started meanwhile, so nothing was removed")
         remove_services(client, stack, present, lease, timeout_s=times.timeout_s, report=say)
+    print_warnings(_left_waiting(client, stack, _names(services)))
+
+
+def _left_waiting(client: EngineClient, stack: str, removed: Sequence[str]) -> Iterator[str]:
+    """Yield a warning for each service that requires one of the `removed` services."""
+    for service in client.services({"label": stack_label(stack)}):
+        name = service["Spec"]["Name"]
+        dependencies = dependencies_of(service["Spec"]["Labels"]).items()
+        missing = [other for other, one in dependencies if one.required and other in removed]
+        if missing:
+            yield (
+                f"{name} stays, but its next start or update waits for {', '.join(missing)}:"
+                f" deploy that again, or run '{command_here('down', name)}'"
+            )
 
 
 def _names(services: Sequence[Service]) -> list[str]:

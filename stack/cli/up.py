@@ -12,7 +12,7 @@ import click
 from stack.cli.attached_up import Attachment, ExitWatch, attachment_options, follow_logs
 from stack.cli.deploy import deploy
 from stack.cli.lifecycle import restart, services_argument, stop
-from stack.cli.up_choices import UpChoices, choice_options
+from stack.cli.up_choices import UpChoices, choice_options, without_waiting
 from stack.console.command_context import api_client
 from stack.console.compose_options import (
     default_flag,
@@ -117,6 +117,8 @@ def up(
         def adapt(described: StackSpec) -> StackSpec:
             """Apply the options that need the loaded project, before anything is changed."""
             adapted = choices.applied_to(described)
+            if options["no_deps"]:
+                adapted = without_waiting(adapted, deployed=former_templates)
             attachment.check(adapted)
             if attachment.aborts:
                 earlier.update(list_ended(client, adapted.name))

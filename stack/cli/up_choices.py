@@ -3,7 +3,8 @@
 `stack.deploy.plan` acts on the two members of the stack that they set.
 """
 
-from collections.abc import Mapping, Sequence
+import json
+from collections.abc import Collection, Mapping, Sequence
 
 import click
 import msgspec
@@ -11,6 +12,8 @@ from msgspec.structs import replace
 
 from stack.console.option_groups import option_group, repeated_option
 from stack.engine.payloads import Json
+from stack.engine_api.extensions import dependencies_of, label_json
+from stack.engine_api.well_known import EXTENSION_LABEL
 from stack.errors import UsageError
 from stack.translate.object_names import scoped
 from stack.translate.stack_spec import StackSpec
@@ -47,6 +50,24 @@ class UpChoices(msgspec.Struct, frozen=True, kw_only=True):
             keeps_existing=self.no_recreate,
             keeps_disabled=self.remove_orphans,
         )
+
+
+def without_waiting(wanted: StackSpec, deployed: Collection[str]) -> StackSpec:
+    """Return a stack for --no-deps, whose services start without dependencies that do not exist.
+
+    The cluster would hold them back until those are deployed. `deployed` has full names.
+    """
+    existing = {*deployed, *(spec["Name"] for spec in wanted.services)}
+    specs = []
+    for spec in wanted.services:
+        labels = dict(spec["Labels"])
+        if missing := dependencies_of(labels).keys() - existing:
+            document = json.loads(labels[EXTENSION_LABEL])
+            for name in missing:
+                document["depends_on"][name]["required"] = False
+            labels[EXTENSION_LABEL] = label_json(document)
+        specs.append({**spec, "Labels": labels})
+    return replace(wanted, services=tuple(specs))
 
 
 def parse_scale(text: str) -> tuple[str, int]:
