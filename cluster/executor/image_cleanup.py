@@ -2,7 +2,8 @@
 
 An image stays if the leader names it, or if a container uses it, running or not. Containers of
 tasks that have ended do not count, and are removed along with their image. Images that were built,
-imported or loaded on this node stay too, named or not, as there may be no other copy.
+imported or loaded on this node stay too, named or not, as there may be no other copy. The
+exception is an image that the order names as one that its project can build again.
 """
 
 import asyncio
@@ -86,11 +87,12 @@ async def clean_up(
         return ImagesReport(error=str(error))
     store = {value for _, value in info.get("DriverStatus") or ()}
     ended = [one for one in containers if _is_of_ended_task(one, cluster_id)]
+    buildable = set(map(_key, order.buildable))
     unused_but = partial(
         unused_images,
         listed,
         [one for one in containers if not _is_of_ended_task(one, cluster_id)],
-        was_pulled=was_pulled,
+        was_pulled=lambda name, image_id: _key(name) in buildable or was_pulled(name, image_id),
         has_containerd_store=CONTAINERD_STORE in store,
     )
     unused = unused_but(order.used)

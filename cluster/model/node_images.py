@@ -39,6 +39,7 @@ class ImagesOrder(ObjectStruct, frozen=True, kw_only=True, gc=False):
     pull: tuple[str, ...] = ()  # pull these with `auth` instead; older nodes only count
     auth: RegistryAuth | None = None
     remove: tuple[str, ...] = ()  # remove these, if they are unused; older nodes only count
+    buildable: tuple[str, ...] = ()  # of those, the names that go even if they were built there
 
 
 class ImagesReport(ObjectStruct, frozen=True, kw_only=True, gc=False):

@@ -155,11 +155,13 @@ class ExitWatch:
         self._exits = list(self._exits_of(tasks))
         if any(map(self._aborts, self._exits)):
             return True
-        if self._now() > self._deadline_s:
-            self._check_started(tasks)
-            return all(map(has_ended, tasks))
-        has_all = {task["ServiceID"] for task in tasks} >= self._with_replicas()
-        return has_all and all(map(has_ended, tasks))
+        started = (task for task in tasks if has_ended(task) or _runs(task))
+        waiting = self._with_replicas() - {task["ServiceID"] for task in started}
+        if waiting and self._now() > self._deadline_s:
+            late = min(waiting)
+            text = f"{self._names[late]} has not started within {self._timeout_s:g} s"
+            raise TimedOut(text + _why(tasks, late))
+        return not waiting and all(map(has_ended, tasks))
 
     def exit_code(self) -> int:
         """Return the exit code of the command, once `is_over`.
@@ -201,14 +203,6 @@ class ExitWatch:
             if one["ID"] in self._names and one["Spec"]["Mode"] != {"Replicated": {"Replicas": 0}}
         }
 
-    def _check_started(self, tasks: Iterable[Task]) -> None:
-        for task in tasks:
-            status = task["Status"]
-            if status["State"] != "running" and not has_ended(task):
-                name = self._names[task["ServiceID"]]
-                reason = status.get("Err") or status["State"]
-                raise TimedOut(f"{name} does not run after {self._timeout_s:g} s: {reason}")
-
 
 def follow_logs(
     ctx: click.Context,
@@ -237,6 +231,16 @@ def follow_logs(
         Poller().sleep(_POLL_S)
     if wait([logs], _LAST_LINES_S).done:
         logs.result()
+
+
+def _runs(task: Task) -> bool:
+    return bool(task["Status"]["State"] == "running")
+
+
+def _why(tasks: Iterable[Task], service_id: str) -> str:
+    """Return what a service's task says about its delay, after a colon; "" if it says nothing."""
+    errors = (task["Status"].get("Err") for task in tasks if task["ServiceID"] == service_id)
+    return next((f": {error}" for error in errors if error), "")
 
 
 def _awaited_to_complete(wanted: StackSpec) -> set[str]:

@@ -171,7 +171,8 @@ class StackPinning:
         )
         if choice.pull not in SPARING:
             return lookup()
-        return SparingLookup(choice.pull, lookup(is_pushed=True), lookup(), observed, self._local)
+        pushed = lookup(is_pushed=True)
+        return SparingLookup(choice.pull, pushed, lookup(), observed, self._local).find
 
     def _announce(self, unbuilt: Mapping[str, image_digests.Unbuilt]) -> None:
         """Say which images a deployment would build, or why it could not."""

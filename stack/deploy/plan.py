@@ -105,6 +105,9 @@ def make_plan(wanted: StackSpec, observed: ObservedStack, *, prune: bool) -> lis
             steps.append(_start_step(current, spec["Mode"], names))
         else:
             steps.append(_service_step(spec, observed, names))
+    if wanted.keeps_existing:  # new versions of files are only for the services that are created
+        used = _words([step.request for step in steps if step.kind == "service"])
+        steps = [one for one in steps if one.kind in ("service", "network") or one.name in used]
     if prune:
         kept = _kept_names(wanted, observed)
         steps += (one for one in _removals(wanted, observed) if one.name not in kept[one.kind])
@@ -128,9 +131,14 @@ def _kept_names(wanted: StackSpec, observed: ObservedStack) -> Mapping[str, set[
     if wanted.keeps_existing:
         services.update(spec["Name"] for spec in wanted.services)
     specs = [one["Spec"] for name, one in observed.services.items() if name in services]
-    words = set(re.findall(r"[\w.-]+", str(specs)))  # pre_start steps name objects inside a label
+    words = _words(specs)
     used = words | {name for object_id, name in observed.names.items() if object_id in words}
     return {"service": services, "secret": used, "config": used, "network": used}
+
+
+def _words(specs: list[Json]) -> set[str]:
+    """Return all that may be a name or ID in specs; pre_start steps name objects inside a label."""
+    return set(re.findall(r"[\w.-]+", str(specs)))
 
 
 def _removals(wanted: StackSpec, observed: ObservedStack) -> Iterator[Step]:

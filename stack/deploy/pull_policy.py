@@ -5,7 +5,7 @@ ask the registry for a newer digest. A node that lacks the chosen image fetches 
 """
 
 from http import HTTPStatus
-from typing import Literal, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 from stack.deploy.image_digests import (
     Distribution,
@@ -22,7 +22,7 @@ from stack.translate.object_names import full_image
 
 Pull = Literal["always", "missing", "never", "policy"]
 
-SPARING: tuple[Pull, ...] = ("missing", "never")
+SPARING: Final[tuple[Pull, ...]] = ("missing", "never")
 """The policies that prefer an image that the cluster has to the newest one of the registry."""
 
 
@@ -35,7 +35,7 @@ class SparingLookup(NamedTuple):
     observed: ObservedStack
     local: Local
 
-    def __call__(self, image: str, login: str) -> LookupResult:
+    def find(self, image: str, login: str) -> LookupResult:
         """Return the pushed image, else the one that runs, else the one in the manager's engine."""
         found = self.pushed(image, "")
         is_denied = isinstance(found, EngineError) and found.status == HTTPStatus.FORBIDDEN

@@ -17,6 +17,7 @@ __all__ = ["registry"]
 
 UP = "up -d --stable 0"
 IDLE = """command: [sh, -c, "trap 'exit 0' TERM; sleep 9999 & wait"]"""
+VERSION = "sh -c 'echo $VERSION'"
 LEAN = 'image: "stackyard/test:1", network_mode: host'
 
 
@@ -50,7 +51,7 @@ class Shell:
         )
         self.err = done.stderr
         assert done.returncode == code, (self.program, words, done.stdout, done.stderr)
-        return done.stdout
+        return done.stdout.replace("\x1b[2K", "")  # Compose clears each line of a log
 
 
 @pytest.fixture
@@ -89,7 +90,7 @@ def test_services_are_chosen_scaled_listed_and_removed_as_by_compose(either: She
 
     either.write(SERVICES)
     either(f"{up} --no-recreate --remove-orphans web", VERSION="2")
-    assert either("exec -T web printenv VERSION") == "1\n"
+    assert either(f"exec -T web {VERSION}") == "1\n"
     either("exec -T --index 2 web true", 1)
     assert either("ps --services").split() == ["db", "tool", "web"]
 
@@ -144,9 +145,10 @@ volumes: {{data: }}
     stack("down -t 60")
     stack(UP)
     assert clean_stops() == 2
-    stack("down -t 0 deaf")
-    stack("rollback --stable 0 shop")
-    assert cluster.service_names() == {"shop_deaf", "shop_slow"}
+    for removed in ("deaf", "deaf slow"):
+        stack(f"down -t 0 {removed}")
+        stack("rollback --stable 0 shop")
+        assert cluster.service_names() == {"shop_deaf", "shop_slow"}
     stack("down -t 0")
 
 
@@ -167,6 +169,9 @@ services:
     assert stack("exec -T debug cat /www/index.html") == "own\n"
     stack("run --name debug web true", 1)
     assert "debug is in use" in stack.err
+
+    stack("run -d -p 127.0.0.1:8482:80 web")
+    assert "127.0.0.1:8482->80/tcp" in stack("ps")
 
     stack("stop web")
     stack(f"run -d --name deputy --service-ports web {serve.format('deputy')}")
@@ -199,17 +204,16 @@ services:
     stack("build")
     stack(f"{up} --pull never")
     stack(f"{up} --pull missing")
-    assert stack("exec -T web printenv VERSION") == "1\n"
+    assert stack(f"exec -T web {VERSION}") == "1\n"
     assert stack("exec -T app cat /version") == "2"
-    assert stack("run -T --pull always --with-registry-auth web printenv VERSION") == "2\n"
+    assert stack(f"run -T --pull always --with-registry-auth web {VERSION}") == "2\n"
 
     (stack.directory / "version").write_text("3")
     stack("down --rmi local")
     assert "shop-app" not in stack("image ls")
     assert registry.address in str(cluster.lab.engine(MANAGER, "GET", "/images/json"))
     stack(f"{up} --pull always")
-    assert stack("exec -T web printenv VERSION") == "2\n"
+    assert stack(f"exec -T web {VERSION}") == "2\n"
     assert stack("exec -T app cat /version") == "3"
     stack("down --rmi all")
     assert registry.address not in str(cluster.lab.engine(MANAGER, "GET", "/images/json"))
-    cluster.docker("rmi", "shop-app", code=None)

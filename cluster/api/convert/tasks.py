@@ -16,6 +16,8 @@ from cluster.model.spec_struct import kept
 from cluster.model.task import ContainerStatus, Task, TaskStatus
 from cluster.model.task_state import TaskState
 from cluster.store.state import ClusterState
+from stack.engine_api.extensions import Extensions, label_text, port_settings_of
+from stack.engine_api.well_known import EXTENSION_LABEL
 
 ATTACHMENT_RUNTIME: Final = "attachment"
 """The runtime by which clients request attachments of plain containers."""
@@ -31,6 +33,8 @@ def task_json(task: Task, state: ClusterState, *, with_swap: bool = False) -> di
     shown["ServiceID"] = task.service_id
     if task.one_off:
         shown["Name"] = task.name
+        if ports := port_settings_of(task.service_labels):  # no service shows them
+            shown["Labels"] = {EXTENSION_LABEL: label_text(Extensions(ports=ports))}
     shown |= kept(Slot=task.slot, NodeID=task.node_id)
     shown |= kept(RemovedNodeName=_name_of_removed_node(task, state))
     shown["Status"] = _status(_with_container(task.status))

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from cluster.dispatcher.dispatcher import Dispatcher
 from cluster.dispatcher.node_queries import why_missing
+from cluster.features.registry.removal import ImageRemoval
 from cluster.model.ids import NewId
 from cluster.model.node_images import REMOVES_IMAGES, ImagesOnNode, ImagesOrder, ImagesReport
 from cluster.store.transaction import ClusterStore
@@ -39,10 +40,13 @@ class NodeImages(NamedTuple):
         )
         return await self._ask_all(order, PRUNE_TIMEOUT_S if prune else IMAGES_TIMEOUT_S)
 
-    async def remove(self, images: Iterable[str], used: Iterable[str]) -> list[ImagesOnNode]:
-        """Have each node remove these images, unless they are `used` or exist only there."""
+    async def remove(self, plan: ImageRemoval) -> list[ImagesOnNode]:
+        """Have each node remove the images of a plan."""
         order = ImagesOrder(
-            id=self.new_id(), used=tuple(sorted(used)), remove=tuple(sorted(images))
+            id=self.new_id(),
+            used=tuple(sorted(plan.used)),
+            remove=tuple(sorted(plan.of_nodes)),
+            buildable=tuple(sorted(plan.buildable)),
         )
         older = {node.id for node in self.store.view().nodes if not node.supports(REMOVES_IMAGES)}
         ignored = ImagesReport(

@@ -21,14 +21,22 @@ class ImageRemoval(NamedTuple):
 
     records: tuple[PushedImage, ...]  # to remove from the managers
     of_nodes: frozenset[str]  # to remove from the nodes
+    buildable: frozenset[str]  # those of them that a node removes even if it has the only copy
     used: frozenset[str]  # all that must stay
     kept: tuple[str, ...]  # those of the user's names that stay
 
 
 def plan_removal(
-    state: ClusterState, pushed: Iterable[PushedImage], stack: str, images: Collection[str]
+    state: ClusterState,
+    pushed: Iterable[PushedImage],
+    stack: str,
+    images: Collection[str],
+    built: Collection[str],
 ) -> ImageRemoval:
-    """Plan the removal of the images that a stack has had under these names."""
+    """Plan the removal of the images that a stack has had under these names.
+
+    `built` are those of the names that the stack's files can build.
+    """
     names = set(map(tagged_name, images))
     used = frozenset(image for one in _staying(state, stack) for image in images_of(one) if image)
     used_digests = {_digest(image) for image in used} - {""}
@@ -46,8 +54,15 @@ def plan_removal(
             kept.add(record.name)
         else:
             records.append(record)
-    of_nodes = {*images, *former, *(f"{one.name}@{one.digest}" for one in records)}
-    return ImageRemoval(tuple(records), frozenset(of_nodes), used, tuple(sorted(kept & names)))
+    buildable = frozenset((*built, *map(run_name, built)))
+    of_nodes = {*images, *buildable, *former, *(f"{one.name}@{one.digest}" for one in records)}
+    return ImageRemoval(
+        records=tuple(records),
+        of_nodes=frozenset(of_nodes),
+        buildable=buildable,
+        used=used,
+        kept=tuple(sorted(kept & names)),
+    )
 
 
 def _staying(state: ClusterState, stack: str) -> Iterator[TaskSpec]:

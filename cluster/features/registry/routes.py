@@ -57,6 +57,7 @@ class _PushBody(SpecStruct, frozen=True, kw_only=True, gc=False):
 class _RemovalBody(SpecStruct, frozen=True, kw_only=True, gc=False):
     stack: str = ""
     images: tuple[str, ...] = ()
+    built: tuple[str, ...] = ()
 
 
 @ROUTES.add("GET", "/stackyard/images", dashboard="look", is_plain=True)
@@ -213,7 +214,8 @@ async def prune(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
 async def remove(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Remove the ``Images`` of a ``Stack`` from managers and engines, also those of its revisions.
 
-    ``Kept`` names the images that stay, because a service or another stack uses them.
+    An image that exists only on a node stays there, unless it is among the ``Built`` ones. ``Kept``
+    names the images that stay because a service or another stack uses them.
     """
     store = api.store
     wanted = decode_body(await request.body(), _RemovalBody)
@@ -221,7 +223,7 @@ async def remove(api: RequestContext, request: ApiRequest) -> web.StreamResponse
         return json_response({"Removed": [], "Kept": [], "Nodes": []})
     images = api.node.part(ImageReplication)
     await api.node.ensure_current()
-    plan = plan_removal(store.view(), images.images, wanted.stack, wanted.images)
+    plan = plan_removal(store.view(), images.images, wanted.stack, wanted.images, wanted.built)
     await api.run_to_completion(images.remove(plan.records))
     if plan.records:
         names = [image.name for image in plan.records]
@@ -229,7 +231,7 @@ async def remove(api: RequestContext, request: ApiRequest) -> web.StreamResponse
         action = api.action
         await store.update(lambda tx: record_removed_images(tx, author, action, names))
     queries = api.node.leading_part(NodeImages)
-    nodes = await api.run_to_completion(queries.remove(plan.of_nodes, plan.used))
+    nodes = await api.run_to_completion(queries.remove(plan))
     return json_response(
         {
             "Removed": [_image_json(image) for image in plan.records],

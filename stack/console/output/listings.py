@@ -5,7 +5,7 @@
 
 import re
 from collections.abc import Iterable, Mapping
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 from stack.console.command_context import print_warnings
 from stack.console.output.rows import is_table, table_columns
@@ -131,6 +131,7 @@ def _task_row(
     service = services.get(service_id)
     name = service["Spec"]["Name"] if service else service_id
     state = status.get("State", "").capitalize()
+    of_run = cast("Service", {"Spec": {"Labels": task.get("Labels")}})  # a one-off task has its own
     return {
         "ID": short_id(task["ID"]),
         "Name": task.get("Name") or f"{name}.{task.get('Slot') or node_id}",
@@ -139,7 +140,7 @@ def _task_row(
         "DesiredState": task.get("DesiredState", "").capitalize(),
         "CurrentState": f"{state} {age(status.get('Timestamp', ''), now_s)}".strip(),
         "Error": status.get("Err", ""),
-        "Ports": _ports((status.get("PortStatus") or {}).get("Ports") or [], service),
+        "Ports": _ports((status.get("PortStatus") or {}).get("Ports") or [], service or of_run),
     }
 
 
@@ -159,7 +160,7 @@ def _ports(ports: Iterable[Json], service: Service | None) -> str:
     texts = []
     for port in map(_port_of, ports):
         # The settings of a port that the cluster has chosen are stored under the number 0.
-        as_requested = port if port in requested else port._replace(published=0)
+        as_requested = port if port in requested or port in settings else port._replace(published=0)
         limits = settings.get(as_requested, PortExtensions(target=port.target))
         only = f" (only {' '.join(limits.allow)})" if limits.allow else ""
         for address in limits.addresses or ("*",):

@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
-from typing import Final
+from typing import Final, NamedTuple
 
 from stack.compose.resolve import Options, resolve
 from stack.console.command_context import if_unsupported, print_warnings
@@ -17,25 +17,38 @@ from stack.translate.object_names import scoped
 _PATH: Final = "/stackyard/images/remove"
 
 
+class ProjectImage(NamedTuple):
+    """The image of a service, and whether the compose files can build it."""
+
+    service: str  # its short name
+    name: str
+    is_built: bool = False
+
+
 def images_to_remove(
     stack: str, deployed: Iterable[Service], named: Collection[str], *, is_all: bool
-) -> list[str]:
+) -> list[ProjectImage]:
     """Return the images of the services with these full names, or of the whole project.
 
     Unless `is_all`, only those count that have the name which a service without ``image`` gets.
     """
-    images = {(one["Spec"]["Name"], one["Spec"]["Labels"].get(IMAGE_LABEL, "")) for one in deployed}
+    images = [
+        ProjectImage(spec["Name"].removeprefix(f"{stack}_"), spec["Labels"].get(IMAGE_LABEL, ""))
+        for spec in (one["Spec"] for one in deployed)
+    ]
     with suppress(NoComposeFile):  # the stack was named with -p
         services = resolve(chosen_source(), Options(stack)).root.below("services")
         for key in services.entries:
-            image = services.below(key).text_at("image") or _default_name(stack, key)
-            images.add((scoped(stack, key), image))
-    chosen = set()
-    for service, image in images:
-        is_local = image == _default_name(stack, service.removeprefix(f"{stack}_"))
-        if image and (is_all or is_local) and (service in named or not named):
-            chosen.add(image)
-    return sorted(chosen)
+            service = services.below(key)
+            name = service.text_at("image") or _default_name(stack, key)
+            images.append(ProjectImage(key, name, is_built=service.map_at("build") is not None))
+    chosen = []
+    for image in images:
+        is_local = image.name == _default_name(stack, image.service)
+        is_named = not named or scoped(stack, image.service) in named
+        if image.name and is_named and (is_all or is_local):
+            chosen.append(image)
+    return chosen
 
 
 def check_removable(client: EngineClient, stack: str) -> None:
@@ -47,7 +60,7 @@ def check_removable(client: EngineClient, stack: str) -> None:
         raise
 
 
-def remove_images(client: EngineClient, stack: str, images: Sequence[str]) -> None:
+def remove_images(client: EngineClient, stack: str, images: Sequence[ProjectImage]) -> None:
     """Remove images that the stack no longer runs, and say what was removed and what was kept."""
     result = _request(client, stack, images)
     for pushed in result["Removed"]:
@@ -67,13 +80,18 @@ def remove_images(client: EngineClient, stack: str, images: Sequence[str]) -> No
     print_warnings(f"{node['Node']} keeps its images: {node['Error']}" for node in failed)
 
 
-def _request(client: EngineClient, stack: str, images: Sequence[str]) -> Json:
+def _request(client: EngineClient, stack: str, images: Sequence[ProjectImage]) -> Json:
+    request = {
+        "Stack": stack,
+        "Images": sorted({image.name for image in images}),
+        "Built": sorted({image.name for image in images if image.is_built}),
+    }
     unsupported = StackError(
         "this server does not support --rmi, so nothing was removed: leave it out, or run"
         " 'stack cluster upgrade'"
     )
     with if_unsupported(unsupported):
-        return dict(client.request("POST", _PATH, None, {"Stack": stack, "Images": images}))
+        return dict(client.request("POST", _PATH, None, request))
 
 
 def _default_name(stack: str, service: str) -> str:

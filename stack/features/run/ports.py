@@ -55,10 +55,12 @@ def open_ports(client: EngineClient, spec: Json, task: Json) -> Iterator[str]:
     for port in bound:
         node = node_name(client.node(task["NodeID"]))
         target = port["TargetPort"]
-        addresses = [
-            address for one in settings if one.target == target for address in one.addresses
-        ]
-        limit = f", at {' and '.join(addresses)} only" if addresses else ""
+        limits = next((one for one in settings if one.target == target), None)
+        limit = ""
+        if limits is not None and limits.addresses:
+            limit += f", at {' and '.join(limits.addresses)} only"
+        if limits is not None and limits.allow:
+            limit += f", for {' and '.join(limits.allow)} only"
         yield (
             f"{task['Name']}: port {target}/{port['Protocol']} is published as"
             f" {port['PublishedPort']} on node {node}{limit}"

@@ -90,8 +90,8 @@ def test_no_recreate_starts_and_creates_but_applies_no_change(cli: Cli) -> None:
     cli(*UP, "db")
     before = specs(cli)["shop_db"]
     cli("stop")
-    write(FILE.replace("db: {image: i}", "db: {image: j}"))
-    cli(*UP, "--no-recreate")
+    write(FILE.replace("db: {image: i}", "db: {image: j, configs: [conf]}"))
+    assert "shop_conf" not in cli(*UP, "--no-recreate")
     assert specs(cli)["shop_db"] == before
     assert replicas(cli) == {"shop_web": 2, "shop_db": 1}
 
