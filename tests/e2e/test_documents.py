@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import base64
+import hashlib
+import io
 import os
 import re
 import shutil
+import signal
 import subprocess
 import sys
 import tarfile
@@ -14,9 +18,10 @@ from pathlib import Path
 import pytest
 import yaml
 
+from stack.deploy.swarm_secrets import READER_IMAGE
 from tests.support.certificates import TestAuthority
 from tests.support.github_action import Job, run_action
-from tests.support.small_image import SMALL, import_small
+from tests.support.small_image import SMALL, busybox_archive, import_small
 from tests.support.ssh_server import ssh_server
 from tests.support.typed_commands import INSTALL, blocks, commands, replaced
 from tools.lab.cluster import MANAGER, Cluster, wait_for
@@ -280,8 +285,12 @@ def test_a_stack_moves_from_a_real_docker_swarm(swarm: Cluster, desk: Desk, tmp_
     deploy = "docker stack deploy -c docker-compose.yml --resolve-image never shop"
     desk.run_in(SWARM, f"{deploy} 2>&1", local, source)
     *_, reading, creating = blocks("docs/migrate.md", "sh")
+    desk.run_in(SWARM, f"docker tag stackyard/test:1 {READER_IMAGE}", local, source)
+    manager = f"unix://{swarm.lab.host(MANAGER).stackd_socket}"
+    reading = replaced(reading, {"ssh://root@new.example.com": manager})
     said = desk.run_in(SWARM, script(reading), {}, desk.directory)
-    assert "shop_pass" in said
+    assert "secret shop_pass: copied" in said
+    desk.run_in(SWARM, f"docker rmi {READER_IMAGE}", local, source)
     writer = "docker ps -q -f name=shop_seldom"
     wait_for("the task", lambda: desk.run_in(SWARM, writer, local, source))
     desk.run_in(SWARM, f"docker exec $({writer}) touch /etc/kept/file", local, source)
@@ -291,7 +300,7 @@ def test_a_stack_moves_from_a_real_docker_swarm(swarm: Cluster, desk: Desk, tmp_
     assert swarm.docker(*WITH_DATA, "ls", "/d", host=RUNNER).stdout == "file\n"
     written = (desk.directory / "shop" / "docker-compose.yml").read_text()
     assert PASSWORD not in written
-    desk.run(script(creating), {"PASSWORD": PASSWORD})
+    desk.run(script(creating))
     assert {row["Name"] for row in swarm.rows("services", "shop")} == {"shop_web", "shop_seldom"}
     assert len(swarm.wait_running("shop_seldom", 2)) == 2, "global: on both hosts of the cluster"
     for container in swarm.wait_running("shop_web", 2):
@@ -307,6 +316,108 @@ def test_a_stack_moves_from_a_real_docker_swarm(swarm: Cluster, desk: Desk, tmp_
         desk.run("stack deploy -c shop/docker-compose.yml --stable 0")
     desk.run_in(SWARM, "docker stack rm shop 2>&1", local, source)
     assert "shop_front" in [one["Name"] for one in swarm.api("GET", "/networks")]
+
+
+def import_reader(swarm: Cluster, name: str, directory: Path, scripts: Mapping[str, str]) -> None:
+    """Give the Swarm an image with busybox, in which scripts replace some programs."""
+    file = directory / "reader.tar"
+    file.write_bytes(busybox_archive())
+    with tarfile.open(file, "a") as tar:
+        for program, text in scripts.items():
+            member = tarfile.TarInfo(f"usr/local/bin/{program}")
+            member.size = len(text)
+            member.mode = 0o755
+            tar.addfile(member, io.BytesIO(text.encode()))
+    with file.open("rb") as content:
+        swarm.lab.engine(SWARM, "POST", f"/images/create?fromSrc=-&repo={name}", content)
+
+
+def test_secrets_come_from_a_real_docker_swarm_which_keeps_nothing_of_it(
+    swarm: Cluster, tmp_path: Path
+) -> None:
+    values = {"bank_key": bytes(range(256)) * 1900, "bank_pass": f"{PASSWORD}\n".encode()}
+    references = []
+    for name, value in values.items():
+        body = {"Name": name, "Data": base64.b64encode(value).decode()}
+        secret = swarm.lab.engine(SWARM, "POST", "/secrets/create", body)["ID"]
+        file = {"Name": name, "UID": "0", "GID": "0", "Mode": 0o444}
+        references.append({"SecretID": secret, "SecretName": name, "File": file})
+    unused = {  # its image is never needed, so it may lack a shell
+        "Name": "bank_web",
+        "Labels": {"com.docker.stack.namespace": "bank"},
+        "Mode": {"Replicated": {"Replicas": 0}},
+        "TaskTemplate": {"ContainerSpec": {"Image": "absent:1", "Secrets": references}},
+    }
+    swarm.lab.engine(SWARM, "POST", "/services/create", unused)
+    import_reader(swarm, "hanging", tmp_path, {"cat": "#!/bin/sh\nsleep 300"})
+    import_reader(swarm, "cutting", tmp_path, {"cat": "#!/bin/sh\necho half"})
+    import_reader(swarm, "failing", tmp_path, {"sleep": "#!/nothing"})
+
+    engine = f"unix://{swarm.lab.host(SWARM).engine_socket}"
+    manager = f"unix://{swarm.lab.host(MANAGER).stackd_socket}"
+
+    def start(image: str, out: str = "bank", usual: str = manager) -> subprocess.Popen[str]:
+        options = ("-o", str(tmp_path / out), "--secrets", "--reader-image", image)
+        argv = [
+            "unshare",
+            "-n",
+            f"{ROOT}/.venv/bin/stack",
+            "-H",
+            engine,
+            "import",
+            "bank",
+            *options,
+        ]
+        env = {**environment(), "DOCKER_HOST": usual}
+        return subprocess.Popen(
+            argv, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, env=env
+        )
+
+    def readers() -> list[object]:
+        containers = swarm.lab.engine(SWARM, "GET", "/containers/json?all=1")
+        services = swarm.lab.engine(SWARM, "GET", "/services")
+        return [one for one in (*containers, *services) if "secret-reader" in str(one)]
+
+    def ended(command: subprocess.Popen[str], code: int) -> str:
+        said, _ = command.communicate()
+        assert (command.returncode, readers()) == (code, []), said
+        assert PASSWORD not in said
+        return said
+
+    def hanging() -> subprocess.Popen[str]:
+        command = start("hanging")
+        wait_for("the reader", lambda: "'State': 'running'" in str(readers()))
+        return command
+
+    assert "name one with --to" in ended(start(IMAGE, usual=engine), 2)
+    assert "--reader-image names another" in ended(start("failing"), 1)
+    assert "cannot read the whole of secret" in ended(start("cutting"), 1)
+    command = hanging()
+    command.terminate()
+    ended(command, 128 + signal.SIGINT)
+    with hanging() as command:
+        command.kill()
+    assert readers()
+    assert swarm.api("GET", "/secrets?filters=%7B%22name%22:[%22bank%22]%7D") == []
+
+    assert ended(start(IMAGE), 0).count("copied to") == len(values)
+    assert ended(start(IMAGE, "again"), 0).count("already in") == len(values)
+    disks = (str(swarm.lab.host(SWARM).engine_socket.parent), str(tmp_path))
+    search = ("grep", "-rlF", "-D", "skip", "--exclude-dir=usr", "-e", PASSWORD, *disks)
+    assert swarm.lab.enter(SWARM, *search, check=False).stdout == ""
+    mounted = {name: {"external": True} for name in values}
+    file = swarm.compose_file({"services": {"web": {"image": IMAGE, "secrets": [*values]}}, "secrets": mounted})  # fmt: skip
+    swarm.stack("deploy", "-c", file, "--resolve-image", "never", "--stable", "0", "bank")
+    for name, value in values.items():
+        digest = swarm.stack("exec", "bank_web", "busybox", "md5sum", f"/run/secrets/{name}").stdout
+        assert digest.split()[0] == hashlib.md5(value).hexdigest()
+
+    swarm.stack("rm", "bank")
+    swarm.stack("secret", "rm", *values)
+    swarm.docker("secret", "create", "bank_pass", "-", stdin="another")
+    assert "another value for bank_pass" in ended(start(IMAGE, "other"), 1)
+    assert "bank_key" not in swarm.stack("secret", "ls").stdout
+    swarm.stack("secret", "rm", "bank_pass")
 
 
 PROJECT = """
