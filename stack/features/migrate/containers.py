@@ -79,6 +79,10 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     entrypoint: tuple[str, ...] = ()
     command: tuple[str, ...] = ()
     user: str = ""
+    working_dir: str = ""
+    hostname: str = ""
+    health_test: tuple[str, ...] = ()
+    labels: Mapping[str, str] = {}
     ports: frozenset[str] = frozenset()
 
     def __repr__(self) -> str:
@@ -129,6 +133,10 @@ def settings_of(shown: Json) -> Settings:
         entrypoint=tuple(config.get("Entrypoint") or ()),
         command=tuple(config.get("Cmd") or ()),
         user=config.get("User", ""),
+        working_dir=config.get("WorkingDir", ""),
+        hostname=config.get("Hostname", ""),
+        health_test=tuple((config.get("Healthcheck") or {}).get("Test") or ()),
+        labels=config.get("Labels") or {},
         ports=frozenset(
             port_text(one.get("HostIp", ""), one.get("HostPort", ""), target)
             for target, published in bindings.items()

@@ -7,7 +7,7 @@ variable, and no command, is ever part of the result.
 import posixpath
 from collections.abc import Iterator
 
-from stack.compose.types import Compose, Mount, Port, Service
+from stack.compose.types import Compose, FileObject, Mount, Port, Service
 from stack.engine_api.host_paths import normal_path
 from stack.engine_api.well_known import PREDEFINED_NETWORKS
 from stack.features.migrate.containers import Container, Settings, port_text
@@ -34,6 +34,8 @@ def differences(facts: Facts, service: Service, container: Container) -> Iterato
         yield "the command"
     if (service.user or image.user) != running.user:
         yield "the user"
+    yield from _other_texts(service, running)
+    yield from (f"the content of {path}" for path in facts.other_files.get(container.id, ()))
     if not service.network_mode and set(map(_port_text, service.ports)) != running.ports:
         yield "the published ports"
     yield from _other_mounts(facts.compose, service, container)
@@ -44,11 +46,30 @@ def differences(facts: Facts, service: Service, container: Container) -> Iterato
         yield f"the network {name}"
 
 
-def file_targets(service: Service) -> set[str]:
-    """Return the paths at which Compose puts the secrets and configs of a service."""
-    secrets = {posixpath.join("/run/secrets", one.target or one.source) for one in service.secrets}
-    configs = {posixpath.join("/", one.target or one.source) for one in service.configs}
-    return set(map(normal_path, secrets | configs))
+def file_targets(compose: Compose, service: Service) -> dict[str, FileObject]:
+    """Return the secrets and configs of a service, by the paths at which Compose puts them."""
+    found = {}
+    for one in service.secrets:
+        found[posixpath.join("/run/secrets", one.target or one.source)] = compose.secrets[
+            one.source
+        ]
+    for one in service.configs:
+        found[posixpath.join("/", one.target or one.source)] = compose.configs[one.source]
+    return {normal_path(target): file for target, file in found.items()}
+
+
+def _other_texts(service: Service, running: Settings) -> Iterator[str]:
+    """Yield the further settings that the files have, and in which a variable may stand."""
+    if service.working_dir and normal_path(service.working_dir) != normal_path(running.working_dir):
+        yield "the working directory"
+    if service.hostname and "{{" not in service.hostname and service.hostname != running.hostname:
+        yield "the hostname"
+    test = service.healthcheck.test if service.healthcheck else ()
+    if test and test != running.health_test:
+        yield "the health check"
+    for name, value in service.labels.items():
+        if running.labels.get(name) != value:
+            yield f"the label {name}"
 
 
 def _is_other_command(
@@ -71,7 +92,7 @@ def _other_mounts(compose: Compose, service: Service, container: Container) -> I
     named = (one for one in service.mounts if one.source and one.type in {"bind", "volume"})
     wanted = {normal_path(one.target): _source_of(compose, one) for one in named}
     running = {one.target: one for one in container.mounts}
-    for target in sorted((wanted.keys() | running.keys()) - file_targets(service)):
+    for target in sorted((wanted.keys() | running.keys()) - file_targets(compose, service).keys()):
         mounted = running.get(target)
         if mounted is None:
             yield f"the mount at {target} (it has none)"

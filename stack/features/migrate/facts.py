@@ -33,6 +33,11 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
         settings: those of containers and images, by their IDs.
         written: by container ID, the files that were written outside of mounts.
         paths: the mounted paths of the project, by their absolute names.
+        other_files: by container ID, the targets of configs and secrets with another content.
+        filled: the anonymous volumes of stopped containers that have files.
+        files: the compose files, in their order.
+        env_files: those that Compose was given with ``--env-file``.
+        profiles: the profiles that enable the running services.
         starters: the systemd units and crontabs that start the project.
     """
 
@@ -43,6 +48,11 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     settings: Mapping[str, Settings] = {}
     written: Mapping[str, tuple[str, ...]] = {}
     paths: Mapping[str, PathFacts] = {}
+    other_files: Mapping[str, tuple[str, ...]] = {}
+    filled: frozenset[str] = frozenset()
+    files: tuple[str, ...] = ()
+    env_files: tuple[str, ...] = ()
+    profiles: tuple[str, ...] = ()
     starters: tuple[str, ...] = ()
 
     @property

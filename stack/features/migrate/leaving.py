@@ -8,6 +8,7 @@ from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Node, node_name
 from stack.errors import StackError
 from stack.features.migrate.containers import PROJECT_LABEL
+from stack.features.migrate.plan import is_device_of_host
 from stack.features.volumes.transfers import move_volume
 from stack.hosts.destination import Destination, remembered_destination
 
@@ -23,13 +24,23 @@ def check_can_leave(client: EngineClient, node: Node) -> None:
         raise StackError(
             f"no other node can take the work of {name}: run 'stack node add USER@HOST'"
         )
-    paths = (one for one in client.volumes().get("Paths", ()) if one["NodeID"] == node["ID"])
+    listed = client.volumes()
+    paths = (one for one in listed.get("Paths", ()) if one["NodeID"] == node["ID"])
     lines = [
         f"{one['Name']} on {name} has data of {', '.join(one['Services'])}, and is not moved: copy"
         f" it to another node, and run 'stack volume use {one['Name']} NODE'"
         for one in paths
         if one["Services"]
     ]
+    for one in (
+        one for one in listed["Volumes"] if one["NodeID"] == node["ID"] and one["Services"]
+    ):
+        device = (one.get("Options") or {}).get("device", "")
+        if is_device_of_host(device):
+            lines.append(
+                f"volume {one['Name']} is {device} on {name}, and is not moved: put that data into"
+                " a volume without a device"
+            )
     lines += _stranded_services(client, node)
     if lines:
         raise StackError("\n".join([*lines, "nothing was changed"]))

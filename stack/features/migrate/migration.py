@@ -24,16 +24,18 @@ from stack.engine.client import EngineClient
 from stack.engine.payloads import Node
 from stack.errors import StackError
 from stack.features.migrate import leaving, phases, report, roles
-from stack.features.migrate.obstacles import files_outside_volumes, obstacles
-from stack.features.migrate.plan import Plan, make_plan
-from stack.features.migrate.record import SERVED_BY_STACK, read_record, recorded_projects
+from stack.features.migrate.obstacles import cautions, obstacles
+from stack.features.migrate.plan import make_plan
+from stack.features.migrate.record import SERVED_BY_STACK, Record, read_record, recorded_projects
 from stack.features.migrate.server_process import (
     ConnectionLost,
     run_on_server,
     wait_for_earlier_run,
 )
+from stack.features.migrate.stack_changes import unknown_to_compose
 from stack.features.migrate.survey import Survey, inspect_containers, project_of, survey
 from stack.features.migrate.taken_ports import taken_ports
+from stack.features.migrate.written_files import files_outside_volumes
 from stack.hosts.destination import Destination, remembered_destination
 from stack.hosts.host import Host
 from stack.hosts.steps import membership, node_of, step
@@ -102,23 +104,22 @@ class Migration:
             self._demote_again()
         elif record is not None:
             self._run_as_manager("settle")
-        if read_record(self._host, self._project) is not None:
-            self._say_migrated()
-        elif self._is_finished():
-            say(f"{self._project} runs on the cluster.")
-        else:
-            plan = self._announce()
+        if read_record(self._host, self._project) is None and not self._is_finished():
+            self._announce()
             confirm(f"Migrate {self._project}?", yes=self._request.yes)
             self._join()
             self._run_as_manager("migrate")
-            self._say_migrated()
-            for line in report.steps_to_production(plan, len(self._client().nodes())):
-                say(line)
+        say(f"{self._project} runs on the cluster.")
+        if record := read_record(self._host, self._project):
+            self._say_what_follows(record)
 
     def undo(self) -> None:
         """Return the project to Compose."""
         wait_for_earlier_run(self._host, self._project)
-        if read_record(self._host, self._project) is not None:
+        if record := read_record(self._host, self._project):
+            services = self._client().services({"label": stack_label(self._project)})
+            specs = (one["Spec"] for one in services)
+            print_warnings(unknown_to_compose(record.mounts, record.images, specs))
             question = f"Remove the stack {self._project}, and start the containers of Compose?"
             confirm(question, yes=self._request.yes)
             self._run_as_manager("undo")
@@ -135,7 +136,7 @@ class Migration:
         """Remove the old containers."""
         wait_for_earlier_run(self._host, self._project)
         self._check_migrated()
-        question = f"Remove the old containers of {self._project}? There is no --undo after that."
+        question = f"Remove the old containers of {self._project}, with their logs and --undo?"
         self._finish(lambda: confirm(question, yes=self._request.yes))
         say(f"The migration of {self._project} is finished.")
 
@@ -154,7 +155,8 @@ class Migration:
             successor = leaving.successor_of(client, node)
         confirm(
             f"Move all data from {host.name} to other nodes, and uninstall Stackyard there? Its"
-            " published ports close, so visitors must use the other nodes by now.",
+            " published ports close, so visitors must use the other nodes by now. There is no"
+            " --undo after that.",
             yes=self._request.yes,
         )
         self._finish(lambda: None)
@@ -169,8 +171,11 @@ class Migration:
         say(
             f"{host.name} has left the cluster. Its ports are closed: point DNS at the other nodes."
         )
+        say(
+            "The project's directory is still there: keep its compose files, .env and certificates."
+        )
 
-    def _announce(self) -> Plan:
+    def _announce(self) -> None:
         """Print the plan and the warnings.
 
         Raises:
@@ -185,6 +190,7 @@ class Migration:
         discards_files = self._request.discards_files
         refused = obstacles(found.facts, discards_files=discards_files)
         refused += self._check_files(found)
+        print_warnings(cautions(found.facts))
         if discards_files:
             print_warnings(files_outside_volumes(found.facts))
         if client := self._cluster.client():
@@ -195,7 +201,6 @@ class Migration:
             )
         if refused:
             raise StackError("\n".join([*map(one_line, refused), "nothing was changed"]))
-        return plan
 
     def _check_files(self, found: Survey) -> list[str]:
         """Warn as a deployment of the compose files does, and return what any cluster refuses."""
@@ -203,7 +208,7 @@ class Migration:
         names = [scoped(self._project, one.name) for one in found.facts.services]
         client = self._cluster.client()
         nodes = len(client.nodes()) if client else 1
-        warnings: list[str] = [*map(str, found.loaded.notices), *wanted.notes]
+        warnings = [str(one) for one in (*found.loaded.notices, *wanted.notes) if one.in_deploy]
         warnings += deploy_warnings(wanted, names, (), lambda: nodes)
         warnings += _traefik_routes(found.loaded)
         print_warnings(warnings)
@@ -249,13 +254,14 @@ class Migration:
         ended = list_ended(client, self._project)
         converge(client, self._project, ids, ended, waiting, Output().show)
 
-    def _say_migrated(self) -> None:
-        say(f"{self._project} runs on the cluster.")
-        say(f"Deploy it with 'stack deploy {self._project}' from now on, with the same .env.")
-        say("Run neither 'docker compose up' nor 'down' for it, not even from a script or a unit.")
+    def _say_what_follows(self, record: Record) -> None:
         say(f"  {self._command} --undo      returns to Compose, on the current data")
         say(f"  {self._command} --finish    removes the old containers")
         say(f"  {self._command} --leave     also moves the data, and removes the server")
+        say("Do not run 'docker compose up' for it any more, not even from a script or a unit.")
+        say("'docker compose down' and 'docker system prune' would remove the way back.")
+        for line in record.advice:
+            say(line)
 
     def _check_migrated(self) -> None:
         """Refuse unless the cluster serves the project."""

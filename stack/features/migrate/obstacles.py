@@ -4,36 +4,40 @@
 first, and the process on the server looks again.
 """
 
+import re
 from collections.abc import Iterator
 from typing import Final
 
+from msgspec.structs import replace
+
 from stack.compose.types import Service
-from stack.engine_api.host_paths import is_within
+from stack.engine_api.host_paths import is_within, may_hold_data, overlap
 from stack.engine_api.wording import counted, name_some
-from stack.features.migrate.containers import Container
-from stack.features.migrate.differences import differences, file_targets
+from stack.features.migrate.containers import Container, Mounted
+from stack.features.migrate.differences import differences
 from stack.features.migrate.facts import Facts
+from stack.features.migrate.plan import host_directory, is_local
+from stack.features.migrate.written_files import files_outside_volumes
 from stack.project_files.uses import has_replicas
 from stack.translate.object_names import full_name, is_predefined
 
 _MOST_NAMED: Final = 5
 
-_TRANSIENT_PLACES: Final = (
-    *("/tmp", "/var/tmp", "/run", "/var/run", "/var/lock", "/dev"),  # noqa: S108
-    *("/var/cache", "/var/log", "/etc/ld.so.cache"),
-    "/etc/nginx/conf.d/default.conf",  # the official image rewrites it at each start
-)
-_TRANSIENT_NAMES: Final = frozenset({"__pycache__", ".cache"})
-_TRANSIENT_ENDINGS: Final = (".pid", ".pyc")
-
 
 def obstacles(facts: Facts, *, discards_files: bool) -> list[str]:
     """Return a line for each obstacle; with `discards_files`, files outside volumes are none."""
-    found = [*_of_unknown_containers(facts)]
+    found = [*_of_unknown_containers(facts), *_of_stopped_services(facts)]
+    found += (
+        f"container {other.name} writes to {mount.source} too, and is not of this project: stop it,"
+        " or add it to the compose files"
+        for other, mount in _foreign_uses(facts)
+        if mount.is_written
+    )
     for service in facts.services:
         found += _of_containers(facts, service)
         found += _of_volumes(facts, service)
         found += _of_networks(facts, service)
+        found += _of_generated_names(facts, service)
     if not discards_files:
         found += (
             f"{text}: mount a volume there and put the files into it ('docker cp'), or add"
@@ -44,24 +48,65 @@ def obstacles(facts: Facts, *, discards_files: bool) -> list[str]:
     return list(dict.fromkeys(found))
 
 
-def files_outside_volumes(facts: Facts) -> Iterator[str]:
-    """Yield a sentence for each container with files that the cluster's container will lack."""
-    for service in facts.services:
-        for container in facts.containers_of(service.name):
-            given = {*file_targets(service), *(one.target for one in container.mounts)}
-            written = facts.written.get(container.id, ())
-            if lost := [path for path in written if not _is_dispensable(path, given)]:
+def cautions(facts: Facts) -> Iterator[str]:
+    """Yield a warning for each other container that reads data which may leave the server."""
+    for other, mount in _foreign_uses(facts):
+        if not mount.is_written:
+            yield (
+                f"container {other.name} reads {mount.source}, and sees no newer data once that is"
+                " in a volume on another node, or is a single file"
+            )
+
+
+def _foreign_uses(facts: Facts) -> Iterator[tuple[Container, Mounted]]:
+    """Yield the mounts by which running containers of other projects see the project's data."""
+    own = (one for each in facts.containers if each.is_live for one in each.mounts)
+    written = [one for one in own if one.is_written]
+    volumes = {one.source for one in written if one.is_volume}
+    paths = [one.source for one in written if one.source in facts.paths]
+    for other in (one for one in facts.others if one.is_live):
+        for mount in other.mounts:
+            if mount.source in volumes or any(is_within(mount.source, path) for path in paths):
+                yield other, mount
+            elif may_hold_data(mount.source) and any(overlap(mount.source, one) for one in paths):
+                yield other, replace(mount, is_written=False)  # such as a job that backs up /srv
+
+
+def _of_stopped_services(facts: Facts) -> Iterator[str]:
+    """Yield the data that only stopped services have, which a later deployment would not find."""
+    deployed = {one.name for one in facts.services}
+    mounts = (one for each in facts.containers if each.service in deployed for one in each.mounts)
+    taken = [one.source for one in mounts if one.is_written]
+    for container in facts.containers:
+        if container.service in deployed or container.is_live or container.is_one_off:
+            continue
+        for mount in (one for one in container.mounts if one.is_written):
+            path = facts.paths.get(mount.source)
+            has_data = (
+                path is not None and path.kind in {"directory", "binary"} and path.in_git != "same"
+            )
+            is_taken = any(is_within(mount.source, one) for one in taken)
+            if (has_data or mount.source in facts.filled) and not is_taken:
                 yield (
-                    f"container {container.name} has written {name_some(lost, _MOST_NAMED)}"
-                    " outside of its volumes"
+                    f"container {container.name} has stopped, so its data in {mount.target} would"
+                    " not come along: start it, or remove it if that data is not needed"
                 )
 
 
-def _is_dispensable(path: str, given: set[str]) -> bool:
-    """Whether a file is temporary, or lies at one of the `given` places of mounts."""
-    if any(is_within(path, place) for place in (*_TRANSIENT_PLACES, *given)):
-        return True
-    return path.endswith(_TRANSIENT_ENDINGS) or not _TRANSIENT_NAMES.isdisjoint(path.split("/"))
+def _of_generated_names(facts: Facts, service: Service) -> Iterator[str]:
+    """Yield the settings that have a container's name, which the cluster does not resolve."""
+    chosen = {one.container_name for one in facts.compose.services}
+    texts = {f"variable {name}": value for name, value in service.environment.items()}
+    texts["command"] = " ".join((*service.entrypoint, *service.command))
+    for place, text in texts.items():
+        words = re.findall(r"[\w-]+", text)
+        for container in facts.containers:
+            if container.name in words and container.name not in chosen:
+                yield (
+                    f"the {place} of {service.name} names the container {container.name}, which the"
+                    f" cluster does not have: write {container.service}, and run 'docker compose"
+                    " up -d'"
+                )
 
 
 def _of_unknown_containers(facts: Facts) -> Iterator[str]:
@@ -85,6 +130,7 @@ def _of_containers(facts: Facts, service: Service) -> Iterator[str]:
     if not containers:
         yield f"{key} has no container, and others depend on it: run 'docker compose up -d'"
         return
+    env_file = facts.env_files[-1] if facts.env_files else f"{facts.directory}/.env"
     replicas = 1 if service.deploy.replicas is None else service.deploy.replicas
     if replicas != len(containers):
         yield (
@@ -102,7 +148,7 @@ def _of_containers(facts: Facts, service: Service) -> Iterator[str]:
         if found := list(differences(facts, service, container)):
             yield (
                 f"{key} runs otherwise than the files say, in {', '.join(found)}: put what came"
-                f" from a shell into {facts.directory}/.env, or make the files say what runs"
+                f" from a shell into {env_file}, or make the files say what runs"
             )
 
 
@@ -115,8 +161,7 @@ def _bad_condition(container: Container) -> str:
 def _of_volumes(facts: Facts, service: Service) -> Iterator[str]:
     keys = (one.source for one in service.mounts if one.type == "volume" and one.source)
     for volume in (facts.compose.volumes[key] for key in keys):
-        is_local = volume.driver in {"", "local"} and not (volume.driver_opts or {}).get("device")
-        if is_local and has_replicas(service) and not volume.role:
+        if is_local(volume) and has_replicas(service) and not volume.role:
             yield (
                 f"the replicas of {service.name} would each get another volume {volume.key} on"
                 f" other nodes: add x-stack: {{shared: true}} to volumes.{volume.key}"
@@ -126,15 +171,12 @@ def _of_volumes(facts: Facts, service: Service) -> Iterator[str]:
                 f"volumes.{volume.key} has a directory of the project as its device, which other"
                 " nodes lack: mount the directory itself, and run 'docker compose up -d'"
             )
-    mounts = (one for each in facts.containers_of(service.name) for one in each.mounts)
-    names = {one.source for one in mounts if one.is_volume and one.is_written}
-    for other in (one for one in facts.others if one.is_live):
-        for mount in other.mounts:
-            if mount.is_volume and mount.is_written and mount.source in names:
-                yield (
-                    f"container {other.name} writes to the volume {mount.source} too, and is not"
-                    " of this project: stop it, or add it to the compose files"
-                )
+        elif host_directory(volume) and not service.deploy.placement.constraints:
+            yield (
+                f"volumes.{volume.key} is {host_directory(volume)}, and {service.name} could start"
+                " on another node without it: mount the directory itself, and run 'docker compose"
+                " up -d'"
+            )
 
 
 def _of_networks(facts: Facts, service: Service) -> Iterator[str]:
@@ -160,7 +202,9 @@ def _of_starter(path: str) -> str:
     if not path.endswith(".service"):
         return f"{text}: remove that line"
     unit = path.rpartition("/")[2]
-    return (
-        f"{text}: 'systemctl disable {unit}; mv {path} {path}.off; systemctl daemon-reload' ends"
-        " that, and stops no container"
+    hide = (
+        f"systemctl mask {unit}"
+        if "@" in unit
+        else f"mv {path} {path}.off; systemctl daemon-reload"
     )
+    return f"{text}: 'systemctl disable {unit}; {hide}' ends that, and stops no container"

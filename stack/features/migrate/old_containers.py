@@ -6,6 +6,7 @@ Every function can be repeated, and finishes what an interrupted call has begun.
 import contextlib
 import functools
 import threading
+import time
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final
@@ -21,6 +22,10 @@ from stack.features.migrate.record import Record
 
 _PORTS_FREE_S: Final = 20.0
 """A node closes the published ports of a removed stack well within this time."""
+
+_STAYS_UP_S: Final = 3.0
+_LOOKS: Final = 5
+"""A container may restart a few times at first, as while its database is not ready."""
 
 _KEPT_OF_NETWORKS: Final = (
     *("Name", "Driver", "Internal", "Attachable", "EnableIPv6", "IPAM", "Options", "Labels"),
@@ -95,7 +100,8 @@ def restore_networks(engine: Connection, record: Record) -> None:
 def start_containers(engine: Connection, record: Record, timeout_s: float) -> list[str]:
     """Give the containers their restart policies back, and start those that ran, as Compose does.
 
-    Returns the names of those that have not become healthy; the others are started all the same.
+    Returns the names of those that are gone, unhealthy, or do not stay up. The others are started
+    all the same.
 
     Raises:
         StackError: a container does not start.
@@ -115,7 +121,7 @@ def start_containers(engine: Connection, record: Record, timeout_s: float) -> li
         wait_until_healthy(one for one in live if one.service in awaited)
         _for_each(engine, group, _start)
     wait_until_healthy(live)
-    return unhealthy
+    return unhealthy or _not_staying_up(engine, live)
 
 
 def remove_containers(engine: Connection, project: str) -> None:
@@ -204,6 +210,26 @@ def _start(engine: Connection, container: Container) -> None:
 
     _inspect(engine, container.id)  # raises NotFound if it has been removed
     Poller().wait_until(has_started, late, _PORTS_FREE_S)
+
+
+def _not_staying_up(engine: Connection, containers: Sequence[Container]) -> list[str]:
+    """Return the names of the containers that do not run for a while without a restart."""
+
+    def started_at(container: Container) -> str:
+        with contextlib.suppress(NotFound):
+            state = _inspect(engine, container.id)["State"]
+            return str(state["StartedAt"]) if state["Status"] == "running" else ""
+        return ""
+
+    for _ in range(_LOOKS):
+        before = {one.id: started_at(one) for one in containers}
+        time.sleep(_STAYS_UP_S)
+        containers = [
+            one for one in containers if not before[one.id] or started_at(one) != before[one.id]
+        ]
+        if not containers:
+            break
+    return [one.name for one in containers]
 
 
 def _becomes_healthy(engine: Connection, container: Container, timeout_s: float) -> bool:

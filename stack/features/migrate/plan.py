@@ -10,7 +10,7 @@ from typing import Final, Literal, NamedTuple
 
 import msgspec
 
-from stack.compose.types import Volume
+from stack.compose.types import Port, Volume
 from stack.engine_api.anonymous_volumes import anonymous_name
 from stack.engine_api.host_paths import is_within, may_hold_data, normal_path
 from stack.engine_api.project_files import shown_path
@@ -109,7 +109,7 @@ def make_plan(facts: Facts) -> Plan:
     services = facts.services
     names = [one.name for one in services]
     storage = _merged([*_of_mounts(facts), *_of_anonymous(facts)])
-    ports = {port.published for one in services for port in one.ports}
+    ports = {port.published for one in services for port in one.ports if _is_public(port)}
     return Plan(
         storage=storage,
         groups=_groups(names, [one for one in storage if one.is_binding]),
@@ -168,6 +168,22 @@ def needs_of(facts: Facts) -> dict[str, dict[str, str]]:
     }
 
 
+def is_local(volume: Volume) -> bool:
+    """Whether the files of a volume are in the engine's own directory."""
+    return volume.driver in {"", "local"} and not (volume.driver_opts or {}).get("device")
+
+
+def host_directory(volume: Volume) -> str:
+    """Return the directory or disk of the server that a volume stands for; "" for other volumes."""
+    device = (volume.driver_opts or {}).get("device", "")
+    return device if is_device_of_host(device) else ""
+
+
+def is_device_of_host(device: str) -> bool:
+    """Whether the device of a volume is a path of its node, and no share of a file server."""
+    return device.startswith("/") and not device.startswith("//")
+
+
 def _is_data_file(facts: Facts, use: Use) -> bool:
     found = facts.paths[use.local]
     if found.kind not in {"text", "binary"} or use.path.is_on_hosts is False:
@@ -197,13 +213,15 @@ def _of_mounts(facts: Facts) -> Iterator[Storage]:
 
 
 def _of_volume(facts: Facts, volume: Volume) -> Storage:
-    is_local = volume.driver in {"", "local"} and not (volume.driver_opts or {}).get("device")
+    if directory := host_directory(volume):
+        return Storage(kind="host", shown=directory)
+    is_in_memory = (volume.driver_opts or {}).get("type") == "tmpfs"
     return Storage(
-        kind="named" if is_local else "remote",
+        kind="named" if is_local(volume) or is_in_memory else "remote",
         shown=volume.key,
         volume=full_name(facts.compose.name, volume),
         has_backups=bool(volume.policy.backups),
-        is_scratch=volume.role == SCRATCH,
+        is_scratch=volume.role == SCRATCH or is_in_memory,
     )
 
 
@@ -294,13 +312,17 @@ def _groups(services: Sequence[str], binding: Sequence[Storage]) -> tuple[Group,
 
 def _front(facts: Facts) -> tuple[str, ...]:
     """Return the services that visitors reach, and the built ones directly behind them."""
-    reached = [one for one in facts.services if one.ports or one.http]
+    reached = [one for one in facts.services if one.http or any(map(_is_public, one.ports))]
     behind = {name for one in reached for name in one.depends_on}
     return tuple(
         one.name
         for one in facts.services
         if one in reached or (one.name in behind and one.image in facts.compose.built_images)
     )
+
+
+def _is_public(port: Port) -> bool:
+    return not port.host_ip.startswith("127.") and port.host_ip != "::1"
 
 
 def _longest_stop_s(facts: Facts) -> int:

@@ -17,6 +17,7 @@ from stack.engine.payloads import Json
 from stack.errors import StackError
 from stack.features.migrate.containers import Container
 from stack.features.migrate.plan import AnonymousVolume
+from stack.features.migrate.stack_changes import Mounts
 from stack.hosts.host import Host
 
 RECORDS: Final = Path("/var/lib/stackyard-migrations")
@@ -25,7 +26,9 @@ RUNS: Final = Path("/run/stackyard-migrate")
 
 _PRIVATE: Final = 0o700
 
-Phase = Literal["preparing", "switching", "migrated", "returning", "starting", "finishing"]
+Phase = Literal[
+    "preparing", "switching", "migrated", "returning", "returned", "starting", "finishing"
+]
 """How far a migration has come.
 
 | phase | the old containers | the stack |
@@ -34,6 +37,7 @@ Phase = Literal["preparing", "switching", "migrated", "returning", "starting", "
 | switching | are being stopped, or have stopped | may be deployed |
 | migrated | have stopped | serves |
 | returning | have stopped | is being removed, and gives the data back |
+| returned | have stopped, and have all data | has at most volumes |
 | starting | are being started | is gone |
 | finishing | are being removed | serves |
 """
@@ -48,7 +52,9 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
         home: the directory that ``~`` stands for in the project's paths.
         needs: by service, the services that it depends on, each with its condition.
         networks: Compose's networks whose names the stack needs, as the engine has shown them.
-        images: the images that were stored for the stack's services, by their full names.
+        images: the digests of the images that were stored, by the full names of the services.
+        mounts: what the migration's deployment mounts for writing.
+        advice: the lines that are printed once the stack serves.
     """
 
     project: str
@@ -60,6 +66,8 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     networks: tuple[Json, ...]
     anonymous: tuple[AnonymousVolume, ...]
     images: Mapping[str, str]
+    mounts: Mounts = {}
+    advice: tuple[str, ...] = ()
 
 
 def read_record(host: Host, project: str) -> Record | None:

@@ -1,11 +1,16 @@
 """Puts a `plan` into words: what will happen, and afterwards the steps to production."""
 
 import json
+import posixpath
+import shlex
 from collections.abc import Iterator, Sequence
 from typing import Final
 
 from stack.engine_api.proxy import HAND_OVER, HTTP_PORT
+from stack.features.migrate.facts import Facts
 from stack.features.migrate.plan import Group, Kind, Place, Plan, Storage
+from stack.project_files.names import relative_path
+from stack.project_files.uses import has_replicas
 
 SWITCH_S: Final = 5
 """What a migration may add to Compose's own stop and start; `scripts/bench/migrate` measures it."""
@@ -41,12 +46,14 @@ def announcement(plan: Plan) -> Iterator[str]:
     yield f"  Stopping takes up to {plan.longest_stop_s} s if containers have to be killed."
 
 
-def steps_to_production(plan: Plan, nodes: int) -> Iterator[str]:
-    """Yield the advice after a migration; `nodes` is the size of the cluster."""
-    steps = [*_backups(plan.storage), *_anonymous_data(plan.storage), *_spreading(plan)]
+def advice(facts: Facts, plan: Plan, nodes: int) -> Iterator[str]:
+    """Yield the lines that end a migration; `nodes` is the size of the cluster."""
+    yield f"From now on deploy it with this command, in {facts.directory} or a copy with its files:"
+    yield _deploy_command(facts)
+    steps = [*_backups(plan.storage), *_without_backups(plan.storage), *_spreading(facts, plan)]
     if HTTP_PORT in plan.ports:
-        steps += [f"# For a domain with HTTPS, {HAND_OVER}. It begins with:"]
-        steps += ["stack proxy up --standby"]
+        steps.append(f"# For a domain with HTTPS, {HAND_OVER}. It begins with:")
+        steps.append("stack proxy up --standby")
     if nodes == 1:
         steps[:0] = [
             "# Backups and failover need further servers:",
@@ -55,6 +62,19 @@ def steps_to_production(plan: Plan, nodes: int) -> Iterator[str]:
     if steps:
         yield "Steps to production:"
         yield from steps
+
+
+def _deploy_command(facts: Facts) -> str:
+    """Return the command that loads the same files as Compose did, and no override beside them."""
+    words = ["stack", "deploy"]
+    for option, paths in (("-c", facts.files), ("--env-file", facts.env_files)):
+        for path in paths:
+            words += [option, relative_path(path, facts.directory)]
+    for profile in facts.profiles:
+        words += ["--profile", profile]
+    if facts.files and posixpath.dirname(facts.files[0]) != facts.directory:
+        words += ["--project-directory", "."]
+    return shlex.join([*words, facts.compose.name])
 
 
 def _placement(group: Group) -> str:
@@ -87,11 +107,13 @@ def _backups(storage: Sequence[Storage]) -> Iterator[str]:
     yield from (f"  {one.shown}: {{x-stack: {{backups: 1}}}}" for one in named)
 
 
-def _anonymous_data(storage: Sequence[Storage]) -> Iterator[str]:
-    """Yield advice on the anonymous volumes that no other volume's backups would include."""
+def _without_backups(storage: Sequence[Storage]) -> Iterator[str]:
+    """Yield advice on the data that the lines of `_backups` do not cover."""
     others = (one for one in storage if one.has_data and one.kind != "anonymous")
     covered = {place.service for one in others for place in one.places}
     for one in storage:
+        if one.kind == "host" and one.is_binding:
+            yield f"# {one.shown} is a path of the server: back it up yourself, or use a volume."
         if one.kind == "anonymous" and one.places[0].service not in covered:
             yield f"# {one.shown} is anonymous: it has no backups, and is given up with its node."
             yield "# If that data matters, save it, and load it into a named volume:"
@@ -105,15 +127,14 @@ def _backed_up_mount(place: Place) -> str:
     return f"      - {{{keys}, x-stack: {{backups: 1}}}}"
 
 
-def _spreading(plan: Plan) -> Iterator[str]:
+def _spreading(facts: Facts, plan: Plan) -> Iterator[str]:
     """Yield what keeps the services that visitors reach on one node, and the ways out."""
     is_held_by_data = False
     for name in plan.front:
         group = next(one for one in plan.groups if name in one.services)
         own = [one for one in group.storage if any(name == at.service for at in one.places)]
         if not own:
-            yield f"# {name} can use all servers, with this line in the service:"
-            yield "    deploy: {replicas: 3}"
+            yield from _replicas(facts, plan, name)
         for one in (one for one in own if one.kind == "editable"):
             yield f"# {name} stays on one node as it may write to {one.shown}. If it only reads:"
             mounts = (f"{at.source}:{at.target}:ro" for at in one.places if at.service == name)
@@ -125,3 +146,17 @@ def _spreading(plan: Plan) -> Iterator[str]:
         yield "# Keep such files in object storage, or in a new volume on a file server:"
         yield '    driver_opts: {type: nfs, o: "addr=SERVER", device: ":/PATH"}'
         yield "# See docs/volumes.md#why-an-application-stays-on-one-node"
+
+
+def _replicas(facts: Facts, plan: Plan, name: str) -> Iterator[str]:
+    """Yield the line that spreads a service, unless several tasks might share or split its data.
+
+    Only a service that the project builds gets it: another one may well be a database.
+    """
+    service = next(one for one in facts.services if one.name == name)
+    mounted = (one for one in plan.storage if any(at.service == name for at in one.places))
+    is_built = service.image in facts.compose.built_images
+    if is_built and not has_replicas(service) and all(one.kind == "sent" for one in mounted):
+        condition = " in place of container_name" if service.container_name else ""
+        yield f"# {name} can use all servers, with this line in the service{condition}:"
+        yield "    deploy: {replicas: 3}"

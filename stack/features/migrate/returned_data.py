@@ -1,16 +1,13 @@
 """Brings the data of a stack back to where the containers of Compose expect it, for `way_back`.
 
 Volumes that have gone to other nodes are moved to the server. The volume of a project's path is
-then copied to that path, unless it still is the directory itself. What a copy replaces is kept.
+then copied to that path, unless it still is the directory itself (`path_copy`).
 """
 
 import base64
 import contextlib
-import os
 import posixpath
-import stat
-import subprocess
-import tempfile
+import shutil
 import zlib
 from collections.abc import Iterator
 from pathlib import Path
@@ -20,20 +17,19 @@ from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.connection import Connection
 from stack.engine.payloads import Json
-from stack.engine_api.host_paths import PATH_LABEL, is_within, normal_path, overlap
+from stack.engine_api.host_paths import PATH_LABEL, is_within, normal_path
 from stack.engine_api.project_files import Archive, pack_archive
+from stack.engine_api.wording import format_size
 from stack.errors import NotFound, StackError
 from stack.features.migrate.anonymous_data import directory_of
-from stack.features.migrate.record import RECORDS, Record
+from stack.features.migrate.path_copy import copy_back
+from stack.features.migrate.record import Record
 from stack.features.volumes.transfers import move_volume
 from stack.project_files.names import volume_key
 from stack.translate.object_names import scoped
 
 UNWRITTEN: Final = ("empty", "given")
 """What nodes report of a volume to which no container has written."""
-
-_RSYNC: Final = ("rsync", "-aHAXS", "--numeric-ids", "--checksum", "--backup")
-_NEVER_IN_VOLUMES: Final = (".git", "__pycache__")
 
 
 class _PathVolume(NamedTuple):
@@ -70,17 +66,32 @@ class ReturnedData:
             if has_data:
                 move_volume(self._client, name, self._node_id, no_mirror=False)
 
+    def check_room(self) -> None:
+        """Refuse while the stack still serves if a disk is too small for `copy_to_paths`."""
+        for volume, _ in self._to_copy():
+            listed = self._client.volumes(volume.name, sizes=True)["Volumes"]
+            size_bytes = max(
+                (one.get("Size", 0) for one in listed if one["Name"] == volume.name), default=0
+            )
+            place = Path(volume.local)
+            existing = next(one for one in (place, *place.parents) if one.exists())
+            if shutil.disk_usage(existing).free < size_bytes:
+                raise StackError(
+                    f"the disk of {volume.local} has no room for the {format_size(size_bytes)} of"
+                    f" volume {volume.name}, so the stack goes on serving: free some space there"
+                )
+
     def copy_to_paths(self) -> None:
         """Give the project's paths what containers have written to their volumes."""
-        volumes = self._path_volumes()
-        for volume in volumes:
-            top = directory_of(self._engine, volume.name)
-            if top is None or top.is_symlink() or not self._is_written_here(volume):
-                continue
-            inner = [
-                one.local for one in volumes if one != volume and is_within(one.local, volume.local)
+        # The repository of the project itself is the user's, even if a volume has an older one.
+        others = [f"{self._record.directory}/.git", *(one.local for one in self._path_volumes())]
+        for volume, top in self._to_copy():
+            without = [
+                one for one in others if one != volume.local and is_within(one, volume.local)
             ]
-            _copy(volume, top, inner)
+            kept = copy_back(top, volume.local, is_file=volume.is_file, without=without)
+            remark = f"; the replaced files are in {kept}" if kept else ""
+            say(f"{volume.local}: copied from {volume.name}{remark}")
 
     def remove_volumes(self) -> None:
         """Remove the stack's volumes whose data has been returned, so that none is there twice.
@@ -103,6 +114,14 @@ class ReturnedData:
         route = f"/stackyard/project-paths/{self._record.project}"
         self._client.request("PUT", route, body={"Paths": []})
 
+    def _to_copy(self) -> Iterator[tuple[_PathVolume, Path]]:
+        """Yield the written volumes that are not the paths themselves, each with its directory."""
+        for volume in self._path_volumes():
+            top = directory_of(self._engine, volume.name)
+            is_in_place = top is not None and top.resolve() == Path(volume.local).resolve()
+            if top is not None and not is_in_place and self._is_written_here(volume):
+                yield volume, top
+
     def _listed(self) -> list[Json]:
         return list(self._client.volumes()["Volumes"])
 
@@ -112,20 +131,19 @@ class ReturnedData:
         return next((one for one in named if one["Use"] == "data" or "IsHome" in one), None)
 
     def _path_volumes(self) -> list[_PathVolume]:
-        listed = (*self._listed(), *(self._engine.request("GET", "/volumes")["Volumes"] or ()))
-        return sorted({volume for one in listed for volume in self._as_path_volume(one)})
-
-    def _as_path_volume(self, listed: Json) -> Iterator[_PathVolume]:
+        """Return the migration's volumes of paths, each before those of the paths within it."""
         record = self._record
-        path = (listed.get("Labels") or {}).get(PATH_LABEL, "")
-        base = record.home if path.startswith("~/") else record.directory
-        local = normal_path(posixpath.join(base, path.removeprefix("~/")))
-        mounts = (one for each in record.containers for one in each.mounts)
-        if not path or not any(overlap(one.source, local) for one in mounts if not one.is_volume):
-            return
-        for is_file in (False, True):
-            if listed["Name"] == scoped(record.project, volume_key(path, is_file=is_file)):
-                yield _PathVolume(listed["Name"], path, local, is_file)
+        names = {name for mounts in record.mounts.values() for name in mounts.values()}
+        listed = (*self._listed(), *(self._engine.request("GET", "/volumes")["Volumes"] or ()))
+        found = set()
+        for one in listed:
+            path = (one.get("Labels") or {}).get(PATH_LABEL)
+            if path and one["Name"] in names:
+                base = record.home if path.startswith("~/") else record.directory
+                local = normal_path(posixpath.join(base, path.removeprefix("~/")))
+                is_file = one["Name"] == scoped(record.project, volume_key(path, is_file=True))
+                found.add(_PathVolume(one["Name"], path, local, is_file))
+        return sorted(found, key=lambda one: one.local)
 
     def _is_written_here(self, volume: _PathVolume) -> bool:
         home = self._home_of(volume.name)
@@ -144,48 +162,3 @@ class ReturnedData:
         except NotFound:  # no task has used it
             return False
         return found.get("Content") not in UNWRITTEN
-
-
-def _copy(volume: _PathVolume, top: Path, inner: list[str]) -> None:
-    """Make a path equal to its volume, except for `inner` paths, which have other volumes.
-
-    Files that the path had before keep their owners and modes, with which Compose has worked.
-    """
-    kept = Path(tempfile.mkdtemp(prefix=f"{volume.name}-replaced-", dir=RECORDS))
-    target = Path(volume.local).resolve()
-    before = {path: path.lstat() for path in (target, *target.rglob("*")) if path.exists()}
-    command = [*_RSYNC, f"--backup-dir={kept}"]
-    if volume.is_file:
-        command += [str(top / posixpath.basename(volume.path)), str(target)]
-    else:
-        excluded = (*_NEVER_IN_VOLUMES, *(one.removeprefix(volume.local) for one in inner))
-        command += [f"--exclude={one}" for one in excluded]
-        command += ["--delete", f"{top}/", f"{target}/"]
-        target.mkdir(parents=True, exist_ok=True)
-    _run(command, volume)
-    for path, status in before.items():
-        _restore_access(path, status)
-    _run(["sync", "--file-system", str(target)], volume)
-    try:
-        kept.rmdir()
-    except OSError:
-        say(f"{volume.local}: copied from {volume.name}; the replaced files are in {kept}")
-    else:
-        say(f"{volume.local}: copied from {volume.name}")
-
-
-def _run(command: list[str], volume: _PathVolume) -> None:
-    """Run a program of a copy. It inherits the project's lock, so a later run waits for it."""
-    done = subprocess.run(command, capture_output=True, text=True, close_fds=False, check=False)
-    if done.returncode:
-        reason = done.stderr.strip().partition("\n")[0]
-        raise StackError(f"cannot copy volume {volume.name} to {volume.local}: {reason}")
-
-
-def _restore_access(path: Path, before: os.stat_result) -> None:
-    """Give a file or directory its former owner and mode, unless a link leads there now."""
-    if path.resolve() != path or not path.exists():
-        return
-    if stat.S_IFMT(path.lstat().st_mode) == stat.S_IFMT(before.st_mode):
-        os.chown(path, before.st_uid, before.st_gid)
-        path.chmod(stat.S_IMODE(before.st_mode) & ~stat.S_ISUID)

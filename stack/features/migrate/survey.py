@@ -4,37 +4,32 @@ It needs only a shell and Docker's client there, and changes nothing. The user's
 through SSH, and the process on the server uses the same scripts.
 """
 
-import base64
-import functools
+import hashlib
 import json
-import posixpath
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 import msgspec
 
-from stack.compose.env_file import read_env_text
 from stack.compose.loader import Loaded, load
 from stack.compose.resolve import Options, resolve
-from stack.compose.source import MAX_FILE_BYTES, Source, SourceFile
-from stack.compose.text_encoding import decode_text
-from stack.compose.tree import Notice
+from stack.compose.source import Source
+from stack.compose.types import Compose
 from stack.engine.payloads import Json
-from stack.errors import ComposeError, StackError
+from stack.errors import StackError
 from stack.features.migrate.containers import (
     ONE_OFF_LABEL,
     PROJECT_LABEL,
+    Container,
     container_of,
     settings_of,
 )
+from stack.features.migrate.differences import file_targets
 from stack.features.migrate.facts import Facts, PathFacts
+from stack.features.migrate.server_files import read_server_files
 from stack.hosts.host import Host
 from stack.project_files.uses import uses_in
-
-_DIRECTORY_LABEL: Final = f"{PROJECT_LABEL}.working_dir"
-_FILES_LABEL: Final = f"{PROJECT_LABEL}.config_files"
-_ENV_FILES_LABEL: Final = f"{PROJECT_LABEL}.environment_file"
 
 # A container may be removed between the two commands, which is no error. The last line is a sign
 # that the output is complete.
@@ -46,8 +41,21 @@ ids=$(docker ps -aq --no-trunc)
 echo end
 """
 _IMAGES: Final = """docker image inspect --format '{{json .}}' "$@" """
-_FILE: Final = """[ ! -f "$1" ] || { echo found; head -c "$2" "$1" | base64; }"""
-_HOME: Final = """getent passwd "$(stat -c %u "$1")" | cut -d : -f 6"""
+
+# Prints those of some volumes that have files.
+_FILLED: Final = """
+for name; do
+    [ -z "$(ls -A "$(docker volume inspect --format '{{.Mountpoint}}' "$name")")" ] || echo "$name"
+done
+"""
+
+# Prints a line with the digest of each of some files in the running container $1, or "-".
+_DIGESTS: Final = """
+root=/proc/$(docker container inspect --format '{{.State.Pid}}' "$1")/root; shift
+for path; do
+    if [ -f "$root$path" ]; then sha256sum <"$root$path" | cut -d ' ' -f 1; else echo -; fi
+done
+"""
 
 # Prints the files with content that a running container has added or changed, except its mount
 # points. Caches are left out early, as they may have very many files.
@@ -94,11 +102,13 @@ done
 """
 
 # Prints the units and crontabs that start Compose, and match the pattern $1 outside of comments.
+# The link of a unit such as compose@shop.service leads to a template, in which %i is "shop".
 _STARTERS: Final = r"""
-for file in /etc/systemd/system/*.service /etc/rc.local /etc/crontab /etc/cron.d/* \
-    /var/spool/cron/* /var/spool/cron/crontabs/*; do
+for file in /etc/systemd/system/*.service /etc/systemd/system/*.wants/*@*.service /etc/rc.local \
+    /etc/crontab /etc/cron.d/* /var/spool/cron/* /var/spool/cron/crontabs/*; do
     [ -f "$file" ] || continue
-    lines=$(grep -v '^[[:space:]]*[#;]' "$file") || continue
+    instance=$(basename "$file" .service | sed -n 's/^[^@]*@\([[:alnum:]_.-]*\)$/\1/p')
+    lines=$(sed "/^[[:space:]]*[#;]/d; s/%[iI]/$instance/g" "$file")
     if echo "$lines" | grep -qE 'docker[ -]compose( .*)? (up|start|restart)( |$)' &&
         echo "$lines" | grep -qE -- "$1"; then
         echo "$file"
@@ -145,7 +155,10 @@ def survey(host: Host, project: str, shown: Sequence[Json]) -> Survey:
     if not running:
         raise _not_running(host, project, shown)
     newest = max(running, key=lambda one: str(one["Created"]))
-    source = _source(host, newest["Config"]["Labels"])
+    mounts = [mount for container in containers for mount in container.mounts]
+    source, env_files = read_server_files(
+        host, newest["Config"]["Labels"], (one.source for one in mounts)
+    )
     loaded = _load(source, project, {container_of(one).service for one in running})
     images = host.run(_IMAGES, *{one["Image"] for one in own}).strip().split("\n")
     facts = Facts(
@@ -156,6 +169,13 @@ def survey(host: Host, project: str, shown: Sequence[Json]) -> Survey:
         settings={one["Id"]: settings_of(one) for one in (*own, *map(json.loads, images))},
         written={one["Id"]: tuple(host.run(_WRITTEN, one["Id"]).splitlines()) for one in running},
         paths=read_paths(host, sorted({use.local for use in uses_in(loaded.compose)})),
+        other_files={
+            one.id: _other_files(host, loaded.compose, one) for one in map(container_of, running)
+        },
+        filled=_filled(host, [one for one in containers if not one.is_live]),
+        files=tuple(file.name for file in source.files),
+        env_files=env_files,
+        profiles=_profiles(loaded, {container_of(one).service for one in running}),
         starters=_starters(host, project, source.directory),
     )
     if len(facts.services) < len(loaded.compose.services):
@@ -182,55 +202,39 @@ def _not_running(host: Host, project: str, shown: Sequence[Json]) -> StackError:
     return StackError(f"{text}: start it with 'docker compose up -d', or use 'stack deploy'")
 
 
-def _source(host: Host, labels: Mapping[str, str]) -> Source:
-    """Read the files that the labels of a container name. No shell adds variables to theirs."""
-    directory = labels.get(_DIRECTORY_LABEL, "")
-    if not directory or not labels.get(_FILES_LABEL):
-        raise StackError(
-            "the containers do not name their compose files: create them anew with Compose 1.25 or"
-            " later"
-        )
-    read = functools.cache(functools.partial(_read_file, host))
-
-    def named_in(label: str) -> list[str]:
-        return [posixpath.join(directory, one) for one in labels.get(label, "").split(",") if one]
-
-    files = tuple(SourceFile(path, _required(host, read, path)) for path in named_in(_FILES_LABEL))
-    home = host.run(_HOME, directory).strip() or "/root"
-    shell = {"PWD": directory, "HOME": home}
-    default = posixpath.join(directory, ".env")
-    env_files = [path for path in named_in(_ENV_FILES_LABEL) or [default] if read(path) is not None]
-    notices: list[Notice] = []
-    values: dict[str, str] = {}
-    for path in env_files:
-        text = decode_text(_required(host, read, path), path)
-        values |= read_env_text(text, path, values | shell, warn=notices.append)
-    return Source(files, directory, values | shell, home, read, tuple(notices))
-
-
-def _read_file(host: Host, path: str) -> bytes | None:
-    found, _, encoded = host.run(_FILE, path, str(MAX_FILE_BYTES + 1)).partition("\n")
-    content = base64.b64decode(encoded)
-    if len(content) > MAX_FILE_BYTES:
-        raise ComposeError(f"{path}: too large: the limit is 1 MiB")
-    return content if found else None
-
-
-def _required(host: Host, read: Callable[[str], bytes | None], path: str) -> bytes:
-    content = read(path)
-    if content is None:
-        raise ComposeError(
-            f"{path}: the containers were made from this file, which {host.name} does not have:"
-            " put it there"
-        )
-    return content
-
-
 def _load(source: Source, project: str, running: set[str]) -> Loaded:
     """Load a project with the profiles of its `running` services."""
     known = resolve(source, Options(project)).whole.entries_at("services")
     options = Options(project, services=tuple(name for name in known if name in running))
     return load(source, project, resolved=resolve(source, options))
+
+
+def _other_files(host: Host, compose: Compose, container: Container) -> tuple[str, ...]:
+    """Return the targets of the configs and secrets that a container has with another content."""
+    services = (one for one in compose.services if one.name == container.service)
+    files = (file for service in services for file in file_targets(compose, service).items())
+    wanted = {
+        path: hashlib.sha256(one.content).hexdigest()
+        for path, one in files
+        if one.content is not None
+    }
+    digests = host.run(_DIGESTS, container.id, *wanted).split() if wanted else []
+    pairs = zip(wanted, digests, strict=True)
+    return tuple(path for path, digest in pairs if digest not in {"-", wanted[path]})
+
+
+def _filled(host: Host, containers: Sequence[Container]) -> frozenset[str]:
+    names = [one.source for each in containers for one in each.mounts if one.is_anonymous]
+    return frozenset(host.run(_FILLED, *names).split())
+
+
+def _profiles(loaded: Loaded, running: set[str]) -> tuple[str, ...]:
+    """Return a profile for each running service that needs one."""
+    services = loaded.root.entries_at("services")
+    listed = (
+        entry.value.texts_at("profiles") for name, entry in services.items() if name in running
+    )
+    return tuple(sorted({next(iter(names)) for names in listed if names and "" not in names}))
 
 
 def _starters(host: Host, project: str, directory: str) -> tuple[str, ...]:

@@ -26,7 +26,7 @@ from stack.deploy.trial import try_stack
 from stack.engine.client import EngineClient
 from stack.engine.local_engine import LocalEngine
 from stack.errors import NotConverged, RolledBack, StackError
-from stack.features.migrate import anonymous_data, old_containers, phases, placement
+from stack.features.migrate import anonymous_data, old_containers, phases, placement, report
 from stack.features.migrate.facts import Facts
 from stack.features.migrate.images import StoredImages, store_images
 from stack.features.migrate.obstacles import obstacles
@@ -39,6 +39,7 @@ from stack.features.migrate.record import (
     remove_record,
 )
 from stack.features.migrate.returned_data import UNWRITTEN
+from stack.features.migrate.stack_changes import Mounts, written_mounts
 from stack.features.migrate.survey import Survey, inspect_containers, survey
 from stack.features.migrate.way_back import break_own_lease, return_to_compose
 from stack.hosts.host import Host
@@ -205,6 +206,8 @@ class _Switch:
             networks=old_containers.local_networks(server.engine, names),
             anonymous=tuple(anonymous_volumes(facts)),
             images={name: one.digest for name, one in stored.items()},
+            mounts=_mounts(facts, wanted),
+            advice=tuple(report.advice(facts, make_plan(facts), len(client.nodes()))),
         )
         self.record = enter_phase(record, "preparing")
         # A single file is copied, so it has to wait until nothing writes to it.
@@ -225,6 +228,9 @@ class _Switch:
         old_containers.remove_networks(server.engine, self.record)
         anonymous_data.hand_over(server.engine, self.record)
         wanted = server.translate(self._loaded)  # again, as containers have written until now
+        if _mounts(self._facts, wanted) != self.record.mounts:
+            changed = msgspec.structs.replace(self.record, mounts=_mounts(self._facts, wanted))
+            self.record = enter_phase(changed, "switching")
         options = DeployOptions(
             images=self._images,
             waiting=WaitOptions(server.timeout_s, _STABLE_S),
@@ -247,6 +253,14 @@ class _Switch:
             raise StackError(
                 "the project's containers have changed meanwhile: run the command again"
             )
+
+
+def _mounts(facts: Facts, wanted: StackSpec) -> Mounts:
+    """Return what a stack mounts for writing, with the VOLUMEs of its images."""
+    mounts = written_mounts(wanted.services)
+    for volume in anonymous_volumes(facts):
+        mounts[volume.service][volume.target] = ""
+    return mounts
 
 
 def _check_cluster(client: EngineClient, facts: Facts, node_id: str) -> None:

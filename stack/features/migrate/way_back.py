@@ -5,10 +5,9 @@ phase of the `record`.
 """
 
 import contextlib
+from collections.abc import Iterator
 
-from stack.console.command_context import print_warnings
 from stack.console.terminal import say
-from stack.deploy.image_digests import image_of
 from stack.deploy.lease import StackLease, author
 from stack.deploy.poller import Poller
 from stack.deploy.removal import remove_stack
@@ -18,6 +17,7 @@ from stack.errors import NotFound, StackError
 from stack.features.migrate import anonymous_data, old_containers, phases
 from stack.features.migrate.record import Record, enter_phase, remove_record
 from stack.features.migrate.returned_data import ReturnedData
+from stack.features.migrate.stack_changes import moved_data
 from stack.features.migrate.taken_ports import taken_ports
 from stack.translate.object_names import stack_label
 
@@ -34,17 +34,20 @@ def return_to_compose(
         ReturnedData(client, engine, record).remove_volumes()
         remove_record(record)
         return
-    if record.phase != "starting":
+    if record.phase not in {"returned", "starting"}:
         _empty_the_cluster(client, engine, record, timeout_s)
+        record = enter_phase(record, "returned")  # from here on, no volume may be copied again
+    if record.phase == "returned":
+        ReturnedData(client, engine, record).remove_volumes()
         old_containers.restore_networks(engine, record)
         record = enter_phase(record, "starting")
     say(phases.STARTING)
-    unhealthy = old_containers.start_containers(engine, record, timeout_s)
+    failing = old_containers.start_containers(engine, record, timeout_s)
     remove_record(record)
-    if unhealthy:
+    if failing:
         raise StackError(
-            f"Compose has the project and its data again, but container {unhealthy[0]} is not"
-            f" healthy: see 'docker compose logs' in {record.directory}"
+            f"Compose has the project and its data again, but {', '.join(failing)} does not work:"
+            f" see 'docker compose ps -a' and 'docker compose logs' in {record.directory}"
         )
 
 
@@ -60,11 +63,10 @@ def _empty_the_cluster(
     project = record.project
     data = ReturnedData(client, engine, record)
     if record.phase == "migrated":
-        _check_containers(engine, record)
-        if taken := list(taken_ports(client, project, record.containers)):
-            raise StackError("\n".join([*taken, "nothing was changed"]))
-        _warn_of_newer_images(client, record)
+        if refused := list(_obstacles(client, engine, record)):
+            raise StackError("\n".join([*refused, "nothing was changed"]))
         data.move_here()
+        data.check_room()
     else:
         break_own_lease(client, project)
     say(phases.REMOVING_STACK)
@@ -84,21 +86,16 @@ def _empty_the_cluster(
     data.move_here()  # containers on other nodes may have written for the first time meanwhile
     data.copy_to_paths()
     anonymous_data.take_back(engine, record.anonymous)
-    data.remove_volumes()
 
 
-def _check_containers(engine: Connection, record: Record) -> None:
+def _obstacles(client: EngineClient, engine: Connection, record: Record) -> Iterator[str]:
+    """Yield why the old containers could not serve the current data."""
     present = {one.id for one in old_containers.present_containers(engine, record.project)}
     if gone := [one.name for one in record.containers if one.is_live and one.id not in present]:
-        raise StackError(
-            f"the old containers {', '.join(gone)} have been removed, so there is no way back, and"
-            " nothing was changed: end the migration with --finish"
+        yield (
+            f"the old containers {', '.join(gone)} have been removed, so there is no way back: end"
+            " the migration with --finish"
         )
-
-
-def _warn_of_newer_images(client: EngineClient, record: Record) -> None:
-    for service in client.services({"label": stack_label(record.project)}):
-        name = service["Spec"]["Name"]
-        digest = image_of(service["Spec"]).partition("@")[2]
-        if record.images.get(name, digest) != digest:
-            print_warnings([f"{name} has got another image since: Compose runs the former one"])
+    yield from taken_ports(client, record.project, record.containers)
+    services = client.services({"label": stack_label(record.project)})
+    yield from moved_data(record.mounts, (one["Spec"] for one in services))

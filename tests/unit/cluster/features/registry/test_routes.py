@@ -357,3 +357,14 @@ async def test_a_deploy_token_pushes_only_for_its_stacks(api: Client) -> None:
     assert (await api("GET", "/distribution/base:1/json"))[0] == 403
     assert (await api("GET", "/stackyard/images"))[0] == 403
     assert (await api("POST", "/stackyard/images/prune"))[0] == 403
+
+
+async def test_an_image_is_whole_only_with_all_its_blobs(api: Client, tmp_path: Path) -> None:
+    whole = f"/stackyard/images/blobs/{DIGEST}?whole=1"
+    assert await api("GET", whole) == (200, {"Complete": False})
+    await api.push("shop-web:1")
+    [layer] = (tmp_path / "images").rglob(f"*{digest_of(b'app').removeprefix('sha256:')}")
+    layer.unlink()  # as on a manager that is still fetching it
+    assert await api("GET", whole) == (200, {"Complete": False})
+    await api.send(digest_of(b"app"), b"app")
+    assert await api("GET", whole) == (200, {"Complete": True})

@@ -1,0 +1,70 @@
+"""Copies the volume of a project's path back to that path on the server, for `returned_data`.
+
+The path becomes equal to the volume. Files that this replaces or removes are kept beside the path.
+"""
+
+import os
+import posixpath
+import stat
+import subprocess
+import tempfile
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Final
+
+from stack.errors import StackError
+
+_RSYNC: Final = ("rsync", "-aHAXS", "--numeric-ids", "--checksum", "--backup")
+
+_NOT_DELIVERED: Final = (".git", "__pycache__")
+"""A volume may lack these although no container has removed them."""
+
+
+def copy_back(top: Path, local: str, *, is_file: bool, without: Iterable[str]) -> Path | None:
+    """Copy the files in a volume's directory `top` to a path, except the paths `without` below it.
+
+    What the path had before keeps its owner and mode, with which Compose has worked.
+
+    Returns:
+        The directory with the replaced files, if there are any.
+
+    Raises:
+        StackError: the copy is incomplete.
+    """
+    target = Path(local).resolve()
+    target.parent.mkdir(parents=True, exist_ok=True)
+    kept = Path(tempfile.mkdtemp(prefix=f"{target.name}.replaced-", dir=target.parent))
+    before = {path: path.lstat() for path in (target, *target.rglob("*")) if path.exists()}
+    command = [*_RSYNC, f"--backup-dir={kept}"]
+    if is_file:
+        command += [str(top / posixpath.basename(local)), str(target)]
+    else:
+        command += [f"--exclude={path.removeprefix(local)}" for path in without]
+        for name in _NOT_DELIVERED:
+            command += [f"--filter=protect {name}", f"--filter=protect {name}/**"]
+        command += ["--delete", f"{top}/", f"{target}/"]
+    _run(command, local)
+    for path, status in before.items():
+        _restore_access(path, status)
+    _run(["sync", "--file-system", str(target)], local)
+    if any(kept.iterdir()):
+        return kept
+    kept.rmdir()
+    return None
+
+
+def _run(command: list[str], local: str) -> None:
+    """Run a program of a copy. It inherits the project's lock, so a later run waits for it."""
+    done = subprocess.run(command, capture_output=True, text=True, close_fds=False, check=False)
+    if done.returncode:
+        reason = done.stderr.strip().partition("\n")[0]
+        raise StackError(f"cannot copy the data back to {local}: {reason}")
+
+
+def _restore_access(path: Path, before: os.stat_result) -> None:
+    """Give a file or directory its former owner and mode, unless a link leads there now."""
+    if path.resolve() != path or not path.exists():
+        return
+    if stat.S_IFMT(path.lstat().st_mode) == stat.S_IFMT(before.st_mode):
+        os.chown(path, before.st_uid, before.st_gid)
+        path.chmod(stat.S_IMODE(before.st_mode) & ~stat.S_ISUID)

@@ -1,0 +1,93 @@
+"""Reads the compose files and env files that the labels of a container name, for `survey`."""
+
+import base64
+import functools
+import posixpath
+from collections.abc import Callable, Iterable, Mapping
+from typing import Final, NamedTuple
+
+from stack.compose.env_file import read_env_text
+from stack.compose.source import MAX_FILE_BYTES, Source, SourceFile
+from stack.compose.text_encoding import decode_text
+from stack.compose.tree import Notice
+from stack.engine_api.host_paths import is_within, normal_path
+from stack.errors import ComposeError, StackError
+from stack.features.migrate.containers import PROJECT_LABEL
+from stack.hosts.host import Host
+
+_DIRECTORY_LABEL: Final = f"{PROJECT_LABEL}.working_dir"
+_FILES_LABEL: Final = f"{PROJECT_LABEL}.config_files"
+_ENV_FILES_LABEL: Final = f"{PROJECT_LABEL}.environment_file"
+
+_FILE: Final = """[ ! -f "$1" ] || { echo found; head -c "$2" "$1" | base64; }"""
+_HOME: Final = """getent passwd "$(stat -c %u "$1")" | cut -d : -f 6"""
+_HOME_OF_ROOT: Final = "/root"
+
+
+class ServerFiles(NamedTuple):
+    """The input of the loader, and the files that Compose was given with ``--env-file``."""
+
+    source: Source
+    env_files: tuple[str, ...]
+
+
+def read_server_files(host: Host, labels: Mapping[str, str], mounted: Iterable[str]) -> ServerFiles:
+    """Read a project's files; `mounted` has the sources of its containers' mounts.
+
+    No shell adds variables to those of the files, except for HOME and PWD.
+
+    Raises:
+        ComposeError: a file is missing or invalid.
+    """
+    directory = labels.get(_DIRECTORY_LABEL, "")
+    if not directory or not labels.get(_FILES_LABEL):
+        raise StackError(
+            "the containers do not name their compose files: create them anew with Compose 1.25 or"
+            " later"
+        )
+    read = functools.cache(functools.partial(_read_file, host))
+
+    def named_in(label: str) -> tuple[SourceFile, ...]:
+        names = filter(None, labels.get(label, "").split(","))
+        return tuple(_find(read, directory, name) for name in names)
+
+    named = named_in(_ENV_FILES_LABEL)
+    default = posixpath.join(directory, ".env")
+    values = {"PWD": directory, "HOME": _home(host, directory, mounted)}
+    notices: list[Notice] = []
+    for file in named or [SourceFile(default, read(default) or b"")]:
+        text = decode_text(file.content, file.name)
+        values |= read_env_text(text, file.name, values, warn=notices.append)
+    source = Source(named_in(_FILES_LABEL), directory, values, values["HOME"], read, tuple(notices))
+    return ServerFiles(source, tuple(file.name for file in named))
+
+
+def _read_file(host: Host, path: str) -> bytes | None:
+    found, _, encoded = host.run(_FILE, path, str(MAX_FILE_BYTES + 1)).partition("\n")
+    content = base64.b64decode(encoded)
+    if len(content) > MAX_FILE_BYTES:
+        raise ComposeError(f"{path}: too large: the limit is 1 MiB")
+    return content if found else None
+
+
+def _find(read: Callable[[str], bytes | None], directory: str, name: str) -> SourceFile:
+    """Read a file that a label names.
+
+    Compose 1 names it relative to the user's directory, which is the project's or one above it.
+    """
+    places = [directory]
+    while places[-1] != "/":
+        places.append(posixpath.dirname(places[-1]))
+    paths = [normal_path(posixpath.join(place, name)) for place in places]
+    for path in paths:
+        content = read(path)
+        if content is not None:
+            return SourceFile(path, content)
+    raise ComposeError(f"{paths[0]}: the containers were made from this file: put it back")
+
+
+def _home(host: Host, directory: str, mounted: Iterable[str]) -> str:
+    """Return what ``~`` stood for: the home of the project's owner, or root's under sudo."""
+    if any(is_within(path, _HOME_OF_ROOT) and not is_within(path, directory) for path in mounted):
+        return _HOME_OF_ROOT
+    return host.run(_HOME, directory).strip() or _HOME_OF_ROOT
