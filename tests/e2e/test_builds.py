@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.small_image import SMALL, import_small
+from tests.support.small_image import SMALL, busybox_archive, import_small
 from tests.unit.stack.engine_server import EngineServer, serving
 from tools.lab.cluster import HOSTS, Cluster
 from tools.lab.programs import tool
@@ -123,3 +123,29 @@ def test_images_are_built_for_nodes_of_another_architecture(laptop: Laptop, tmp_
     assert "building" not in refused
     assert laptop.image("foreign/app")["Architecture"] == "s390x"
     assert laptop.image("foreign/base")["Architecture"] == "s390x"
+
+
+SEVERAL = """
+services:
+  app:
+    build:
+      dockerfile_inline: "FROM scratch\\nADD small.tar /"
+      platforms: [linux/s390x, "linux/${ARCHITECTURE}"]
+    command: [sleep, "9999"]
+    stop_grace_period: 1s
+"""
+
+
+def test_an_image_for_several_platforms_runs_whatever_the_engine_can_keep(
+    cluster: Cluster, laptop: Laptop, tmp_path: Path
+) -> None:
+    own = cluster.lab.engine(LAPTOP, "GET", "/version")["Arch"]
+    (tmp_path / ".env").write_text(f"ARCHITECTURE={own}")
+    (tmp_path / "compose.yaml").write_text(SEVERAL)
+    (tmp_path / "small.tar").write_bytes(busybox_archive())
+    laptop.stack(*UP, "--build")
+    cluster.wait_running("layers_app", 1)
+    placement = cluster.service("layers_app")["Spec"]["TaskTemplate"]["Placement"]
+    keeps_several = "containerd" in str(cluster.lab.engine(LAPTOP, "GET", "/info")["DriverStatus"])
+    architectures = {platform["Architecture"] for platform in placement["Platforms"]}
+    assert architectures == ({own, "s390x"} if keeps_several else {own})

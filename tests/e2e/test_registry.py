@@ -144,25 +144,44 @@ def test_the_doctor_finds_an_expired_login_until_the_next_deployment(
     assert refused() == []
 
 
-def push_index(cluster: Cluster, registry: Registry) -> None:
-    """Make tag "all" an index of tag 1 for this machine, and of another image for s390x."""
-    push(cluster, registry, "2")
+def push_index(cluster: Cluster, registry: Registry) -> list[str]:
+    """Make tag "all" an index of tag 1 for this machine, and of another image for s390x.
+
+    Each has an attestation, for which a further image stands. Returns the attestations' digests.
+    """
     curl = ("curl", "-fsS", "--noproxy", "*", "-u", f"{USER}:{registry.password}", "-H")
-    url, parts = f"http://{registry.address}/v2/team/web/manifests", []
+    url = f"http://{registry.address}/v2/team/web/manifests"
     accept = f"Accept: {_OCI}manifest.v1+json, application/vnd.docker.distribution.manifest.v2+json"
-    for tag, name in (("1", cluster.lab.engine(1, "GET", "/version")["Arch"]), ("2", "s390x")):
+
+    def part(tag: str, architecture: str, system: str) -> dict[str, Any]:
+        if tag != "1":
+            push(cluster, registry, tag)
         content = cluster.lab.enter(1, *curl, accept, f"{url}/{tag}").stdout.encode()
-        kind, platform = json.loads(content)["mediaType"], {"architecture": name, "os": "linux"}
-        parts.append({**named(content), "mediaType": kind, "platform": platform})
+        kind = json.loads(content)["mediaType"]
+        platform = {"architecture": architecture, "os": system}
+        return {**named(content), "mediaType": kind, "platform": platform}
+
+    own = cluster.lab.engine(1, "GET", "/version")["Arch"]
+    parts = [part("1", own, "linux"), part("2", "s390x", "linux")]
+    attestations = []
+    for number, subject in enumerate(parts):
+        annotations = {
+            "vnd.docker.reference.digest": subject["digest"],
+            "vnd.docker.reference.type": "attestation-manifest",
+        }
+        attestation = part(f"about-{number}", "unknown", "unknown")
+        attestations.append({**attestation, "annotations": annotations})
+    parts += attestations
     kind = f"{_OCI}index.v1+json"
     index = json.dumps({"schemaVersion": 2, "mediaType": kind, "manifests": parts})
     cluster.lab.enter(1, *curl, f"Content-Type: {kind}", "-XPUT", "-d", index, f"{url}/all")
+    return [one["digest"] for one in attestations]
 
 
 def test_a_stored_image_outlasts_its_login_its_registry_and_its_node(
     cluster: Cluster, registry: Registry
 ) -> None:
-    push_index(cluster, registry)
+    attestations = push_index(cluster, registry)
     rights = ("--stack", "kept", "--allow", "host-namespaces")
     made = cluster.stack("token", "create", "storing", *rights).stdout
     env = {
@@ -181,6 +200,8 @@ def test_a_stored_image_outlasts_its_login_its_registry_and_its_node(
 
     assert "stored in the cluster" in deploy()
     (first,) = cluster.wait_running("kept_web", 1)
+    blobs = [cluster.api("GET", f"/stackyard/images/blobs/{one}") for one in attestations]
+    assert [blob["Complete"] for blob in blobs] == [True, False]
     history = cluster.stack("history", "kept").stdout.splitlines()
     assert "stored in the cluster" not in deploy("--with-registry-auth")
     assert len(cluster.stack("history", "kept").stdout.splitlines()) == len(history)
