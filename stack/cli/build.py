@@ -96,6 +96,12 @@ def _load_named(
 ) -> Loaded:
     """Load a project for the stack that the command's arguments name, or for their services."""
     services = named_services(arguments, connect, project)
+    if project.files and len(services) == 1:  # scripts name their stack so, before it exists
+        name = services[0]
+        print_warnings(
+            [f"with -c, {name} means a stack: for the service, write 'stack -f FILE build {name}'"]
+        )
+        services = ()
     if len(arguments) > 1 and not services:
         raise UsageError(
             f"{arguments[0]!r} is a stack or unknown: name one stack, or services of the project"

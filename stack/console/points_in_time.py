@@ -8,7 +8,7 @@ from typing import Final
 from stack.compose.quantities import duration_ns
 from stack.errors import UsageError
 
-_UNIX_TIME: Final = re.compile(r"[0-9]+\.?[0-9]*")
+_UNIX_TIME: Final = re.compile(r"[0-9]+(?:\.[0-9]*)?")
 _DATE: Final = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}")
 _DATE_WITH_ZONE: Final = re.compile(rf"({_DATE.pattern})(Z|[+-][0-9]{{2}}:[0-9]{{2}})")
 

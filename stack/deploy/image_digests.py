@@ -344,7 +344,8 @@ def with_digest(spec: Json, known: Distribution) -> Json:
     """Pin the image of a service, and its platforms unless the spec names some."""
     spec = deepcopy(spec)
     template = spec["TaskTemplate"]
-    template["ContainerSpec"]["Image"] = pinned_image(image_of(spec), known.digest)
+    name = image_of(spec).partition("@")[0]
+    template["ContainerSpec"]["Image"] = pinned_image(name, known.digest)
     if known.platforms:
         template.setdefault("Placement", {}).setdefault("Platforms", list(known.platforms))
     return spec

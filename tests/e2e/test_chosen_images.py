@@ -33,7 +33,10 @@ def test_an_image_that_was_rolled_back_does_not_return(cluster: Cluster, tmp_pat
 
     project.edit("newer")
     project.stack("build")
-    assert "add --build" in project.stack("run -T web true").stderr
+    assert project.stack("run -T web cat /code").stdout == "newer"
+    in_full = project.stack("run -T returning_web cat /code")
+    assert in_full.stdout == "good"
+    assert "not the newer one" in in_full.stderr
     assert ROLLED_BACK not in project.stack(UP, host=OTHER_LAPTOP).stderr
     assert project.running_code() == "newer"
     project.stack("rollback returning --stable 0")

@@ -15,7 +15,14 @@ from stack.console.command_context import print_warnings
 from stack.console.project import ProjectOptions
 from stack.console.project_choice import root_option, stack_here
 from stack.console.service_names import find_service, namesakes, service_called
-from stack.deploy.image_digests import Distribution, image_of, pusher_lookup, registry_lookup
+from stack.console.terminal import say
+from stack.deploy.image_digests import (
+    Distribution,
+    image_of,
+    pusher_lookup,
+    registry_lookup,
+    with_digest,
+)
 from stack.deploy.pull_policy import Pull
 from stack.deploy.stopping import is_stopped, start_spec
 from stack.engine.client import EngineClient
@@ -66,8 +73,9 @@ def run_request(
     found = None if needs_files else _deployed_service(client, services, service, stack)
     if found:
         start_spec(found["Spec"])
-        _warn_of_newer_image(client, found["Spec"])
-        request: Json = {"Services": [{"ID": found["ID"], "Spec": found["Spec"]}]}
+        is_short_name = found["Spec"]["Name"] == f"{stack}_{service}"
+        spec = _with_chosen_image(client, found["Spec"], as_compose=is_short_name)
+        request: Json = {"Services": [{"ID": found["ID"], "Spec": spec}]}
     else:
         from_files: FromFiles = click.get_current_context().obj
         wanted = ServiceOfFiles(
@@ -130,14 +138,36 @@ def _deployed_service(
     return None
 
 
-def _warn_of_newer_image(client: EngineClient, spec: Json) -> None:
-    """Warn if the next deployment would replace the service's pushed image, as after a build."""
+def _with_chosen_image(client: EngineClient, spec: Json, *, as_compose: bool) -> Json:
+    """Return a deployed spec for a run, and say if a newer image waits for the next deployment.
+
+    In the project's directory the run takes that image, `as_compose` does after a build. A script
+    that names the service in full keeps to what is deployed.
+    """
+    newer = _newer_image(client, spec)
+    if newer is None:
+        return spec
+    image = image_of(spec).partition("@")[0]
+    if as_compose:
+        advice = f"to use the deployed one, write {spec['Name']}"
+        say(
+            f"note: the command uses the newer {image}, which is not deployed yet; {advice}",
+            err=True,
+        )
+        return with_digest(spec, newer)
+    advice = "deploy first, or use the short name in the project's directory"
+    print_warnings([f"the command uses the deployed {image}, not the newer one: {advice}"])
+    return spec
+
+
+def _newer_image(client: EngineClient, spec: Json) -> Distribution | None:
+    """Return the image by which the next deployment would replace a service's pushed one."""
     image, _, digest = image_of(spec).partition("@")
     labels = spec.get("Labels") or {}
     is_pinned_by_user = "@" in labels.get(IMAGE_LABEL, "")
     if not digest or is_pinned_by_user or not pusher_lookup(client)(digest):
-        return
+        return None
     found = registry_lookup(client, labels.get(NAMESPACE_LABEL, ""))(image, "")
     if isinstance(found, Distribution) and found.digest != digest and not found.keeps_running:
-        advice = "add --build to run your present source, or deploy first"
-        print_warnings([f"the command uses the deployed {image}, not the newer one: {advice}"])
+        return found
+    return None

@@ -104,6 +104,13 @@ def test_a_stack_that_exists_wins_over_a_service(cli: Cli, docker: Docker) -> No
     assert list(docker.build("web")) == ["web-api", "web-web"]
 
 
+def test_with_the_option_of_docker_stack_one_argument_is_a_stack(cli: Cli, docker: Docker) -> None:
+    assert list(docker.build("-c", "docker-compose.yml", "web")) == ["web-api", "web-web"]
+    assert "'stack -f FILE build web'" in cli.err
+    cli("-f", "docker-compose.yml", "build", "--dry-run", "web")
+    assert cli.out == "would build shop-web\n"
+
+
 def test_nothing_is_built_for_a_dry_run_or_for_wrong_names(cli: Cli, docker: Docker) -> None:
     assert docker.build("--dry-run") == {}
     assert cli.out == "would build shop-api\nwould build shop-web\n"
