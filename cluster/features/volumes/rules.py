@@ -12,6 +12,8 @@ from itertools import accumulate
 from shlex import quote
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from cluster.errors import FailedPrecondition, NotFound, Unavailable, Unimplemented
 from cluster.features.volumes.paths import kept_paths, next_task
 from cluster.features.volumes.steps import COMPARES
@@ -482,12 +484,20 @@ def _why_not_scheduled(
             load.count(task.service_id)
     of_slots = {(t.service_id, t.slot): t for t in _tasks_of_group(state, services, names)}
     for task in (one for one in of_slots.values() if one.node_id != node.id):
-        pipeline = Pipeline(requirements_of(task, state))
+        pipeline = Pipeline(requirements_of(_with_current_placement(state, task), state))
         if not pipeline.accepts(load):
             return f"service {task.service_name} would find {pipeline.explain([load])}"
         load.hold(task)
         load.count(task.service_id)
     return ""
+
+
+def _with_current_placement(state: ClusterState, task: Task) -> Task:
+    """Return a task with its service's placement, which may have changed without a restart."""
+    service = state.service(task.service_id)
+    if service is None:
+        return task
+    return replace(task, spec=replace(task.spec, placement=service.spec.task_template.placement))
 
 
 def _why_data_is_in_the_way(state: ClusterState, node: Node, name: str) -> str:

@@ -18,6 +18,7 @@ from cluster.features.volumes.paths import forget_path, use_path
 from cluster.features.volumes.rules import no_way, plan_moves, source_of, unmoved_paths
 from cluster.locality.homes import close_hold, report_volumes, use_volume
 from cluster.model.container import ContainerSpec, Mount, VolumeOptions
+from cluster.model.placement import Placement
 from cluster.model.service import (
     ReplicatedJobMode,
     ReplicatedMode,
@@ -116,6 +117,19 @@ def test_all_replicas_on_a_shared_volume_move_with_the_rest_of_their_group() -> 
     cluster.move("uploads", "b")
     assert (cluster.per_node("web"), cluster.per_node("worker")) == ({"b": 3}, {"b": 1})
     assert [cluster.listed("queue", one)["Use"] for one in "ab"] == ["copy", "data"]
+
+
+def test_a_volume_moves_once_its_service_has_lost_a_constraint_without_a_restart() -> None:
+    free = service("db", "data")
+    template = free.spec.task_template
+    held = replace(template, placement=Placement(constraints=("node.id==a",)))
+    cluster = Cluster(replace(free, spec=replace(free.spec, task_template=held)))
+    [task] = cluster.state.tasks_of_node("a")
+    cluster.change_service("db", task_template=template)
+    cluster.run()
+    assert [one.id for one in cluster.state.tasks_of_node("a")] == [task.id]
+    cluster.move("data", "b")
+    assert cluster.per_node("db") == {"b": 1}
 
 
 def test_a_shared_volume_moves_only_where_all_replicas_fit() -> None:
