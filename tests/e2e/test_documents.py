@@ -23,7 +23,7 @@ from tests.support.certificates import TestAuthority
 from tests.support.github_action import Job, run_action
 from tests.support.small_image import SMALL, busybox_archive, import_small
 from tests.support.ssh_server import ssh_server
-from tests.support.typed_commands import INSTALL, blocks, commands, replaced
+from tests.support.typed_commands import blocks, commands, replaced
 from tools.lab.cluster import MANAGER, Cluster, wait_for
 from tools.lab.host import ROOT, environment
 
@@ -447,9 +447,16 @@ def moving(word: str) -> str:
     return script(replaced(block, {"sudo docker": DOCKER, "sudo ": ""}))
 
 
-def test_moving_begins_with_the_command_of_the_installation() -> None:
-    """`test_node_add` types it."""
-    assert commands("docs/migrate.md")[0] in commands(INSTALL)
+def test_moving_begins_with_the_commands_that_the_tests_of_migrations_type() -> None:
+    """`test_migrate` types them."""
+    migrate = "stack migrate root@h1 shop"
+    assert commands("docs/migrate.md")[:5] == [
+        migrate,
+        f"{migrate} --undo",
+        f"{migrate} --finish",
+        "stack node add root@h2",
+        f"{migrate} --leave",
+    ]
 
 
 def test_a_compose_project_moves_in_with_its_data(desk: Desk) -> None:
