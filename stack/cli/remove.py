@@ -62,7 +62,7 @@ _time_options = option_group(
 
 
 @click.command()
-@click.argument("names", nargs=-1, metavar="STACK... | [SERVICE]...")
+@click.argument("names", nargs=-1, metavar="[STACK]...")
 @_time_options
 @yes_option
 @click.option("-f", "--force", is_flag=True, help="Remove stopped services without asking.")

@@ -38,6 +38,8 @@ def remove_stack(
     """
     label = {"label": stack_label(stack)}
     steps = [Step("remove", "service", s["Spec"]["Name"], {}, s) for s in client.services(label)]
+    if not steps:
+        _end_runs(client, label)
     steps += _files(client, "secret", label) + _files(client, "config", label)
     networks = client.networks(label)
     steps += [Step("remove", "network", one["Name"], {}, {"ID": one["Id"]}) for one in networks]
@@ -183,6 +185,14 @@ class Removal:
             return TimedOut(f"{left} tasks are still there after {timeout_s:g} s")
 
         self._poller.wait_until(look, late, timeout_s)
+
+
+def _end_runs(client: EngineClient, label: dict[str, str]) -> None:
+    """Stop the one-off tasks of a stack that has no services, with which they would end."""
+    for task in client.tasks(label):
+        if "Name" in task:  # other tasks have none
+            with suppress(NotFound):
+                client.request("DELETE", f"/stackyard/runs/{task['ID']}")
 
 
 def _split_point(steps: Sequence[Step]) -> int:

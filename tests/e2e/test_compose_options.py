@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.test_registry import image, push, registry
+from tests.e2e.test_registry import image, image_of, push, registry
 from tests.support.registry import Registry
 from tools.lab.cluster import COMMAND_LIMIT_S, HOSTS, MANAGER, Cluster, wait_for
 from tools.lab.host import ROOT, environment
@@ -158,6 +158,10 @@ def test_a_run_gets_a_name_and_ports(cluster: Cluster, stack: Shell) -> None:
 services:
   web: {{image: "stackyard/test:1", {IDLE}, ports: ["8480:80"], stop_grace_period: 0s}}
 """)
+    stack(f"run -d --service-ports web {serve.format('alone')}")
+    [alone] = cluster.containers()
+    wait_for("the port of a run without a service", lambda: cluster.http(alone.host, 8480))
+    stack("down")
     stack(UP)
     stack("run --service-ports web true", 1)
     assert "port 8480 is in use by shop_web" in stack.err
@@ -215,5 +219,9 @@ services:
     stack(f"{up} --pull always")
     assert stack(f"exec -T web {VERSION}") == "2\n"
     assert stack("exec -T app cat /version") == "3"
+    digest = image_of(cluster, "shop_web").partition("@")[2]
+    assert digest in str(cluster.lab.engine(MANAGER, "GET", "/images/json"))
     stack("down --rmi all")
-    assert registry.address not in str(cluster.lab.engine(MANAGER, "GET", "/images/json"))
+    left = str(cluster.lab.engine(MANAGER, "GET", "/images/json"))
+    assert digest not in left
+    assert "shop-app:latest" not in left

@@ -51,11 +51,13 @@ def replace_ports(spec: Json, entries: Sequence[Json]) -> None:
 def open_ports(client: EngineClient, spec: Json, task: Json) -> Iterator[str]:
     """Yield a line for each port of a one-off task that has started."""
     bound = (task["Status"].get("PortStatus") or {}).get("Ports") or ()
-    settings = port_settings_of(spec["Labels"])
+    listed = port_settings_of(spec["Labels"])
+    settings = {(one.target, one.published, one.protocol): one for one in listed}
     for port in bound:
         node = node_name(client.node(task["NodeID"]))
         target = port["TargetPort"]
-        limits = next((one for one in settings if one.target == target), None)
+        limits = settings.get((target, port["PublishedPort"], port["Protocol"]))
+        limits = limits or settings.get((target, 0, port["Protocol"]))  # the engine has chosen it
         limit = ""
         if limits is not None and limits.addresses:
             limit += f", at {' and '.join(limits.addresses)} only"
