@@ -1,5 +1,7 @@
 """Collects what a group of tasks requires of a node."""
 
+from msgspec.structs import replace
+
 from cluster.model import generic_resources
 from cluster.model.constraint import Constraint, parse
 from cluster.model.hooks import has_hooks, has_project_files
@@ -100,6 +102,18 @@ def requirements_of(task: Task, state: ClusterState) -> Requirements:
         spread_over=placement.spread_over,
         max_replicas=placement.max_replicas,
     )
+
+
+def requirements_of_replacement(task: Task, state: ClusterState) -> Requirements:
+    """Return what a task's replacement would require; raises as `requirements_of`.
+
+    It gets the service's placement, which may have changed without a restart of the task.
+    """
+    service = state.service(task.service_id)
+    if service is None:
+        return requirements_of(task, state)
+    spec = replace(task.spec, placement=service.spec.task_template.placement)
+    return requirements_of(replace(task, spec=spec), state)
 
 
 def slot_id_of(task: Task) -> SlotId:

@@ -21,7 +21,7 @@ from cluster.scheduler.filters import Pipeline
 from cluster.scheduler.node_load import NodeLoad
 from cluster.scheduler.node_set import LoadCache, NodeSet
 from cluster.scheduler.preferences import Path, Tree
-from cluster.scheduler.requirements import Requirements, requirements_of
+from cluster.scheduler.requirements import Requirements, requirements_of_replacement
 from cluster.store.state import ClusterState
 
 
@@ -41,7 +41,7 @@ def task_to_move(state: ClusterState, services: Iterable[Service], cache: LoadCa
         if not tasks:
             continue
         try:
-            requirements = requirements_of(tasks[0], state)
+            requirements = requirements_of_replacement(tasks[0], state)
         except InvalidArgument:
             continue
         task = _Spread(requirements, nodes).task_to_move(tasks)

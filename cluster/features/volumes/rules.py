@@ -12,8 +12,6 @@ from itertools import accumulate
 from shlex import quote
 from typing import Final, NamedTuple
 
-from msgspec.structs import replace
-
 from cluster.errors import FailedPrecondition, NotFound, Unavailable, Unimplemented
 from cluster.features.volumes.paths import kept_paths, next_task
 from cluster.features.volumes.steps import COMPARES
@@ -35,7 +33,7 @@ from cluster.model.volume import FEATURE, Measures, is_own
 from cluster.model.volume_mounts import volumes_of, volumes_of_service
 from cluster.scheduler.filters import Pipeline
 from cluster.scheduler.node_load import NodeLoad
-from cluster.scheduler.requirements import requirements_of
+from cluster.scheduler.requirements import requirements_of_replacement
 from cluster.store.state import ClusterState, carried_key
 from stack.engine_api.anonymous_volumes import SERVICE_LABEL, UNADOPTED_LABEL
 from stack.engine_api.host_paths import is_within
@@ -484,20 +482,12 @@ def _why_not_scheduled(
             load.count(task.service_id)
     of_slots = {(t.service_id, t.slot): t for t in _tasks_of_group(state, services, names)}
     for task in (one for one in of_slots.values() if one.node_id != node.id):
-        pipeline = Pipeline(requirements_of(_with_current_placement(state, task), state))
+        pipeline = Pipeline(requirements_of_replacement(task, state))
         if not pipeline.accepts(load):
             return f"service {task.service_name} would find {pipeline.explain([load])}"
         load.hold(task)
         load.count(task.service_id)
     return ""
-
-
-def _with_current_placement(state: ClusterState, task: Task) -> Task:
-    """Return a task with its service's placement, which may have changed without a restart."""
-    service = state.service(task.service_id)
-    if service is None:
-        return task
-    return replace(task, spec=replace(task.spec, placement=service.spec.task_template.placement))
 
 
 def _why_data_is_in_the_way(state: ClusterState, node: Node, name: str) -> str:

@@ -48,6 +48,8 @@ def copy_back(top: Path, local: str, *, is_file: bool, without: Iterable[str]) -
         _restore_access(path, status)
     _run(["sync", "--file-system", str(target)], local)
     if any(kept.iterdir()):
+        around = target.parent.stat()
+        os.chown(kept, around.st_uid, around.st_gid)  # or the owner's builds could not read it
         return kept
     kept.rmdir()
     return None

@@ -7,6 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from cluster.model.placement import Placement
 from cluster.model.service import Service, UpdateConfig
 from cluster.model.task import Task
 from cluster.model.task_state import TaskState
@@ -151,3 +152,10 @@ def test_a_service_is_settled_when_all_slots_run() -> None:
     starting = replace(second, status=replace(second.status, state=S.STARTING))
     assert not is_settled(make_state(web, first, starting), web)
     assert not is_settled(make_state(web, first, replace(second, is_moving=True)), web)
+
+
+def test_a_constraint_that_was_removed_without_a_restart_holds_no_task() -> None:
+    web = make_service("web")
+    held = replace(web.spec.task_template, placement=Placement(constraints=("node.id==a",)))
+    tasks = [replace(task, spec=held) for task in placed(web, a=2)]
+    assert plan(make_state(make_node("a"), make_node("b"), web, *tasks)) in tasks
