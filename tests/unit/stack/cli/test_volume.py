@@ -190,6 +190,22 @@ def test_a_node_becomes_active_again_if_its_volumes_cannot_be_moved(
     assert cli.engine.nodes[0]["Spec"]["Availability"] == "active"
 
 
+def test_a_drain_skips_a_volume_that_has_followed_an_earlier_move(
+    cli: Cli, volumes: Volumes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    here = {"NodeID": cli.engine.nodes[0]["ID"]}
+    volumes.listed = [volume(name, "alpha", "data", "db") | here for name in ("data", "conf")]
+
+    def answer(method: str, path: str, query: dict[str, str], body: Any) -> Any:
+        if path.endswith("/move"):
+            volumes.listed = [volume(name, "h3", "data", "db") for name in ("data", "conf")]
+        return volumes.answer(method, path, query, body)
+
+    monkeypatch.setattr(cli.engine, "answer", answer)
+    cli("node", "drain", "--move-volumes", "alpha")
+    assert [request.split()[1] for request in volumes.requests] == ["s/data/move"]
+
+
 def test_a_volume_is_moved_and_removed(cli: Cli, volumes: Volumes) -> None:
     assert cli("volume", "move", "data", "h3") == "data: copying to h3\ndata: moved to h3\n"
     cli("volume", "rm", "data", "--node", "h2")
