@@ -450,8 +450,9 @@ class _Engine:
         return path
 
     async def request(self, method: str, path: str) -> Any:
-        is_list = path.partition("?")[0].endswith("/networks")
-        return SimpleNamespace(status=200 if is_list else 404, json=list)
+        if path.partition("?")[0].endswith("/networks"):
+            return SimpleNamespace(status=200, json=list)
+        return SimpleNamespace(status=404, json=dict)
 
 
 class _Client(EngineClient):

@@ -46,6 +46,7 @@ NOT_TYPED: Final = {
     ),
     "stack node add root@h1 root@h2 root@h3": _SSH,
     "stack node uninstall h3": _SSH,
+    "stack migrate root@h1 shop": "tests/e2e/test_migrate.py does, on hosts with systemd and sshd",
     "stack dashboard": "tests/e2e/managers/test_dashboard.py does, with a browser",
     "stack token create wallboard --read-only --expires 90d": _PAGE,
     **dict.fromkeys(
