@@ -24,6 +24,9 @@ RECORDS: Final = Path("/var/lib/stackyard-migrations")
 RUNS: Final = Path("/run/stackyard-migrate")
 """Has the locks, and the output of the processes on the server."""
 
+FORMAT: Final = 1
+"""The newest format of a record. The user's machine and the server may have different releases."""
+
 _PRIVATE: Final = 0o700
 
 Phase = Literal[
@@ -45,7 +48,11 @@ Phase = Literal[
 SERVED_BY_STACK: Final = ("migrated", "finishing")
 
 
-class Record(msgspec.Struct, frozen=True, kw_only=True):
+class _Numbered(msgspec.Struct, frozen=True, kw_only=True):
+    format: int = FORMAT
+
+
+class Record(_Numbered, frozen=True, kw_only=True):
     """What is needed to return a project to Compose.
 
     Attributes:
@@ -74,10 +81,22 @@ def read_record(host: Host, project: str) -> Record | None:
     """Return the record of a project on a server; None if no migration is under way."""
     path = _path_of(project)
     text = host.run('[ ! -e "$1" ] || cat "$1"', str(path))
+    return decode_record(text, f"{path} on {host.name}") if text else None
+
+
+def decode_record(text: str, place: str) -> Record:
+    """Return the record in a file's text.
+
+    Raises:
+        StackError: it is damaged, or a later release has written it.
+    """
     try:
-        return msgspec.json.decode(text, type=Record) if text else None
+        number = msgspec.json.decode(text, type=_Numbered).format
+        if number > FORMAT:
+            raise StackError(f"{place} has format {number}: use the release that has written it")
+        return msgspec.json.decode(text, type=Record)
     except msgspec.DecodeError as error:
-        raise StackError(f"{path} on {host.name} cannot be read: {error}") from None
+        raise StackError(f"{place} cannot be read: {error}") from None
 
 
 def recorded_projects(host: Host) -> list[str]:
