@@ -36,7 +36,8 @@ from stack.project_files.layout import (
 )
 from stack.project_files.line_ends import say_broken_scripts
 from stack.project_files.names import archive_key
-from stack.project_files.two_places import FOR_EVER, is_named, passed_over_until
+from stack.project_files.own_node import holds_data
+from stack.project_files.two_places import FOR_EVER, passed_over_until
 from stack.project_files.uses import Use
 from stack.translate.stack_spec import FirstFill
 
@@ -98,13 +99,31 @@ class _Plan:
         layout = self._layout
         if self._held.has_node_data:
             self._plan_first_fill()
-        elif self._held.taken and is_named(layout, self._local, layout.choices.data_files):
+        elif self._is_data_file():
             return ()  # the node would take an equal file for the project's, and replace it later
         content = self._only_source() if self._is_beside_data else self._deliverable()
         entries = layout.with_mount_points(self._local, content.entries)
         if layout.facts.archive_format < 2:
             return tuple(in_format_1(one) for one in entries)
         return entries
+
+    def _is_data_file(self) -> bool:
+        """Whether the path is a single file with containers' data, which the volume takes over.
+
+        That is still so for the file that has stayed on this node after an earlier deployment.
+        """
+        layout = self._layout
+        if not self._held.is_file or self._overwrite is not None:
+            return False
+        if self._held.taken is not None:
+            return holds_data(layout, self._local)
+        record = layout.records.get(self._local)
+        if record is None or record.directory != self._local:
+            return False
+        if self._known is None or not self._known.has_data:
+            return False
+        node = layout.cluster.own_node(self._local)
+        return not isinstance(node, str) and node.id == record.node_id
 
     def _is_data_directory(self) -> bool:
         """Whether the path on this machine holds containers' data beside the project's files.

@@ -57,8 +57,7 @@ def place_new_volume(layout: Layout, local: str, held: InVolume) -> InVolume:
         return two_places.choose_place(layout, local, held, node, local)
     use = layout.uses_of(local)[0]
     shown = layout.shown(local)
-    is_data = two_places.is_named(layout, local, choices.data_files)
-    if held.is_file and not is_data and _is_text(layout.read(local, WRITABLE)):
+    if held.is_file and not holds_data(layout, local):
         return _mark_copied(layout, local, held, node)
     if why_not := _why_not_here(layout, local, held, node):
         is_one_volume = all(fits_one_node(one.service) for one in layout.uses_of(local))
@@ -77,6 +76,13 @@ def place_new_volume(layout: Layout, local: str, held: InVolume) -> InVolume:
     layout.say("note", use, text, instead)
     taken = replace(held, taken=Taken(node.id, local))
     return _mark_copied(layout, local, taken, node) if held.is_file else taken
+
+
+def holds_data(layout: Layout, local: str) -> bool:
+    """Whether a single file is data: a migration says so, or it is binary and differs from git."""
+    if two_places.is_named(layout, local, layout.choices.data_files):
+        return True
+    return layout.disk.has_untracked(local, ()) and not _is_text(layout.read(local, WRITABLE))
 
 
 def is_as_given(layout: Layout, local: str, held: InVolume) -> bool:

@@ -426,6 +426,23 @@ def test_a_tracked_file_that_a_container_of_compose_has_changed_is_data(shop: Sh
     assert shop.files(DATA) == {"manifest": "live", "log.2": "rows"}
 
 
+@pytest.mark.parametrize("committed", ["app.db", "main.py"])
+def test_a_single_database_of_compose_is_not_replaced_by_a_laptops(
+    shop: Shop, committed: str
+) -> None:
+    shop.write({"app.db": "seed\0", "main.py": "1"})
+    shop.commit(committed)
+    laptop = shop.here
+    shop.move("server", machine="h1")
+    shop.write({"app.db": "orders\0"})
+    assert "belongs to the cluster" in shop.deploy(app=["./app.db:/app.db"])
+    shop.deploy()
+    shop.here = laptop
+    shop.work_on("laptop")
+    shop.deploy(app=["./app.db:/app.db"])
+    assert shop.files("shop_file-app.db") == {"app.db": "orders\0"}
+
+
 def test_the_printed_overwrite_lists_what_it_discards_and_happens_once(shop: Shop) -> None:
     shop.write({"data/app.db": "seed"})
     shop.deploy(db=["./data:/data"])
