@@ -95,8 +95,11 @@ class ComposeProject:
         self.servers = servers
         self.name = name
         self.directory = directory or f"/srv/{name}"
-        self.files = servers.hosts.path_in(OLD_SERVER, self.directory)
+
+    @property
+    def files(self) -> Path:
         """Where this machine finds the directory."""
+        return self.servers.hosts.path_in(OLD_SERVER, self.directory)
 
     def write(self, files: Mapping[str, str]) -> None:
         self.files.mkdir(parents=True, exist_ok=True)
@@ -109,7 +112,7 @@ class ComposeProject:
 
     def migration(self, *options: str) -> tuple[str, ...]:
         """The arguments of `stack` that migrate the project."""
-        return ("migrate", LOGIN, self.name, *self.servers.package, "--yes", *options)
+        return ("migrate", LOGIN, self.name, *self.servers.package, *options)
 
     def migrate(self, *options: str, code: int | None = 0) -> str:
         return self.servers.stack(*self.migration(*options), code=code)

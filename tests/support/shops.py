@@ -25,29 +25,45 @@ DATABASE_PASSWORD = "canary-of-the-shop"
 NEW_ORDERS = 3
 """So many more orders show that a site serves."""
 
-KIOSK = f"""
+OUTAGE_S = 1.0
+"""A site that acknowledges no order for longer than this is down, and not just busy."""
+
+_KIOSK = f"""
 services:
   web:
     image: {SMALL}
     init: true
     restart: always
-    command: [busybox, nc, -ll, -p, "8000", -e, sh, /serve.sh]
+    command: [sh, /serve.sh, listen]
     ports: ["8080:8000"]
-    volumes: ["./serve.sh:/serve.sh", "orders:/named", "./data:/data", /anonymous]
+    volumes:
+      - ./serve.sh:/serve.sh
+      - orders:/named
+      - ./data:/data
+      - ./orders.txt:/file/orders
+      - /anonymous
 volumes: {{orders: {{}}}}
 """
 _SERVE = r"""
 set -e
+if [ "$1" = listen ]; then
+    if [ -e /data/licence ] && [ "$(cat /data/licence)" != "$(hostname)" ]; then
+        echo "the licence is for another host"
+        exit 1
+    fi
+    exec busybox nc -ll -p 8000 -e sh /serve.sh
+fi
 read -r method path _
 while read -r header && [ ${#header} -gt 1 ]; do :; done
 if [ "$method" = POST ]; then
-    for store in named data anonymous; do echo "${path##*/}" >>/$store/orders; done
+    for store in named data file anonymous; do echo "${path##*/}" >>/$store/orders; done
     printf 'HTTP/1.0 201 Created\r\n\r\n'
 else
     printf 'HTTP/1.0 200 OK\r\n\r\n'
-    for store in named data anonymous; do echo $store $(cat /$store/orders); done
+    for store in named data file anonymous; do echo $store $(cat /$store/orders); done
 fi
 """
+KIOSK_FILES = {"compose.yaml": _KIOSK, "serve.sh": _SERVE, "orders.txt": ""}
 
 
 class Site(ComposeProject):
@@ -84,17 +100,20 @@ class Shop(Site):
 
 
 class Kiosk(Site):
-    """One container with a named volume, a directory and an anonymous volume."""
+    """One container with a named volume, a directory, a single file and an anonymous volume.
+
+    If ./data/licence exists, it starts only under the host name in that file.
+    """
 
     port = 8080
     services = frozenset({"web"})
-    stores = frozenset({"named", "data", "anonymous"})
+    stores = frozenset({"named", "data", "file", "anonymous"})
 
     def __init__(self, servers: Servers) -> None:
         """Have Compose start it."""
         super().__init__(servers, "kiosk")
         servers.import_image(SMALL, busybox_archive(), ["sh"])
-        self.write({"compose.yaml": KIOSK, "serve.sh": _SERVE})
+        self.write(KIOSK_FILES)
         self.run("docker compose up -d")
 
 
@@ -127,10 +146,11 @@ class Customer:
 
         wait_for("the worker's receipts", is_complete, pause_s=0.5)
 
-    def longest_outage_s(self, since_s: float) -> float:
-        """The longest time between two acknowledged orders that ended after a monotonic time."""
+    def downtime_s(self, since_s: float) -> float:
+        """The sum of the outages that have ended after a monotonic time."""
         pairs = itertools.pairwise(self.acknowledged().values())
-        return max(later - earlier for earlier, later in pairs if later > since_s)
+        gaps = (later - earlier for earlier, later in pairs if later > since_s)
+        return sum(gap for gap in gaps if gap > OUTAGE_S)
 
     def _missing(self, promised: set[int]) -> dict[str, list[int]]:
         listing = wait_for("the list of orders", lambda: self._site.get("/orders"))

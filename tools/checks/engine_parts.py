@@ -67,6 +67,7 @@ PARTS = (
             "tests/e2e/test_volume_fills.py",
         ),
     ),
+    Part("migrate", "20.10", ("tests/e2e/test_migrate.py",), is_in_order=True),
     Part("rest", "20.10"),
     Part("networks", "20.10", ("tests/e2e/network",)),
     Part("hosts", "20.10", ("tests/e2e/test_node_add.py",), is_in_order=True),
