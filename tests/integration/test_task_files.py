@@ -177,7 +177,7 @@ def a_task_with(count: int, files_each: int) -> tuple[Task, Any]:
     mounts = tuple(ProjectFile(archive=one, path="d", target=one) for one in targets)
     extensions = TaskExtensions(container=ContainerExtensions(project_files=mounts))
     task = a_task(ContainerSpec(image="app:1", secrets=secrets), extensions=extensions)
-    return task, SimpleNamespace(secret=lambda *_: secret)
+    return task, SimpleNamespace(secret=lambda *_: secret, created_at=lambda _: 0)
 
 
 async def test_a_task_with_too_many_files_in_all_its_paths_is_refused(files: TaskFiles) -> None:
