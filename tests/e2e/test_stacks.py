@@ -69,7 +69,8 @@ def test_each_deployment_is_a_revision_that_can_be_restored(
     assert "revision 77 of stack shop is not kept" in said.stderr
     cluster.stack("rm", "shop")
     assert cluster.api("GET", "/secrets") == []
-    assert "not found" in cluster.stack("history", "shop", code=1).stderr
+    assert "rollback to 3" in cluster.stack("history", "shop").stdout  # it can still be restored
+    assert "not found" in cluster.stack("history", "blog", code=1).stderr
 
 
 def test_one_failed_service_rolls_back_the_whole_deployment(
