@@ -123,7 +123,12 @@ class _Plan:
         if self._known is None or not self._known.has_data:
             return False
         node = layout.cluster.own_node(self._local)
-        return not isinstance(node, str) and node.id == record.node_id
+        if isinstance(node, str) or node.id != record.node_id:
+            return False
+        if record.left_at:
+            return layout.disk.has_untracked(self._local, ())
+        # Until the copy is final, the volume of a file with settings seems to have data too.
+        return holds_data(layout, self._local)
 
     def _is_data_directory(self) -> bool:
         """Whether the path on this machine holds containers' data beside the project's files.
