@@ -32,7 +32,7 @@ _NO_BUILDX = "secrets, ssh and additional_contexts need Docker's plugin buildx: 
 _CONNECTION_VARIABLES = {"DOCKER_CONTEXT", "DOCKER_TLS", "DOCKER_TLS_VERIFY", "DOCKER_CERT_PATH"}
 """Variables that say how to reach the cluster; buildx would use TLS on the engine's socket too."""
 
-_UNKNOWN_DIGEST: Final = "sha256:" + "0" * 64
+UNKNOWN_DIGEST: Final = "sha256:" + "0" * 64
 """No blob has this digest, so asking for it only shows whether the server would take a push."""
 
 
@@ -82,7 +82,7 @@ def why_not_built(client: EngineClient, image: str, find_engine: Callable[[], En
     """Return why a deployment cannot build and push an image, and what to do; "" if it can."""
     way_out = "push it to a registry that `image:` names"
     try:
-        client.pushed_blob(_UNKNOWN_DIGEST, image)
+        client.pushed_blob(UNKNOWN_DIGEST, image)
     except NotFound:
         return f"and this server takes no images, unlike stackd: {way_out}"
     except EngineError as error:

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from stack.compose.builds import Build
 from stack.compose.tree import Mapping as Tree
-from stack.deploy.build import describe_builder
+from stack.deploy.build import UNKNOWN_DIGEST, describe_builder
 from stack.deploy.dockerfile import read_dockerfile
 from stack.engine.client import EngineClient
 from stack.engine.endpoint import Endpoint
@@ -34,7 +34,6 @@ _ARCHITECTURES: Final = {
 }
 """The names that images use for the architectures that kernels report."""
 
-_UNKNOWN_DIGEST: Final = "sha256:" + "0" * 64
 _CONTAINERD_STORE: Final = ["driver-type", "io.containerd.snapshotter.v1"]
 _LISTED_PLATFORMS: Final = re.compile(r"^Platforms:(.*)$", re.MULTILINE)
 
@@ -113,7 +112,7 @@ class _Cluster:
         try:
             nodes = [node for node in client.nodes() if _platform_of(node)]
             if not nodes:  # a deploy token sees no details, but learns what it would have to store
-                stored = client.pushed_blob(_UNKNOWN_DIGEST, f"image@{_UNKNOWN_DIGEST}")
+                stored = client.pushed_blob(UNKNOWN_DIGEST, f"image@{UNKNOWN_DIGEST}")
                 self._of_all_nodes = stored.get("StoreFor") or []
         except StackError:  # commands that need the cluster report that
             return
