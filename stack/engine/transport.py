@@ -77,13 +77,13 @@ def tls_context(endpoint: Endpoint) -> ssl.SSLContext:
     """
     import ssl
 
+    from stack.engine.tls_context import client_context
+
     directory = Path(endpoint.certificates or "/nonexistent")  # "" must not be the current one
     authority = directory / "ca.pem"
     certificate = directory / "cert.pem"
     try:
-        context = ssl.create_default_context(cafile=str(authority) if authority.exists() else None)
-        # Python 3.13 and later reject the certificates of Docker's documentation otherwise.
-        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        context = client_context(authority if authority.exists() else None)
         if certificate.exists():
             context.load_cert_chain(str(certificate), str(directory / "key.pem"))
     except (OSError, ssl.SSLError) as error:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import hashlib
 import json
 import os
@@ -32,6 +34,7 @@ from cluster.rpc.running_request import RunningRequest
 from cluster.task_group import run_beside
 from tests.integration import test_restic
 from tests.integration.test_restic import PASSWORD, snapshot
+from tests.support.free_port import free_port
 from tests.support.restic_keys import create_repository, encrypted
 from tests.support.ssh_server import ssh_server
 
@@ -41,6 +44,7 @@ data, small_disk = test_restic.data, test_restic.small_disk
 Worker = Callable[[Received, Send], Awaitable[object]]
 FOR_NODES = "the password for nodes"
 PACK = b"x" * 100
+ANY_ADDRESS = "0.0.0.0"  # it means this host, but restic does not exempt it from proxies
 
 
 class Site:
@@ -147,6 +151,43 @@ async def test_a_worker_saves_and_restores_without_credentials(site: Site, data:
     await site.check_restore(saved, data)
     await site.restic.inspect("check", "--read-data")
     assert not list((site.state / SCRATCH).iterdir())
+
+
+@pytest.mark.parametrize("bucket", [ANY_ADDRESS], indirect=True)
+async def test_a_bucket_is_reached_through_its_proxy(bucket, data: Path, tmp_path: Path) -> None:
+    there, _ = bucket
+    bucket_port = URL(there.url.removeprefix("s3:")).port
+
+    async def copy(reader, writer):
+        while chunk := await reader.read(1 << 16):
+            writer.write(chunk)
+
+    async def tunnel(reader, writer):
+        with contextlib.closing(writer), contextlib.suppress(ConnectionError):
+            if b"Basic bWU6aHVzaA==" not in await reader.readuntil(b"\r\n\r\n"):  # me:hush
+                writer.write(b"HTTP/1.1 407 Login Required\r\n\r\n")
+                return
+            from_bucket, to_bucket = await asyncio.open_connection("127.0.0.1", bucket_port)
+            with contextlib.closing(to_bucket):
+                writer.write(b"HTTP/1.1 200 OK\r\n\r\n")
+                await run_beside(copy(reader, to_bucket), copy(from_bucket, writer))
+
+    async with await asyncio.start_server(tunnel, "127.0.0.1") as proxy:
+        address = f"127.0.0.1:{proxy.sockets[0].getsockname()[1]}"
+        url = f"s3:https://{ANY_ADDRESS}:{free_port()}/bucket"  # nothing listens there
+
+        def behind(login):
+            given = {**there.credentials, "PROXY": f"http://{login}@{address}"}
+            return replace(there, url=url, credentials=given)
+
+        site = Site(behind("me:hush"), tmp_path / "s3/bucket", tmp_path)
+        await site.save(data, snapshot(0))  # as a worker does
+        assert len(await site.restic.snapshots()) == 1  # as a manager does
+
+        site.there = behind("me:mistyped").repository("a")
+        with pytest.raises(FailedPrecondition, match="407") as refused:
+            await site.save(data, snapshot(1))
+        assert "mistyped" not in str(refused.value)
 
 
 async def test_the_leader_refuses_all_that_could_harm_a_snapshot(site: Site, data: Path) -> None:

@@ -95,6 +95,20 @@ assert zoneinfo.TZPATH[0] == "/usr/share/zoneinfo", zoneinfo.TZPATH
     run("unshare", "--mount", "sh", "-c", trusting, tmp_path, *python)
 
 
+def test_the_package_accepts_a_root_without_a_key_usage(unpacked: Path, tmp_path: Path) -> None:
+    """The package's Python rejects such a root by default, unlike the Python of the tests."""
+    new = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes")
+    root = ("-subj", "/CN=root", "-keyout", "root.key", "-out", "root.pem")
+    run("openssl", "req", "-x509", *new, *root, cwd=tmp_path)
+    leaf = ("-subj", "/CN=server", "-keyout", "key.pem", "-out", "cert.pem")
+    signed = ("-CA", "root.pem", "-CAkey", "root.key", "-addext", "subjectAltName=IP:127.0.0.1")
+    run("openssl", "req", "-x509", *new, *leaf, *signed, cwd=tmp_path)
+    script = (ROOT / "tests/support/private_authority_calls.py").read_text()
+    python = (unpacked / "python/libexec/stack", "-IB", "-c", script)
+    called = run(*python, cwd=tmp_path, env={"SSL_CERT_FILE": f"{tmp_path}/root.pem"})
+    assert called.split() == ["/alert", "/bucket/config", "/v2/app/manifests/1"]
+
+
 def test_dpkg_sorts_versions_as_pip_does() -> None:
     convert = runpy.run_path(str(ROOT / "scripts/package"))["debian_version"]
     versions = "0.1.0 0.1.1.dev9+gb1a 0.1.1.dev10+ga2b 0.1.1a1 0.1.1rc1 0.1.1rc2.dev3+gc 0.1.1rc2 0.1.1"  # fmt: skip

@@ -60,9 +60,15 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
 
 
 @pytest.fixture
-def bucket(tmp_path: Path) -> Iterator[tuple[Destination, subprocess.Popen[bytes]]]:
-    """A bucket behind HTTPS with a private authority, and its server."""
-    tls, port = TestAuthority().fill(tmp_path / "tls", address="127.0.0.1"), free_port()
+def bucket(
+    request: pytest.FixtureRequest, tmp_path: Path
+) -> Iterator[tuple[Destination, subprocess.Popen[bytes]]]:
+    """A bucket behind HTTPS with a private authority, and its server.
+
+    The parameter is the address in its certificate.
+    """
+    address = getattr(request, "param", "127.0.0.1")
+    tls, port = TestAuthority().fill(tmp_path / "tls", address=address), free_port()
     create_repository(tmp_path / "s3/bucket", PASSWORD)
     command = [
         f"{tool('rclone')}/bin/rclone", "serve", "s3", f"--addr=127.0.0.1:{port}",

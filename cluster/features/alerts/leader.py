@@ -2,6 +2,8 @@
 
 A *receiver* is a webhook that gets messages, or a heartbeat URL that is called regularly. What a
 receiver has been told is stored, so a new leader does not repeat it.
+
+This module matches text of Healthchecks.io.
 """
 
 import asyncio
@@ -19,12 +21,15 @@ from cluster.features.interface import Monitor
 from cluster.log import log
 from cluster.model.cluster import AlertReceiver
 from cluster.model.diagnosis import Finding
+from cluster.outside_tls import client_context
 from cluster.store.transaction import ClusterStore
 from cluster.task_group import TaskGroup
 
 POLL_S: Final = 10.0  # several checks see a problem before it fires
 TIMEOUT_S: Final = 10.0  # the next check waits for all requests
 _NTFY_HEADERS: Final = {"X-Template": "yes", "X-Message": "{{.text}}"}  # ntfy then shows `text`
+_UNKNOWN_CHECK: Final = b"OK (not found)"
+"""Healthchecks.io answers a URL that belongs to no check with this body, and with status 200."""
 
 
 class Alerter:
@@ -84,17 +89,31 @@ async def send(receiver: AlertReceiver, message: dict[str, Any]) -> str:
     method = "GET" if is_heartbeat else "POST"
     body = None if is_heartbeat else message
     headers = None if is_heartbeat else _NTFY_HEADERS
+    tls = await asyncio.to_thread(client_context)  # it reads all roots of the host
     try:
         async with (
             asyncio.timeout(TIMEOUT_S),
             aiohttp.ClientSession(headers=headers, trust_env=True) as session,
-            session.request(method, receiver.url, json=body, allow_redirects=False) as response,
+            session.request(
+                method, receiver.url, json=body, ssl=tls, allow_redirects=False
+            ) as response,
         ):
-            is_accepted = response.status < HTTPStatus.MULTIPLE_CHOICES  # a redirect is a failure
-            return "" if is_accepted else f"it responded with status {response.status}"
+            if response.status >= HTTPStatus.MULTIPLE_CHOICES:  # a redirect is a failure too
+                return f"it responded with status {response.status}"
+            if is_heartbeat and await _begins_with(response, _UNKNOWN_CHECK):
+                return "it responded that no check has this URL"
+            return ""
     except TimeoutError:
         return f"it did not respond within {TIMEOUT_S:.0f} s"
     except aiohttp.ClientConnectorError as error:  # its text has only host and port
         return str(error)
     except (aiohttp.ClientError, OSError, ValueError) as error:
         return f"the request failed with {type(error).__name__}"
+
+
+async def _begins_with(response: aiohttp.ClientResponse, text: bytes) -> bool:
+    """Whether the body of a response begins with `text`; the rest is not read."""
+    try:
+        return await response.content.readexactly(len(text)) == text
+    except asyncio.IncompleteReadError:
+        return False

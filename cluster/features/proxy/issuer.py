@@ -5,7 +5,6 @@ certificates, the account and the last attempt for each domain in the cluster's 
 """
 
 import asyncio
-import ssl
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
@@ -26,6 +25,7 @@ from cluster.features.proxy.certificates import own_certificate
 from cluster.log import log
 from cluster.model.cluster import RootCa
 from cluster.model.units import SECOND_NS
+from cluster.outside_tls import client_context
 from cluster.store.proxy import lacking_ports
 from cluster.store.state import ClusterState
 from cluster.task_group import unavailable_after
@@ -112,7 +112,7 @@ class Issuer:
             return Authority(root).sign_site(csr, name, self._clock.now()).encode()
         key = AccountKey(next(pem for file, pem in account.items() if file.endswith(".key")))
         kind = attempts.challenge_kind(attempt, lacking_ports(self._store.view()))
-        connector = aiohttp.TCPConnector(ssl=ssl.create_default_context(cadata=ca.roots or None))
+        connector = aiohttp.TCPConnector(ssl=client_context(ca.roots))
         async with aiohttp.ClientSession(connector=connector, trust_env=True) as session:
             client = AcmeClient(session, key, partial(self._publish, ca.directory(name), attempt))
             try:

@@ -36,6 +36,8 @@ def add(client: EngineClient, url: str, *, heartbeat: bool) -> None:
     url = sys.stdin.readline().strip() if url == "-" else url
     body = {"Url": url, "Kind": "heartbeat" if heartbeat else "webhook"}
     say(f"Added receiver {client.request('POST', _PATH, body=body)['Name']}; it accepted a test")
+    if heartbeat:
+        say("Check in that service that the test has arrived, as some services accept any URL.")
 
 
 @alert.command()

@@ -46,6 +46,7 @@ credential_options = option_group(
         "--known-hosts", "SSH_KNOWN_HOSTS", type=_FILE, help="For sftp: the server's host key."
     ),
     click.option("--ca-cert", "CA_CERT", type=_FILE, help="For S3: a root certificate."),
+    click.option("--proxy", "PROXY", metavar="URL", help="For S3: an outbound HTTP proxy."),
 )
 snapshot_option = text_option("--snapshot ID", "Off-site snapshot to use. Default: the newest.")
 FORMER_OPTIONS = {"token_normalize_func": lambda name: {"generation": "snapshot"}.get(name, name)}
@@ -64,9 +65,17 @@ def ask_destination(
         client.timeout_s = usual_s
 
 
-def destination_of(url: str, password: str, files: Json) -> Json:
-    """Return a destination for the API; the keys of S3 come from the environment."""
-    given = {name: read_text(str(file)) for name, file in files.items() if file is not None}
+def destination_of(url: str, password: str, options: Json) -> Json:
+    """Return a destination for the API; the keys of S3 come from the environment.
+
+    `options` has the values of `credential_options`, of which all but the proxy are files.
+    """
+    files = {name: value for name, value in options.items() if isinstance(value, Path)}
+    given = {name: read_text(str(file)) for name, file in files.items()}
+    if proxy := options.get("PROXY"):
+        if not url.startswith("s3:"):
+            raise UsageError(f"--proxy works only with S3, not with {url}")
+        given["PROXY"] = proxy
     if url.startswith("s3:"):
         given |= {name: os.environ[name] for name in _S3_VARIABLES if os.environ.get(name)}
         if os.environ.get("AWS_SESSION_TOKEN"):

@@ -18,6 +18,7 @@ from urllib.request import Request, urlopen
 from stack.console.terminal import show_progress
 from stack.deploy.image_digests import short_name
 from stack.engine.registry_logins import DOCKER_HUB, RegistryLogins, registry_of
+from stack.engine.tls_context import client_context
 
 INSECURE: Final = "STACK_INSECURE_REGISTRIES"
 _TIMEOUT_S: Final = 60
@@ -133,8 +134,9 @@ def _open_once(url: str, authorization: str, form: bytes | None) -> HTTPResponse
     request = Request(url, form, {"Accept": f"{_MANIFESTS}, */*", "User-Agent": "stackyard"})  # noqa: S310 (only HTTP)
     if authorization:  # registries redirect to other hosts, which must not get it
         request.add_unredirected_header("Authorization", authorization)
+    tls = client_context()
     try:
-        response: HTTPResponse = urlopen(request, timeout=_TIMEOUT_S)  # noqa: S310 (the same)
+        response: HTTPResponse = urlopen(request, timeout=_TIMEOUT_S, context=tls)  # noqa: S310 (the same)
     except HTTPError as error:
         raise RegistryRefusal(error) from None
     return response

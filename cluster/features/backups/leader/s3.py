@@ -7,7 +7,6 @@ import asyncio
 import hashlib
 import hmac
 import io
-import ssl
 import time
 from base64 import b64encode
 from http import HTTPStatus
@@ -19,6 +18,7 @@ import aiohttp
 from yarl import URL
 
 from cluster.model.offsite import Destination
+from cluster.outside_tls import client_context
 
 _RETRY_AFTER_S: Final = (0, 1, 3, 9)  # the pause before each attempt of a request
 
@@ -39,7 +39,7 @@ class Bucket:
         self._session = session
         self._region = self._credentials.get("AWS_DEFAULT_REGION", "us-east-1")
         authority = self._credentials.get("CA_CERT", "").encode("ascii", "ignore").decode()
-        self._tls = ssl.create_default_context(cadata=authority or None)
+        self._tls = client_context(authority)
 
     async def find_region(self) -> None:
         """Ask for the bucket's region unless it was given, as restic does."""
@@ -110,7 +110,13 @@ class Bucket:
         url = URL(f"{self._url.origin()}{path}?{query_text}", encoded=True)
         body = io.BytesIO(data) if data else None
         async with self._session.request(
-            verb, url, headers=headers, data=body, ssl=self._tls, allow_redirects=False
+            verb,
+            url,
+            headers=headers,
+            data=body,
+            ssl=self._tls,
+            proxy=self._credentials.get("PROXY"),
+            allow_redirects=False,
         ) as response:
             return response, await response.read()
 

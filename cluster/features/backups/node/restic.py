@@ -287,6 +287,9 @@ class Restic:
             "TMPDIR": "/cache",
             "TZ": "UTC",
         }
+        if "PROXY" in given:
+            variables["HTTPS_PROXY"] = given["PROXY"]
+            variables["HTTP_PROXY"] = given["PROXY"]
         writable = {"cache": self._cache}
         if is_directory:
             writable["destination"] = Path(url)

@@ -62,6 +62,7 @@ _USER: Final = r"\w[\w.-]*@"
 _DIRECTORY: Final = re.compile(rf"/{_PATH}", re.ASCII)
 _S3: Final = re.compile(rf"s3:(https?://)?{_HOST}(:\d+)?/{_PATH}", re.ASCII)
 _SFTP: Final = re.compile(rf"sftp:({_USER}{_HOST}:|//{_USER}{_HOST}(:\d+)?/)/?{_PATH}", re.ASCII)
+_PROXY: Final = re.compile(r"http://(?:[^\s/@]+@)?(?:[\w.-]+|\[[\w:]+\]):\d{1,5}/?")
 _OF_S3: Final = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
 _OF_SFTP: Final = ("SSH_KEY", "SSH_KNOWN_HOSTS")
 # The cluster object stores these values, so their sizes are limited.
@@ -131,11 +132,13 @@ def _check_credentials(destination: Destination) -> None:
     given = destination.credentials
     scheme = url.partition(":")[0]
     needed = {"s3": _OF_S3, "sftp": _OF_SFTP}.get(scheme, ())
-    optional = ("AWS_DEFAULT_REGION", "CA_CERT") if scheme == "s3" else ()
+    optional = ("AWS_DEFAULT_REGION", "CA_CERT", "PROXY") if scheme == "s3" else ()
     unknown = given.keys() - {*needed, *optional}
     missing = set(needed) - given.keys()
     if unknown or missing or not all(given.values()):
         raise InvalidArgument(f"{url} takes these credentials: {', '.join(needed) or 'none'}")
+    if "PROXY" in given and not _PROXY.fullmatch(given["PROXY"]):
+        raise InvalidArgument("invalid proxy: expected http://[USER:PASSWORD@]HOST:PORT")
     if len(destination.password) + sum(map(len, given.values())) > _MOST_CHARACTERS:
         raise InvalidArgument(f"the credentials have more than {_MOST_CHARACTERS} characters")
 

@@ -14,7 +14,7 @@ from stack.cli.main import run
 
 @pytest.fixture
 async def hook():
-    seen = SimpleNamespace(requests=[], status=204)
+    seen = SimpleNamespace(requests=[], status=204, body=None)
 
     async def handle(request):
         seen.requests.append((request.method, await request.text()))
@@ -23,7 +23,7 @@ async def hook():
             request.transport.write(b"garbage\r\n\r\n")
         if isinstance(seen.status, str):
             await asyncio.Event().wait()
-        return web.Response(status=seen.status, headers={"Location": "/other"})
+        return web.Response(status=seen.status, text=seen.body, headers={"Location": "/other"})
 
     async with RawTestServer(handle) as server:
         seen.url = f"http://ann:hunter2@127.0.0.1:{server.port}/hunter2"
@@ -82,6 +82,17 @@ async def test_a_receiver_that_fails_the_test_is_not_added(
     assert reason in await stack("alert", "add", hook.url, code=1)
     assert len(hook.requests) <= 1
     assert await stack("alert", "ls", "-q") == ""
+
+
+async def test_a_heartbeat_url_that_belongs_to_no_check_is_an_error(stack, hook):
+    hook.status = 200
+    hook.body = "OK (not found)"
+    assert "no check has this URL" in await stack("alert", "add", "--heartbeat", hook.url, code=1)
+    hook.body = "OK"
+    assert "that the test has arrived" in await stack("alert", "add", "--heartbeat", hook.url)
+    hook.body = "OK (not found)"  # the check has been deleted
+    await stack("alert", "test", code=1)
+    assert "no check has this URL" in await stack("alert", "ls")
 
 
 async def test_invalid_urls_and_an_eleventh_receiver_are_refused(stack, hook):

@@ -84,6 +84,7 @@ def test_three_kinds_of_destinations_are_accepted(url: str, credentials: dict[st
         replace(THERE, url="sftp:-oProxyCommand=x@host:/a", credentials=SSH),
         replace(THERE, url="sftp:me@host:/a", credentials={"SSH_KEY": "hush"}),
         replace(THERE, credentials={"RESTIC_PASSWORD_COMMAND": "hush"}),
+        replace(THERE, url="s3:https://example.com/b", credentials={**S3, "PROXY": "me:hush@p"}),
         replace(THERE, password="hush"),
     ],
 )
