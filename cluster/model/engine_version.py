@@ -16,6 +16,12 @@ _KEEPS_INTERNAL_NAMES: Final = (
     ((26, 0, 0), (26, 1, 3)),
 )
 
+_FIRST_THAT_CRASHES: Final = (29, 0, 0)
+_LAST_THAT_CRASHES: Final = (29, 0, 2)
+
+CRASH: Final = "crashes when a task with a published port or a domain stops"
+CRASH_REMEDY: Final = "install Docker Engine 29.0.3 or newer"
+
 
 def release(version: str) -> Release | None:
     """Parse a version such as ``20.10.24+dfsg1``; None if it is invalid."""
@@ -33,3 +39,12 @@ def keeps_internal_names(version: str) -> bool:
     return parsed is not None and any(
         first <= parsed < after for first, after in _KEEPS_INTERNAL_NAMES
     )
+
+
+def crashes_with_plugins(version: str) -> bool:
+    """Whether the engine crashes when a container with a gateway leaves a plugin's network.
+
+    These releases unlock a mutex that they do not hold (moby/moby#51557).
+    """
+    parsed = release(version)
+    return parsed is not None and _FIRST_THAT_CRASHES <= parsed <= _LAST_THAT_CRASHES

@@ -16,6 +16,7 @@ from cluster.engine.errors import EngineUnreachable
 from cluster.errors import ClusterError
 from cluster.executor.restic_version import old_restic_warning
 from cluster.model.encryption import GET_WIREGUARD, NO_WIREGUARD
+from cluster.model.engine_version import CRASH, CRASH_REMEDY, crashes_with_plugins
 from cluster.network import wireguard
 from cluster.network.kernel_check import kernel_problems
 
@@ -43,7 +44,7 @@ async def host_problems(config: DaemonConfig, programs: Path, *, is_member: bool
     The ports are not checked on a member of a cluster, which uses them itself.
     """
     found = [Problem(text) for text in kernel_problems()]
-    of_engine = await engine_problems(config.engine_socket)
+    of_engine = await engine_problems(config.engine_socket, is_member=is_member)
     found += of_engine
     if not is_member and not of_engine:  # an engine in swarm mode has the ports
         found += port_problems()
@@ -59,8 +60,11 @@ async def host_problems(config: DaemonConfig, programs: Path, *, is_member: bool
     return found
 
 
-async def engine_problems(engine_socket: Path) -> list[Problem]:
-    """Return whether the Docker Engine is missing, too old, or in a swarm of its own."""
+async def engine_problems(engine_socket: Path, *, is_member: bool = False) -> list[Problem]:
+    """Return whether the Docker Engine is missing, too old, faulty, or in a swarm of its own.
+
+    A faulty engine is only a warning for a member, whose upgrade must not stop half-way.
+    """
     try:
         async with EngineClient(engine_socket) as engine:
             running = await engine.running(_ENGINE_TIMEOUT_S)
@@ -72,6 +76,9 @@ async def engine_problems(engine_socket: Path) -> list[Problem]:
         return [Problem(f"{problem}: {remedy}")]
     if running.newest < OLDEST_ENGINE:
         return [Problem(f"Docker Engine {running.release} is too old: install 20.10 or newer")]
+    if crashes_with_plugins(running.release):
+        text = f"Docker Engine {running.release} {CRASH}: {CRASH_REMEDY}"
+        return [Problem(text, is_error=not is_member)]
     if info.get("Swarm", {}).get("LocalNodeState", "inactive") not in ("", "inactive"):
         text = "the Docker Engine is in swarm mode: run 'docker swarm leave' before this node joins"
         return [Problem(f"{text} a cluster of Stackyard", is_error=False)]

@@ -62,6 +62,7 @@ class EngineServer:
         self.has_page = True
         self.kept: Any = None  # what the last manager leaves behind
         self.components: list[Json] = []  # of the server's version
+        self.release = "20.10.24"
         self.api_version = "1.41"  # the newest that is served
         self.requests: list[str] = []
         self.filters: list[dict[str, list[str]]] = []  # of lists, as asked for
@@ -101,7 +102,7 @@ class EngineServer:
             case "GET", ["_ping"]:
                 return None
             case "GET", ["version"]:
-                shown = {"Version": "20.10.24", "ApiVersion": self.api_version}
+                shown = {"Version": self.release, "ApiVersion": self.api_version}
                 return {**shown, "Components": self.components}
             case "GET", ["info"]:
                 store = [["driver-type", "io.containerd.snapshotter.v1"]]

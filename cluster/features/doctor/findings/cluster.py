@@ -34,7 +34,12 @@ from cluster.model.diagnosis import (
     finding,
 )
 from cluster.model.encryption import ENCRYPTION_OVERHEAD_BYTES
-from cluster.model.engine_version import keeps_internal_names
+from cluster.model.engine_version import (
+    CRASH,
+    CRASH_REMEDY,
+    crashes_with_plugins,
+    keeps_internal_names,
+)
 from cluster.model.ids import NodeId
 from cluster.model.manager_lag import ManagerLag
 from cluster.model.network import MTU_OPTION
@@ -157,6 +162,7 @@ def findings(
             found += _absence(node, state, now, responds=hosts.get(node.id))
     responses = responses or {}
     found += _versions(state)
+    found += _crashing_engines(state)
     found += _few_managers(state)
     found += service_findings(state, now)
     found += storage_findings(state)
@@ -358,6 +364,14 @@ def _versions(state: ClusterState) -> Iterator[Finding]:
             text = f"runs stackd {node.stackd_version or 'of an older release'}, others {usual}"
             remedy = "finish the upgrade: install the same release on all nodes"
             yield finding("warning", "versions", node, text, remedy)
+
+
+def _crashing_engines(state: ClusterState) -> Iterator[Finding]:
+    """Name the nodes whose engine has a known crash; for one that is down, it may be the cause."""
+    for node in state.nodes:
+        if crashes_with_plugins(node.engine_version) and not node.status.has_left:
+            text = f"has Docker Engine {node.engine_version}, which {CRASH}"
+            yield finding("error", "engine", node, text, CRASH_REMEDY, "release")
 
 
 def _clock(node: Node, response: Response[NodeDiagnosis]) -> Iterator[Finding]:

@@ -50,6 +50,20 @@ async def test_an_old_engine_is_an_error(tmp_path: Path) -> None:
         assert await engine_problems(Path(host.removeprefix("unix://"))) == []
 
 
+async def test_an_engine_that_crashes_is_refused_unless_the_node_is_a_member(tmp_path):
+    server = EngineServer()
+    with serving(server, tmp_path) as host:
+        path = Path(host.removeprefix("unix://"))
+        for server.release in ("29.0.0", "29.0.2"):
+            [problem] = await engine_problems(path)
+            assert problem.is_error
+            assert "install Docker Engine 29.0.3 or newer" in problem.text
+            [problem] = await engine_problems(path, is_member=True)
+            assert not problem.is_error
+        for server.release in ("28.5.2", "29.0.3", "29.1.0"):
+            assert await engine_problems(path) == []
+
+
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to give a file away")
 def test_programs_that_a_user_can_change_are_reported(tmp_path: Path) -> None:
     (tmp_path / "bin").mkdir()

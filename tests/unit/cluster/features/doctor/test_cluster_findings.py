@@ -223,6 +223,14 @@ def test_engines_that_do_not_resolve_names_in_internal_networks_are_errors(
     assert found(response(reach(2)), response(reach(1)), one=one) == [], "without such networks"
 
 
+@pytest.mark.parametrize(("version", "is_named"), [("29.0.1", True), ("29.0.3", False)])
+def test_engines_that_crash_are_errors(version: str, *, is_named: bool) -> None:
+    engine = EngineDescription(engine_version=version)
+    one = replace(A, description=replace(A.description, engine=engine))
+    said = found(response(reach(2)), response(reach(1)), one=one)
+    assert said == ([("error", "engine", "a")] if is_named else [])
+
+
 def test_problems_reported_by_a_node_are_found() -> None:
     managers = {"192.0.2.1:2377": "", "192.0.2.9:2377": "no answer within 4 s"}
     said = response(reach(2), managers=managers, leftovers=("link v1",), problems={"host": "no"})
