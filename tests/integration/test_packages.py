@@ -106,7 +106,7 @@ def test_the_package_accepts_a_root_without_a_key_usage(unpacked: Path, tmp_path
     script = (ROOT / "tests/support/private_authority_calls.py").read_text()
     python = (unpacked / "python/libexec/stack", "-IB", "-c", script)
     called = run(*python, cwd=tmp_path, env={"SSL_CERT_FILE": f"{tmp_path}/root.pem"})
-    assert called.split() == ["/alert", "/bucket/config", "/v2/app/manifests/1"]
+    assert called.split() == ["/alert", "/bucket/top/config", "/v2/app/manifests/1"]
 
 
 def test_dpkg_sorts_versions_as_pip_does() -> None:

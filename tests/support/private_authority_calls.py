@@ -34,7 +34,7 @@ async def main(root):
     assert not error, error
 
     given = {"AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "key", "CA_CERT": root}
-    there = Destination(url=f"s3:https://{host}/bucket", password="", credentials=given)
+    there = Destination(url=f"s3:https://{host}/bucket/top", password="", credentials=given)
     async with aiohttp.ClientSession() as session:
         await Bucket(there, session).read("config")
 
