@@ -42,7 +42,7 @@ def due_restore_tests(
     due = []
     for group in groups.groups_of(state):
         name = next((name for name in group.names if _is_due(state, group, name, now)), None)
-        if name is None:
+        if name is None or not _can_be_tested(state, group):
             continue
         if name not in ended_s or now_s - ended_s[name] >= RETRY_S:
             due.append(name)
@@ -57,6 +57,12 @@ def time_limit_s(tested: groups.BackupSet) -> float:
 
 def _is_due(state: ClusterState, group: groups.Group, name: str, now: Timestamp) -> bool:
     return 0 < next_restore_test(state, name, group.members[name], now) <= now
+
+
+def _can_be_tested(state: ClusterState, group: groups.Group) -> bool:
+    """Whether a ready node has reported a backup; a test without one would only fail and pause."""
+    sets = groups.backup_sets(state, group.names)
+    return any(backups.node.status.state == "ready" for backups in sets)
 
 
 def next_restore_test(

@@ -30,12 +30,15 @@ def at(hours: float) -> Timestamp:
 BACKUP = VolumeBackup(volume="data", id="one", generation=at(12))
 
 
-def backed_up_since_noon(times: str = "0 3 * * *") -> ClusterState:
+def backed_up_since_noon(
+    times: str = "0 3 * * *", reported=(BACKUP,), node_state="ready"
+) -> ClusterState:
     options = VolumeOptions(labels=BackupPolicy(backups=1, verify_at=times).labels())
     mounts = (Mount(source="data", target="/data", volume_options=options),)
     template = TaskSpec(container_spec=ContainerSpec(mounts=mounts))
     service = replace(make_service("db"), spec=ServiceSpec(name="db", task_template=template))
-    tx = Transaction(make_state(make_cluster(), make_node("a"), service), at(12))
+    keeper = replace(make_node("b", state=node_state), backups=reported)
+    tx = Transaction(make_state(make_cluster(), make_node("a"), keeper, service), at(12))
     set_home(tx, "data", VolumeHome(node_id=NodeId("a"), node_name="a", generation=at(12)))
     return tx.state
 
@@ -94,3 +97,8 @@ def test_a_restore_test_without_a_result_is_tried_again_after_five_minutes() -> 
     assert due_restore_tests(state, {}, at(27), 0) == ["data"]
     assert due_restore_tests(state, {"data": 10}, at(28), 309) == []
     assert due_restore_tests(state, {"data": 10}, at(28), 310) == ["data"]
+
+
+def test_a_restore_test_waits_until_a_ready_node_has_reported_a_backup() -> None:
+    assert due_restore_tests(backed_up_since_noon(reported=()), {}, at(27), 0) == []
+    assert due_restore_tests(backed_up_since_noon(node_state="down"), {}, at(27), 0) == []
