@@ -16,6 +16,7 @@ from threading import Lock
 from typing import BinaryIO, Final
 
 from stack.console.output.tables import short_id
+from stack.deploy.build import UNKNOWN_DIGEST
 from stack.deploy.image_digests import Distribution
 from stack.engine.client import EngineClient
 from stack.engine.local_engine import LocalEngine
@@ -38,7 +39,6 @@ COPY_FOR_S: Final = 600.0
 """How long a push waits until a majority of the managers has copied an image."""
 
 _PUSH_ID_BYTES: Final = 8
-_UNKNOWN_DIGEST: Final = f"sha256:{'0' * 64}"
 _PAUSE_S: Final = 1.0
 
 
@@ -138,7 +138,7 @@ def check_server(client: EngineClient, images: Iterable[str]) -> None:
         StackError: it cannot be reached, is not a manager of such a cluster, or refuses a name.
     """
     for image in images:
-        client.pushed_blob(_UNKNOWN_DIGEST, image)
+        client.pushed_blob(UNKNOWN_DIGEST, image)
 
 
 def push_images(
