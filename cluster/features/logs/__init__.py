@@ -1,0 +1,1 @@
+"""Logs that outlive their containers: nodes keep them, and search them with the live ones."""

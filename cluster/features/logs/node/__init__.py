@@ -1,0 +1,1 @@
+"""The logs on the disk of one node."""
