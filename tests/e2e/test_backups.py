@@ -185,7 +185,7 @@ def test_backups_go_only_where_every_service_of_the_volume_may_run(
     [database] = cluster.wait_running("kept_db", 1)
     cluster.enter(database, "touch", "/rows/confidential")
     wait_for("the volume to be reported", lambda: cluster.rows("volume", "ls"))
-    assert "constraints" in cluster.stack("backup", "run", "kept_rows", code=1).stderr
+    assert "does not survive the loss of h2" in cluster.stack("backup", "run", "kept_rows").stdout
     cluster.stack("node", "update", "--label-add", "trusted=yes", "h3")
     cluster.stack("backup", "run", "kept_rows")
     assert [backed_up(soak, host, "kept_rows") for host in (MANAGER, 3)] == [

@@ -80,6 +80,8 @@ def _health_json(
     }
     if is_untested(state, health):
         shown["IsVerified"] = False
+    if health.own_sets and not health.sets and not health.group.members[health.name].policy.offsite:
+        shown["IsEnough"] = False
     return shown
 
 
@@ -127,6 +129,9 @@ def _add_kept(state: ClusterState, reasons: _Reasons, items: _Items) -> None:
         }
         if not is_stale and _lacks_anonymous(state, node, backup):
             shown["IsComplete"] = False
+        home = homes_of(state).get(backup.volume)
+        if home is not None and home.node_id == node.id:
+            shown["IsOnOwnNode"] = True
         items[backup.volume].setdefault("Older" if is_older else "Kept", []).append(shown)
 
 

@@ -26,7 +26,7 @@ from cluster.features.backups.rules.health import (
 )
 from cluster.features.backups.rules.lost_volumes import age_of
 from cluster.features.backups.rules.offsite import PAUSED
-from cluster.features.backups.rules.plans import lack_of_nodes, targets
+from cluster.features.backups.rules.plans import is_alone, lack_of_nodes, targets
 from cluster.features.backups.rules.restore_tests import LATE_NS, next_restore_test
 from cluster.features.backups.rules.retention import has_shrunk, room_warnings, shrink_warning
 from cluster.locality.homes import homes_of
@@ -111,6 +111,9 @@ def _trouble_finding(
     It is an error if even the newest backup is too old, or if there is none and a run has failed.
     """
     text = f"volume {health.name} {trouble}"
+    source = state.node(health.home.node_id)
+    if health.own_sets and not health.sets and source and is_alone(state, health.group, source):
+        return _alone_finding(health, text, source)
     if health.sets:
         newest = health.sets[0]
         age = age_of(newest.taken_at, now).text
@@ -122,6 +125,17 @@ def _trouble_finding(
     return finding(
         severity, "volumes", health.home, text, _remedy(state, health, delay), health.name
     )
+
+
+def _alone_finding(health: Health, text: str, source: Node) -> Finding:
+    """Describe a volume whose backups no other node could keep; off-site ones make up for that."""
+    remedy = "add a node that meets the service's constraints"
+    severity: Severity = "note"
+    if not health.group.members[health.name].policy.offsite:
+        remedy += ", or add `offsite: true` to the volume's x-stack"
+        severity = "error"
+    text += f": they do not survive the loss of {source.shown_name}"
+    return finding(severity, "volumes", health.home, text, remedy, health.name)
 
 
 def _remedy(state: ClusterState, health: Health, delay: str) -> str:

@@ -177,6 +177,7 @@ def _notes(backup: Json, words: Json) -> list[str]:
         "dump": backup["IsDump"],
         "damaged": backup["IsDamaged"],
         "incomplete": not backup.get("IsComplete", True),
+        "same node": backup.get("IsOnOwnNode", False) and words is _WORDS,
         words["stale"]: not backup["IsRenewed"],
         f"node is {backup['NodeState']}": backup["NodeState"] != "ready",
     }

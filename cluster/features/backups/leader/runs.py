@@ -64,6 +64,9 @@ ATTEMPTS: Final = 3
 """The first attempt of a transfer trusts the sizes and times in the previous backup. The second one
 compares the contents, and the last one sends everything."""
 
+Targets = Callable[[ClusterState, Group, Node], list[Node]]
+"""Returns the nodes that may get the backups of a group from their source, the best first."""
+
 
 class Frozen(NamedTuple):
     """Volumes at one moment on their node; steps with the transfer ID `run_id` read them."""
@@ -131,7 +134,7 @@ class BackupRuns:
             present = plans.group_to_back_up(self._store.view(), name, self._clock.now())
             if present.names != group.names:
                 raise Unavailable("the volumes of the service have changed meanwhile", RUN_AGAIN)
-            if error := await self._run_and_record(present, report):
+            if error := await self._run_and_record(present, report, plans.requested_targets):
                 raise FailedPrecondition(f"the backup of volume {name} failed: {error}")
             await self._until_reported(present)  # the user's next command must see them
         for volume in present.names:
@@ -260,24 +263,30 @@ class BackupRuns:
                 return
             present = with_data(state, present)
             if present.names == group.names:
-                await self._run_and_record(present, silent)
+                await self._run_and_record(present, silent, plans.targets)
 
     async def _until_reported(self, group: Group) -> None:
         last = self._last.get(group.names)
         while plans.is_settling(self._store.view(), group, last, self._clock.monotonic_s()):  # noqa: ASYNC110
             await asyncio.sleep(_REPORT_POLL_S)
 
-    async def _run_and_record(self, group: Group, report: Report) -> str:
-        began_at = plans.next_moment(self._store.view(), group, self._clock.now())
-        error = await self._back_up(group, report)
+    async def _run_and_record(self, group: Group, report: Report, targets: Targets) -> str:
+        state = self._store.view()
+        began_at = plans.next_moment(state, group, self._clock.now())
+        lacks_nodes = not plans.has_targets(state, group)
+        error = await self._back_up(group, report, targets)
+        noted = error
+        if lacks_nodes and not error:  # a backup on the volumes' own node does not end that lack
+            noted = plans.lack_of_nodes(state, group, 0)
         with contextlib.suppress(Unavailable, FailedPrecondition):  # the next run tries again
-            await self._store.update(lambda tx: plans.note_error(tx, group, error))
+            await self._store.update(lambda tx: plans.note_error(tx, group, noted))
+        before = self._last.get(group.names)
         self._last[group.names] = plans.ended_run(
-            group, self._last.get(group.names), error, began_at, self._clock.monotonic_s()
+            group, before, error, began_at, self._clock.monotonic_s(), lacked_nodes=lacks_nodes
         )
         return error
 
-    async def _back_up(self, group: Group, report: Report) -> str:
+    async def _back_up(self, group: Group, report: Report, targets: Targets = plans.targets) -> str:
         """Renew the backups of a group; return what has gone wrong."""
         errors: list[ClusterError] = []
         kept: dict[NodeId, list[VolumeBackup]] = {}
@@ -286,10 +295,10 @@ class BackupRuns:
         try:
             state = self._store.view()
             source = common_source(state, group.names, self._clock.now())
-            if not plans.targets(state, group, source):
+            if not targets(state, group, source):
                 return plans.lack_of_nodes(state, group, 0)
             async with self.frozen(group, partial(held.enter_async_context, turn)) as frozen:
-                nodes = plans.targets(self._store.view(), group, frozen.source)
+                nodes = targets(self._store.view(), group, frozen.source)
                 if not nodes:
                     return plans.lack_of_nodes(self._store.view(), group, 0)
                 for node in nodes[: group.backups + SPARE_TARGETS]:
@@ -297,7 +306,7 @@ class BackupRuns:
                         break
                     try:
                         kept[node.id] = await self._deliver_making_room(group, frozen, node, report)
-                        report(f"backed up {', '.join(group.names)} on {node.shown_name}")
+                        report(plans.delivery_text(group, frozen.source, node))
                     except ClusterError as error:
                         log.warning("a node got no backup", node=node.shown_name, error=str(error))
                         errors.append(error)

@@ -22,6 +22,7 @@ from cluster.features.backups.rules.groups import (
     groups_of,
 )
 from cluster.locality.homes import homes_of
+from cluster.model.ids import NodeId
 from cluster.model.offsite import CLUSTER, Offsite, Saved
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import VolumeHome
@@ -41,6 +42,7 @@ class Health(NamedTuple):
     group: Group
     home: VolumeHome
     sets: list[BackupSet]  # see `good_sets`
+    own_sets: list[BackupSet]
 
     @property
     def max_age_ns(self) -> int:
@@ -57,6 +59,8 @@ class Health(NamedTuple):
         changed_at = max(service.meta.updated_at, self.home.generation)
         is_under_way = not self.home.backup_error and now - changed_at <= GRACE_NS
         if len(fresh) < self.group.backups and not is_under_way:
+            if not fresh and self.own_sets:
+                return "has backups only on its own node"
             if not fresh:
                 return "has no backup of its current data yet"
             return f"has {len(fresh)} of {self.group.backups} backups"
@@ -74,7 +78,9 @@ def healths(state: ClusterState) -> Iterator[Health]:
         group = with_data(state, whole_group)
         if group.names and group.backups:
             sets = good_sets(state, group)
-            yield from (Health(name, group, homes_of(state)[name], sets) for name in group.names)
+            own = own_sets(state, group)
+            for name in group.names:
+                yield Health(name, group, homes_of(state)[name], sets, own)
 
 
 def is_untested(state: ClusterState, health: Health) -> bool:
@@ -111,14 +117,24 @@ def with_data(state: ClusterState, group: Group) -> Group:
 
 def good_sets(state: ClusterState, group: Group) -> list[BackupSet]:
     """Return the undamaged backups that would outlive the volumes' node, the newest first."""
-    homes = homes_of(state)
-    home_nodes = {homes[name].node_id for name in group.names if name in homes}
+    own = home_nodes(state, group)
     return [
         found
         for found in backup_sets(state, group.names)
-        if found.node.id not in home_nodes
-        and not any(backup.is_damaged for backup in found.backups)
+        if found.node.id not in own and not any(backup.is_damaged for backup in found.backups)
     ]
+
+
+def own_sets(state: ClusterState, group: Group) -> list[BackupSet]:
+    """Return the backups on the volumes' own node, which would be lost together with the data."""
+    own = home_nodes(state, group)
+    return [found for found in backup_sets(state, group.names) if found.node.id in own]
+
+
+def home_nodes(state: ClusterState, group: Group) -> set[NodeId]:
+    """Return the nodes that have the data of a group's volumes."""
+    homes = homes_of(state)
+    return {homes[name].node_id for name in group.names if name in homes}
 
 
 class OffsiteStatus(NamedTuple):

@@ -170,6 +170,11 @@ def offer_for(state: ClusterState, name: str, now: Timestamp) -> Offer | None:
     newest = min(sets, key=lambda kept: (-kept.taken_at, bool(_obstacle(state, kept))))
     age = age_of(newest.taken_at, now)
     obstacle = _obstacle(state, newest)
+    home = home_node(state, name)
+    is_lost_too = bool(obstacle) and all(kept.node == home for kept in sets)
+    offsite = _offsite_offer(state, name, now) if is_lost_too else None
+    if offsite is not None:
+        return offsite
     text = f"the newest backup is {age.text} old, on {newest.node.shown_name}"
     if obstacle:
         return Offer(f"{text}, {obstacle}: see {RESTORE_COMMAND}{name}`", age.until)

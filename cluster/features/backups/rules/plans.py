@@ -6,6 +6,10 @@ A *group* is the volumes that are backed up at one moment. A volume's *home* rec
 its data. A *generation* of the data lasts until it is replaced, as by a restore. A *mirror* is the
 local snapshot that a run reads.
 
+Where no other node could ever keep a group's backups, a run that a user or a deployment asks for
+leaves them on the volumes' own node. They can undo a mistake, but `health.good_sets` never counts
+them as protection. Scheduled runs make no such backups.
+
 This module matches text of older nodes, tar and rsync.
 """
 
@@ -23,10 +27,10 @@ from cluster.features.backups.rules.groups import (
     is_current,
     is_starting,
 )
-from cluster.features.backups.rules.health import backed_up_group, good_sets, with_data
+from cluster.features.backups.rules.health import backed_up_group, good_sets, own_sets, with_data
 from cluster.features.backups.rules.retention import current_on
 from cluster.features.volumes.rules import common_source
-from cluster.locality.homes import check_free, homes_of, set_home
+from cluster.locality.homes import check_free, home_node, homes_of, set_home
 from cluster.locality.policies import policies_of
 from cluster.locality.restored import check_certain, doubt_about
 from cluster.locality.storage import Storage, storage_map
@@ -86,15 +90,22 @@ class LastRun(NamedTuple):
     began_at: Timestamp
     ended_s: float
     failures: int  # in a row
+    lacked_nodes: bool  # no other node could take a backup
 
 
 def ended_run(
-    group: Group, before: LastRun | None, error: str, began_at: Timestamp, now_s: float
+    group: Group,
+    before: LastRun | None,
+    error: str,
+    began_at: Timestamp,
+    now_s: float,
+    *,
+    lacked_nodes: bool = False,
 ) -> LastRun:
     """Return what is remembered of a run that has just ended."""
     earlier_failures = before.failures if before else 0
     failures = min(earlier_failures + 1, _MOST_DOUBLINGS) if error else 0
-    return LastRun(group, began_at, now_s, failures)
+    return LastRun(group, began_at, now_s, failures, lacked_nodes)
 
 
 def due_groups(
@@ -118,6 +129,8 @@ def _wait_s(state: ClusterState, group: Group, last: LastRun, now: Timestamp) ->
         desired.policy != last.group.members[name].policy for name, desired in group.members.items()
     ):
         return 0  # a user may have fixed what has failed
+    if last.lacked_nodes and has_targets(state, group):
+        return 0  # a node has joined, or is back
     every_s = group.every_ns / SECOND_NS
     if next_moment(state, group, now) > now:
         return every_s  # the clock was set back, so the ages of the backups say nothing
@@ -128,6 +141,9 @@ def is_settling(state: ClusterState, group: Group, last: LastRun | None, now_s: 
     """Whether nodes may still be about to report the backups of the last run."""
     if last is None or now_s >= last.ended_s + SETTLE_S:
         return False
+    if last.lacked_nodes:
+        is_reported = any(kept.taken_at >= last.began_at for kept in own_sets(state, group))
+        return not last.failures and not is_reported
     return sum(kept.taken_at >= last.began_at for kept in good_sets(state, group)) < group.backups
 
 
@@ -143,7 +159,8 @@ def group_to_back_up(state: ClusterState, name: str, now: Timestamp) -> Group:
     for volume in group.names:
         check_free(state, volume)
         check_certain(state, volume)
-    if not targets(state, group, common_source(state, group.names, now)):
+    source = common_source(state, group.names, now)
+    if not requested_targets(state, group, source):
         raise FailedPrecondition(lack_of_nodes(state, group, 0))
     return group
 
@@ -183,18 +200,8 @@ def is_due(state: ClusterState, group: Group, now: Timestamp) -> bool:
 
 
 def targets(state: ClusterState, group: Group, source: Node) -> list[Node]:
-    """Return the nodes that may keep backups, the best first.
-
-    A node must meet the constraints of all services that need the volumes. Constraints that name a
-    single node are ignored, as no other node could meet them.
-    """
+    """Return the other nodes that can keep backups now, the best first."""
     services = storage_map(state).group_of(Storage("volume", group.names[0])).services
-    asking = (desired.service for desired in group.members.values())
-    placements = filter(
-        None, (service.spec.task_template.placement for service in (*services, *asking))
-    )
-    written = (text for placement in placements for text in placement.constraints)
-    constraints = [text for text in written if not _names_one_node(text)]
     has_files = any(has_project_files(service.spec.task_template) for service in services)
 
     def rank(node: Node) -> tuple[bool, bool, int, int, str]:
@@ -205,9 +212,40 @@ def targets(state: ClusterState, group: Group, source: Node) -> list[Node]:
         is_old = has_files and not node.supports(FILES)  # it could not take the services over
         return bool(node.full_disks), is_old, -newest, kept_bytes, node.id
 
-    others = (node for node in state.nodes if node.id != source.id and node.accepts_tasks)
-    able = (n for n in others if n.supports(BACKUPS_FEATURE) and node_fits(constraints, n))
+    others = _fitting_nodes(state, group, source)
+    able = (node for node in others if node.accepts_tasks and node.supports(BACKUPS_FEATURE))
     return sorted(able, key=rank)
+
+
+def has_targets(state: ClusterState, group: Group) -> bool:
+    """Whether another node can keep the backups of a group now."""
+    source = home_node(state, group.names[0])
+    return source is not None and bool(targets(state, group, source))
+
+
+def requested_targets(state: ClusterState, group: Group, source: Node) -> list[Node]:
+    """Return the nodes for a backup that was asked for: the `targets`, or `source` if alone."""
+    return [source] if is_alone(state, group, source) else targets(state, group, source)
+
+
+def is_alone(state: ClusterState, group: Group, source: Node) -> bool:
+    """Whether no other node could keep backups, even if all were ready, active and upgraded."""
+    return not _fitting_nodes(state, group, source)
+
+
+def _fitting_nodes(state: ClusterState, group: Group, source: Node) -> list[Node]:
+    """Return the other nodes that meet the constraints of all services that need the volumes.
+
+    Constraints that name a single node are ignored, as no other node could meet them.
+    """
+    services = storage_map(state).group_of(Storage("volume", group.names[0])).services
+    asking = (desired.service for desired in group.members.values())
+    placements = filter(
+        None, (service.spec.task_template.placement for service in (*services, *asking))
+    )
+    written = (text for placement in placements for text in placement.constraints)
+    constraints = [text for text in written if not _names_one_node(text)]
+    return [node for node in state.nodes if node.id != source.id and node_fits(constraints, node)]
 
 
 def _names_one_node(text: str) -> bool:
@@ -224,6 +262,15 @@ def lack_of_nodes(state: ClusterState, group: Group, found: int) -> str:
         f"backups: {group.backups} needs as many other active nodes that meet the service's"
         f" constraints, and has {found}: {way_out}"
     )
+
+
+def delivery_text(group: Group, source: Node, keeper: Node) -> str:
+    """Tell a user where a run has left its backups, and warn if that is the volumes' own node."""
+    there = keeper.shown_name
+    text = f"backed up {', '.join(group.names)} on {there}"
+    if keeper.id == source.id:
+        text += f"; no other node can keep this backup, so it does not survive the loss of {there}"
+    return text
 
 
 def basis_on(state: ClusterState, node: Node, name: str) -> VolumeBackup | None:

@@ -22,6 +22,7 @@ from itertools import groupby
 from typing import Final, NamedTuple
 
 from cluster.features.backups.rules.groups import Group, groups_of, is_current
+from cluster.features.backups.rules.health import home_nodes
 from cluster.locality.homes import homes_of
 from cluster.model.cron import time_text
 from cluster.model.ids import NodeId
@@ -71,14 +72,14 @@ def surplus(
 
     `made` has what the run has made or renewed on each node, which may not be reported yet. If the
     run has made all the backups that the group asks for, a node outside `made` keeps only the
-    moments that the nodes in `made` lack.
+    moments that the nodes in `made` lack. A backup on the volumes' own node replaces no other.
     """
     kept = {}
     for node in state.nodes:
         known = (*current_on(state, node, group.members), *made.get(node.id, ()))
         kept[node.id] = list({(backup.volume, backup.id): backup for backup in known}.values())
     on_targets = [backup for node_id in made for backup in kept.get(node_id, ())]
-    is_complete = len(made) >= group.backups
+    is_complete = len(made.keys() - home_nodes(state, group)) >= group.backups
     for node in state.nodes:
         if node.id in made:
             unneeded = _unneeded(state, group, kept[node.id], [])

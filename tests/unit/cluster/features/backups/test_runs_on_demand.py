@@ -82,7 +82,8 @@ async def test_a_run_that_cannot_begin_is_refused_and_is_no_failure(lab: Lab, wh
         held = replace(cluster.volume_homes["logs"], hold=VolumeHold(id="h", reason=why))
         await lab.store.update(lambda tx: set_home(tx, "logs", held))
     else:
-        lab.ask("node.labels.trusted==yes", backups=1)
+        lab.b.mark("down")
+        lab.c.mark("down")
     with pytest.raises(ClusterError, match=why):
         await lab.run_now()
     assert not any(home.backup_error for home in homes_of(lab.store.view()).values())
