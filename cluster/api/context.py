@@ -13,16 +13,17 @@ What a handler can rely on:
   came. So a handler takes the store before it does anything that must not happen twice.
 - `engine` and `node` know nothing of the caller. A route that is open to deploy tokens checks
   `is_limited` before it shows anything from them.
+- Work that grows with the request or with the state goes through `cluster.computation`, as
+  `ApiRequest.decoded`, `routing.computed` and the stores do. The caller's token pays for it.
 - Work that must not stop halfway when the client disconnects goes through `run_to_completion`.
 """
 
 from __future__ import annotations
 
 import asyncio
-import functools
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager, suppress
-from typing import Any, Final, TypeVar
+from typing import Any, TypeVar
 
 import msgspec
 
@@ -34,18 +35,17 @@ from cluster.api.local_node import LocalNode
 from cluster.api.request import ApiRequest
 from cluster.api.scrape_cache import ScrapeCache
 from cluster.api.throttling import PollThrottle
-from cluster.api.token_time import TokenTime
+from cluster.api.token_views import TokenViews
 from cluster.api.viewers import Viewers
 from cluster.clock import Clock
 from cluster.commands.token_quota import Sizes
-from cluster.commands.token_scope import check_own, visible
+from cluster.commands.token_scope import check_own
 from cluster.engine.client import EngineClient
 from cluster.errors import ClusterError, NotManager, Unavailable
 from cluster.log import log
 from cluster.model.audit import AuditedChange, Author
 from cluster.model.ids import NewId, TokenId
 from cluster.model.spec_struct import Labels
-from cluster.model.token import DeployToken
 from cluster.model.volume import VolumeJob
 from cluster.rpc.write_limit import WriteLimit
 from cluster.store.audit_log import may_record_read, may_record_refusal, record_read, record_refusal
@@ -55,9 +55,6 @@ from cluster.task_group import TaskGroup
 from stack.engine_api.redaction import without_values
 
 T = TypeVar("T")
-
-_KEPT_PARTS: Final = 4
-"""How many results of `visible` are kept: clients that wait for a deployment poll."""
 
 
 class RequestContext(msgspec.Struct, frozen=True, kw_only=True):
@@ -79,18 +76,16 @@ class RequestContext(msgspec.Struct, frozen=True, kw_only=True):
     group: TaskGroup
     write_rates: WriteLimit = msgspec.field(default_factory=WriteLimit)
     sizes: Sizes = msgspec.field(default_factory=Sizes)
-    time: TokenTime = msgspec.field(default_factory=TokenTime)
     json_cache: JsonCache = msgspec.field(default_factory=JsonCache)
     throttle: PollThrottle = msgspec.field(default_factory=PollThrottle)
     scrapes: ScrapeCache = msgspec.field(default_factory=ScrapeCache)
     viewers: Viewers = msgspec.field(default_factory=Viewers)
-    visible: Callable[[ClusterState, DeployToken], ClusterState] = msgspec.field(
-        default_factory=lambda: functools.lru_cache(maxsize=_KEPT_PARTS)(visible)
-    )
+    token_views: TokenViews = msgspec.field(default_factory=TokenViews)
     own_containers: dict[str, None] = msgspec.field(default_factory=dict)
     jobs: dict[str, VolumeJob] = msgspec.field(default_factory=dict)
     caller: Caller = Caller("the node itself")
     action: str = ""
+    fixed_state: ClusterState | None = None
 
     def for_request(self, caller: Caller, action: str) -> RequestContext:
         """Return the context of one request; the audit log names it by its `action`."""
@@ -131,9 +126,15 @@ class RequestContext(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def state(self) -> ClusterState:
         """The cluster's state as the caller may see it; raises as `LocalNode.replica` does."""
+        if self.fixed_state is not None:
+            return self.fixed_state
         state = self.node.replica().view()
         token = self.caller.token
-        return state if token is None else self.visible(state, token)
+        return state if token is None else self.token_views.of(state, token)
+
+    def with_fixed_state(self) -> RequestContext:
+        """Return a context whose `state` stays as it is now, for use outside the event loop."""
+        return msgspec.structs.replace(self, fixed_state=self.state)
 
     def state_or_none(self) -> ClusterState | None:
         """Return the cluster's state, None on a node that holds none."""
@@ -160,7 +161,7 @@ class RequestContext(msgspec.Struct, frozen=True, kw_only=True):
 
     def _guarded(self, lease: str | None) -> GuardedStore:
         token = self.caller.token
-        limits = TokenLimits(token, self.write_rates, self.sizes, self.time) if token else None
+        limits = TokenLimits(token, self.write_rates, self.sizes) if token else None
         return GuardedStore(self.node.store(), self.author, self.action, lease, limits)
 
     # -- the audit log -----------------------------------------------------------------------

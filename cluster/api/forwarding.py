@@ -92,7 +92,7 @@ async def _forwarded(request: ApiRequest, caller: Caller) -> ForwardRequest:
         newest = request.version
     has_spec = _SERVICE_SPEC.fullmatch(request.path) and request.query.get("rollback") != "previous"
     if has_spec and request.version >= SWAP_SINCE:
-        body = msgspec.json.encode(with_swap_in_label(parse_body(body)))
+        body = await request.decoded(_with_swap_in_label)
     return ForwardRequest(
         method=http.method,
         target=target,
@@ -102,6 +102,10 @@ async def _forwarded(request: ApiRequest, caller: Caller) -> ForwardRequest:
         headers=tuple(headers),
         body=body,
     )
+
+
+def _with_swap_in_label(body: bytes) -> bytes:
+    return msgspec.json.encode(with_swap_in_label(parse_body(body)))
 
 
 async def forward_to_leader(

@@ -7,13 +7,16 @@ operation of `commands`:
 
 1. The caller's deploy token is looked up again. One that was removed, rotated or expired since the
    request was authenticated changes nothing.
-2. The work runs, within the token's time. If it fails, it runs again on a state without the other
-   stacks, so that the error reveals nothing about them.
+2. The work runs. If it fails, it runs again on a state without the other stacks, so that the error
+   reveals nothing about them.
 3. The changes are checked against the token's scope, quota and write rate.
 4. With `leased_store`, a change of a stack that another client is deploying is refused: that client
    holds the stack's lease, a lock that expires.
 5. Features add their own changes, such as the timetable of a new cron job.
 6. The audit entry is added to the same transaction.
+
+All steps run outside the event loop, as one computation (`cluster.computation`). So the work must
+not use anything that the event loop changes.
 
 An exception at any step undoes everything. The token is checked before the lease, because the error
 about a lease names who deploys, which not every token may know.
@@ -23,11 +26,11 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import NamedTuple, TypeVar
 
-from cluster.api.token_time import TokenTime, within_time
 from cluster.commands.leases import check_leased_changes
 from cluster.commands.stack_trial import Outcome
 from cluster.commands.token_quota import Sizes, check_quota, limit_mounts, written_bytes
 from cluster.commands.token_scope import anonymous, check_changes, denied, visible, without_others
+from cluster.computation import compute
 from cluster.errors import ClusterError, Unauthenticated, Unavailable
 from cluster.model.audit import Author
 from cluster.model.token import DeployToken
@@ -42,12 +45,11 @@ T = TypeVar("T")
 
 
 class TokenLimits(NamedTuple):
-    """A deploy token, with the server's accounts of write rates, object sizes and CPU time."""
+    """A deploy token, with the server's accounts of write rates and object sizes."""
 
     token: DeployToken
     rates: WriteLimit
     sizes: Sizes
-    time: TokenTime
 
     def charge(self, tx: Transaction, before: ClusterState) -> None:
         """Charge changes to the write rate, since the quota misses objects that are deleted again.
@@ -90,8 +92,6 @@ class GuardedStore:
             AlreadyExists: a changed object belongs to a stack that another client is deploying.
         """
         limits = self._limits
-        if limits is not None:
-            await limits.time.wait(limits.token)
 
         def guarded(tx: Transaction) -> T:
             before = tx.state
@@ -101,7 +101,7 @@ class GuardedStore:
                 token = _current_token(before, limits.token, tx.now)
                 if token.is_read_only:
                     raise denied(token, "change anything")
-                result = within_time(token, lambda: _as_token(work, tx, token, limits.sizes))
+                result = _as_token(work, tx, token, limits.sizes)
             if self._lease is not None:
                 check_leased_changes(tx, before, self._lease)
             if limits is not None:
@@ -111,18 +111,19 @@ class GuardedStore:
             record(tx, before, self._author, self._action)
             return result
 
-        return await self._store.update(guarded)
+        return await self._store.compute_update(guarded)
 
     async def trial(self, work: Callable[[ClusterState], Outcome]) -> Outcome:
         """Run a trial on the whole state, at the same cost to a deploy token as `update`."""
-        if (limits := self._limits) is None:
-            return work(self._store.view())
-        await limits.time.wait(limits.token)
-        state = self._store.view()
-        outcome = within_time(limits.token, lambda: work(state))
-        if outcome.tx is not None:
-            limits.charge(outcome.tx, state)
-        return outcome
+
+        def charged() -> Outcome:
+            state = self._store.view()
+            outcome = work(state)
+            if self._limits is not None and outcome.tx is not None:
+                self._limits.charge(outcome.tx, state)
+            return outcome
+
+        return await compute(charged)
 
 
 def _as_token(

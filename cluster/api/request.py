@@ -1,17 +1,21 @@
 """A request to the API as handlers read it: path, parameters, version and body."""
 
 import io
-from collections.abc import AsyncIterator, Mapping
-from typing import Final
+from collections.abc import AsyncIterator, Callable, Mapping
+from typing import Concatenate, Final, ParamSpec, TypeVar
 from urllib.parse import quote, unquote, urlencode
 
 from aiohttp import web
 
 from cluster.api.token_memory import JSON_COPIES, RequestMemory, slow_after_s
 from cluster.api.versions import LEAST_OFFERED, NEWEST
+from cluster.computation import compute
 from cluster.engine.api_version import ApiVersion, split_path
 from cluster.task_group import unavailable_after
 from stack.engine_api.well_known import LEASE_HEADER
+
+T = TypeVar("T")
+P = ParamSpec("P")
 
 MAX_BODY_BYTES: Final = 16 << 20
 
@@ -86,6 +90,13 @@ class ApiRequest:
             if is_json:
                 await self.memory.take_for_values(self._body)
         return self._body
+
+    async def decoded(
+        self, decode: Callable[Concatenate[bytes, P], T], *arguments: P.args, **options: P.kwargs
+    ) -> T:
+        """Return what `decode` makes of the body outside the event loop; raises as both do."""
+        body = await self.body()
+        return await compute(lambda: decode(body, *arguments, **options))
 
     async def _whole_body(self) -> bytes:
         whole = io.BytesIO()  # which gives its content away without a copy

@@ -85,9 +85,11 @@ from cluster.api.token_memory import (
     TokenMemory,
     slow_after_s,
 )
+from cluster.api.token_time import TokenTime
 from cluster.api.versions import UnsupportedVersion, check_version, common_version, offered_version
 from cluster.commands.token_scope import denied
 from cluster.commands.tokens import authenticate
+from cluster.computation import compute
 from cluster.engine.api_version import ApiVersion, parse_version, split_path
 from cluster.engine.client import EngineClient
 from cluster.errors import (
@@ -142,6 +144,7 @@ class RequestHandler:
         self._failures = AuthenticationFailures(context.clock)
         self._dashboard = DashboardFiles()
         self._memory = TokenMemory()
+        self._time = TokenTime(context.node, context.clock, context.group)
 
     async def handle(self, http: web.BaseRequest) -> web.StreamResponse:
         """Answer a request, also one that has no credentials or ends in an error."""
@@ -259,7 +262,7 @@ class RequestHandler:
                 answering = self._answer_within_memory_limit(
                     caller.token, request, caller, request.memory
                 )
-                return await self._context.time.charged(caller.token, answering)
+                return await self._time.charged(caller.token, answering)
         match = self.routes.find(request.method, request.path)
         if caller.is_dashboard and (match is None or match.route.dashboard == "never"):
             path = request.path[:QUOTED_CHARACTERS]
@@ -281,7 +284,8 @@ class RequestHandler:
         context = self._context.for_request(caller, route.action(request.query))
         handler = _when_current(route.handler) if route.reads_cluster else route.handler
         response = await self._on_leader_if_needed(handler, request, context)
-        return response if caller.sees_values or route.is_plain else without_values_in(response)
+        is_plain = caller.sees_values or route.is_plain
+        return response if is_plain else await _without_values(response)
 
     async def _answer_within_memory_limit(
         self, token: DeployToken, request: ApiRequest, caller: Caller, memory: RequestMemory
@@ -317,7 +321,7 @@ class RequestHandler:
         self, token: DeployToken, request: ApiRequest, caller: Caller
     ) -> web.StreamResponse:
         """Answer a request with a deploy token, on this node or the leader, as its route says."""
-        await self._context.time.wait(token)
+        await self._time.wait(token)
         method = request.method
         path = request.path
         match = _match_for_token(self.routes, caller, token, method, path)
@@ -330,7 +334,7 @@ class RequestHandler:
         is_plain = caller.sees_values or match is None or match.route.is_plain
         if match is not None and match.route.tokens == "engine":
             response = await match.route.handler(context, request)
-            return response if is_plain else without_values_in(response)
+            return response if is_plain else await _without_values(response)
         # Any manager answers what the dashboard or a read-only token only reads.
         is_looking = not caller.sees_values and not self.routes.has_effect(
             method, path, request.query
@@ -342,8 +346,8 @@ class RequestHandler:
             try:
                 if match is None:
                     raise denied(token, f"send {method} {path[:QUOTED_CHARACTERS]}")
-                if not token.is_read_only:
-                    check_target(token, api, request)
+                if not token.is_read_only:  # this also brings the token's view up to date
+                    await compute(lambda: check_target(token, api, request))
                 return await match.route.handler(api, request)
             except PermissionDenied as error:
                 await api.record_refusal(str(error))
@@ -353,7 +357,7 @@ class RequestHandler:
             if match is not None and match.route.tokens == "here":
                 return await match.route.handler(context, request)
             response = await self._on_leader_if_needed(checked, request, context)
-        return response if is_plain else without_values_in(response)
+        return response if is_plain else await _without_values(response)
 
     def _authenticate(self, text: str) -> DeployToken:
         return authenticate(self._context.state, text, self._context.clock.now())
@@ -401,6 +405,10 @@ def _match_for_token(
     if caller.is_dashboard and match is not None and match.route.dashboard == "never":
         return None
     return match
+
+
+async def _without_values(response: web.StreamResponse) -> web.StreamResponse:
+    return await compute(lambda: without_values_in(response))
 
 
 def _when_current(handler: Handler) -> Handler:

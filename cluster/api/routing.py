@@ -13,6 +13,7 @@ A path that belongs to the cluster but is not in the table is "page not found", 
 method; every other path belongs to the local engine.
 """
 
+import functools
 import re
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Final, Literal, NamedTuple
@@ -21,6 +22,7 @@ from aiohttp import web
 
 from cluster.api.context import RequestContext
 from cluster.api.request import ApiRequest
+from cluster.computation import compute
 
 Handler = Callable[[RequestContext, ApiRequest], Awaitable[web.StreamResponse]]
 
@@ -134,6 +136,16 @@ class Routes(list[Route]):
             return handler
 
         return add
+
+
+def computed(show: Callable[[RequestContext, ApiRequest], web.StreamResponse]) -> Handler:
+    """Make a handler of a function that shows the state; it runs outside the event loop."""
+
+    @functools.wraps(show)
+    async def handle(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+        return await compute(lambda: show(api.with_fixed_state(), request))
+
+    return handle
 
 
 class Match(NamedTuple):

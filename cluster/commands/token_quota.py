@@ -85,13 +85,15 @@ class Sizes:
     def of(self, item: StoredObject) -> int:
         """Return how many bytes an object takes."""
         key = item.id, item.meta
-        if key not in self._known:
+        size = self._known.get(key)  # another thread may clear them at any time
+        if size is None:
             if len(self._known) > _MOST_KNOWN:
                 self._known.clear()
             as_json = msgspec.json.encode(item)
             members = as_json.count(b",") + as_json.count(b"{") + as_json.count(b"[")
-            self._known[key] = encoded_bytes(item) * _COPIES + members * _MEMBER_BYTES
-        return self._known[key]
+            size = encoded_bytes(item) * _COPIES + members * _MEMBER_BYTES
+            self._known[key] = size
+        return size
 
 
 def encoded_bytes(value: object) -> int:

@@ -6,6 +6,7 @@ handler can show more. Writes are checked by their changes before these are comm
 `token_quota` the size of the stacks, and `image_scope` decides which stacks may use a pushed image.
 """
 
+import functools
 from typing import Final
 
 from msgspec.structs import replace
@@ -52,16 +53,22 @@ def visible(state: ClusterState, token: DeployToken) -> ClusterState:
     """
     if token.is_read_only:
         return state
+    empty = ClusterState(admission=state.admission)
+    return empty.preview(map(Created, visible_objects(state, token)), state.revision)
+
+
+def visible_objects(state: ClusterState, token: DeployToken) -> list[StoredObject]:
+    """Return the objects that a deploy token may see."""
+    covers = functools.cache(token.covers)
     found: list[StoredObject] = list(state.nodes)
     found += [n for n in state.networks if _may_use(n, token)]
     for item in (*state.services, *state.secrets, *state.configs):
-        if token.covers(stack_of(item.spec.labels)):
+        if covers(stack_of(item.spec.labels)):
             found.append(item)
-    found += [task for task in state.tasks if token.covers(stack_of_task(state, task))]
-    found += [stack for stack in state.stacks if token.covers(plain_name(stack.name))]
-    found += [one for one in state.revisions if token.covers(plain_name(one.stack))]
-    empty = ClusterState(admission=state.admission)
-    return empty.preview((Created(item) for item in found), state.revision)
+    found += [task for task in state.tasks if covers(stack_of_task(state, task))]
+    found += [stack for stack in state.stacks if covers(plain_name(stack.name))]
+    found += [one for one in state.revisions if covers(plain_name(one.stack))]
+    return found
 
 
 def without_others(state: ClusterState, token: DeployToken) -> ClusterState:

@@ -19,8 +19,10 @@ from cluster.daemon.config import DaemonConfig
 from cluster.daemon.member import Member
 from cluster.engine.network_process import NetworkProcessClient
 from cluster.errors import ClusterError
+from cluster.loop_watch import LoopWatch
 from cluster.metrics import of_leader, of_managers, of_nodes
 from cluster.metrics.page import MetricsPage
+from cluster.model.loop_times import LoopTimes
 from cluster.model.network_counters import NodeCounters
 from cluster.model.units import SECOND_NS
 from cluster.open_files import file_limit
@@ -47,6 +49,7 @@ class NodeMetrics:
         self._network_process = NetworkProcessClient(config.network_socket)
         self._clock = clock
         self._started_at = clock.now()
+        self.loop_watch = LoopWatch()  # the process runs it
         self._asking = asyncio.Lock()
         self._asked_at_s: float | None = None
         self._counters: NodeCounters | None = None
@@ -84,6 +87,7 @@ class NodeMetrics:
         page.add(of_nodes.PROCESS_START, self._started_at / SECOND_NS)
         page.add(of_nodes.PROCESS_FILES, sum(1 for _ in Path("/proc/self/fd").iterdir()))
         page.add(of_nodes.PROCESS_MAX_FILES, file_limit())
+        _add_loop_times(page, self.loop_watch.times(), "stackd")
 
     async def _network_counters(self) -> NodeCounters | None:
         """Return the counters of the node's networks, None if stack-netd does not respond."""
@@ -104,6 +108,8 @@ def add_networks(page: MetricsPage, counters: NodeCounters | None) -> None:
     page.add(of_nodes.NETD_UP, counters is not None)
     if counters is None:
         return
+    if counters.loop_times is not None:
+        _add_loop_times(page, counters.loop_times, "stack-netd")
     for network in counters.networks:
         page.add(of_nodes.NETWORK_SENT, network.traffic.sent_bytes, network.name)
         page.add(of_nodes.NETWORK_RECEIVED, network.traffic.received_bytes, network.name)
@@ -116,6 +122,11 @@ def add_networks(page: MetricsPage, counters: NodeCounters | None) -> None:
     page.add(of_nodes.REFUSED_PACKETS, counters.refused_tunnel_packets)
     for port, connections in sorted(counters.ports.items()):
         page.add(of_nodes.PORT_CONNECTIONS, connections, port)
+
+
+def _add_loop_times(page: MetricsPage, times: LoopTimes, process: str) -> None:
+    page.add_histogram(of_nodes.LOOP_DELAY, times.delays, process)
+    page.add_histogram(of_nodes.LOOP_BUSY, times.busy, process)
 
 
 def _add_manager(page: MetricsPage, manager: ManagerRole) -> None:

@@ -151,6 +151,7 @@ class NodeProcess:
                     api.serve(self._config.socket, self._config.tcp), name="api"
                 )
                 sweeping = group.create_task(self._remove_old_states(), name="former states")
+                watching = group.create_task(self._metrics.loop_watch.run(), name="loop watch")
                 log.info("stackd started", socket=str(self._config.socket))
                 await stop.wait()
                 log.info("stackd is stopping; containers keep running")
@@ -159,6 +160,7 @@ class NodeProcess:
                 self._is_stopping = True
                 serving.cancel()
                 sweeping.cancel()
+                watching.cancel()
                 if self._running is not None:
                     self._running.cancel()
 

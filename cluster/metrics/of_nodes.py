@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from cluster.metrics.page import counter, gauge
+from cluster.metrics.page import counter, gauge, histogram
 
 BUILD_INFO: Final = gauge("stackyard_build_info", "Always 1; the release of stackd.", "version")
 NODE_META: Final = gauge(
@@ -29,6 +29,16 @@ PROCESS_MEMORY: Final = gauge("process_resident_memory_bytes", "Memory that stac
 PROCESS_START: Final = gauge("process_start_time_seconds", "When stackd started.")
 PROCESS_FILES: Final = gauge("process_open_fds", "Files that stackd has open.")
 PROCESS_MAX_FILES: Final = gauge("process_max_fds", "Files that stackd may open.")
+LOOP_DELAY: Final = histogram(
+    "stackyard_event_loop_delay_seconds",
+    "How late the event loop of stackd or stack-netd has run a timer, four times a second.",
+    "process",
+)
+LOOP_BUSY: Final = histogram(
+    "stackyard_event_loop_busy_seconds",
+    "The part of each delay for which the loop was computing, and not waiting for the machine.",
+    "process",
+)
 
 ENGINE_UP: Final = gauge("stackyard_engine_up", "Whether the local engine responds.")
 ENGINE_INFO: Final = gauge(

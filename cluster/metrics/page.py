@@ -7,6 +7,7 @@ import functools
 from typing import Final, Literal, NamedTuple
 
 from cluster.metrics.histogram import Histogram
+from cluster.model.loop_times import Durations
 
 _CACHED_LABEL_SETS: Final = 64  # a container has the same labels in twenty metrics
 
@@ -58,7 +59,7 @@ class MetricsPage:
         line = f"{metric.name}{_braces(metric.labels, labels)} {_number(value)}"
         self._lines.setdefault(metric, []).append(line)
 
-    def add_histogram(self, metric: Metric, histogram: Histogram, *labels: str) -> None:
+    def add_histogram(self, metric: Metric, histogram: Histogram | Durations, *labels: str) -> None:
         """Add the buckets, the sum and the count of a histogram."""
         lines = self._lines.setdefault(metric, [])
         counts = histogram.cumulative()

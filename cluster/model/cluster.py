@@ -9,7 +9,7 @@ import msgspec
 
 from cluster.model.container import Driver
 from cluster.model.generation import first_id, generation_of
-from cluster.model.ids import ClusterId, NodeId
+from cluster.model.ids import ClusterId, NodeId, TokenId
 from cluster.model.meta import Meta
 from cluster.model.network_view import DEFAULT_DATA_PORT
 from cluster.model.offsite import Offsite
@@ -186,6 +186,7 @@ class Cluster(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="cluster", 
     anonymous_volumes: Mapping[str, AnonymousVolume] = {}  # by name; written by `cluster.locality`
     left_volumes: tuple[LeftVolume, ...] = ()  # written by recoveries and by `cluster.locality`
     receivers: Mapping[str, AlertReceiver] = {}  # by name
+    token_debts: Mapping[TokenId, Timestamp] = {}  # written by `cluster.api.token_time`
     stored_format: int = 1  # written by `store.formats`, and never lowered
     format_reason: str = ""  # the feature that first needed it
 

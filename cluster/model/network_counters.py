@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping
 import msgspec
 
 from cluster.model.ids import NetworkId
+from cluster.model.loop_times import LoopTimes
 from cluster.model.spec_struct import ObjectStruct
 
 
@@ -53,6 +54,7 @@ class NodeCounters(msgspec.Struct, frozen=True, kw_only=True):
     networks: tuple[NetworkCounters, ...]
     ports: Mapping[str, int]
     refused_tunnel_packets: int
+    loop_times: LoopTimes | None = None  # of `stack-netd`; older releases have none
 
 
 class CountersOrder(ObjectStruct, frozen=True, kw_only=True, gc=False):

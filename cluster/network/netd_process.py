@@ -27,6 +27,7 @@ from msgspec.structs import replace
 
 from cluster.errors import ClusterError, FatalStorageError, InvalidArgument, Unavailable
 from cluster.log import log
+from cluster.loop_watch import LoopWatch
 from cluster.model.diagnosis import DiagnosisOrder, NetworkDiagnosis
 from cluster.model.encryption import NodeKey
 from cluster.model.network_counters import NameCounts
@@ -71,6 +72,7 @@ class NetworkProcess:
         self._plugin_socket = plugin_socket
         self._engine_socket = engine_socket
         self._thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="network")
+        self._loop_watch = LoopWatch()
         self._name_problems: dict[str, str] = {}
         self._names_lock = asyncio.Lock()  # two updates at once would both listen in a new network
         self._unlisted_last_sweep = Listing(frozenset(), frozenset())
@@ -117,6 +119,7 @@ class NetworkProcess:
             log.info("stack-netd is listening", plugin=str(self._plugin_socket))
             await restored
             for loop in (
+                self._loop_watch.run(),
                 self._verify(network, dns),
                 self._restore_guards(network),
                 self._sweep(network),
@@ -169,7 +172,8 @@ class NetworkProcess:
                 named = (
                     replace(n, names=dns.counted.get(n.id, NameCounts())) for n in counters.networks
                 )
-                return _json(replace(counters, networks=tuple(named)))
+                times = self._loop_watch.times()
+                return _json(replace(counters, networks=tuple(named), loop_times=times))
             case _:
                 known = "PUT /view, GET /settled, GET /view, GET /key, GET /status, GET /counters"
                 message = f"unknown request: use {known} or POST /diagnosis"

@@ -13,6 +13,7 @@
 
 `work` runs synchronously and at most once, on a state with all earlier updates. It must not wait,
 or keep the transaction. If it raises, nothing changes, and `update` passes the error on.
+`compute_update` runs it in a thread, so that Raft and readers go on while later updates wait.
 
 Guarantees:
 
@@ -42,6 +43,7 @@ from typing import Any, Final, TypeVar
 
 from msgspec.structs import replace
 
+from cluster import computation
 from cluster.clock import Clock
 from cluster.errors import FatalStorageError, InvalidArgument, NotLeader, Unavailable
 from cluster.metrics.histogram import Histogram
@@ -147,6 +149,9 @@ class ReplicatedStore:
         self._may_write = asyncio.Event()
         self._may_not_write = asyncio.Event()
         self._may_not_write.set()
+        self._computing = asyncio.Lock()  # the queue of `compute_update`
+        self._is_head_free = asyncio.Event()  # cleared while a thread works on the head
+        self._is_head_free.set()
         self._last_step = _Step(Committed(changes=(), state=state))
         self._feeds: set[Feed] = set()
 
@@ -181,38 +186,36 @@ class ReplicatedStore:
             Unavailable: replication has stalled; the changes may still be committed.
             InvalidArgument: the changes are too large for one entry.
         """
-        while self._proposed_bytes > MAX_PENDING_BYTES or self.driver.is_handing_over:
-            if self.driver.is_handing_over:  # it ends within an election timeout
-                await asyncio.sleep(POLL_INTERVAL_S)
-            else:
-                await self._wait_committed()
-        if not self.is_leader:
-            raise NotLeader(self._not_leader_message())
-        transaction = Transaction(replace(self._head, admission=self.admission), self._clock.now())
+        transaction = await self._begin()
         try:
             result = work(transaction)
         except Exception:
-            await self._wait_committed()
-            # A leader that was replaced without knowing it may have raised because of an old state.
-            await self.driver.read_barrier()
+            await self._confirm_head()
             raise
-        changes = transaction.changes
-        if changes:
-            entry = encode_entry(changes, transaction.state)
-            if len(entry) > MAX_ENTRY_BYTES:
-                raise InvalidArgument(
-                    f"the changes have {len(entry) >> 20} MiB; the limit for one request is "
-                    f"{MAX_ENTRY_BYTES >> 20} MiB"
-                )
-            index = self.driver.propose(entry, self._leading_term)
-            # The transaction's state has the changes, but still the old revision.
-            self._head = transaction.state.preview((), transaction.revision)
-            now_s = self._clock.monotonic_s()
-            self._proposed.append(_Proposed(index, changes, self._head, len(entry), now_s))
-            self._proposed_bytes += len(entry)
-        await self._wait_committed()
-        if not changes:
-            await self.driver.read_barrier()
+        self._propose(transaction)
+        await self._finish(transaction)
+        return result
+
+    async def compute_update(self, work: Callable[[Transaction], T]) -> T:
+        """Do as `update`, but run `work` outside the event loop; later updates wait meanwhile."""
+        has_work_failed = False
+        try:
+            async with computation.turn(), self._reserved_head() as transaction:
+                term = self._leading_term
+                try:
+                    result = await computation.compute_in_turn(partial(work, transaction))
+                except Exception:
+                    has_work_failed = True
+                    raise
+                while self.driver.is_handing_over:  # noqa: ASYNC110 - the driver has no event
+                    await asyncio.sleep(POLL_INTERVAL_S)
+                if self._leading_term != term:
+                    raise NotLeader("this manager lost leadership and changed nothing: try again")
+                self._propose(transaction)
+        finally:
+            if has_work_failed:  # here other updates need not wait for it
+                await self._confirm_head()
+        await self._finish(transaction)
         return result
 
     @asynccontextmanager
@@ -310,6 +313,68 @@ class ReplicatedStore:
         self._head = self._committed
         self._may_not_write.clear()
         self._may_write.set()
+
+    async def _begin(self) -> Transaction:
+        """Wait until an update may run, and return its transaction on the head."""
+        while True:
+            if not self._is_head_free.is_set():
+                await self._is_head_free.wait()
+            elif self.driver.is_handing_over:  # it ends within an election timeout
+                await asyncio.sleep(POLL_INTERVAL_S)
+            elif self._proposed_bytes > MAX_PENDING_BYTES:
+                await self._wait_committed()
+            else:
+                break
+        if not self.is_leader:
+            raise NotLeader(self._not_leader_message())
+        return Transaction(replace(self._head, admission=self.admission), self._clock.now())
+
+    @asynccontextmanager
+    async def _reserved_head(self) -> AsyncIterator[Transaction]:
+        """Yield a transaction on the head, and let all other updates wait until the context ends.
+
+        The updates that have waited then run before the next reservation, since they wake first.
+        """
+        async with self._computing:
+            transaction = await self._begin()
+            self._is_head_free.clear()
+            try:
+                yield transaction
+            finally:
+                self._is_head_free.set()
+
+    def _propose(self, transaction: Transaction) -> None:
+        """Propose a transaction's changes, if it has any, and make its state the head."""
+        changes = transaction.changes
+        if not changes:
+            return
+        entry = encode_entry(changes, transaction.state)
+        if len(entry) > MAX_ENTRY_BYTES:
+            raise InvalidArgument(
+                f"the changes have {len(entry) >> 20} MiB; the limit for one request is "
+                f"{MAX_ENTRY_BYTES >> 20} MiB"
+            )
+        index = self.driver.propose(entry, self._leading_term)
+        # The transaction's state has the changes, but still the old revision.
+        self._head = transaction.state.preview((), transaction.revision)
+        now_s = self._clock.monotonic_s()
+        self._proposed.append(_Proposed(index, changes, self._head, len(entry), now_s))
+        self._proposed_bytes += len(entry)
+
+    async def _finish(self, transaction: Transaction) -> None:
+        """Wait until the result of a transaction that has just been proposed is certain."""
+        if transaction.changes:
+            await self._wait_committed()
+        else:
+            await self._confirm_head()
+
+    async def _confirm_head(self) -> None:
+        """Wait until the head is committed, and a majority has confirmed this leader.
+
+        A leader that was replaced without knowing it may have decided on an old state.
+        """
+        await self._wait_committed()
+        await self.driver.read_barrier()
 
     async def _wait_committed(self) -> None:
         """Wait until all changes proposed so far are committed."""

@@ -255,6 +255,12 @@ class ClusterStore(Protocol):
                 the changes may still be committed.
         """
 
+    async def compute_update(self, work: Callable[[Transaction], T]) -> T:
+        """Do as `update`, but run `work` outside the event loop, as `cluster.computation` does.
+
+        It is for work whose time grows with a user's input. Other updates wait meanwhile.
+        """
+
     def subscribe(self) -> AbstractAsyncContextManager[Subscription]:
         """Subscribe to committed changes until the context ends."""
 

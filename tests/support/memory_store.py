@@ -13,6 +13,7 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
+from cluster import computation
 from cluster.clock import Clock
 from cluster.errors import NotLeader
 from cluster.store.change import Change, StoredObject
@@ -72,6 +73,7 @@ class MemoryStore:
         self._proposed: list[tuple[tuple[Change, ...], ClusterState]] = []
         self._released = asyncio.Event()
         self._released.set()
+        self._writing = asyncio.Lock()
         self._subscriptions: list[MemorySubscription] = []
         if objects:
             self.put(*objects)
@@ -80,11 +82,17 @@ class MemoryStore:
         return self._committed
 
     async def update(self, work: Callable[[Transaction], T]) -> T:
-        result, revision = self._propose(work)
-        await self._released.wait()
-        self._commit()
-        assert self._committed.revision >= revision
-        await asyncio.sleep(0)
+        async with self._writing:
+            result, revision = self._propose(work)
+        await self._wait_committed(revision)
+        return result
+
+    async def compute_update(self, work: Callable[[Transaction], T]) -> T:
+        async with computation.turn(), self._writing:
+            tx = self._begin()
+            result = await computation.compute_in_turn(lambda: work(tx))
+            revision = self._append(tx)
+        await self._wait_committed(revision)
         return result
 
     @asynccontextmanager
@@ -134,15 +142,27 @@ class MemoryStore:
         self._released.set()
 
     def _propose(self, work: Callable[[Transaction], T]) -> tuple[T, int]:
+        tx = self._begin()
+        result = work(tx)
+        return result, self._append(tx)
+
+    def _begin(self) -> Transaction:
         if not self.is_leader:
             where = f": the leader is at {self.leader_addr}" if self.leader_addr else ""
             raise NotLeader(f"this node is not the leader{where}")
-        tx = Transaction(replace(self._head, admission=self.admission), self.clock.now())
-        result = work(tx)
+        return Transaction(replace(self._head, admission=self.admission), self.clock.now())
+
+    def _append(self, tx: Transaction) -> int:
         if tx.changes:
             self._head = self._head.apply(decode_entry(encode_entry(tx.changes, tx.state)))
             self._proposed.append((tx.changes, self._head))
-        return result, self._head.revision
+        return self._head.revision
+
+    async def _wait_committed(self, revision: int) -> None:
+        await self._released.wait()
+        self._commit()
+        assert self._committed.revision >= revision
+        await asyncio.sleep(0)
 
     def _commit(self) -> None:
         proposed, self._proposed = self._proposed, []

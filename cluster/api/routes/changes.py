@@ -27,6 +27,7 @@ from cluster.api.request import ApiRequest
 from cluster.api.routes.nodes import encoded_node
 from cluster.api.routing import Routes
 from cluster.api.viewers import NOTHING_SEEN, Seen, TaskChanges, task_changes
+from cluster.computation import compute
 from cluster.model.ids import NodeId
 from cluster.model.service import Service
 from cluster.store.state import ClusterState
@@ -53,18 +54,12 @@ async def show_changes(api: RequestContext, request: ApiRequest) -> web.StreamRe
     caller = api.caller.token.id if api.caller.token is not None else ""
     before = api.viewers.recall(caller, request.query.get("since", ""))
     while True:
-        state = api.state
-        tasks = task_changes(before.state if before else None, state)
-        nodes: dict[str, bytes] = {
-            one.id: encoded_node(api, one, node_overview_json, _VARIANT) for one in state.nodes
-        }
-        has_leader = api.node.leader_id() is not None
-        seen = Seen(state, has_leader, nodes, _services(api, state, before, tasks))
-        news = _news(api, before, seen, tasks)
+        seen, news = await compute(partial(_look, api, before))
         if before is None or news or api.clock.monotonic_s() >= ends_at_s:
             break
         before = seen
         await asyncio.sleep(_CHECK_S)
+    state = seen.state
     api.json_cache.trim(len(state.nodes) + len(state.tasks) + len(state.services))
     head = {
         "Tag": api.viewers.remember(caller, seen, api.clock.monotonic_s()),
@@ -75,6 +70,19 @@ async def show_changes(api: RequestContext, request: ApiRequest) -> web.StreamRe
     if before is None:  # a megabyte for 2,000 tasks, which compresses to a tenth
         response.enable_compression()
     return response
+
+
+def _look(api: RequestContext, before: Seen | None) -> tuple[Seen, Mapping[str, bytes]]:
+    """Return what a client sees now, and what of that is new to it."""
+    api = api.with_fixed_state()
+    state = api.state
+    tasks = task_changes(before.state if before else None, state)
+    nodes: dict[str, bytes] = {
+        one.id: encoded_node(api, one, node_overview_json, _VARIANT) for one in state.nodes
+    }
+    has_leader = api.node.leader_id() is not None
+    seen = Seen(state, has_leader, nodes, _services(api, state, before, tasks))
+    return seen, _news(api, before, seen, tasks)
 
 
 def _news(

@@ -71,7 +71,7 @@ class _CheckedMembers(msgspec.Struct, rename="pascal"):
 @ROUTES.add("POST", "/containers/create", owner="node", audit=NOT_AUDITED)
 async def create_container(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Create a container on the local engine, with places in networks of the cluster."""
-    body = _decoded(await request.body())
+    body = await request.decoded(_decoded)
     if body is None or api.node.info().local_state != "active":
         return await pass_through(api.engine, request)
     places: dict[str, PlainAttachment] = {}
@@ -93,7 +93,7 @@ async def create_container(api: RequestContext, request: ApiRequest) -> web.Stre
 @ROUTES.add("POST", "/networks/{id}/connect", owner="both", audit=NOT_AUDITED)
 async def connect_network(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Connect a container on the local engine, with a place if the network is the cluster's."""
-    body = _decoded(await request.body())
+    body = await request.decoded(_decoded)
     network = request.parameter("id")
     if body is None or api.node.info().local_state != "active" or network in PREDEFINED_NETWORKS:
         return await pass_through(api.engine, request)
@@ -116,7 +116,7 @@ async def connect_network(api: RequestContext, request: ApiRequest) -> web.Strea
 @ROUTES.add("POST", "/networks/{id}/disconnect", owner="both", audit=NOT_AUDITED)
 async def disconnect_network(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Disconnect a container on the local engine; the node releases its place afterwards."""
-    body = _decoded(await request.body())
+    body = await request.decoded(_decoded)
     if body is None or api.node.info().local_state != "active":
         return await pass_through(api.engine, request)
     text = request.parameter("id")

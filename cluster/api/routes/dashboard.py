@@ -61,7 +61,7 @@ async def token_to_sign_in(request: ApiRequest) -> str:
         raise InvalidArgument('send POST with {"Token": "stk_…"} to sign in, DELETE to sign out')
     if not has_tls(request.http):
         raise InvalidArgument("signing in needs TLS: use `stack dashboard` instead")
-    return decode_body(await request.body(), _SignIn).token.strip() or "-"
+    return (await request.decoded(decode_body, _SignIn)).token.strip() or "-"
 
 
 def session_response(caller: Caller, token: str) -> web.Response:

@@ -32,6 +32,7 @@ from cluster.api.worker_networks import (
 )
 from cluster.commands.lookup import find_network
 from cluster.commands.networks import create_network, remove_network
+from cluster.computation import compute
 from cluster.errors import AlreadyExists, InvalidArgument, NotFound, PermissionDenied
 from cluster.model.ids import NetworkId
 from cluster.model.network import Network
@@ -131,8 +132,8 @@ async def _show_local(api: RequestContext, request: ApiRequest) -> web.StreamRes
 @ROUTES.add("POST", "/networks/create", owner="both", audit="network create", tokens="stack")
 async def make_network(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Create a network in the cluster or on the local engine."""
-    tree = parse_body(await request.body())
-    wanted = decode_network_request(tree)
+    tree = await request.decoded(parse_body)
+    wanted = await compute(lambda: decode_network_request(tree))
     if not wanted.is_for_cluster:
         _check_engine_is_visible(api, wanted.name)
         state = api.state_or_none()
@@ -145,7 +146,7 @@ async def make_network(api: RequestContext, request: ApiRequest) -> web.StreamRe
         if api.node.info().local_state == "active":
             raise PermissionDenied(_ON_WORKER)
         raise not_manager(api.node.info())
-    spec = decode_network_spec(tree)
+    spec = await compute(lambda: decode_network_spec(tree))
     api.check_own("network", spec.name, spec.labels)
     if await is_local_name(api, spec.name):
         raise AlreadyExists(f"network with name {spec.name} already exists")

@@ -17,7 +17,7 @@ from cluster.api.payloads.decoding import decode_body
 from cluster.api.payloads.swarm import decode_node_spec
 from cluster.api.query import lenient_flag, object_version
 from cluster.api.request import ApiRequest
-from cluster.api.routing import NOT_AUDITED, Routes
+from cluster.api.routing import NOT_AUDITED, Routes, computed
 from cluster.commands.lookup import find_node
 from cluster.commands.nodes import remove_node, update_node
 from cluster.errors import InvalidArgument, NotFound
@@ -34,7 +34,8 @@ _POLL_INTERVAL_S = 0.05
 
 
 @ROUTES.add("GET", "/nodes", tokens="stack", dashboard="look", is_plain=True)
-async def list_nodes(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+@computed
+def list_nodes(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """List the nodes that match the filters."""
     state = api.state
     filters = Filters.parse(request.query.get("filters"), _FILTERS)
@@ -55,7 +56,7 @@ class _PathsRequest(SpecStruct, frozen=True, kw_only=True, gc=False):
 async def find_paths(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Say of each node, or of those with a host name, whether it has some absolute paths."""
     api.node.store()  # only the leader can ask
-    asked = decode_body(await request.body(), _PathsRequest)
+    asked = await request.decoded(decode_body, _PathsRequest)
     identities = {one: asked.identities[one] for one in asked.paths if one in asked.identities}
     size = sum(map(len, (*asked.paths, *identities.values())))
     if len(asked.paths) > MOST_PATHS or size > MOST_CHARACTERS:
@@ -89,7 +90,7 @@ async def change_node(api: RequestContext, request: ApiRequest) -> web.StreamRes
     """Update a node's spec."""
     store = api.store
     version = object_version(request.query, "node")
-    spec = decode_node_spec(await request.body())
+    spec = await request.decoded(decode_node_spec)
     node_text = request.parameter("id")
     node = find_node(store.view(), node_text)
     if node.spec.role == "manager" and spec.role == "worker":

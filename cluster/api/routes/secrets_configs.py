@@ -16,7 +16,7 @@ from cluster.api.payloads.decoding import parse_body
 from cluster.api.payloads.secrets_configs import check_templating, file_spec_of
 from cluster.api.query import lenient_flag, object_version
 from cluster.api.request import ApiRequest
-from cluster.api.routing import Routes
+from cluster.api.routing import Routes, computed
 from cluster.commands.files import File, FileKind, FileSpec, files_of_kind, with_digest
 from cluster.commands.lookup import find_file
 from cluster.commands.secrets_configs import create_file, remove_file, update_file
@@ -33,7 +33,8 @@ _FILTERS = ("id", "name", "names", "label")
 
 @ROUTES.add("GET", "/secrets", tokens="stack", dashboard="look")
 @ROUTES.add("GET", "/configs", tokens="stack", dashboard="look")
-async def list_files(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+@computed
+def list_files(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """List the secrets or configs that match the filters.
 
     With ``checksums`` the archives of project files that are in use have their SHA-256, for callers
@@ -64,7 +65,8 @@ def _is_own_archive_in_use(state: ClusterState, file: File, token: DeployToken |
 
 @ROUTES.add("GET", "/secrets/{id}", tokens="stack", dashboard="look")
 @ROUTES.add("GET", "/configs/{id}", tokens="stack", dashboard="look")
-async def inspect_file(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+@computed
+def inspect_file(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Show one secret or config."""
     return json_response(file_json(find_file(api.state, _kind(request), request.parameter("id"))))
 
@@ -75,7 +77,7 @@ async def make_file(api: RequestContext, request: ApiRequest) -> web.StreamRespo
     """Create a secret or config."""
     store = api.leased_store(request)
     kind = _kind(request)
-    spec = with_digest(file_spec_of(parse_body(await request.body()), _SPECS[kind]))
+    spec = await request.decoded(lambda body: with_digest(_decode_spec(body, kind)))
     check_templating(spec, request.version)
     api.check_own(kind, spec.name, spec.labels)
     file_id = api.new_id()
@@ -91,7 +93,7 @@ async def change_file(api: RequestContext, request: ApiRequest) -> web.StreamRes
     kind = _kind(request)
     text = request.parameter("id")
     version = object_version(request.query, kind)
-    spec = file_spec_of(parse_body(await request.body()), _SPECS[kind])
+    spec = await request.decoded(_decode_spec, kind)
     await store.update(lambda tx: update_file(tx, text, version, spec, api.new_id))
     return empty_response()
 
@@ -104,6 +106,10 @@ async def delete_file(api: RequestContext, request: ApiRequest) -> web.StreamRes
     text = request.parameter("id")
     await api.leased_store(request).update(lambda tx: remove_file(tx, kind, text))
     return empty_response(HTTPStatus.NO_CONTENT)
+
+
+def _decode_spec(body: bytes, kind: FileKind) -> FileSpec:
+    return file_spec_of(parse_body(body), _SPECS[kind])
 
 
 def _kind(request: ApiRequest) -> FileKind:

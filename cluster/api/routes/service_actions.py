@@ -34,7 +34,7 @@ class _Scale(SpecStruct, frozen=True, kw_only=True, gc=False):
 @_action("/stackyard/services/{id}/scale", audit="service scale")
 async def scale_service(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Change the number of a service's tasks."""
-    replicas = decode_body(await request.body(), _Scale).replicas
+    replicas = (await request.decoded(decode_body, _Scale)).replicas
     if replicas is None or replicas < 0:
         raise InvalidArgument("Replicas: give the number of tasks, 0 or more")
     return _response(await _change(api, request, lambda spec: scaled(spec, replicas)))

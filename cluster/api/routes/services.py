@@ -16,7 +16,7 @@ from cluster.api.payloads.services import decode_login, decode_service_spec, wit
 from cluster.api.payloads.swap import SWAP_SINCE
 from cluster.api.query import object_version, strict_flag, wants_rollback
 from cluster.api.request import ApiRequest
-from cluster.api.routing import Routes
+from cluster.api.routing import Routes, computed
 from cluster.commands import services
 from cluster.commands.image_scope import pinned
 from cluster.commands.lookup import find_service
@@ -37,7 +37,8 @@ _STATUS_SINCE = ApiVersion(1, 41)
 
 
 @ROUTES.add("GET", "/services", tokens="stack", dashboard="look", is_plain=True)
-async def list_services(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+@computed
+def list_services(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """List the services that match the filters, with counts of tasks if requested."""
     state = api.state
     filters = Filters.parse(request.query.get("filters"), _FILTERS)
@@ -57,7 +58,8 @@ async def list_services(api: RequestContext, request: ApiRequest) -> web.StreamR
 
 
 @ROUTES.add("GET", "/services/{id}", tokens="stack", dashboard="look", is_plain=True)
-async def inspect_service(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+@computed
+def inspect_service(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Show one service, with the defaults of missing settings if requested."""
     insert_defaults = strict_flag(request.query, "insertDefaults")
     service = find_service(api.state, request.parameter("id"))
@@ -170,7 +172,7 @@ async def _requested_change(
 
 
 async def _requested_spec(request: ApiRequest) -> ServiceSpec:
-    spec = decode_service_spec(await request.body(), request.version)
+    spec = await request.decoded(decode_service_spec, request.version)
     return without_newer_members(spec, request.members_version)
 
 

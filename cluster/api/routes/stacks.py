@@ -18,7 +18,7 @@ from cluster.api.payloads.stacks import LeaseRequest, RollbackRequest, decode_de
 from cluster.api.query import read_number, strict_flag
 from cluster.api.request import ApiRequest
 from cluster.api.routes.networks import is_local_name
-from cluster.api.routing import NOT_AUDITED, Routes
+from cluster.api.routing import NOT_AUDITED, Routes, computed
 from cluster.commands.image_scope import pinned
 from cluster.commands.leases import break_lease, release_lease, take_lease
 from cluster.commands.lookup import find_each, find_network, find_service
@@ -52,7 +52,8 @@ ROUTES = Routes()
 
 
 @ROUTES.add("GET", "/stacks", tokens="stack", dashboard="look")
-async def list_stacks(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+@computed
+def list_stacks(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """List all stacks, also those that other clients deployed."""
     state = api.state
     now = api.clock.now()
@@ -92,7 +93,8 @@ async def stack_logs(api: RequestContext, request: ApiRequest) -> web.StreamResp
 
 
 @ROUTES.add("GET", "/stacks/{name}/revisions", tokens="stack", dashboard="look")
-async def stack_history(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+@computed
+def stack_history(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """List the kept revisions of a stack, also of a removed one, the newest first."""
     state = api.state
     name = request.parameter("name")
@@ -103,7 +105,8 @@ async def stack_history(api: RequestContext, request: ApiRequest) -> web.StreamR
 
 
 @ROUTES.add("GET", "/stacks/{name}/revisions/{number}", tokens="stack", dashboard="look")
-async def inspect_revision(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+@computed
+def inspect_revision(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Show a revision with the specs of its services.
 
     With ``present``, it is compared with the stack's present services, whose specs are shown too.
@@ -121,7 +124,7 @@ async def make_revision(api: RequestContext, request: ApiRequest) -> web.StreamR
     """Deploy a stack: create and update its objects in one transaction."""
     store = api.store
     name = request.parameter("name")
-    wanted = decode_deployment(await request.body(), request.version)
+    wanted = await request.decoded(decode_deployment, request.version)
     wanted = replace(wanted, author=_author(api, wanted.author))
     for secret in wanted.secrets:
         api.check_own("secret", secret.name, secret.labels)
@@ -152,7 +155,7 @@ async def try_revision(api: RequestContext, request: ApiRequest) -> web.StreamRe
     store = api.store
     name = request.parameter("name")
     token = api.caller.token
-    wanted = decode_deployment(await request.body(), request.version)
+    wanted = await request.decoded(decode_deployment, request.version)
     refusals = {}
     for network in wanted.networks:
         try:
@@ -245,7 +248,7 @@ async def return_to_revision(api: RequestContext, request: ApiRequest) -> web.St
     """Roll a stack back to a revision in one transaction."""
     store = api.store
     name = request.parameter("name")
-    wanted = decode_body(await request.body(), RollbackRequest)
+    wanted = await request.decoded(decode_body, RollbackRequest)
     logins = {image: decode_login(text) for image, text in wanted.registry_auth.items()}
 
     def roll_back(tx: Transaction) -> Deployed:
@@ -266,7 +269,7 @@ async def remove_objects(api: RequestContext, request: ApiRequest) -> web.Stream
     """Remove objects of a stack in one transaction."""
     store = api.leased_store(request)
     name = request.parameter("name")
-    wanted = decode_body(await request.body(), Removal)
+    wanted = await request.decoded(decode_body, Removal)
     await store.update(lambda tx: remove_from_stack(tx, name, wanted))
     return empty_response(HTTPStatus.NO_CONTENT)
 
@@ -282,7 +285,7 @@ async def reserve_stack(api: RequestContext, request: ApiRequest) -> web.StreamR
     """
     store = api.store
     name = request.parameter("name")
-    wanted = decode_body(await request.body(), LeaseRequest)
+    wanted = await request.decoded(decode_body, LeaseRequest)
     lease = await store.update(
         lambda tx: take_lease(
             tx,

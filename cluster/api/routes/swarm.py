@@ -43,7 +43,7 @@ async def inspect(api: RequestContext, request: ApiRequest) -> web.StreamRespons
 @ROUTES.add("POST", "/swarm/init", audit="cluster init")
 async def init(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Initialize a cluster with this node as its first manager."""
-    wanted = replace(swarm.decode_init(await request.body(), request.version), author=api.author)
+    wanted = replace(await request.decoded(swarm.decode_init, request.version), author=api.author)
     if api.node.info().local_state != "inactive" and not wanted.force_new_cluster:
         raise already_in_swarm()
     check_cluster_spec(wanted.spec)
@@ -55,7 +55,7 @@ async def join(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Join a cluster."""
     if api.node.info().local_state != "inactive":
         raise already_in_swarm()
-    wanted = swarm.decode_join(await request.body())
+    wanted = await request.decoded(swarm.decode_join)
     await api.run_to_completion(api.node.join(wanted))
     return empty_response()
 
@@ -132,7 +132,7 @@ async def unlock(api: RequestContext, request: ApiRequest) -> web.StreamResponse
         raise Unavailable(NOT_PART_OF_SWARM)
     if state != "locked":
         raise Conflict("swarm is not locked")
-    key = swarm.decode_unlock(await request.body())
+    key = await request.decoded(swarm.decode_unlock)
     await api.run_to_completion(api.node.unlock(key))
     return empty_response()
 
@@ -140,7 +140,7 @@ async def unlock(api: RequestContext, request: ApiRequest) -> web.StreamResponse
 @ROUTES.add("POST", "/stackyard/backup", audit="cluster backup")
 async def backup(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Send an encrypted backup of the cluster."""
-    passphrase = swarm.decode_backup(await request.body())
+    passphrase = await request.decoded(swarm.decode_backup)
     await api.node.ensure_current()
     the_cluster(api.state)
     await api.record_read(api.action)

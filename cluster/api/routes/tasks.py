@@ -20,7 +20,7 @@ from cluster.api.log_stream import stream_logs
 from cluster.api.payloads.decoding import decode_body
 from cluster.api.payloads.swap import SWAP_SINCE
 from cluster.api.request import ApiRequest
-from cluster.api.routing import NOT_AUDITED, Routes
+from cluster.api.routing import NOT_AUDITED, Routes, computed
 from cluster.commands.lookup import find_node, find_service, find_task_or_attachment
 from cluster.commands.service_actions import restart_task
 from cluster.commands.stop_timeouts import clear_stop_timeout, set_stop_timeout
@@ -53,10 +53,14 @@ async def list_tasks(api: RequestContext, request: ApiRequest) -> web.StreamResp
 
     Attachments of plain containers are listed if the filter ``runtime`` requests them.
     """
-    state = api.state
-    if delay_s := api.throttle.delay_s(request.http.raw_path, state, api.clock.monotonic_s()):
+    if delay_s := api.throttle.delay_s(request.http.raw_path, api.state, api.clock.monotonic_s()):
         await asyncio.sleep(delay_s)
-        state = api.state
+    return await _show_tasks(api, request)
+
+
+@computed
+def _show_tasks(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    state = api.state
     filters = Filters.parse(request.query.get("filters"), _FILTERS)
     chosen = _TaskFilter(state, filters)
     api.json_cache.trim(len(state.nodes) + len(state.tasks) + len(state.services))
@@ -102,7 +106,7 @@ async def change_stop_timeout(api: RequestContext, request: ApiRequest) -> web.S
     they may have been removed while their tasks still run.
     """
     store = api.store
-    wanted = decode_body(await request.body(), _StopTimeoutBody)
+    wanted = await request.decoded(decode_body, _StopTimeoutBody)
     seconds = wanted.seconds
     visible = api.state
     ids = [

@@ -69,7 +69,7 @@ async def inspect_token(api: RequestContext, request: ApiRequest) -> web.StreamR
 async def make_token(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Create a deploy token; only this response ever has its text."""
     store = api.store
-    wanted = decode_body(await request.body(), TokenBody)
+    wanted = await request.decoded(decode_body, TokenBody)
     until = timestamp_of(wanted.until)
     specs = [service_spec_of(tree, request.version) for tree in wanted.services]
     needed = sorted({word for spec in specs for word in permissions_for(spec)})

@@ -47,7 +47,7 @@ async def list_receivers(api: RequestContext, request: ApiRequest) -> web.Stream
 async def add_receiver(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Add a receiver once it has accepted a test message; it is named after its host."""
     store = api.store
-    given = decode_body(await request.body(), AlertReceiver)
+    given = await request.decoded(decode_body, AlertReceiver)
     host = _host_of(given.url)
     if error := await send(given, message(store.view(), (), ())):
         raise FailedPrecondition(f"the leader cannot send to {host}: {error}", "check the URL")

@@ -149,7 +149,7 @@ async def push(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
             too many images.
     """
     images = api.node.part(ImageReplication)
-    wanted = decode_body(await request.body(), _PushBody)
+    wanted = await request.decoded(decode_body, _PushBody)
     if not wanted.name:
         raise InvalidArgument("Name: is missing")
     name = wanted.name
@@ -218,7 +218,7 @@ async def remove(api: RequestContext, request: ApiRequest) -> web.StreamResponse
     names the images that stay because a service or another stack uses them.
     """
     store = api.store
-    wanted = decode_body(await request.body(), _RemovalBody)
+    wanted = await request.decoded(decode_body, _RemovalBody)
     if not wanted.images:
         return json_response({"Removed": [], "Kept": [], "Nodes": []})
     images = api.node.part(ImageReplication)

@@ -45,7 +45,7 @@ async def make_run(api: RequestContext, request: ApiRequest) -> web.StreamRespon
         name=request.query.get("name", ""),
     )
     _check_token(api)
-    wanted = decode_deployment(await request.body(), request.version)
+    wanted = await request.decoded(decode_deployment, request.version)
     if len(wanted.services) != 1:
         raise InvalidArgument(f"Services: there are {len(wanted.services)}, and a run takes one")
     spec = wanted.services[0].spec

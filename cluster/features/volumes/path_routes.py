@@ -35,7 +35,7 @@ async def store_paths(api: RequestContext, request: ApiRequest) -> web.StreamRes
     """Replace the records of a stack's paths, unless a manager is too old to keep them."""
     store = api.store
     stack = request.parameter("name")
-    records = decode_body(await request.body(), _Records).paths
+    records = (await request.decoded(decode_body, _Records)).paths
     path_table.check_records(stack, records)
 
     def work(tx: Transaction) -> bool:
@@ -75,7 +75,7 @@ async def take_over(api: RequestContext, request: ApiRequest) -> web.StreamRespo
     The response names the volumes in which former data is kept ("set aside").
     """
     control = api.node.leading_part(VolumeControl)
-    wanted = replace(decode_body(await request.body(), TakeOver), volume=request.parameter("name"))
+    wanted = replace(await request.decoded(decode_body, TakeOver), volume=request.parameter("name"))
     state = api.node.store().view()
     if api.caller.token is not None:
         check_token(state, wanted, api.caller.token)

@@ -238,7 +238,7 @@ async def fill_volume(api: RequestContext, request: ApiRequest) -> web.StreamRes
     control = api.node.leading_part(VolumeControl)
     query = request.query
     now = api.clock.now()
-    wanted = decode_deployment(await request.body(), request.version)
+    wanted = await request.decoded(decode_deployment, request.version)
     stack = query.get("stack", "")
     is_trial = lenient_flag(query, "try")
     size = read_number("size", query.get("size", "0"), "a number of bytes")

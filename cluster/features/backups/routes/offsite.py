@@ -62,7 +62,7 @@ async def show(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
 async def set_destination(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Set the destination once it has been opened; the warnings name nodes without restic."""
     control = api.node.leading_part(OffsiteBackups)
-    given = decode_body(await request.body(), _Setting)
+    given = await request.decoded(decode_body, _Setting)
     rules.check_destination(given.destination, given.keep)
     setting = await control.prepare(given.destination, given.keep)
     await api.store.update(lambda tx: rules.write_offsite(tx, setting))
@@ -141,7 +141,7 @@ async def restore_cluster(api: RequestContext, request: ApiRequest) -> web.Strea
     With ``job`` the response is the ID of a job. A client that repeats the request gets the same
     job, until some client has seen that the job has ended.
     """
-    wanted = replace(decode_restore_from(await request.body()), author=api.author)
+    wanted = replace(await request.decoded(decode_restore_from), author=api.author)
     assert wanted.source is not None
     digest = hashlib.sha256(f"{wanted.source.url} {wanted.generation}".encode()).hexdigest()
     job_id = digest[:_JOB_ID_CHARACTERS]

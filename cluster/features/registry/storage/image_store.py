@@ -13,7 +13,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 import msgspec
 
@@ -66,6 +66,13 @@ class _Push(msgspec.Struct):
     sent: set[str] = set()
 
 
+class _Index(NamedTuple):
+    """Some records, and the same ones by the name of their image."""
+
+    records: _Records
+    by_name: dict[str, list[PushedImage]]
+
+
 class ImageStore:
     """Blobs and names on this manager's disk."""
 
@@ -83,8 +90,7 @@ class ImageStore:
         self._sweeping = asyncio.Lock()  # nothing is named while unnamed blobs are removed
         self._images, self._record_bytes = _read(self._path)
         self._saved = self._images
-        self._indexed: _Records = {}  # the records that are in `_by_name`
-        self._by_name: dict[str, list[PushedImage]] = {}
+        self._index = _Index({}, {})
         self._complete: set[str] = set()  # digests of images that need no other look until a sweep
         self._swept: Collection[PushedImage] = ()  # the removed images at the last sweep
         self._next_sweep = Timestamp(0)
@@ -100,15 +106,15 @@ class ImageStore:
         return self._record_bytes >= MOST_RECORD_BYTES
 
     def named(self, image: str) -> tuple[PushedImage, ...]:
-        """Return the images that were pushed under a name, and are kept."""
-        if self._indexed is not self._images:
-            self._by_name = defaultdict(list)
-            for record in self._images.values():
-                self._by_name[record.name].append(record)
-            self._indexed = self._images
-        return tuple(
-            record for record in self._by_name.get(tagged_name(image), ()) if record.is_kept
-        )
+        """Return the images that were pushed under a name, and are kept; any thread may ask."""
+        records = self._images
+        index = self._index
+        if index.records is not records:
+            index = _Index(records, defaultdict(list))
+            for record in records.values():
+                index.by_name[record.name].append(record)
+            self._index = index
+        return tuple(one for one in index.by_name.get(tagged_name(image), ()) if one.is_kept)
 
     async def check_room(self, token: str) -> None:
         """Check that a deploy token may push a further image; see `push_quota`."""

@@ -211,11 +211,11 @@ async def test_only_a_denied_trial_is_audited(shop: Shop, ci: Holder) -> None:
 async def test_a_request_that_takes_too_long_is_aborted(
     shop: Shop, ci: Holder, other: Holder, way: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(token_time, "TRANSACTION_S", 0.01)
+    monkeypatch.setattr(token_time, "COMPUTATION_S", 0.01)
     networks = [{"Driver": "overlay"}] * 500
     assert "may take 0.01 s of the leader's time" in await ci({}, Networks=networks, way=way)
     assert not shop.state.services
-    monkeypatch.setattr(token_time, "TRANSACTION_S", 5)
+    monkeypatch.setattr(token_time, "COMPUTATION_S", 5)
     assert await other({}) == ""
 
 
