@@ -38,14 +38,19 @@ outputs:
 runs:
   using: composite
   steps:
+    - id: found
+      shell: bash
+      run: echo "python-path=$(bash "$GITHUB_ACTION_PATH/packaging/ci/find-python.sh")" >>"$GITHUB_OUTPUT"
     - id: python
+      if: steps.found.outputs.python-path == ''
+      continue-on-error: true # it has no builds for Debian; install.sh then says what to install
       uses: actions/setup-python@v6
       with:
         python-version: "3.12"
         update-environment: false
     - shell: bash
       env:
-        STACKYARD_PYTHON: ${{ steps.python.outputs.python-path }}
+        STACKYARD_PYTHON: ${{ steps.found.outputs.python-path || steps.python.outputs.python-path }}
       run: bash "$GITHUB_ACTION_PATH/packaging/ci/install.sh"
     - id: deploy
       shell: bash

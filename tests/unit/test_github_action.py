@@ -1,6 +1,8 @@
 """What the Action makes of its inputs and of the client's output; `tests/e2e` runs the real client."""
 
 import shutil
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -63,3 +65,45 @@ def test_a_wrong_input_deploys_nothing(tmp_path: Path, inputs: dict[str, str], r
     done = job(tmp_path, "exit 0", **inputs)
     assert done.code == 2
     assert reason in done.summary
+
+
+def runner_with(directory: Path, **pythons: str) -> dict[str, str]:
+    """Return the variables of a runner that has only these Pythons.
+
+    Each is the real one, after the given statement has changed it.
+    """
+    programs = directory / "bin"
+    programs.mkdir()
+    for name in ("bash", "cat", "dirname"):
+        (programs / name).symlink_to(shutil.which(name) or name)
+    for name, change in pythons.items():
+        (programs / name).write_text(
+            '#!/bin/sh\n[ "$2" = -c ] || exit 1\n'
+            f'exec {sys.executable} -I -c "import sys; {change}; $3"\n'
+        )
+        (programs / name).chmod(0o755)
+    return {"PATH": str(programs)}
+
+
+OLD = "sys.version_info = (3, 10, 12)"
+WITHOUT_VENV = "sys.modules['ensurepip'] = None"
+
+
+@pytest.mark.parametrize("pythons", [{}, {"python3": OLD}, {"python3": WITHOUT_VENV}])
+def test_a_runner_without_a_usable_python_is_told_what_to_install(
+    tmp_path: Path, pythons: dict[str, str]
+) -> None:
+    copy = tmp_path / "action"
+    shutil.copytree(ROOT / "packaging/ci", copy / "packaging/ci")
+    variables = runner_with(tmp_path, **pythons)
+    done = run_action(copy, copy, {"token": "stk_a_b"}, variables=variables)
+    assert done.code == 2
+    assert "apt-get install -y python3-venv" in done.log
+
+
+def test_a_newer_python_beside_an_old_default_is_found(tmp_path: Path) -> None:
+    variables = runner_with(tmp_path, **{"python3": OLD, "python3.12": "pass"})
+    found = subprocess.check_output(
+        [ROOT / "packaging/ci/find-python.sh"], env=variables, text=True
+    )
+    assert found == f"{tmp_path}/bin/python3.12\n"
