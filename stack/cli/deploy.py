@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from stack.check.refusals import misnamed_images
 from stack.cli.anonymous_data import Renewal, renew_option
-from stack.cli.deployable import apply_rules, deployable, stack_of
+from stack.cli.deployable import apply_rules, deployable, stack_with_secrets
 from stack.cli.preflight import Preflight
 from stack.compose.path_choices import PathChoices
 from stack.compose.source import open_file
@@ -32,7 +32,6 @@ from stack.deploy.options import StackOptions, WaitOptions
 from stack.deploy.plan import Step
 from stack.deploy.plan_file import PlanFile, read_plan
 from stack.deploy.pull_policy import Pull
-from stack.deploy.secret_values import with_secret_values
 from stack.engine.client import EngineClient
 from stack.engine_api.extensions import routes_of
 from stack.engine_api.rollout_rules import LONGEST_ROLLOUT_S
@@ -195,7 +194,7 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
             wanted = deployable(loaded, connect, strict=project.strict)
         else:  # the rules take time to load, and a stack that does not change needs none
             loaded = load_project(project, stack)
-            wanted = with_secret_values(stack_of(loaded, connect, strict=False), loaded)
+            wanted = stack_with_secrets(loaded, connect, strict=False)
             report(wanted.notes, strict=False)
             judge = functools.cache(lambda: apply_rules(wanted, connect))
             if any(misnamed_images(loaded.root)):  # the comparison asks about images

@@ -14,6 +14,7 @@ from stack.check.refusals import Refusal, refusals, translated
 from stack.compose.loader import Loaded
 from stack.compose.path_choices import PathChoices
 from stack.console.project import report
+from stack.console.terminal import show_progress
 from stack.deploy.plan import in_order
 from stack.deploy.secret_values import with_secret_values
 from stack.engine.client import EngineClient
@@ -37,13 +38,20 @@ def deployable(loaded: Loaded, connect: Callable[[], EngineClient], *, strict: b
     Raises:
         ComposeError: settings would be refused, or with `strict` not applied. Each gets a line.
     """
-    wanted = with_secret_values(stack_of(loaded, connect, strict=strict), loaded)
+    wanted = stack_with_secrets(loaded, connect, strict=strict)
     if strict:
         report([*wanted.notes, *map(str, refusals(wanted))], strict=True)
     else:
         report(wanted.notes, strict=False)
         apply_rules(wanted, connect)
     return wanted
+
+
+def stack_with_secrets(
+    loaded: Loaded, connect: Callable[[], EngineClient], *, strict: bool
+) -> StackSpec:
+    """Translate a project, and run the commands that print the values of its secrets."""
+    return with_secret_values(stack_of(loaded, connect, strict=strict), loaded, show_progress)
 
 
 def stack_of(loaded: Loaded, connect: Callable[[], EngineClient], *, strict: bool) -> StackSpec:

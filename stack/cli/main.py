@@ -51,8 +51,10 @@ def run(arguments: list[str]) -> int:
 
     from stack.cli.root_command import cli
     from stack.console.terminal import use_ansi
+    from stack.deploy.hidden_values import hide_values
     from stack.errors import StackError
 
+    hide_values(())  # until a project is loaded
     use_ansi("auto")  # until --ansi is parsed
     try:
         code = cli.main(arguments, prog_name="stack", standalone_mode=False)

@@ -17,6 +17,7 @@ from stack.compose.tree import Notice
 from stack.console.command_context import print_warnings
 from stack.console.option_groups import option_group, repeated_option, text_option
 from stack.console.project_choice import chosen_source
+from stack.deploy.hidden_values import hide_values
 from stack.errors import ComposeError
 
 if TYPE_CHECKING:  # imported when used: not every command with these options loads a project
@@ -89,15 +90,20 @@ project_options = option_group(
 def load_project(project: ProjectOptions, stack: str, *, builds: bool = False) -> Loaded:
     """Load a project and print its warnings to standard error.
 
+    From then on, the command hides the project's secret values in what it prints.
+
     Raises:
         ComposeError: the project is invalid, or has warnings and --strict is set.
     """
     from stack.compose.loader import load
     from stack.compose.resolve import Options, resolve
+    from stack.deploy.known_secrets import project_secrets, variable_secrets
 
     source = project.source()
+    hide_values(variable_secrets(source.environment))  # an error in the files may quote one
     resolved = resolve(source, Options(stack, project.profiles, services=project.services))
     loaded = load(source, stack, builds=builds, resolved=resolved)
+    hide_values(project_secrets(loaded))
     unset = [one for one in loaded.notices if one.unset_variable]
     if unset and project.require_variables:
         lines = [f"{one.mark}: variable {one.unset_variable} is not set" for one in unset]

@@ -1,9 +1,14 @@
-"""Prints texts, and fits them to the terminal: its width, colours and no control characters."""
+"""Prints texts, and fits them to the terminal: its width, colours and no control characters.
+
+The secret values that `stack.deploy.hidden_values` knows are taken out here too.
+"""
 
 import os
 import sys
 from typing import Final, TextIO
 from unicodedata import combining, east_asian_width
+
+from stack.deploy.hidden_values import without_hidden
 
 _DEFAULT_COLUMNS: Final = 80
 _DEFAULT_LINES: Final = 24
@@ -73,6 +78,7 @@ def say(message: object = "", *, err: bool = False) -> None:
 
 def harmless(text: str, *, err: bool = False) -> str:
     """Escape a text's control characters, except line breaks, tabs and colours from `paint`."""
+    text = without_hidden(text)
     if text.isprintable():
         return text
     shown = text.translate(_LINE_ESCAPES)
@@ -84,6 +90,7 @@ def harmless(text: str, *, err: bool = False) -> str:
 
 def one_line(text: str) -> str:
     """Make a user's text, such as a name, fit one line, and escape its control characters."""
+    text = without_hidden(text)  # before the caller shortens it, which could leave half a secret
     return text if text.isprintable() else " ".join(text.split()).translate(_ESCAPES)
 
 

@@ -18,6 +18,7 @@ from docker.errors import APIError, DockerException
 
 from stack.compose.builds import Build
 from stack.compose.quantities import size_bytes
+from stack.deploy.hidden_values import without_hidden
 from stack.engine.endpoint import Endpoint
 from stack.engine.local_engine import LocalEngine
 from stack.engine.payloads import Json
@@ -122,7 +123,7 @@ def _follow(messages: Iterable[Json], *, is_quiet: bool) -> str:
             detail: Mapping[str, str] = message.get("errorDetail") or {}
             return detail.get("message") or message.get("error") or "the engine gives no reason"
         if not is_quiet:
-            sys.stderr.write(message.get("stream", ""))
+            sys.stderr.write(without_hidden(message.get("stream", "")))
     return ""
 
 

@@ -18,6 +18,7 @@ import msgspec
 
 from stack.compose.builds import Build
 from stack.deploy.dockerfile import dockerfile_path
+from stack.deploy.hidden_values import error_descriptor
 from stack.deploy.image_digests import Distribution, has_registry, image_of, with_digest
 from stack.deploy.step_images import step_specs, with_step_images
 from stack.engine.client import EngineClient
@@ -175,9 +176,9 @@ def _build_with_client(
     build: Build, engine: Endpoint, dockerfile: str, *, has_buildx: bool
 ) -> None:
     arguments = build_arguments(build, has_buildx=has_buildx, dockerfile=dockerfile)
-    errors = sys.stderr.fileno()
-    output = subprocess.DEVNULL if build.progress == "quiet" else errors
-    code = _docker(arguments, build, engine, output, errors).returncode
+    with error_descriptor() as errors:
+        output = subprocess.DEVNULL if build.progress == "quiet" else errors
+        code = _docker(arguments, build, engine, output, errors).returncode
     if code:
         is_plain = not (build.secrets or build.ssh or build.bases or build.additional_contexts)
         error = StackError(

@@ -66,11 +66,7 @@ def redacted(value: Any, name: str = "") -> Any:
         case str() if name == EXTENSION_LABEL or (name.startswith(_OURS) and "{" in value):
             return _redacted_document(value)
         case str():
-            return (
-                HIDDEN
-                if value and _is_secret_name(name[-_LONGEST_NAME:])
-                else _redacted_text(value)
-            )
+            return HIDDEN if value and is_secret_name(name) else _redacted_text(value)
         case list() | tuple():
             return _redacted_words(value) if _are_words(value) else [redacted(one) for one in value]
         case dict() if name == _OPTIONS:
@@ -115,6 +111,19 @@ def without_values(value: Any, name: str = "") -> Any:
             return HIDDEN
         case _:
             return redacted(value, name)
+
+
+def is_secret_name(name: str) -> bool:
+    """Whether the name of a variable, label or option reveals that its value is a secret."""
+    return _has_secret_ending(name[-_LONGEST_NAME:])
+
+
+def secrets_in(text: str) -> list[str]:
+    """Return the parts of a text that `redacted` would hide, such as the password in a URL."""
+    start = text[:_LONGEST]
+    patterns = (pattern for needed, pattern in _PATTERNS if needed in start)
+    matches = (match for pattern in patterns for match in pattern.finditer(start))
+    return [match[0].removeprefix(match[1]).strip("\"'") for match in matches]
 
 
 def _redacted_member(key: str, value: Any) -> Any:
@@ -165,7 +174,7 @@ def _redacted_words(words: Sequence[str]) -> list[str]:
 
 
 @functools.lru_cache(maxsize=_CACHED_NAMES)
-def _is_secret_name(name: str) -> bool:
+def _has_secret_ending(name: str) -> bool:
     return _SECRET_NAME.fullmatch(name) is not None
 
 

@@ -203,16 +203,20 @@ def test_the_github_action_builds_deploys_and_says_why_it_fails(
     def job(command: str, **inputs: str) -> Job:
         (desk.directory / "Dockerfile").write_text(f"FROM {SMALL}\nCMD {command}\n")
         inputs = {**given, "token": remote_token, **inputs}
-        return run_action(action, desk.directory, inputs, desk.cluster.lab.argv_in(RUNNER, "env"))
+        on_runner = desk.cluster.lab.argv_in(RUNNER, "env")
+        variables = {"DB_PASSWORD": "canary-of-the-job"}
+        return run_action(action, desk.directory, inputs, on_runner, variables=variables)
 
     import_small(desk.cluster.lab, RUNNER)
-    (desk.directory / "docker-compose.yml").write_text("services: {web: {build: ., init: true}}")
+    project = "services: {web: {build: ., init: true, environment: [DB_PASSWORD]}}"
+    (desk.directory / "docker-compose.yml").write_text(project)
     good = job("exec sleep 100000")
     assert good.code == 0, good.log
     assert "shop_web" in good.summary
-    bad = job("echo no such table; exit 1")
+    bad = job("echo no such table for $DB_PASSWORD; exit 1")
     assert bad.code == 3, bad.log
-    assert "no such table" in bad.summary
+    assert "no such table for ***" in bad.summary
+    assert "canary" not in bad.log
     other = job("true", stack="blog")
     assert other.code == 1
     assert "may only deploy shop" in other.log.splitlines()[-1]

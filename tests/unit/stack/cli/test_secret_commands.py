@@ -43,6 +43,33 @@ def test_a_later_file_replaces_the_command_which_sees_the_project(cli: Cli) -> N
     assert is_sent(cli, b"one\ntwo")
 
 
+@pytest.mark.parametrize(
+    ("command", "code"), [("diff", 10), ("deploy --dry-run", 10), ("up -d", 0)]
+)
+def test_a_command_is_named_before_it_runs(cli: Cli, command: str, code: int) -> None:
+    write("x-command: echo hush")
+    Path("docker-compose.yml").rename("included.yml")
+    Path("docker-compose.yml").write_text("include: [included.yml]")
+    cli(*command.split(), code=code)
+    assert f"Running echo for secrets.key ({Path.cwd()}/included.yml:5)\n" in cli.err
+
+
+def test_a_command_gets_no_credentials_of_the_client(
+    cli: Cli, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    token = f"stk_{'a' * 25}_{'b' * 25}"
+    given = {"STACK_TOKEN": token, "OTHER_CLUSTER": token, "STACK_UNLOCK_KEY": "k", "VAULT": "v"}
+    for name, value in given.items():
+        monkeypatch.setenv(name, value)
+    write("x-command: [sh, -c, 'echo $$STACK_TOKEN$$OTHER_CLUSTER$$STACK_UNLOCK_KEY$$VAULT']")
+    cli(*DEPLOY)
+    assert is_sent(cli, b"v")
+    write("x-command: [touch, ran, '${STACK_TOKEN}']")
+    cli("diff", code=2)
+    assert "secrets.key.x-command: may not get a deploy token" in cli.err
+    assert not Path("ran").exists()
+
+
 @pytest.mark.parametrize("command", ["check", "config", "config --hash *", "pull", "up -d other"])
 def test_commands_that_need_no_value_run_nothing(cli: Cli, command: str) -> None:
     write("x-command: touch ran")

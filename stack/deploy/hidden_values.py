@@ -1,0 +1,66 @@
+"""Keeps the secret values of the running command out of all that it prints.
+
+`stack.deploy.known_secrets` chooses the values. `stack.console.terminal` passes each line through
+`without_hidden`, and builds do so with the output of the builder.
+"""
+
+import json
+import os
+import sys
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from typing import Final
+
+_PLACEHOLDER: Final = "***"
+
+_LAST_OUTPUT_S: Final = 5.0
+"""How long to wait for the end of a program's output, as a child of it may keep the pipe open."""
+
+_hidden: list[str] = []  # the longest comes first, as it may contain others
+
+
+def hide_values(values: Iterable[str]) -> None:
+    """Hide these values, and no others, in all further output."""
+    forms = {form for value in values for form in _printed_forms(value)}
+    _hidden[:] = sorted(forms, key=lambda form: (-len(form), form))
+
+
+def without_hidden(text: str) -> str:
+    """Return a text with a placeholder for each hidden value."""
+    for value in _hidden:
+        text = text.replace(value, _PLACEHOLDER)
+    return text
+
+
+@contextmanager
+def error_descriptor() -> Iterator[int]:
+    """Yield a descriptor through which another program prints to standard error.
+
+    A terminal is handed over as it is, so that the program can draw its progress there.
+    """
+    if not _hidden or sys.stderr.isatty():
+        yield sys.stderr.fileno()
+        return
+    from threading import Thread  # every command imports this module, and few need a thread
+
+    reading, writing = os.pipe()
+    copier = Thread(target=_copy_lines, args=(reading,), daemon=True)
+    copier.start()
+    try:
+        yield writing
+    finally:
+        os.close(writing)
+        copier.join(_LAST_OUTPUT_S)
+
+
+def _printed_forms(value: str) -> tuple[str, ...]:
+    """Return a value as it stands in plain text, in a line with single spaces, and in quotes."""
+    in_json = json.dumps(value, ensure_ascii=False)[1:-1]
+    return value, " ".join(value.split()), in_json, repr(value)[1:-1]
+
+
+def _copy_lines(descriptor: int) -> None:
+    with open(descriptor, encoding="utf-8", errors="replace", newline="\n") as lines:
+        for line in lines:
+            sys.stderr.write(without_hidden(line))
+            sys.stderr.flush()

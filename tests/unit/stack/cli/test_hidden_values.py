@@ -1,0 +1,136 @@
+"""A deployment prints no value that the client knows to be secret."""
+
+import json
+import os
+from pathlib import Path
+
+import pytest
+
+from stack.console.output.deploy_output import LiveView
+from stack.deploy.events import ServiceEvent
+from stack.deploy.hidden_values import hide_values
+from tests.unit.stack.cli.command_line import DEPLOY, Cli
+
+PROJECT = r"""
+services:
+  web:
+    image: i
+    tty: true
+    deploy: {restart_policy: {condition: none}}
+    command: ["serve", "${SMTP_PASSWORD}"]
+    env_file: web.env
+    environment:
+      DATABASE_URL: postgres://app:canary-of-url@db/shop
+      SECRET_KEY: 'canary "of\  key'
+      POSTGRES_PASSWORD: password
+      ADMIN_PASSWORD: shop_web
+      DB_PASSWORD_FILE: /run/secrets/db
+      EDITION: release-2026
+    secrets: [db, pem, account, vault]
+secrets:
+  db: {environment: FROM_CI}
+  pem: {file: key.pem}
+  account: {file: account.json}
+  vault: {x-command: cat vault}
+"""
+FILES = {
+    "docker-compose.yml": PROJECT,
+    ".env": "SMTP_PASSWORD=canary-of-variable\nFROM_CI=canary-of-secret\n",
+    "web.env": "API_TOKEN=canary-of-env-file\n",
+    "key.pem": "canary-of-first-line\r\ncanary-of-second-line==\r\n",
+    "account.json": '{\n  "name": "shop_web",\n  "private_key": "canary-of-member",\n}',
+    "vault": "canary-of-command\n",
+}
+SECRETS = (
+    "canary-of-variable",
+    "canary-of-url",
+    'canary "of\\  key',
+    "canary-of-secret",
+    "canary-of-env-file",
+    "canary-of-first-line",
+    "canary-of-second-line==",
+    "canary-of-member",
+    "canary-of-command",
+)
+PUBLIC = "wrong password for shop_web release-2026 in /run/secrets/db"
+
+
+@pytest.fixture
+def capsys(capfd: pytest.CaptureFixture[str]) -> pytest.CaptureFixture[str]:
+    """Give `cli` the output of other programs too."""
+    return capfd
+
+
+@pytest.fixture
+def failing(cli: Cli) -> Cli:
+    """The project above, whose container prints all its secrets and fails."""
+    for name, text in FILES.items():
+        Path(name).write_text(text)
+    cli.engine.log = "".join(f"a=b {line}\n" for line in (*SECRETS, PUBLIC)).encode()
+    cli.engine.outcome = lambda _: {
+        "State": "failed",
+        "Err": f"cannot use {' or '.join(SECRETS)}",
+        "ContainerStatus": {"ContainerID": "c1", "ExitCode": 1},
+    }
+    return cli
+
+
+def test_the_log_and_the_reason_of_a_failed_task_have_no_secrets(failing: Cli) -> None:
+    failing(*DEPLOY, code=1)
+    assert "canary" not in failing.out + failing.err
+    assert failing.err.count("| ***\n") == len(SECRETS)
+    assert PUBLIC in failing.err
+
+
+def test_events_have_no_secrets_and_stay_json(failing: Cli) -> None:
+    failing(*DEPLOY, "--output", "json", code=1)
+    assert "canary" not in failing.out + failing.err
+    events = {one["event"]: one for one in map(json.loads, failing.out.splitlines())}
+    assert events["service"]["name"] == "shop_web"
+    assert events["failure"]["log"] == ["***"] * len(SECRETS) + [PUBLIC]
+
+
+def test_an_error_in_the_files_quotes_no_secret(failing: Cli) -> None:
+    Path("docker-compose.yml").write_text("services: {web: {image: i, restart: $SMTP_PASSWORD}}")
+    failing(*DEPLOY, code=2)
+    assert "***" in failing.err
+    assert "canary" not in failing.err
+
+
+def test_config_prints_the_values_that_it_is_asked_for(failing: Cli) -> None:
+    assert "canary-of-variable" in failing("config")
+
+
+def test_a_shortened_line_has_no_half_of_a_secret(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("COLUMNS", "70")
+    secret = "canary-" * 20
+    event = ServiceEvent(name="web", phase="failed", running=0, wanted=1, reason=secret)
+    hide_values([secret])
+    try:
+        LiveView().show(event)
+    finally:
+        hide_values(())
+    assert capsys.readouterr().out.endswith(": ***\n")
+
+
+def test_the_output_of_a_build_has_no_secrets(
+    cli: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    docker = tmp_path / "docker"
+    docker.write_text('#!/bin/sh\n[ "$2" = build ] || exit 0\necho "$@"\ncat npmrc >&2\nexit 1\n')
+    docker.chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    Path("npmrc").write_text("canary-of-file\n")
+    build = {
+        "dockerfile_inline": "FROM scratch",
+        "args": {"NPM_TOKEN": "canary-of-argument"},
+        "secrets": ["npmrc"],
+    }
+    project = {"services": {"web": {"build": build}}, "secrets": {"npmrc": {"file": "npmrc"}}}
+    Path("docker-compose.yml").write_text(json.dumps(project))
+    monkeypatch.setenv("STACK_BUILD_HOST", cli.host)
+    cli("build", "--no-push", code=1)
+    assert "--build-arg=NPM_TOKEN=*** " in cli.err
+    assert "\n***\nerror: " in cli.err
