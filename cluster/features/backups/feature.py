@@ -14,13 +14,14 @@ from cluster.features.backups.findings import (
 )
 from cluster.features.backups.leader.control import BackupControl
 from cluster.features.backups.leader.offsite import OffsiteBackups
+from cluster.features.backups.leader.other_volume import OtherVolumeRestores
 from cluster.features.backups.leader.relay import SCRATCH
 from cluster.features.backups.leader.turns import Turns
 from cluster.features.backups.node.fences import ASK_TIMEOUT_S
 from cluster.features.backups.node.hooks import BackupHooks
 from cluster.features.backups.node.restore_tests import RestoreTests
 from cluster.features.backups.node.steps import BackupSteps
-from cluster.features.backups.routes import offsite, on_nodes
+from cluster.features.backups.routes import offsite, on_nodes, other_volume
 from cluster.features.backups.rules.groups import check_backups, with_backups
 from cluster.features.backups.rules.lost_volumes import offer_for
 from cluster.features.backups.rules.offsite import after_restore
@@ -47,6 +48,9 @@ def _on_manager(manager: ManagerContext) -> None:
     control = manager.add(BackupControl(store, requests, volumes, clock, manager.new_id))
     saver = OffsiteBackups(
         store, requests, volumes, control.runs, images, manager.directories, clock
+    )
+    manager.add(
+        OtherVolumeRestores(store, requests, volumes, control.runs, control.restores, saver)
     )
     shutil.rmtree(manager.directories.tasks / SCRATCH, ignore_errors=True)  # of a killed stackd
     manager.duties.append(manager.add(saver).run)
@@ -80,7 +84,7 @@ def _findings(turns: Turns, state: ClusterState, now: Timestamp) -> Iterator[Fin
 
 BACKUPS: Final = Feature(
     name="backups",
-    routes=(*on_nodes.ROUTES, *offsite.ROUTES),
+    routes=(*on_nodes.ROUTES, *offsite.ROUTES, *other_volume.ROUTES),
     admission=Admission(lambda tx, spec, _: check_backups(tx, spec)),
     findings=lambda state, _: (*volume_findings(state), *restored_findings(state)),
     metrics=convert.add_backups,

@@ -56,11 +56,18 @@ FORMER_OPTIONS = {"token_normalize_func": lambda name: {"generation": "snapshot"
 def ask_destination(
     client: EngineClient, method: str, path: str, query: Json | None = None, body: object = None
 ) -> Any:
+    """Send a request to the routes of off-site backups, as `slow_request` does."""
+    return slow_request(client, method, _PATH + path, query, body)
+
+
+def slow_request(
+    client: EngineClient, method: str, path: str, query: Json | None = None, body: object = None
+) -> Any:
     """Send a request for which the server waits for the destination, which may be slow."""
     usual_s = client.timeout_s
     client.timeout_s = _SLOW_S
     try:
-        return client.request(method, _PATH + path, query, body)
+        return client.request(method, path, query, body)
     finally:
         client.timeout_s = usual_s
 

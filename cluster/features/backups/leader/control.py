@@ -44,7 +44,7 @@ class BackupControl:
         self._volumes = volumes
         self.runs = BackupRuns(store, requests, clock, new_id)
         self._tests = RestoreTests(store, requests, self.runs, clock, new_id)
-        self._restores = BackupRestores(store, requests, volumes.transfers, self.runs)
+        self.restores = BackupRestores(store, requests, volumes.transfers, self.runs)
         self.recovery = VolumeRecovery(store, requests, volumes.transfers, clock)
         volumes.loops += partial(self.recovery.run, self._fail_over), self._tests.run, self.runs.run
         volumes.listings.append(_listing)
@@ -76,7 +76,7 @@ class BackupControl:
         """Begin to restore a backup on `node` as planned; without an ID only of a lost volume."""
         state = self._store.view()
         if backup_id and node_with_data(state, name):
-            work = partial(self._restores.restore, name, backup_id, node)
+            work = partial(self.restores.restore, name, backup_id, node)
         else:
             work = partial(self.recovery.recover, name, node, backup_id=backup_id)
         return self._volumes.start(lost_with(state, name), work)

@@ -62,12 +62,12 @@ from stack.engine_api.anonymous_volumes import is_anonymous
 LOOK_S: Final = 2.0
 CHECK_TIMEOUT_S: Final = 30.0
 PRUNE_EVERY_S: Final = 24 * 3600.0
+SNAPSHOT_ID_CHARACTERS: Final = 8  # as restic shows them
 
 _BACKUP: Final = "cluster.backup"  # the file with the cluster's state in a snapshot
 _FORMAT: Final = 2  # the first stored format with a destination
 _KEY_BYTES: Final = 32  # of the key from which the passwords for nodes are derived
 _POLL_S: Final = 0.2  # while one job waits for another
-_SNAPSHOT_ID_CHARACTERS: Final = 8  # as restic shows them
 _ERROR_CHARACTERS: Final = 600  # the cluster object stores an error for each volume
 _REASONS_CHARACTERS: Final = 300  # of why each node is unfit, so that an error has room for them
 _MOST_NAMED: Final = 3  # nodes in an error, which has a command for each
@@ -85,7 +85,7 @@ async def fetch_cluster(
     try:
         report("listing the snapshots")
         chosen = rules.choose({CLUSTER: await restic.snapshots()}, snapshot)[CLUSTER]
-        report(f"fetching snapshot {chosen.id[:_SNAPSHOT_ID_CHARACTERS]}")
+        report(f"fetching snapshot {chosen.id[:SNAPSHOT_ID_CHARACTERS]}")
         backup = await restic.read(chosen.id, _BACKUP)
         state = await asyncio.to_thread(decrypt_backup, backup, source.password)
         state_dir.images.mkdir(mode=0o700, exist_ok=True)
@@ -284,6 +284,29 @@ class OffsiteBackups:
         """Begin to restore snapshots on a node, and return the ID of the job."""
         return self._volumes.start(tuple(chosen), partial(self._fetch, chosen, node))
 
+    async def stage(
+        self,
+        chosen: Mapping[str, OffsiteSnapshot],
+        name: str,
+        node: Node,
+        report: Report,
+        into: TransferStep,
+    ) -> None:
+        """Fetch the chosen snapshot of a volume into the staging directory that a step has made."""
+        state = self._store.view()
+        setting = rules.the_offsite(state)
+        short_id = chosen[name].id[:SNAPSHOT_ID_CHARACTERS]
+        report(f"fetching snapshot {short_id} of {name} to {node.shown_name}")
+        await self._admit_nodes(replace(setting, saved={}), name)
+        fetch = steps.FetchOffsite(
+            volume=into.volume,
+            transfer_id=into.transfer_id,
+            repository=setting.for_node(name),
+            snapshot=chosen[name],
+            service=restoring_service(state, into.volume),
+        )
+        await self._carry_out(node, fetch)
+
     # -- saving ------------------------------------------------------------------------------
 
     async def _save_cluster(self, *, is_ordered: bool) -> None:
@@ -423,17 +446,7 @@ class OffsiteBackups:
 
         async def fill(into: TransferStep) -> None:
             name = into.volume
-            short_id = chosen[name].id[:_SNAPSHOT_ID_CHARACTERS]
-            report(f"fetching snapshot {short_id} of {name} to {node.shown_name}")
-            await self._admit_nodes(replace(setting, saved={}), name)
-            fetch = steps.FetchOffsite(
-                volume=name,
-                transfer_id=into.transfer_id,
-                repository=setting.for_node(name),
-                snapshot=chosen[name],
-                service=restoring_service(state, name),
-            )
-            await self._carry_out(node, fetch)
+            await self.stage(chosen, name, node, report, into)
             if is_awaited and tuple(chosen) not in rules.awaited(self._store.view()):
                 raise FailedPrecondition(f"volume {name} was replaced meanwhile")
 

@@ -135,7 +135,7 @@ class RestoreTests:
 
     async def _test(self, group: Group, sets: list[BackupSet], report: Report) -> RestoreTest:
         """Verify the checksums, start the services if those are right, and store the result."""
-        self._runs.under_test.extend(sets)
+        self._runs.being_read.extend(sets)
         try:
             async with self._runs.turns.reads.turn(group.names, report):
                 damage = await self._verify(sets, report)
@@ -144,7 +144,7 @@ class RestoreTests:
             await self._store.update(partial(note_restore_test, backups=sets[0].backups, test=test))
         finally:
             for backups in sets:
-                self._runs.under_test.remove(backups)
+                self._runs.being_read.remove(backups)
         return test
 
     async def _verify(self, sets: list[BackupSet], report: Report) -> RestoreTest | None:

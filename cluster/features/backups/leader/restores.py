@@ -69,29 +69,41 @@ class BackupRestores:
         Raises:
             ClusterError: the volumes are as they were, or the service has failed to read a dump.
         """
+        async with self._runs.suspended(lost_with(self._store.view(), name), report):
+            chosen, home, _ = plan_restore(self._store.view(), name, backup_id, node)
+            services = {service.spec.name for service in self._store.view().services}
+            await self._replace(chosen, home, report, services)
+            for volume in chosen.dumps:
+                await self.until_read(volume, home, report)
+        report(f"restored to {time_text(chosen.taken_at)} on {home.shown_name}")
+
+    async def _replace(
+        self, chosen: groups.BackupSet, home: Node, report: Report, services: Set[str]
+    ) -> None:
+        """Replace the data on `home` by backups; `services` are those that will start with it."""
 
         def check(tx: Transaction) -> None:
             homes = homes_of(tx.state)
             for volume in chosen.names:
                 if volume not in homes or homes[volume].node_id != home.id:
-                    raise Unavailable(f"volume {name} was moved meanwhile", RUN_AGAIN)
+                    raise Unavailable(f"volume {volume} was moved meanwhile", RUN_AGAIN)
 
         def record_origin(tx: Transaction) -> None:
             for backup in chosen.backups:
                 restored = replace(homes_of(tx.state)[backup.volume], origin=backup)
                 set_home(tx, backup.volume, restored)
 
-        async with self._runs.suspended(lost_with(self._store.view(), name), report):
-            chosen, home, _ = plan_restore(self._store.view(), name, backup_id, node)
-            labels = {backup.volume: backup.labels for backup in chosen.backups}
-            fill = partial(self._fill, chosen, home, report)
-            await self._transfers.replace(labels, home, fill, report, check, settled=record_origin)
-            for volume in chosen.dumps:
-                await self._until_read(volume, home, report)
-        report(f"restored to {time_text(chosen.taken_at)} on {home.shown_name}")
+        labels = {backup.volume: backup.labels for backup in chosen.backups}
+        fill = partial(self._fill, chosen, home, report, services)
+        await self._transfers.replace(labels, home, fill, report, check, settled=record_origin)
 
     async def _fill(
-        self, chosen: groups.BackupSet, home: Node, report: Report, into: TransferStep
+        self,
+        chosen: groups.BackupSet,
+        home: Node,
+        report: Report,
+        services: Set[str],
+        into: TransferStep,
     ) -> None:
         """Stage the backup of one volume on its `home` node, and have it checked there."""
         volume = into.volume
@@ -99,6 +111,8 @@ class BackupRestores:
         backup = chosen.backups[chosen.names.index(volume)]
         report(f"copying and checking the backup of {volume} from {chosen.node.shown_name}")
         service = groups.restoring_service(self._store.view(), volume)
+        if service not in services:  # a rollback removes it, so another service must read a dump
+            service = ""
         kind: type[steps.RestoreBackup | steps.CheckRestored]
         if chosen.node.id == home.id:
             kind = steps.RestoreBackup
@@ -110,7 +124,7 @@ class BackupRestores:
         step = kind(volume=volume, transfer_id=transfer_id, record=backup, service=service)
         await self._requests.carry_out(home, step, timeout_s=TRANSFER_TIMEOUT_S)
 
-    async def _until_read(self, name: str, home: Node, report: Report) -> None:
+    async def until_read(self, name: str, home: Node, report: Report) -> None:
         """Wait until a task has read the restored dump, which it shows by running."""
         report(f"waiting until the service has read the dump of {name}")
         users = users_of(self._store.view(), home, [name])

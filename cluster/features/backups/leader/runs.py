@@ -105,7 +105,7 @@ class BackupRuns:
         self._last: dict[tuple[str, ...], plans.LastRun] = {}  # by group
         self._mirrored: dict[str, NodeId] = {}  # where volumes have a lasting mirror
         self._rate_used_until_s = 0.0  # when the bytes sent so far are within the rate limit
-        self.under_test: list[BackupSet] = []  # a restore test reads them, so they stay
+        self.being_read: list[BackupSet] = []  # by a restore or its test, so they stay
 
     async def run(self) -> None:
         """Begin the backup runs that are due, until cancelled."""
@@ -316,7 +316,7 @@ class BackupRuns:
             if len(kept) >= group.backups:
                 errors.clear()  # spare nodes have stood in for those that failed
             for node, backup in retention.surplus(self._store.view(), group, kept):
-                if backup.taken_at < frozen.taken_at and not self._is_under_test(node, backup):
+                if backup.taken_at < frozen.taken_at and not self._is_being_read(node, backup):
                     await self._drop(node, backup)
             await self._free_full_disks(group, report)
         except ClusterError as error:
@@ -368,7 +368,7 @@ class BackupRuns:
         """Remove backups from a full disk, and record that in the audit log."""
         there = node.shown_name
         for backup in backups:
-            if self._is_under_test(node, backup):
+            if self._is_being_read(node, backup):
                 continue
             name = backup.volume
             await self._store.update(partial(_record_full_disk, name, node))
@@ -376,9 +376,9 @@ class BackupRuns:
             log.warning("oldest backup removed from a full disk", volume=name, node=there)
             report(f"warning: removed the oldest backup of {name} on {there}, as its disk is full")
 
-    def _is_under_test(self, node: Node, backup: VolumeBackup) -> bool:
-        on_node = (tested for tested in self.under_test if tested.node.id == node.id)
-        in_use = {(read.volume, read.id) for tested in on_node for read in tested.backups}
+    def _is_being_read(self, node: Node, backup: VolumeBackup) -> bool:
+        on_node = (kept for kept in self.being_read if kept.node.id == node.id)
+        in_use = {(read.volume, read.id) for kept in on_node for read in kept.backups}
         return (backup.volume, backup.id) in in_use
 
     async def _deliver(self, group: Group, frozen: Frozen, node: Node) -> list[VolumeBackup]:

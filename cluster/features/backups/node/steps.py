@@ -273,9 +273,10 @@ class BackupSteps:
     async def _check_restored(self, step: steps.CheckRestored) -> None:
         staged = await self._volumes.staged(step)
         if (await in_thread(list_files, staged, {})).digest != step.record.digest:
+            name = step.record.volume
             raise FailedPrecondition(
-                f"the backup of volume {step.volume} is damaged, and nothing was changed: choose"
-                f" another one in `stack backup ls {step.volume}`"
+                f"the backup of volume {name} is damaged, and nothing was changed: choose another"
+                f" one in `stack backup ls {name}`"
             )
         if step.record.is_dump:
             await in_thread(stage_dump, staged, step.service)

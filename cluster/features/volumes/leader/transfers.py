@@ -25,6 +25,7 @@ from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, NotLeade
 from cluster.features.volumes import rules, steps
 from cluster.features.volumes.first_fills import begin_first_fill
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S, Write, pass_on, pipe, relay
+from cluster.features.volumes.paused_updates import end_paused_updates
 from cluster.locality.homes import (
     begin_transfer,
     check_free,
@@ -259,6 +260,7 @@ class VolumeTransfers:
                 def end(tx: Transaction) -> None:
                     settle(tx)
                     make_home(tx, names, hold_id, node)
+                    end_paused_updates(tx, names)
                     settled(tx)
 
                 await self._store.update(end)

@@ -388,7 +388,7 @@ async def test_a_restore_ends_as_the_reading_of_its_dump_does(lab: Lab, error: s
     home = lab.store.view().node(NodeId("a"))
     task = make_task("t", lab.group.members["data"].service, node="a", state=TaskState.STARTING)
     lab.store.put(task)
-    waiting = asyncio.ensure_future(restores._until_read("data", home, lab.said.append))
+    waiting = asyncio.ensure_future(restores.until_read("data", home, lab.said.append))
     await asyncio.sleep(0)
     assert not waiting.done()
     status = TaskStatus(state=TaskState.FAILED if error else TaskState.RUNNING, error=error)

@@ -277,7 +277,7 @@ async def test_a_hanging_restore_test_stops_only_its_owner_and_fails_at_its_time
     leading = start(tests.run())
     await until(lambda: homes_of(lab.store.view())[SHOP].restore_test)
     await tests.verify(SHOP, lab.said.append)
-    assert [one.names for one in lab.runs.under_test] == [(first,)]
+    assert [one.names for one in lab.runs.being_read] == [(first,)]
     found = restore_test_findings(lab.store.view(), in_two_days(), lab.runs.turns.test_delay)
     assert next(found).remedy.startswith("it still runs")
     assert next(found).remedy.startswith(f"{second} waits for {first}, as deploy token ci")
