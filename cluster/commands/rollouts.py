@@ -222,6 +222,7 @@ def _roll_back(
         steady_since=Timestamp(0),
         surplus_services=(),
         surplus_networks=(),
+        is_unreported=True,
     )
     if not rollout.former:
         _store_rollout(tx, name, back)

@@ -46,6 +46,7 @@ from cluster.commands.stack_revisions import (
     stack_object,
 )
 from cluster.commands.storage_warnings import change_warnings
+from cluster.commands.unreported_rollbacks import acknowledge_rollbacks
 from cluster.errors import ClusterError, FailedPrecondition, InvalidArgument, NotFound
 from cluster.model.ids import ConfigId, NetworkId, NewId, SecretId, ServiceId
 from cluster.model.meta import Meta
@@ -60,7 +61,7 @@ from cluster.orchestrator.rollout_outcome import has_failed
 from cluster.store.encryption import encryption_warnings
 from cluster.store.state import ClusterState, port_key
 from cluster.store.transaction import Transaction
-from stack.engine_api.rollout_rules import AFTER_FAILURE, AS_ROLLED_BACK, ROLLBACK_TO
+from stack.engine_api.rollout_rules import AFTER_FAILURE, AS_ROLLED_BACK, PRUNED, ROLLBACK_TO
 
 
 class WantedService(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -222,8 +223,7 @@ def deploy_stack(
     watched = _rollout(tx, name, wanted, former, made, surplus) if is_change else None
     if is_change:
         tx.update(replace(stack_object(tx, name, new_id), rollout=watched))
-    if wanted.ends_lease:
-        release_lease(tx, name, wanted.lease)
+    _end_request(tx, name, wanted)
     return Deployed(
         service_ids=tuple(ids),
         revision=number,
@@ -231,6 +231,14 @@ def deploy_stack(
         is_watched=watched is not None,
         warnings=tuple(dict.fromkeys(warnings)),
     )
+
+
+def _end_request(tx: Transaction, name: str, wanted: Deployment) -> None:
+    """End the warnings about earlier rollbacks, and release the lease if that is wanted."""
+    if wanted.message != PRUNED:  # that request only ends a deployment which has succeeded
+        acknowledge_rollbacks(tx, name)
+    if wanted.ends_lease:
+        release_lease(tx, name, wanted.lease)
 
 
 def _had_failed_before(tx: Transaction, name: str, revision: int, new_id: NewId) -> bool:
@@ -407,6 +415,7 @@ def roll_back_stack(
     check_lease(tx, name, lease)
     stack = stack_object(tx, name, new_id)
     tx.update(replace(stack, rollout=None))  # the user decides now, not the leader
+    acknowledge_rollbacks(tx, name)
     number = find_revision(tx.state, name, number).number
     if was_removed(tx.state, name):
         restore_archive(tx, name)

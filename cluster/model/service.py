@@ -271,6 +271,9 @@ class UpdateStatus(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     The API shows the first four members. A new leader needs the others to continue: when the update
     or rollback began, how many slots were outdated then, and which failures were tolerated.
+
+    `unreported_error` is that of the task that has caused an automatic rollback. It is kept until a
+    command has reported the rollback, or the service or its stack is deployed again.
     """
 
     state: UpdateState
@@ -280,14 +283,21 @@ class UpdateStatus(ObjectStruct, frozen=True, kw_only=True, gc=False):
     since: Timestamp = Timestamp(0)
     outdated_slots: int = 0  # 0 until they have been counted
     failed_slots: tuple[FailedSlot, ...] = ()
+    unreported_error: str = ""
+
+    @property
+    def has_failed_unreported(self) -> bool:
+        """Whether an automatic rollback has completed, and no command has reported that."""
+        return bool(self.unreported_error) and self.state == "rollback_completed"
 
 
 class Service(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="service", tag_field="kind"):
     """A service in the cluster.
 
     Writers: `spec`, `previous_spec`, `spec_version` the API's commands, and the rolling update
-    when it rolls back; `update_status` the rolling update, and the command that begins a
-    rollback; `job_iteration` and `job_began_at` the commands; the credentials the writer of the
+    when it rolls back; `update_status` the rolling update, and the commands that begin or
+    acknowledge a rollback;
+    `job_iteration` and `job_began_at` the commands; the credentials the writer of the
     spec they belong to; `endpoint` the commands for ports, the allocator for addresses; `timetable`
     the commands and the reconciler of schedules, which also counts the iterations of such a
     service; `follows_storage` and `shares_paths` the transaction that stores a spec;

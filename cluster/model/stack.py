@@ -48,7 +48,8 @@ class Rollout(ObjectStruct, frozen=True, kw_only=True, gc=False):
     objects of the deployment are removed. `began_at` is when the present state began,
     `steady_since` when all services had started (0 if not), or when it succeeded. `failure`,
     `reason` and `task_id` describe a failure. The `surplus_` objects are no longer in the stack's
-    files, and are removed after success.
+    files, and are removed after success. `is_unreported` is set from a failure until a command has
+    reported it, or the stack is deployed again.
     """
 
     revision: int
@@ -67,6 +68,12 @@ class Rollout(ObjectStruct, frozen=True, kw_only=True, gc=False):
     made_configs: tuple[ConfigId, ...] = ()
     surplus_services: tuple[ServiceId, ...] = ()
     surplus_networks: tuple[NetworkId, ...] = ()
+    is_unreported: bool = False
+
+    @property
+    def has_failed_unreported(self) -> bool:
+        """Whether its rollback has ended, and no command has reported that."""
+        return self.is_unreported and not self.is_pending
 
     @property
     def is_pruning(self) -> bool:

@@ -101,6 +101,7 @@ class RollingUpdate:
                 since=self._now,
                 message=f"{'rollback' if rolls_back else 'update'} in progress",
                 outdated_slots=outdated_slots,
+                unreported_error=status.unreported_error if status is not None else "",
             )
         # more are found when nodes register again after a change of leaders
         return replace(status, outdated_slots=max(status.outdated_slots, outdated_slots))

@@ -188,6 +188,7 @@ def _paused_or_rolled_back(
         since=now,
         outdated_slots=0,
         failed_slots=(),
+        unreported_error=failed_task.status.error or "a task has ended",
     )
     return replace(
         service,

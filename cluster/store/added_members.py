@@ -79,6 +79,7 @@ PASSED_OVER: Final = frozenset(
         "PortExtensions.allow",
         "PortExtensions.allow_at",
         "RemovedNode.hostname",  # without it, the tasks of that node show its ID
+        "Rollout.is_unreported",  # without it, the doctor does not warn of the rollback
         "Service.anonymous_targets",
         "Service.follows_storage",  # without it, a service is placed as that manager would
         "Service.nodes_with_paths",  # the same
@@ -90,6 +91,7 @@ PASSED_OVER: Final = frozenset(
         "TaskStatus.head_start_ns",
         "TaskStatus.is_unconfirmed",
         "TaskStatus.warnings",
+        "UpdateStatus.unreported_error",  # without it, the doctor does not warn of the rollback
         "VolumeHome.content",
         "VolumeHome.doubt",
     }

@@ -258,18 +258,24 @@ class Deployment:
         record_paths(self._client, self._described)
         for warning in found.observed.other_volumes:
             self._notify(WarningEvent(message=warning))
-        if "rollback_completed" in map(update_state, found.observed.services.values()):
-            self._accept_rollback(lease_token)  # the files ask for the rolled-back state
+        was_undone = "rollback_completed" in map(update_state, found.observed.services.values())
+        self._accept_rollback(lease_token, may_save=was_undone)  # the files ask for this state
         if self._waiting is None:
             return
         revision = pending_rollout(self._client, self._wanted.name)
         self._wait(applied, self._list_ended(), revision=revision, is_new=False)
 
-    def _accept_rollback(self, lease_token: str) -> None:
-        """Record the rolled-back state as a revision, so that `stack wait` stops reporting it."""
+    def _accept_rollback(self, lease_token: str, *, may_save: bool) -> None:
+        """Tell the managers that the user knows of a rollback, so that the doctor does not warn.
+
+        With `may_save`, a state that differs from the newest revision becomes a revision in any
+        case, so that `stack wait` stops reporting the rollback of a service.
+        """
         name = self._wanted.name
         with contextlib.suppress(StackError):  # no revisions, or another deployment
-            if self._client.stack(name).get("HasDrifted"):
+            state = self._client.stack(name)
+            is_unreported = state.get("HasUnreportedRollback") and state["Services"]
+            if is_unreported or (may_save and state.get("HasDrifted")):
                 about = {"Author": author(), "Message": AS_ROLLED_BACK}
                 self._client.deploy_stack(name, {"Lease": lease_token, **about})
 
@@ -293,8 +299,9 @@ class Deployment:
             self._add_all_refusals(found, error)
             self._add_removal_advice(found.observed, error)
             knows_message = lease.can_hand_over  # earlier leaders would roll back to the failure
-            if isinstance(error, RolledBack) and knows_message and not self._options.stack.atomic:
-                self._accept_rollback(lease.token)
+            if isinstance(error, NotConverged) and knows_message:
+                was_undone = isinstance(error, RolledBack) and not self._options.stack.atomic
+                self._accept_rollback(lease.token, may_save=was_undone)
             raise
         return found
 

@@ -7,6 +7,7 @@ from cluster.api.convert.objects import rfc3339
 from cluster.api.convert.services import service_spec_json
 from cluster.commands.leases import held_lease
 from cluster.commands.stack_revisions import has_drifted, services_of_stack
+from cluster.commands.unreported_rollbacks import has_unreported_rollback
 from cluster.model.service import ServiceSpec
 from cluster.model.stack import Rollout, StackRevision
 from cluster.model.units import Timestamp, after
@@ -20,8 +21,8 @@ def stack_json(
 ) -> dict[str, Any]:
     """Return a stack: its present revision, the names of its services, and its lease.
 
-    `HasDrifted` is set if its services differ from the revision. `Rollout` is the last atomic
-    deployment with its result.
+    `HasDrifted` is set if its services differ from the revision, and `HasUnreportedRollback` while
+    the doctor warns of a rollback. `Rollout` is the last atomic deployment with its result.
     """
     stack = state.stack_by_name(name)
     shown: dict[str, Any] = {
@@ -31,6 +32,8 @@ def stack_json(
     }
     if has_drifted(state, name):
         shown["HasDrifted"] = True
+    if has_unreported_rollback(state, name):
+        shown["HasUnreportedRollback"] = True
     if stack is not None and stack.rollout is not None:
         shown["Rollout"] = _rollout_json(stack.rollout)
     if lease := held_lease(stack, now):
