@@ -1,10 +1,16 @@
 """The options of commands that wait for a stack, or for its deployment lock."""
 
+from typing import Final
+
 import click
 
-from stack.console.duration_type import TASKS_TIMEOUT_S, seconds_option
+from stack.console.duration_type import TASKS_TIMEOUT_S, duration, seconds_option
 from stack.console.option_groups import option_group
 from stack.deploy.options import StackOptions, WaitOptions
+from stack.engine_api.rollout_rules import LONGEST_ROLLOUT_S
+
+_SHORTEST_LOCK_WAIT_S: Final = 60.0
+"""This outlasts the lock of a client that was killed."""
 
 _TIMES = (
     seconds_option(
@@ -34,11 +40,29 @@ waiting_options = option_group(
     *_TIMES,
 )
 
-wait_lock_option = seconds_option(
+
+def _lock_wait_s(ctx: click.Context, _: click.Parameter, given_s: float | None) -> float:
+    """Return the value of --wait-lock, which by default follows the command's own time limit.
+
+    Click has read that limit by now, as it reads the options that were given first, and the others
+    in the order of their declarations.
+    """
+    if given_s is not None:
+        return given_s
+    timeout_s: float = ctx.params["timeout_s"]
+    if (wait_timeout_s := ctx.params.get("wait_timeout_s")) is not None:  # as in Compose's `up`
+        timeout_s = wait_timeout_s or LONGEST_ROLLOUT_S
+    return max(timeout_s, _SHORTEST_LOCK_WAIT_S)
+
+
+wait_lock_option = click.option(
     "--wait-lock",
     "wait_s",
-    default=60.0,
-    text="How long to wait if the stack is locked by another deployment.",
+    type=duration,
+    callback=_lock_wait_s,
+    metavar="SECONDS",
+    help="How long to wait if the stack is locked by another deployment. Default: as long as "
+    f"--timeout, and at least {_SHORTEST_LOCK_WAIT_S:g} seconds.",
 )
 
 lock_options = option_group(

@@ -80,6 +80,10 @@ class StackLease:
                     report(f"Waiting up to {wait_s:g} s for another deployment of {stack} to end")
                 lease.was_waited_for = True
                 poller.sleep(_POLL_S)
+            except (EngineUnreachable, Unavailable):  # a long wait may outlast a leader
+                if not lease.was_waited_for or poller.now() - started >= wait_s:
+                    raise
+                poller.sleep(_POLL_S)
             else:
                 lease.token = granted["Token"]
                 lease.can_remove = granted.get("CanRemove", False)

@@ -212,7 +212,7 @@ def test_registries_are_queried_once_unless_another_deployment_interferes(
     assert server.asked_registries == ["i:latest"] * asked
     said = capsys.readouterr().err
     assert said.count(TAG_ONLY) == 1
-    assert said.count("Waiting up to 60 s for another deployment of shop to end") == refused
+    assert said.count("Waiting up to 300 s for another deployment of shop to end") == refused
     assert len(server.deployments) == 1
 
 
