@@ -345,7 +345,8 @@ class RequestHandler:
                 _ = api.store  # a manager that does not lead forwards the request
             try:
                 if match is None:
-                    raise denied(token, f"send {method} {path[:QUOTED_CHARACTERS]}")
+                    way_out = "no deploy token may, so ask an administrator"
+                    raise denied(token, f"send {method} {path[:QUOTED_CHARACTERS]}", way_out)
                 if not token.is_read_only:  # this also brings the token's view up to date
                     await compute(lambda: check_target(token, api, request))
                 return await match.route.handler(api, request)
