@@ -21,7 +21,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from email.utils import formatdate
 from pathlib import Path
 from typing import Any, Final
 
@@ -32,13 +31,12 @@ from cluster.api.authentication import is_administrator, is_local_administrator
 from cluster.api.dashboard_session import COOKIE
 from cluster.api.engine_relay import EngineRelay
 from cluster.api.foreign_pages import check_page
-from cluster.api.http_framing import Head, MalformedMessage, MessageScanner
+from cluster.api.http_framing import Head, MalformedMessage, MessageScanner, error_message
 from cluster.api.remote_relay import RemoteRelay
-from cluster.api.tls_protocol import UNAUTHENTICATED_CLIENT
 from cluster.engine.client import EngineClient
 from cluster.errors import InvalidArgument, PermissionDenied
 from cluster.log import log
-from cluster.model.units import KIB_BYTES, MIB_BYTES
+from cluster.model.units import MIB_BYTES
 from cluster.open_files import is_reserved
 from cluster.task_group import TaskGroup
 from stack.engine_api.cookies import cookie_value
@@ -49,11 +47,8 @@ _HTTP2: Final = b"PRI * HTTP/2.0"
 _NO_UPGRADES: Final = (b"", b"h2c")
 """Some clients offer HTTP/2 with any request, and continue with HTTP/1 if it is not accepted."""
 
-_MAX_HEAD_BYTES: Final = 32 * 1024
-"""Limit for the first head of a client that has not authenticated. Thousands of these may wait."""
-
 _MAX_BODY_BYTES: Final = 1024 * 1024
-"""Limit for the body of a request for an upgrade, which may come from anybody."""
+"""Limit for the body of a request for an upgrade."""
 
 _MAX_HELD_BYTES: Final = 64 * 1024
 """How much data may follow a request for an upgrade before reading pauses until the decision."""
@@ -96,7 +91,6 @@ class ClientConnection(asyncio.Protocol):
         self._transport = transport
         self._settings.connections.add(self)
         self._http_transport = DetachableTransport(transport)
-        self._unauthenticated = transport.get_extra_info(UNAUTHENTICATED_CLIENT)
         self._http = self._settings.http()
         self._http.connection_made(self._http_transport)
         if is_reserved(transport.get_extra_info("socket").fileno(), for_administrators=True):
@@ -174,24 +168,12 @@ class ClientConnection(asyncio.Protocol):
             self._scanner = None
         if passed:
             self._http.data_received(bytes(passed))
-        client = self._unauthenticated
-        if scanner.held_bytes > _MAX_HEAD_BYTES and client is not None and not client.is_released:
-            self._transport.write(
-                _error(
-                    "431 Request Header Fields Too Large",
-                    f"the header exceeds {_MAX_HEAD_BYTES // KIB_BYTES} KiB: authenticate with a"
-                    " shorter request first",
-                )
-            )
-            self._transport.close()
 
     def _requests_relay(self, head: Head) -> bool:
         """Whether a request asks for an upgrade that may go straight to the engine.
 
         It must be called once for each head, as it also notes that a request has arrived.
         """
-        if self._unauthenticated is not None:
-            self._unauthenticated.received()
         is_first = not self._has_begun
         self._has_begun = True
         if head.first_line == _HTTP2:
@@ -263,15 +245,7 @@ def _text_of(head: Head, name: str) -> str:
 def engine_error(socket: Path, error: OSError) -> bytes:
     """Return the response to a client whose connection cannot be relayed to the engine."""
     message = f"cannot reach the local Docker Engine at {socket}: {error.strerror}"
-    return _error("503 Service Unavailable", message)
-
-
-def _error(status: str, message: str) -> bytes:
-    body = b'{"message":"' + message.replace("\\", "/").replace('"', "'").encode() + b'"}'
-    head = f"HTTP/1.1 {status}\r\nContent-Type: application/json\r\nConnection: close\r\n"
-    head += "X-Content-Type-Options: nosniff\r\n"
-    head += f"Date: {formatdate(usegmt=True)}\r\nContent-Length: {len(body)}\r\n\r\n"
-    return head.encode() + body
+    return error_message("503 Service Unavailable", message)
 
 
 @dataclass(eq=False, repr=False)

@@ -11,6 +11,7 @@ import msgspec
 from aiohttp import web
 
 from cluster import errors
+from cluster.api.request_gate import closed_gate_of
 from stack.engine_api.redaction import without_values
 
 JSON = "application/json"
@@ -85,6 +86,8 @@ async def sent(response: web.StreamResponse, http: web.BaseRequest) -> web.Strea
         return response
     assert isinstance(response, web.Response)
     assert isinstance(response.body, bytes)
+    if gate := closed_gate_of(http):
+        gate.charge(len(response.body))
     stream = web.StreamResponse(
         status=response.status, reason=response.reason, headers=response.headers
     )

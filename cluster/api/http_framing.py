@@ -11,6 +11,7 @@ CPU time, and this module 0.02 ms (h11 0.16, Python 3.11).
 
 import re
 from collections.abc import Iterator
+from email.utils import formatdate
 from enum import Enum, auto
 
 MAX_HEAD_BYTES = 256 * 1024
@@ -72,6 +73,15 @@ class Head:
         first, *lines = self.raw.removesuffix(_HEAD_END).split(_LINE_END)
         kept = [line for line in lines if line.partition(b":")[0].strip().lower() != name.lower()]
         return _LINE_END.join([first, *kept, name + b": " + value]) + _HEAD_END
+
+
+def error_message(status: str, message: str) -> bytes:
+    """Return a whole response with an error, after which the server closes the connection."""
+    body = b'{"message":"' + message.replace("\\", "/").replace('"', "'").encode() + b'"}'
+    head = f"HTTP/1.1 {status}\r\nContent-Type: application/json\r\nConnection: close\r\n"
+    head += "X-Content-Type-Options: nosniff\r\n"
+    head += f"Date: {formatdate(usegmt=True)}\r\nContent-Length: {len(body)}\r\n\r\n"
+    return head.encode() + body
 
 
 class _State(Enum):

@@ -24,10 +24,16 @@ from cluster.api.client_connection import ClientConnection, ConnectionSettings
 from cluster.api.context import RequestContext
 from cluster.api.event_stream import ClusterEvents
 from cluster.api.local_node import LocalNode
+from cluster.api.request_gate import (
+    HttpHandler,
+    PlainRequestGate,
+    RequestGate,
+    closing_unauthenticated,
+)
 from cluster.api.request_handler import RequestHandler
 from cluster.api.routes import task_containers
 from cluster.api.routing import Route, RouteTable
-from cluster.api.scrape_endpoint import HttpHandler, ScrapeConnection, only_metrics
+from cluster.api.scrape_endpoint import only_metrics
 from cluster.api.tcp_endpoint import TcpEndpoint, serve_when_free
 from cluster.api.tls_protocol import TlsProtocol
 from cluster.api.token_port import serve_remote_tokens
@@ -166,7 +172,7 @@ class ApiServer:
 
 def _http_server(handle: HttpHandler, clock: Clock) -> web.Server:
     return web.Server(
-        handle,
+        closing_unauthenticated(handle),
         request_factory=partial(_HttpRequest, clock, loop=asyncio.get_running_loop()),
         handler_cancellation=True,
         access_log=None,
@@ -187,10 +193,12 @@ def _protocol_of(
 ) -> Callable[[], asyncio.BaseProtocol]:
     context = endpoint.context
     if context is None and endpoint.is_for_metrics:
-        return lambda: ScrapeConnection(settings, limit)
+        return lambda: PlainRequestGate(ClientConnection(settings), limit)
     if context is None:
         return lambda: ClientConnection(settings)
-    return lambda: TlsProtocol(context, limit, refusals, lambda: ClientConnection(settings))
+    return lambda: TlsProtocol(
+        context, limit, refusals, lambda: RequestGate(ClientConnection(settings))
+    )
 
 
 def listen(path: Path) -> socket.socket:

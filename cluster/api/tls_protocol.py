@@ -4,8 +4,8 @@ asyncio's own TLS ends a connection when the client has sent its last byte. ``do
 TLS sends the end of its input and then waits for output, so there it would print nothing. Here TLS
 runs on buffers in memory: the client's closing alert ends its data and nothing else.
 
-Behind it is a `client_connection`. `cluster.rpc.connection_limit` limits clients that have not
-authenticated.
+Behind it are a `request_gate` and a `client_connection`. `cluster.rpc.connection_limit` limits
+clients that have not authenticated.
 """
 
 import asyncio
@@ -18,13 +18,21 @@ from typing import Any, Final
 
 from cluster.errors import InvalidArgument
 from cluster.open_files import is_reserved
-from cluster.rpc.connection_limit import ConnectionLimit, UnauthenticatedClient
+from cluster.rpc.connection_limit import (
+    FREE_BYTES,
+    STALLED_HANDSHAKE_BYTES,
+    ConnectionLimit,
+    UnauthenticatedClient,
+)
 from cluster.rpc.refusal_log import RefusalLog
 
 UNAUTHENTICATED_CLIENT: Final = "unauthenticated_client"
 """Extra information of a transport: the `UnauthenticatedClient`, None with a certificate."""
 
 _CHUNK_BYTES: Final = 64 * 1024
+
+_USUAL_HANDSHAKE_BYTES: Final = 8 * 1024
+"""A client sends less in a handshake, even with a certificate. OpenSSL may keep what it gets."""
 
 _arrived: Final = memoryview(bytearray(64 * 1024))
 """The receive buffer that all connections share, so that none keeps a large buffer of its own."""
@@ -72,6 +80,8 @@ class TlsProtocol(asyncio.BufferedProtocol):
         self.unauthenticated: UnauthenticatedClient | None = None
         self._inner: asyncio.Protocol | None = None
         self._has_client_ended = False
+        self._handshake_bytes = 0
+        self._is_charged = False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Begin the handshake, which must not take long; there may be too many others."""
@@ -80,18 +90,23 @@ class TlsProtocol(asyncio.BufferedProtocol):
         if is_reserved(transport.get_extra_info("socket").fileno()):
             self._limit.log_refused(self._peer(), "too many open files")
         else:
-            self.unauthenticated = self._limit.admit(self._peer(), transport.abort)
+            self.unauthenticated = self._limit.admit(self._peer(), self._disconnect)
         if self.unauthenticated is None:
             transport.abort()
 
     def get_buffer(self, sizehint: int) -> memoryview:  # noqa: ARG002 - it is one for all
         """Return memory that all connections can share: `buffer_updated` follows at once."""
-        return _arrived
+        if self.unauthenticated is None or self.unauthenticated.is_released:
+            return _arrived
+        return _arrived[:FREE_BYTES]  # the buffer for incoming bytes never shrinks again
 
     def buffer_updated(self, nbytes: int) -> None:
         """Decrypt data and pass it to the inner protocol."""
-        self._incoming.write(_arrived[:nbytes])
-        if self._inner is not None or self._shake_hands():
+        if self._inner is None:
+            self._continue_handshake(_arrived[:nbytes])
+        else:
+            self._incoming.write(_arrived[:nbytes])
+        if self._inner is not None:
             self._decrypt()
 
     def eof_received(self) -> bool:
@@ -116,6 +131,8 @@ class TlsProtocol(asyncio.BufferedProtocol):
         if self._inner is not None:
             self._inner.connection_lost(exc)
             self._inner = None  # breaks the reference cycle, so the buffers are freed at once
+        elif hasattr(self, "_tls"):
+            del self._tls  # the transport, and so this protocol, may wait for the garbage collector
 
     # -- for the inner transport --------------------------------------------------------------
 
@@ -141,17 +158,55 @@ class TlsProtocol(asyncio.BufferedProtocol):
 
     # -- handshake and decryption --------------------------------------------------------------
 
+    def _disconnect(self) -> None:
+        """End the connection, and free the memory of an unfinished handshake at once.
+
+        Thousands of other clients may be read before the event loop calls `connection_lost`.
+        """
+        self._transport.abort()
+        if self._inner is None:
+            del self._tls
+
+    def _continue_handshake(self, data: memoryview) -> None:
+        """Give bytes to the handshake, and charge a client for which OpenSSL may keep much.
+
+        OpenSSL does not tell whether it waits in the middle of a message. So it gets the last byte
+        separately: if it responds to that very byte, no part of another message has followed.
+        """
+        self._handshake_bytes += len(data)
+        has_responded = False
+        for part in (data[:-1], data[-1:]):
+            self._incoming.write(part)
+            if self._inner is None and not self._transport.is_closing():
+                has_responded = self._shake_hands()
+        is_stalled = self._inner is None and not has_responded
+        # Before TLS 1.3, a client can begin another handshake at any time.
+        may_restart = self._inner is not None and self._tls.version() != "TLSv1.3"
+        is_long = self._handshake_bytes > _USUAL_HANDSHAKE_BYTES
+        self._set_charge(is_costly=is_stalled or may_restart or is_long)
+
+    def _set_charge(self, *, is_costly: bool) -> None:
+        if self.unauthenticated is None or is_costly == self._is_charged:
+            return
+        self._is_charged = is_costly
+        if is_costly:
+            self.unauthenticated.charge(STALLED_HANDSHAKE_BYTES)
+        else:
+            self.unauthenticated.refund()
+
     def _shake_hands(self) -> bool:
+        """Go on with the handshake, and return whether the server has responded."""
         try:
             self._tls.do_handshake()
         except ssl.SSLWantReadError:
+            has_responded = self._outgoing.pending > 0
             self._flush()
-            return False
+            return has_responded
         except ssl.SSLError as error:
             self._refusals.refused(self._peer(), error.reason or str(error))
             self._flush()  # the alert that gives the reason
             self._transport.close()
-            return False
+            return True
         self._flush()
         if self.unauthenticated is not None:
             self.unauthenticated.received()

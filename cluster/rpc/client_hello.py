@@ -48,7 +48,9 @@ def server_name(record: bytes) -> str:
     hello = BytesIO(record[RECORD_HEADER_BYTES:])
     if _take(hello, 1)[0] != _CLIENT_HELLO:
         raise NotTls("the connection does not begin with a TLS ClientHello")
-    _take(hello, 3 + 2 + 32)  # length, version, random
+    if int.from_bytes(_take(hello, 3), "big") > _MAX_RECORD_BYTES:
+        raise NotTls("the TLS ClientHello is too long")  # TLS would reserve memory for all of it
+    _take(hello, 2 + 32)  # version, random
     for length_bytes in (1, 2, 1):  # session, cipher suites, compression
         _vector(hello, length_bytes)
     rest = hello.read()

@@ -5,6 +5,9 @@ reaches a port can open connections and send nothing, or half a message; other c
 get in. An unauthenticated client therefore has 10 s for each message, and where there is no room a
 slow client is disconnected in favour of a new one. A client that has authenticated is released:
 it may be idle for as long as it likes.
+
+Memory is limited in the same way. A client that makes the server keep more than a few KiB is
+*charged* for it, and if the charges of a server add up to too much, the oldest are disconnected.
 """
 
 from __future__ import annotations
@@ -16,6 +19,7 @@ from collections.abc import Callable
 from typing import Final
 
 from cluster.log import log
+from cluster.model.units import KIB_BYTES, MIB_BYTES
 from cluster.open_files import file_limit
 
 _FILES_PER_CLIENT: Final = 8  # so unauthenticated clients get an eighth of the limit of open files
@@ -25,6 +29,16 @@ CLIENT_TIMEOUT_S: Final = 10.0
 
 SERVER_TIMEOUT_S: Final = 20.0
 """How long the server may take to receive and handle a message; nodes time out after that."""
+
+FREE_BYTES: Final = 4 * KIB_BYTES
+"""A message of this size is not charged. The first messages of nearly all clients are shorter."""
+
+MAX_CHARGED_BYTES: Final = 16 * MIB_BYTES
+"""The charges of all clients of one server. A manager with 256 MiB can spare that on each port."""
+
+STALLED_HANDSHAKE_BYTES: Final = 256 * KIB_BYTES
+"""The charge for a TLS handshake that waits in the middle of a message. OpenSSL reserves the size
+that a message announces, which may be 128 KiB, and a third more."""
 
 _SLOW_S: Final = 1.0
 _SLOW_WITH_MESSAGE_S: Final = 5.0
@@ -55,6 +69,8 @@ class ConnectionLimit:
         # When `_make_room` last found no slow client, by the address that it was given.
         self._searched_at_s: dict[str, float] = {}
         self._per_address: Counter[str] = Counter()
+        self._charges: dict[UnauthenticatedClient, int] = {}  # in bytes, the oldest first
+        self._charged_bytes = 0
         self._logged_at_s = -_LOG_INTERVAL_S
 
     def admit(self, address: str, disconnect: Callable[[], object]) -> UnauthenticatedClient | None:
@@ -81,8 +97,24 @@ class ConnectionLimit:
         """Whether a client is counted."""
         return client in self._clients
 
+    def charge(self, client: UnauthenticatedClient, size_bytes: int) -> None:
+        """Count more memory for a client, and disconnect other clients if there is no room."""
+        if client not in self._clients:
+            return
+        self._charges[client] = self._charges.get(client, 0) + size_bytes
+        self._charged_bytes += size_bytes
+        while self._charged_bytes > MAX_CHARGED_BYTES and len(self._charges) > 1:
+            oldest = next(other for other in self._charges if other is not client)
+            self.log_refused(oldest.address, "unauthenticated clients take too much memory")
+            oldest.disconnect()
+
+    def refund(self, client: UnauthenticatedClient) -> None:
+        """Stop counting the memory of a client."""
+        self._charged_bytes -= self._charges.pop(client, 0)
+
     def release(self, client: UnauthenticatedClient) -> None:
         """Stop counting a client."""
+        self.refund(client)
         if client in self._clients:
             del self._clients[client]
             self._per_address[client.address] -= 1
@@ -154,6 +186,14 @@ class UnauthenticatedClient:
         if self._has_message:
             self._has_message = False
             self._since_s = self._loop.time()
+
+    def charge(self, size_bytes: int) -> None:
+        """Record that the server keeps so much more memory for this client."""
+        self._limit.charge(self, size_bytes)
+
+    def refund(self) -> None:
+        """Record that the server has freed all memory for which the client was charged."""
+        self._limit.refund(self)
 
     def release(self) -> None:
         """End all limits: the client has authenticated, or its connection has ended."""

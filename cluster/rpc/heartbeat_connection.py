@@ -12,6 +12,7 @@ noticed at the same time as if the node had waited for it.
 """
 
 import asyncio
+import itertools
 import socket
 import ssl
 from collections.abc import Callable
@@ -21,7 +22,7 @@ from cluster.ca.credentials import NodeCredentials
 from cluster.ca.identity import identity_of
 from cluster.errors import ClusterError
 from cluster.model.units import SECOND_NS
-from cluster.rpc.connection_limit import UnauthenticatedClient
+from cluster.rpc.connection_limit import STALLED_HANDSHAKE_BYTES, UnauthenticatedClient
 from cluster.rpc.settings import HEARTBEAT_SERVER_NAME
 from cluster.rpc.tls_context import client_context, server_context
 from cluster.task_group import wait_at_most
@@ -39,6 +40,8 @@ PROBE_INTERVAL_S: Final = 10
 PROBES: Final = 3
 """After a silence the kernel probes the connection. Without that the connections of nodes that have
 lost their power or their network would stay open for as long as the manager runs."""
+
+_HANDSHAKE_STEPS: Final = 2  # a client sends its ClientHello, and later its Finished
 
 Beat = Callable[[str], int | None]
 """Takes the heartbeat with a key; returns the nanoseconds until the next, None if it is refused."""
@@ -68,8 +71,7 @@ class HeartbeatServer:
         with self._context.wrap_socket(
             connection, server_side=True, do_handshake_on_connect=False
         ) as tls:
-            await _shake_hands(tls)
-            client.responded()
+            await accept_handshake(tls, client)
             loop = asyncio.get_running_loop()
             ended = asyncio.Event()
             # a callback takes half the CPU time of a task that waits for each heartbeat
@@ -179,6 +181,24 @@ class HeartbeatConnection:
             tls.close()
             raise
         return tls
+
+
+async def accept_handshake(tls: ssl.SSLSocket, client: UnauthenticatedClient) -> None:
+    """Do a server's part of the handshake, once the ClientHello has arrived.
+
+    A node then sends one more flight of messages. A client that takes more steps may be waiting in
+    the middle of a long message, and is charged for that.
+    """
+    for step in itertools.count(1):
+        try:
+            tls.do_handshake()
+        except ssl.SSLWantReadError:
+            if step == _HANDSHAKE_STEPS:
+                client.charge(STALLED_HANDSHAKE_BYTES)
+            await wait_readable(tls)
+        else:
+            break
+    client.responded()
 
 
 async def _shake_hands(tls: ssl.SSLSocket) -> None:

@@ -5,7 +5,7 @@ A message is one frame: its length in 4 bytes, most significant first, and a Mes
 """
 
 import asyncio
-from typing import Final, TypeVar
+from typing import Final, Protocol, TypeVar
 
 import msgspec
 
@@ -69,16 +69,26 @@ class InvalidFrame(Exception):
     """The peer sent something else than a message of this protocol."""
 
 
+class Reader(Protocol):
+    """The part of `asyncio.StreamReader` with which a frame is read."""
+
+    async def readexactly(self, size_bytes: int, /) -> bytes:
+        """Return so many bytes, or raise `asyncio.IncompleteReadError`."""
+
+
+def frame_of(message: JoinRequest | JoinResponse) -> bytes:
+    """Return a message as it is sent."""
+    body = msgspec.msgpack.encode(message)
+    return len(body).to_bytes(_LENGTH_BYTES, "big") + body
+
+
 async def write_frame(writer: asyncio.StreamWriter, message: JoinRequest | JoinResponse) -> None:
     """Send one message."""
-    body = msgspec.msgpack.encode(message)
-    writer.write(len(body).to_bytes(_LENGTH_BYTES, "big") + body)
+    writer.write(frame_of(message))
     await writer.drain()
 
 
-async def read_frame(
-    reader: asyncio.StreamReader, decoder: msgspec.msgpack.Decoder[Message]
-) -> Message:
+async def read_frame(reader: Reader, decoder: msgspec.msgpack.Decoder[Message]) -> Message:
     """Read one message of a kind.
 
     Raises:

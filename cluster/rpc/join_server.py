@@ -9,7 +9,6 @@ import asyncio
 import socket
 import ssl
 from collections.abc import Callable
-from contextlib import closing
 from typing import Final
 
 from cluster.ca.credentials import NodeCredentials
@@ -19,11 +18,13 @@ from cluster.errors import ClusterError, InvalidArgument, NotLeader, Unavailable
 from cluster.log import log
 from cluster.rpc import join_messages
 from cluster.rpc.attempt_limit import AttemptLimit
-from cluster.rpc.connection_limit import UnauthenticatedClient
+from cluster.rpc.connection_limit import FREE_BYTES, UnauthenticatedClient
 from cluster.rpc.error_status import LeaderRedirect, kind_of
+from cluster.rpc.heartbeat_connection import accept_handshake, wait_readable
 from cluster.rpc.tls_context import server_context
 
 _TIMEOUT_S: Final = 20.0
+_SEND_RETRY_S: Final = 0.05  # a response of a few KiB hardly ever fills the socket's buffer
 
 
 class JoinServer:
@@ -62,18 +63,16 @@ class JoinServer:
         address = str(connection.getpeername()[0])
         try:
             async with asyncio.timeout(_TIMEOUT_S):
-                loop = asyncio.get_running_loop()
-                reader = asyncio.StreamReader()
-                protocol = asyncio.StreamReaderProtocol(reader)
-                transport, _ = await loop.connect_accepted_socket(
-                    lambda: protocol, connection, ssl=self._context
-                )
-                client.responded()
-                with closing(asyncio.StreamWriter(transport, protocol, reader, loop)) as writer:
+                # asyncio's own TLS would take 256 KiB for each connection
+                with self._context.wrap_socket(
+                    connection, server_side=True, do_handshake_on_connect=False
+                ) as tls:
+                    await accept_handshake(tls, client)
+                    reader = _TlsReader(tls, client)
                     request = await join_messages.read_frame(reader, join_messages.REQUESTS)
                     client.received()
-                    await join_messages.write_frame(writer, await self._respond(request, address))
-                await writer.wait_closed()
+                    response = await self._respond(request, address)
+                    await _send(tls, join_messages.frame_of(response))
         except (join_messages.InvalidFrame, ssl.SSLError, OSError, TimeoutError) as error:
             log.debug("connection of a joining node failed", peer=address, error=str(error))
 
@@ -120,3 +119,34 @@ class JoinServer:
         self._limit.succeeded(address)
         log.info("node admitted", node=issued.node_id, peer=address)
         return join_messages.IssuedResponse(certificate=issued)
+
+
+class _TlsReader:
+    """Reads no more from a connection than is asked for, and charges its client for much."""
+
+    def __init__(self, tls: ssl.SSLSocket, client: UnauthenticatedClient) -> None:
+        self._tls = tls
+        self._client = client
+
+    async def readexactly(self, size_bytes: int, /) -> bytes:
+        if size_bytes > FREE_BYTES:
+            self._client.charge(2 * size_bytes)  # as it has arrived, and decoded
+        received = bytearray()
+        while len(received) < size_bytes:
+            try:
+                part = self._tls.recv(size_bytes - len(received))
+            except ssl.SSLWantReadError:
+                await wait_readable(self._tls)
+                continue
+            if not part:
+                raise asyncio.IncompleteReadError(bytes(received), size_bytes)
+            received += part
+        return bytes(received)
+
+
+async def _send(tls: ssl.SSLSocket, data: bytes) -> None:
+    while data:
+        try:
+            data = data[tls.send(data) :]
+        except ssl.SSLWantWriteError:
+            await asyncio.sleep(_SEND_RETRY_S)

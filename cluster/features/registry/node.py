@@ -22,6 +22,7 @@ from typing import Final
 import msgspec
 from aiohttp import web
 
+from cluster.api.request_gate import closing_unauthenticated, gated, release_client
 from cluster.errors import ClusterError, NotFound
 from cluster.features.registry.blob_source import BlobSource
 from cluster.features.registry.manifest import read_manifest
@@ -87,9 +88,10 @@ class PullRegistry:
     @asynccontextmanager
     async def serving(self) -> AsyncIterator[None]:
         """Serve as long as the context is open."""
-        server = web.Server(self._handle, access_log=None)
+        server = web.Server(closing_unauthenticated(self._handle), access_log=None)
         listener = _listen()
-        listening = await listen(asyncio.get_running_loop().create_server, server, sock=listener)
+        loop = asyncio.get_running_loop()
+        listening = await listen(loop.create_server, gated(server), sock=listener)
         self._address = f"{HOST}:{listener.getsockname()[1]}"
         try:
             yield
@@ -108,6 +110,7 @@ class PullRegistry:
                 "only the engine of this node may pull",
                 challenge,
             )
+        release_client(request)
         if request.method not in {"GET", "HEAD"}:
             return _error(
                 HTTPStatus.METHOD_NOT_ALLOWED, "UNSUPPORTED", "push with `stack image push`"

@@ -35,6 +35,9 @@ MAX_TCP: Final = 1024
 MAX_TCP_PER_CLIENT: Final = 32
 """Each connection takes one of the open files of `stack-netd`, which all containers share."""
 
+MAX_TCP_QUERY_BYTES: Final = 4096
+"""A query has one name of at most 255 bytes and some options, so this is far more than enough."""
+
 _Place = tuple[str, str, tuple[int, int]]
 """A network's ID, one of its gateway addresses, and the identity of its namespace."""
 
@@ -96,10 +99,20 @@ class DnsServer:
                 listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
                 listener.bind((gateway, PORT))
             opened.enter_context(self.serving_udp(datagrams, network_id))
-            serve = functools.partial(self.serve_tcp, network_id)
-            server = await listen(asyncio.start_server, serve, sock=streams)
+            server = await self.serving_tcp(streams, network_id)
             opened.callback(server.close)
             return opened.pop_all()
+
+    async def serving_tcp(self, listener: socket.socket, network_id: str) -> asyncio.Server:
+        """Serve on a bound socket, until the result is closed.
+
+        Connections inherit small buffers from it, so a client that sends much, or reads nothing,
+        fills neither the memory of this process nor the kernel's.
+        """
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, MAX_TCP_QUERY_BYTES)
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, MAX_TCP_QUERY_BYTES)
+        serve = functools.partial(self.serve_tcp, network_id)
+        return await listen(asyncio.start_server, serve, sock=listener, limit=MAX_TCP_QUERY_BYTES)
 
     @contextlib.contextmanager
     def serving_udp(
@@ -187,6 +200,8 @@ class DnsServer:
             async with asyncio.timeout(TCP_IDLE_S):
                 await writer.drain()
                 size = int.from_bytes(await reader.readexactly(2), "big")
+                if size > MAX_TCP_QUERY_BYTES:
+                    return
                 data = await reader.readexactly(size)
             if (query := dns_message.parse_query(data)) is None:
                 return

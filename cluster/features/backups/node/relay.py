@@ -16,6 +16,7 @@ from typing import Final
 import msgspec
 from aiohttp import web
 
+from cluster.api.request_gate import closing_unauthenticated, gated, release_client
 from cluster.errors import Unavailable
 from cluster.features.volumes.node.child_process import CHUNK_BYTES
 from cluster.features.volumes.node.handlers import Received
@@ -78,6 +79,7 @@ async def relayed(received: Received, send: Send) -> AsyncIterator[str]:
         given = request.headers.get("Authorization", "").encode(errors="replace")
         if not secrets.compare_digest(given, expected):
             return web.Response(status=HTTPStatus.UNAUTHORIZED)
+        release_client(request)
         path = request.path[1:]
         body = await request.content.read()
         if path.startswith("locks/"):  # the leader has one run at a time for each repository
@@ -88,8 +90,8 @@ async def relayed(received: Received, send: Send) -> AsyncIterator[str]:
         status = HTTPStatus.PARTIAL_CONTENT if "Range" in request.headers else HTTPStatus.OK
         return web.Response(body=answer[request.http_range], status=status, content_type=_REST_V2)
 
-    server = web.Server(handle, access_log=None)
-    listener = await listen(asyncio.get_running_loop().create_server, server, "127.0.0.1", 0)
+    server = web.Server(closing_unauthenticated(handle), access_log=None)
+    listener = await listen(asyncio.get_running_loop().create_server, gated(server), "127.0.0.1", 0)
     try:
         _, port = listener.sockets[0].getsockname()
         yield f"rest:http://{login}@127.0.0.1:{port}/"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import re
 import ssl
 from collections.abc import AsyncIterator
@@ -20,6 +21,7 @@ from cluster.api.versions import LEAST_OFFERED
 from cluster.commands.tokens import Credential, create_token
 from cluster.model.units import Timestamp
 from cluster.store.transaction import Transaction
+from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.compat.memory_node import MemoryNode, counting_ids
 from tests.support.all_routes import ROUTES
 from tests.support.certificates import TestAuthority
@@ -146,6 +148,43 @@ async def test_long_headers_need_authentication(url: str, tmp_path: Path) -> Non
     writer.write(b"a" * 20_000)
     assert (await reader.read()).startswith(b"HTTP/1.1 431 ")
     writer.close()
+
+
+async def test_a_refusal_reaches_a_client_that_sends_a_large_body(url: str, tmp_path: Path) -> None:
+    reader, writer = await opened(url, tmp_path)
+    size = 12 << 20
+    writer.write(b"POST /services/create HTTP/1.1\r\nHost: d\r\nContent-Length: %d\r\n\r\n" % size)
+    writer.write(bytes(size))
+    await writer.drain()
+    head = await reader.readuntil(b"\r\n\r\n")
+    writer.close()
+    assert head.startswith(b"HTTP/1.1 401 ")
+    assert b"Connection: close" in head
+
+
+async def test_a_first_request_with_a_token_keeps_its_body_and_what_follows(tmp_path: Path) -> None:
+    async with accepting_tokens(tmp_path) as (url, node):
+        made = await node.memory.update(
+            lambda tx: create_token(
+                tx,
+                "ci",
+                counting_ids(),
+                stacks=("shop",),
+                until=Timestamp(0),
+                allowed=(),
+                networks=(),
+            )
+        )
+        fields = f"Host: d\r\nAuthorization: Bearer {made.text}\r\nX-Long: {'a' * 20_000}\r\n"
+        secret = {"Name": "shop_a", "Labels": {NAMESPACE_LABEL: "shop"}, "Data": "YWJj" * 50_000}
+        body = json.dumps(secret)
+        reader, writer = await opened(url, tmp_path)
+        writer.write(
+            f"POST /secrets/create HTTP/1.1\r\n{fields}Content-Length: {len(body)}\r\n\r\n{body}"
+            f"GET /secrets/shop_a HTTP/1.1\r\n{fields}Connection: close\r\n\r\n".encode()
+        )
+        assert re.findall(rb"HTTP/1.1 (\d+) ", await reader.read()) == [b"201", b"200"]
+        writer.close()
 
 
 def test_only_authenticated_clients_may_be_idle_for_long(tmp_path: Path) -> None:
