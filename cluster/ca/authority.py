@@ -103,6 +103,22 @@ def new_key_and_request(domain: str = "") -> tuple[str, str]:
     return private_pem(key), request.public_bytes(serialization.Encoding.PEM).decode()
 
 
+def new_placeholder(now: Timestamp) -> str:
+    """Return a web server's new self-signed certificate for no domain, and its key, as PEM."""
+    key = ec.generate_private_key(ec.SECP256R1())
+    name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "Stackyard placeholder")])
+    begins = _date(Timestamp(now - BACKDATE_NS))
+    ends = _date(now) + _ROOT_VALIDITY
+    names = x509.SubjectAlternativeName([x509.DNSName("placeholder.invalid")])
+    certificate = (
+        _builder(name, name, key.public_key(), begins, ends, is_authority=False)
+        .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
+        .add_extension(names, critical=False)
+        .sign(key, hashes.SHA256())
+    )
+    return _pem(certificate) + private_pem(key)
+
+
 def _may_sign(certificate: x509.Certificate) -> bool:
     try:
         constraints = certificate.extensions.get_extension_for_class(x509.BasicConstraints).value

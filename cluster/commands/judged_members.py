@@ -73,7 +73,7 @@ JUDGED: Final[Mapping[str, str]] = {
     "NetworkExtensions": "ipv4_address ipv6_address link_local_ips mac_address priority "
     "gw_priority interface_name",
     "PortExtensions": "target published protocol host_ips hide_client allow allow_at",
-    "HttpRoute": "name path port redirect protocol password",
+    "HttpRoute": "name path port redirect protocol password public strip_prefix",
     "Hook": "command user working_dir environment",
     "PreStartStep": "per_replica environment template container",
     "ContainerExtensions": "annotations blkio cgroup cgroup_parent cpu_count cpu_percent "

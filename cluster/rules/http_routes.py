@@ -12,7 +12,14 @@ from cluster.model.units import MAX_PORT
 from cluster.rules.extensions import PLACE
 from cluster.rules.problem import Problem, shown
 from stack.engine_api.extensions import HttpRoute
-from stack.engine_api.proxy import DOMAIN, MAX_LABELS, MAX_PATH_PARTS, PATH_PART, ROUTE_PATH
+from stack.engine_api.proxy import (
+    DOMAIN,
+    MAX_LABELS,
+    MAX_PATH_PARTS,
+    PATH_PART,
+    ROUTE_PATH,
+    WILDCARD,
+)
 
 _MAX_ROUTES: Final = 100
 
@@ -42,11 +49,13 @@ def _why_unfit(spec: ServiceSpec, count: int) -> str:
 
 
 def _why_invalid(route: HttpRoute, earlier: set[str]) -> str:
-    for name in (route.name, route.redirect or route.name):
+    domain = route.name.removeprefix(WILDCARD)
+    for name in (domain, route.redirect or domain):
         if not re.fullmatch(DOMAIN, name):
             return (
                 f"{shown(name)} is not a domain like app.example.com: write 2 to {MAX_LABELS} "
-                "parts of a-z, 0-9 and '-', up to 128 characters; other letters as xn--…, no '*'"
+                "parts of a-z, 0-9 and '-', up to 128 characters; other letters as xn--…; "
+                "'*' only as in *.example.com, and not in a redirect's target"
             )
     if not re.fullmatch(ROUTE_PATH, route.path):
         return f"{shown(route.path)} is not a path of up to {MAX_PATH_PARTS} parts like {PATH_PART}"
@@ -62,6 +71,10 @@ def _why_unusable(route: HttpRoute, spec: ServiceSpec) -> str:
         return f"protocol {shown(route.protocol)} is not http, https or grpc"
     if route.password and route.path:
         return f"a password protects the whole domain: set it for {route.name} without a path"
+    if route.public and not route.path:
+        return "public exempts a path from its domain's password: write DOMAIN/PATH, or remove it"
+    if route.strip_prefix and (route.redirect or not route.path):
+        return "strip_prefix needs a path and no redirect: write DOMAIN/PATH, or remove it"
     secrets = (one.file.name for one in spec.task_template.container.secrets if one.file)
     if route.password and route.password not in secrets:  # the value may be the password itself
         return "password is the name of a secret: list that under the service's secrets too"

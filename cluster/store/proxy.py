@@ -11,9 +11,10 @@ from cluster.model.stack import stack_of
 from cluster.model.task import Task
 from cluster.store.state import ClusterState, awaited_ports, port_key
 from stack.engine_api.extensions import HttpRoute, routes_of
-from stack.engine_api.proxy import FILES_LABEL, SERVICE, STACK
+from stack.engine_api.proxy import FILES_LABEL, SERVICE, STACK, WILDCARD
 
 SECRET_PREFIX: Final = f"{STACK}."
+_FIRST_VERSION: Final = "1"  # of the proxy's files
 
 
 def proxy_service(state: ClusterState) -> Service | None:
@@ -46,6 +47,24 @@ def proxy_tasks(state: ClusterState) -> list[Task]:
 def is_older(template: TaskSpec) -> bool:
     """Whether an earlier release has deployed this proxy: it gets its files through exec."""
     return FILES_LABEL not in (template.container.labels or ())
+
+
+def can_serve(template: TaskSpec, route: HttpRoute) -> bool:
+    """Whether the release that has deployed this proxy knew all settings of a route."""
+    if is_older(template):
+        return not (route.password or route.protocol or needs_second_version(route))
+    version = (template.container.labels or {})[FILES_LABEL]
+    return version != _FIRST_VERSION or not needs_second_version(route)
+
+
+def needs_second_version(route: HttpRoute) -> bool:
+    """Whether a route has a setting that came with version 2 of the proxy's files."""
+    return route.public or route.strip_prefix or route.name.startswith(WILDCARD)
+
+
+def wildcard_over(name: str) -> str:
+    """Return the wildcard that covers a domain; a wildcard covers itself."""
+    return WILDCARD + name.partition(".")[2]
 
 
 def mounted_secrets(state: ClusterState, spec: ServiceSpec) -> dict[str, bytes]:

@@ -29,6 +29,7 @@ from stack.deploy.image_pulls import pull_job_images
 from stack.deploy.lease import StackLease, author
 from stack.deploy.options import WaitOptions
 from stack.deploy.progress import past_rollback
+from stack.deploy.proxy_delivery import specs_of, wait_for_routes
 from stack.deploy.rollout import follow_rollout
 from stack.deploy.way_back import add_way_back, harmless_rollbacks
 from stack.engine.client import EngineClient
@@ -156,6 +157,8 @@ def rollback(
         ) as lease,
     ):
         earlier_failures = list_ended(client, stack)
+        label = {"label": stack_label(stack)}
+        earlier_services = client.services(label)
         request = {"Revision": revision, "Author": author(), "Lease": lease.token}
         with if_unsupported(NotFound(HTTPStatus.NOT_FOUND, _NO_REVISIONS)):
             if with_login:
@@ -173,6 +176,8 @@ def rollback(
             except StackError as error:
                 add_way_back(error, client, stack, ())
                 raise
+            specs = specs_of([*earlier_services, *client.services(label)])
+            wait_for_routes(client, specs, waiting.timeout_s, lease.poller, output.show)
     if with_login:
         pull_job_images(client, stack, waiting, output.show)
     output.end(is_detached=waiting.is_detached)
@@ -234,4 +239,6 @@ def _wait_for_stack(client: EngineClient, stack: str, waiting: WaitOptions, outp
             except StackError as error:
                 add_way_back(error, client, stack, ())
                 raise
+        specs = specs_of(client.services({"label": stack_label(stack)}))
+        wait_for_routes(client, specs, waiting.timeout_s, output.poller(), output.show)
     output.end()

@@ -27,6 +27,7 @@ from stack.deploy.converge import converge, list_ended
 from stack.deploy.options import WaitOptions
 from stack.deploy.plan import in_order
 from stack.deploy.poller import Poller
+from stack.deploy.proxy_delivery import wait_for_routes
 from stack.deploy.service_stops import change_service, stop_services
 from stack.deploy.stop_timeouts import stopping_within
 from stack.deploy.stopping import restart_spec, start_spec
@@ -165,6 +166,7 @@ def _update_and_wait(
     for service_id in ids:
         print_warnings(change_service(client, service_id, change))
     converge(client, "", ids, earlier_failures, waiting, output_of().show)
+    wait_for_routes(client, specs, waiting.timeout_s, Poller())
 
 
 def _say_stopped(name: str) -> None:

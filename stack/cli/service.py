@@ -19,6 +19,8 @@ from stack.console.output.listings import SERVICE_COLUMNS, service_rows, show_sc
 from stack.console.output.tables import Listing, list_options, object_format_option, show_objects
 from stack.console.service_names import find_service
 from stack.console.terminal import say
+from stack.deploy.poller import Poller
+from stack.deploy.proxy_delivery import LONGEST_WAIT_S, specs_of, wait_for_routes
 from stack.engine.client import EngineClient, repeated_if_changed
 from stack.engine.payloads import Json
 from stack.engine_api.host_paths import PATH_LABEL
@@ -137,3 +139,4 @@ def rm(client: EngineClient, names: tuple[str, ...], *, yes: bool) -> None:
     for name, one in found.items():
         client.remove_service(one["ID"])
         say(name)
+    wait_for_routes(client, specs_of(found.values()), LONGEST_WAIT_S, Poller())

@@ -24,7 +24,9 @@ from stack.console.terminal import say
 from stack.deploy.converge import converge, list_ended
 from stack.deploy.events import AnyEvent, ObjectEvent, ServiceEvent
 from stack.deploy.options import WaitOptions
+from stack.deploy.poller import Poller
 from stack.deploy.progress import past_rollback, update_state
+from stack.deploy.proxy_delivery import specs_of, wait_for_routes
 from stack.deploy.way_back import add_way_back, service_rollback
 from stack.engine.client import EngineClient
 from stack.engine.payloads import FileKind, Json, Service
@@ -61,6 +63,8 @@ class _Waiting(msgspec.Struct, frozen=True):
         if not self.detach:
             show = _show_failures if self.quiet else output_of().show
             converge(client, "", [service_id], seen, WaitOptions(self.timeout_s, stable_s=0), show)
+            specs = specs_of([client.service(service_id)])
+            wait_for_routes(client, specs, self.timeout_s, Poller(), show)
 
 
 _waiting = option_group(

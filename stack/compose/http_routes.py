@@ -51,7 +51,7 @@ def addresses_in(item: Node) -> list[str]:
 def _routes(node: Node, path: str, service: Reader) -> Iterator[tuple[HttpRoute, str]]:
     """Yield each route of an item with a warning, or with ""."""
     reader = Reader(node if isinstance(node, Mapping) else None, path).only(
-        "name", "port", "redirect", "protocol", "password"
+        "name", "port", "redirect", "protocol", "password", "public", "strip_prefix"
     )
     redirect = re.sub(f"^{_SCHEME}", "", reader.string("redirect").lower()).rstrip("./")
     if reader.has("redirect") and not redirect:
@@ -82,6 +82,8 @@ def _routes(node: Node, path: str, service: Reader) -> Iterator[tuple[HttpRoute,
             redirect=redirect,
             protocol=re.sub("^http$", "", protocol),  # the default is left out
             password=password,
+            public=bool(reader.boolean("public")),
+            strip_prefix=bool(reader.boolean("strip_prefix")),
         )
         yield route, _port_doubt(port, port_key, protocol, ports)
 

@@ -11,6 +11,7 @@ from contextlib import suppress
 from stack.deploy.events import ObjectEvent, line_of
 from stack.deploy.plan import Step
 from stack.deploy.poller import Poller
+from stack.deploy.proxy_delivery import specs_of, wait_for_routes
 from stack.engine.client import EngineClient
 from stack.engine.payloads import FileKind, Json
 from stack.engine_api.docker_phrases import IN_USE
@@ -100,6 +101,8 @@ class Removal:
         remove([step for step in removals if step.kind != "network"])
         self.wait_for_tasks(tasks, self._timeout_s * (1 + len(needed)))
         remove(networks)
+        removed = specs_of(step.current for step in removals if step.kind == "service")
+        wait_for_routes(self._client, removed, self._timeout_s, self._poller)
 
     def stop_services(self, removals: Iterable[Step]) -> None:
         """Remove services one by one, without an event, and wait until their tasks have ended."""

@@ -227,6 +227,8 @@ class HttpRoute(ExtensionStruct, frozen=True, kw_only=True, gc=False):
     redirect: str = ""
     protocol: str = ""  # of the container: "grpc" or "https" in place of plain HTTP
     password: str = ""  # the target of one of the service's secrets
+    public: bool = False  # the path needs no password, although its domain has one
+    strip_prefix: bool = False  # the service gets the request's path without `path`
 
     @property
     def address(self) -> str:

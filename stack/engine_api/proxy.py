@@ -15,8 +15,15 @@ FILES_LABEL: Final = "com.stackyard.proxy-files"
 DIRECTORY: Final = "/run/entry"
 """A container with that label gets this directory from its node: docs/design/reverse-proxy.md."""
 
+FILES_VERSION: Final = "2"
+"""The value of that label. Version 1 knows no wildcards, public paths or stripped prefixes."""
+
+OWN_CERTIFICATE: Final = "own-"
+CA_ROOT: Final = "ca-root"
+"""The targets of the proxy's secrets; each of the user's own certificates has a number appended."""
+
 ON_MANAGERS: Final = "node.role==manager"
-UP_AGAIN: Final = "run 'stack proxy up' again, with the same options"
+UP_AGAIN: Final = "run 'stack proxy up' again, with an up-to-date client"
 
 HTTP_PORT: Final = 80
 HTTPS_PORT: Final = 443
@@ -31,5 +38,14 @@ DOMAIN: Final = rf"(?=.{{,128}}$)(?:{_LABEL}\.){{1,{MAX_LABELS - 1}}}(?=[a-z]){_
 ROUTE_PATH: Final = rf"(?:/(?!\.\.?(?:/|$)){PATH_PART}){{,{MAX_PATH_PARTS}}}"
 """The patterns of the domains and paths that the proxy can serve."""
 
+WILDCARD: Final = "*."
+"""Before a domain, it stands for each name that has one more label."""
+
+WILDCARD_DIRECTORY: Final = "_."
+"""It replaces `WILDCARD` in the names of directories, as Caddy takes a star there for a pattern."""
+
+PLACEHOLDER_FILE: Final = "keys/_"
+"""The self-signed certificate and its key, for clients that send no server name."""
+
 PROBE_PATH: Final = "/.well-known/stackyard-entry"
-"""On port 80 the proxy answers it with the cluster's ID."""
+"""The proxy answers this path with the cluster's ID."""

@@ -345,6 +345,7 @@ OWN_OPERATIONS: dict[str, str] = {
     "GET /stackyard/usage": "unit/cluster/features/usage/test_routes.py::test_the_newest_samples_are_listed_by_node_and_task",
     "GET /stackyard/usage/history": "unit/cluster/features/usage/test_routes.py::test_a_history_has_a_value_or_null_for_each_time",
     "GET /stackyard/entry": "e2e/test_proxy.py::test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_lost",
+    "POST /stackyard/entry/renew": "integration/test_proxy_orders.py::test_renew_tries_again_at_once_and_replaces_the_key",
     "GET /stackyard/alerts": _ALERTS,
     "POST /stackyard/alerts": _ALERTS,
     "DELETE /stackyard/alerts/{name}": _ALERTS,

@@ -16,20 +16,18 @@ import grpc
 import msgspec
 import pytest
 from aiohttp import web
-from msgspec.structs import replace
 
 from cluster.features.proxy import rules, storage
 from cluster.features.proxy.feature import PROXY
 from cluster.features.proxy.issuer import Issuer
 from cluster.features.proxy.node import WriteFiles, write_files
-from cluster.model.endpoint import ServiceEndpoint, VirtualIp
-from cluster.store.transaction import Transaction
-from stack.engine_api.proxy import DIRECTORY
+from stack.engine_api.proxy import DIRECTORY, SERVICE
 from stack.features.proxy.rules import IMAGE
-from tests.support.builders import counting_ids, make_network
+from tests.support.builders import counting_ids, make_task_spec
 from tests.support.free_port import free_port
 from tests.support.manual_clock import ManualClock
 from tests.support.proxy_lab import pebble_command, pebble_counts
+from tests.support.proxy_leader import allocate
 from tests.unit.cluster.features.proxy.test_admission import UP, add_nodes
 from tests.unit.cluster.rules.test_refusals import DEPLOY, Shop, shop
 from tools.lab.cluster import wait_for
@@ -39,6 +37,7 @@ from tools.lab.programs import tool
 __all__ = ["shop"]
 
 HERE, BALANCER = "127.0.0.1", "127.0.0.2"
+CERTIFICATE = ("-o/dev/null", "-w%{certs}")
 HOUR_S, DAY_S = 3600, 86_400
 
 
@@ -89,6 +88,7 @@ class Site:
         await self.shop(*UP, *options)
         [config] = self.shop.state.configs
         text = config.spec.data.decode().replace(DIRECTORY, f"{self.top}/task/0")
+        text = text.replace("/run/secrets/own-0", str(Path("site.pem").absolute()))
         text = text.replace('":80"', f'"{HERE}:{self.http}"').replace(":2020", f":{free_port()}")
         (self.top / "caddy.json").write_text(text.replace('":443"', f'"{HERE}:{self.https}"'))
         caddy = (str(tool("caddy") / "bin/caddy"), "run", "--config", f"{self.top}/caddy.json")
@@ -100,15 +100,6 @@ class Site:
         service = {"image": "i", "secrets": list(secrets), "x-stack": {"http": http}}
         files = {name: {"file": name} for name in secrets}
         await self.shop(*DEPLOY, file=json.dumps({"services": {"web": service}, "secrets": files}))
-
-        def allocate(tx: Transaction) -> None:
-            if not any(one.spec.ingress for one in tx.state.networks):
-                made = make_network("ingress")
-                tx.create(replace(made, spec=replace(made.spec, ingress=True)))
-            vips = tuple(VirtualIp(network_id=one.id, address=HERE) for one in tx.state.networks)
-            endpoint = ServiceEndpoint(virtual_ips=vips)
-            tx.update(replace(tx.state.service_by_name("shop_web"), endpoint=endpoint))
-
         await self.shop.node.store().update(allocate)
         await self.lead()
 
@@ -119,6 +110,7 @@ class Site:
         )
         issuer = Issuer(manager, self._deliver)
         issuer._points_here = lambda _: asyncio.sleep(0, self.is_here)  # port 80 is not ours
+        await issuer.make_placeholder()
         for name in self.shop.state.services.index("domain"):
             await issuer.renew(name)
         if self.shop.state is not self._delivered:
@@ -126,7 +118,8 @@ class Site:
 
     async def _deliver(self) -> None:
         async def sent() -> AsyncIterator[bytes]:
-            yield msgspec.msgpack.encode(rules.proxy_files(self.shop.state, is_older=False))
+            template = self.shop.state.service_by_name(SERVICE).spec.task_template
+            yield msgspec.msgpack.encode(rules.proxy_files(self.shop.state, template))
 
         self._delivered = self.shop.state
         await write_files(self.top, WriteFiles(task_id="task"), sent(), None)
@@ -139,7 +132,8 @@ class Site:
 
     async def backend(self, context: ssl.SSLContext | None = None) -> int:
         async def echo(request: web.BaseRequest) -> web.Response:
-            return web.json_response({k.lower(): v for k, v in request.headers.items()})
+            headers = {name.lower(): value for name, value in request.headers.items()}
+            return web.json_response({**headers, "path": request.raw_path})
 
         runner, port = web.ServerRunner(web.Server(echo)), free_port()
         await runner.setup()
@@ -203,7 +197,8 @@ async def test_a_protected_domain_admits_only_its_own_passwords(site: Site) -> N
             assert "HTTP/2 401" in await site.get(f"https://a.test/{path}", option), option
     decrypted = ("--interface", BALANCER, "-HX-Forwarded-Proto: https")
     assert "Www-Authenticate: Basic" in await site.get("http://a.test/", *decrypted)
-    assert all(x.startswith("storage/") for x in rules.proxy_files(site.shop.state, is_older=True))
+    for_older_proxy = rules.proxy_files(site.shop.state, make_task_spec())
+    assert all(path.startswith("storage/") for path in for_older_proxy)
 
     await site.deploy([http[0], f"b.test:{port}"], a="ann:new")
     assert "HTTP/2 401" in await site.get("https://a.test/", "-ubob:ö:")
@@ -269,16 +264,17 @@ async def test_a_failing_name_stays_below_the_limits(site: Site, arrives_at_minu
         await site.lead()
         totals.append(totals[-1] if site.shop.state is before else site.count("failed checks"))
         site.clock.advance(60)
-    assert max(late - early for early, late in zip(totals, totals[61:], strict=False)) < 5
-    assert 5 < totals[-1] < 15
-    assert "alert" in await site.get("https://a.test/")
+    assert max(late - early for early, late in zip(totals, totals[61:], strict=False)) <= 5
+    assert totals[1:9] == [1, 1, 2, 2, 2, 2, 2, 3]
+    assert 5 < totals[-1] < 18
+    assert "placeholder" in await site.get("https://a.test/", *CERTIFICATE)
     assert site.count("orders") == totals[-1], "a visitor has caused an order"
 
 
 async def test_a_failed_renewal_is_found_and_tried_again_when_the_name_returns(site: Site) -> None:
     await site.up(*site.start_pebble(site.http), "--email", "a+b@example.com")
     await site.deploy(f"a.test:{await site.backend()}")
-    served = ("https://a.test/", "-o/dev/null", "-w%{certs}")
+    served = ("https://a.test/", *CERTIFICATE)
     first = await site.get(*served)
     assert "Pebble" in first
     assert not site.findings()
@@ -341,3 +337,6 @@ async def test_with_port_80_closed_the_second_attempt_uses_port_443(site: Site) 
     site.clock.advance(HOUR_S)
     await site.lead()
     assert (site.count("failed checks"), site.count("certificates")) == (1, 1)
+    site.clock.advance(55 * DAY_S)
+    await site.lead()  # the renewal begins with the challenge that has worked
+    assert (site.count("failed checks"), site.count("certificates")) == (1, 2)

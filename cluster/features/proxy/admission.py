@@ -1,26 +1,34 @@
-"""Refuses a service that claims a domain of another stack, or a path of another service."""
+"""Refuses a service that claims a domain of another stack, or a path of another service.
 
-from collections.abc import Iterator
+A wildcard counts as all the domains that it covers. A new route that the proxy could not serve is
+refused too.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 from cluster.allocator.proxy_ports import STANDBY_FORMAT, ports_of_sites
 from cluster.errors import AlreadyExists, FailedPrecondition
+from cluster.features.proxy.certificates import WILDCARD_NEEDS_OWN, certificate_in, own_certificate
 from cluster.features.proxy.rules import MAX_LOGIN_BYTES, MAX_LOGINS, credentials
 from cluster.model.ids import NetworkId
 from cluster.model.service import ServiceSpec
 from cluster.rules.extensions import PLACE
 from cluster.store.formats import use_format
 from cluster.store.proxy import (
+    can_serve,
     is_older,
     is_proxy,
     lacking_ports,
     mounted_secrets,
+    needs_second_version,
     owner_of,
     proxy_service,
+    wildcard_over,
 )
 from cluster.store.state import ClusterState, Leaving, Writer, port_key
 from stack.engine_api.extensions import HttpRoute, port_settings_of, routes_of
-from stack.engine_api.proxy import HAND_OVER, HTTPS_PORT, SERVICE, UP_AGAIN
+from stack.engine_api.proxy import HAND_OVER, HTTPS_PORT, SERVICE, UP_AGAIN, WILDCARD
 
 MAX_DOMAINS: Final = 1000
 """The leader reads the certificates of all domains at once."""
@@ -28,6 +36,7 @@ MAX_DOMAINS: Final = 1000
 # These stored formats keep out a leader of a release that would not serve the proxy correctly.
 _OLDER_PROXY_FORMAT: Final = 2
 _PROXY_FORMAT: Final = 3
+_SECOND_VERSION_FORMAT: Final = 4
 
 
 def check_domains(tx: Writer, spec: ServiceSpec, leaving: Leaving) -> None:
@@ -38,7 +47,8 @@ def check_domains(tx: Writer, spec: ServiceSpec, leaving: Leaving) -> None:
 
     Raises:
         AlreadyExists: another stack has one of the domains, or another service one of the paths.
-        FailedPrecondition: the cluster has too many domains, or a password is invalid.
+        FailedPrecondition: the cluster has too many domains, a password is invalid, or the proxy
+            cannot serve a route.
     """
     state = tx.state
     if spec.name == SERVICE:
@@ -46,6 +56,7 @@ def check_domains(tx: Writer, spec: ServiceSpec, leaving: Leaving) -> None:
         use_format(tx, needed, "the reverse proxy")
         if ports_of_sites(state, spec):
             use_format(tx, STANDBY_FORMAT, "a reverse proxy that waits for its ports")
+        _check_kept_wildcards(state, spec)
     routes = routes_of(spec.labels)
     if not routes:
         return
@@ -55,29 +66,32 @@ def check_domains(tx: Writer, spec: ServiceSpec, leaving: Leaving) -> None:
     if new and len(domains) + len(new) > MAX_DOMAINS:
         text = f"the limit is {MAX_DOMAINS} domains in a cluster: remove some, or use paths"
         raise FailedPrecondition(text).at(f"{PLACE}.http").naming_no_others()
+    covered = _covered_domains(state, routes)
     for number, route in enumerate(routes):
         place = f"{PLACE}.http[{number}]"
         if route.password or route.protocol:
             use_format(tx, _PROXY_FORMAT, "passwords and protocols of domains")
+        if needs_second_version(route):
+            use_format(tx, _SECOND_VERSION_FORMAT, "wildcards, public paths and stripped prefixes")
+            _check_servable(state, spec, route, place)
         if route.password in secrets and not credentials(secrets[route.password]):
             raise FailedPrecondition(
                 f"the secret for the password of {route.name} must have 1 to {MAX_LOGINS} lines "
                 f"USER:PASSWORD of up to {MAX_LOGIN_BYTES} bytes, with the password itself and not "
                 "its hash"
             ).at(place)
-        for address, other in _conflicts(state, spec, route, leaving):
-            way = "choose another domain, or remove it there first"
-            rest = f"service {other.name}: {way}"
-            raise AlreadyExists.conflict("service", f"{address} belongs to", rest).at(place)
+        for lead, other in _conflicts(state, spec, route, covered, leaving):
+            rest = f"service {other.name}: choose another domain, or remove it there first"
+            raise AlreadyExists.conflict("service", lead, rest).at(place)
 
 
 def domain_warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
     """Yield the routes that are not served, and the protections that routes take from a service."""
     routes = routes_of(spec.labels)
     proxy = proxy_service(state)
-    if proxy is not None and is_older(proxy.spec.task_template):
-        for name in (route.name for route in routes if route.password or route.protocol):
-            yield f"{name} is not served, as the reverse proxy is too old for it: {UP_AGAIN}"
+    for route in routes:
+        if proxy is not None and not can_serve(proxy.spec.task_template, route):
+            yield _too_old(route)
     yield from _port_warnings(state, spec)
     ports = port_settings_of(spec.labels)
     guarded = {port.target for port in ports if port.allow and port.protocol == "tcp"}
@@ -88,6 +102,48 @@ def domain_warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
         )
     if routes and _has_only_internal_networks(state, spec):  # routes add the ingress network
         yield f"service {spec.name}: http gives it outbound access despite its internal networks"
+
+
+def _check_kept_wildcards(state: ClusterState, spec: ServiceSpec) -> None:
+    """Refuse a spec of the proxy that drops the certificate of a wildcard that a service has."""
+    if len(mounted_secrets(state, spec)) < len(spec.task_template.container.secrets):
+        return  # the spec is checked again once its new secrets exist
+    for name in state.services.index("domain"):
+        is_served = name.startswith(WILDCARD) and own_certificate(state, name) is not None
+        if is_served and certificate_in(state, spec, name) is None:
+            raise FailedPrecondition(
+                f"the domain {name} would lose its certificate: give --certificate for each of "
+                "your certificates, or remove that domain first"
+            )
+
+
+def _check_servable(state: ClusterState, spec: ServiceSpec, route: HttpRoute, place: str) -> None:
+    """Refuse a route that the deployed proxy cannot serve, unless the service has it already."""
+    proxy = proxy_service(state)
+    present = state.service_by_name(spec.name)
+    if proxy is None or (present is not None and route in routes_of(present.spec.labels)):
+        return
+    if not can_serve(proxy.spec.task_template, route):
+        raise FailedPrecondition(_too_old(route)).at(place).naming_no_others()
+    if route.name.startswith(WILDCARD) and own_certificate(state, route.name) is None:
+        text = f"the reverse proxy has no certificate for {route.name}, and {WILDCARD_NEEDS_OWN}"
+        raise FailedPrecondition(text).at(place).naming_no_others()
+
+
+def _too_old(route: HttpRoute) -> str:
+    return f"{route.address} is not served, as the reverse proxy is too old for it: {UP_AGAIN}"
+
+
+def _covered_domains(state: ClusterState, routes: Sequence[HttpRoute]) -> dict[str, list[str]]:
+    """Return the cluster's domains that each wildcard among the routes covers."""
+    covered: dict[str, list[str]] = {
+        one.name: [] for one in routes if one.name.startswith(WILDCARD)
+    }
+    if covered:
+        for name in state.services.index("domain"):
+            if wildcard_over(name) in covered:
+                covered[wildcard_over(name)].append(name)
+    return covered
 
 
 def _port_warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
@@ -109,17 +165,23 @@ def _port_warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
 
 
 def _conflicts(
-    state: ClusterState, spec: ServiceSpec, route: HttpRoute, leaving: Leaving
+    state: ClusterState,
+    spec: ServiceSpec,
+    route: HttpRoute,
+    covered: Mapping[str, Sequence[str]],
+    leaving: Leaving,
 ) -> Iterator[tuple[str, ServiceSpec]]:
-    """Yield the domain or address of a route if it is taken, with the service that has it."""
-    # All services with a domain have the same owner, so the first one speaks for them.
-    first = next(_others(state, "domain", route.name, spec), None)
-    if first is not None and owner_of(first) != owner_of(spec):
-        yield route.name, first
+    """Yield each service that is in a route's way, with the words that lead up to its name."""
+    for name in (route.name, wildcard_over(route.name), *covered.get(route.name, ())):
+        # All services with a domain have the same owner, so the first one speaks for them.
+        first = next(_others(state, "domain", name, spec), None)
+        if first is not None and owner_of(first) != owner_of(spec):
+            relation = "belongs to" if name == route.name else "overlaps a domain of"
+            yield f"{route.name} {relation}", first
     if leaving is not None:
         for other in _others(state, "route", route.address, spec):
             if other.name not in leaving:
-                yield route.address, other
+                yield f"{route.address} belongs to", other
 
 
 def _others(state: ClusterState, index: str, key: str, spec: ServiceSpec) -> Iterator[ServiceSpec]:

@@ -4,10 +4,17 @@ from typing import Final, NamedTuple
 
 from cluster.ca.identity import SiteCertificate, read_site_certificate
 from cluster.features.proxy import storage
+from cluster.features.proxy.attempts import Attempt
 from cluster.metrics import of_managers
 from cluster.metrics.page import MetricsPage
-from cluster.store.proxy import mounted_secrets, proxy_service
+from cluster.model.service import ServiceSpec
+from cluster.store.proxy import mounted_secrets, proxy_service, wildcard_over
 from cluster.store.state import ClusterState
+from stack.engine_api.proxy import OWN_CERTIFICATE, WILDCARD
+
+WILDCARD_NEEDS_OWN: Final = (
+    "a wildcard needs your own certificate: give it with 'stack proxy up --certificate FILE'"
+)
 
 _OWN_NOTICE_S: Final = 14 * 86_400
 """A user's own certificate is overdue this long before its end, as a person must renew it."""
@@ -24,12 +31,14 @@ class DomainStatus(NamedTuple):
         is_own: whether the user has supplied the certificate.
         renew_by_s: the Unix time from which the certificate is overdue; 0 without one.
         error: why the last order has failed.
+        attempt: the last order; None if the cluster orders no certificate for the domain.
     """
 
     certificate: SiteCertificate | None
     is_own: bool = False
     renew_by_s: int = 0
     error: str = ""
+    attempt: Attempt | None = None
 
 
 def statuses(state: ClusterState) -> dict[str, DomainStatus]:
@@ -41,12 +50,15 @@ def statuses(state: ClusterState) -> dict[str, DomainStatus]:
         if own := own_certificate(state, name):
             found[name] = DomainStatus(own, is_own=True, renew_by_s=own.expires_s - _OWN_NOTICE_S)
             continue
+        if name.startswith(WILDCARD):
+            found[name] = DomainStatus(None, error=WILDCARD_NEEDS_OWN)
+            continue
         ordered = read_site_certificate(pems.get(name, b""))
         renew_by_s = 0
         if ordered is not None:
             renew_by_s = ordered.expires_s - ordered.lifetime_s // _OVERDUE_LIFETIME_DIVISOR
-        error = storage.last_attempt(state, ca, name).error
-        found[name] = DomainStatus(ordered, renew_by_s=renew_by_s, error=error)
+        last = storage.last_attempt(state, ca, name)
+        found[name] = DomainStatus(ordered, renew_by_s=renew_by_s, error=last.error, attempt=last)
     return found
 
 
@@ -61,17 +73,20 @@ def add_metrics(page: MetricsPage, state: ClusterState) -> None:
 
 
 def own_certificate(state: ClusterState, name: str) -> SiteCertificate | None:
-    """Return the user's own certificate for a domain, which Caddy prefers to an ordered one.
+    """Return the user's own certificate for a domain, which Caddy prefers to an ordered one."""
+    proxy = proxy_service(state)
+    return None if proxy is None else certificate_in(state, proxy.spec, name)
+
+
+def certificate_in(state: ClusterState, spec: ServiceSpec, name: str) -> SiteCertificate | None:
+    """Return the certificate for a domain among the secrets of a proxy with this spec.
 
     A certificate that names the domain comes before one with a wildcard.
     """
-    proxy = proxy_service(state)
-    if proxy is None:
-        return None
-    files = mounted_secrets(state, proxy.spec)
-    own = [read_site_certificate(pem) for file, pem in files.items() if file.startswith("own-")]
-    wildcard = f"*.{name.partition('.')[2]}"
-    for wanted in (name, wildcard):
+    files = mounted_secrets(state, spec)
+    pems = (pem for file, pem in files.items() if file.startswith(OWN_CERTIFICATE))
+    own = [read_site_certificate(pem) for pem in pems]
+    for wanted in (name, wildcard_over(name)):
         for certificate in own:
             if certificate is not None and wanted in certificate.names:
                 return certificate

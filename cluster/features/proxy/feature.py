@@ -3,7 +3,7 @@
 from functools import partial
 from typing import Final
 
-from cluster.features.interface import Feature, NodeContext
+from cluster.features.interface import Feature, ManagerContext, NodeContext
 from cluster.features.proxy import admission, routes
 from cluster.features.proxy.certificates import add_metrics
 from cluster.features.proxy.findings import proxy_findings
@@ -11,6 +11,12 @@ from cluster.features.proxy.leader import ProxyKeeper
 from cluster.features.proxy.node import WriteFiles, write_files
 from cluster.store.state import Admission
 from stack.engine_api.proxy import FEATURE, FILES_FEATURE
+
+
+def _on_manager(manager: ManagerContext) -> None:
+    keeper = manager.add(ProxyKeeper(manager))
+    manager.duties.append(keeper.run)
+    manager.findings.append(keeper.deliveries.findings)
 
 
 def _on_node(node: NodeContext) -> None:
@@ -26,6 +32,6 @@ PROXY: Final = Feature(
     admission=Admission(admission.check_domains, admission.domain_warnings),
     findings=proxy_findings,
     metrics=add_metrics,
-    on_manager=lambda manager: manager.duties.append(lambda: ProxyKeeper(manager).run()),
+    on_manager=_on_manager,
     on_node=_on_node,
 )

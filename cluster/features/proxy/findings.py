@@ -1,9 +1,9 @@
-"""Reports a reverse proxy without a second replica, and failing certificates, to the doctor."""
+"""Reports the problems of the reverse proxy, its routes and its certificates to the doctor."""
 
 from collections.abc import Iterator
 
 from cluster.features.proxy.certificates import DomainStatus, statuses
-from cluster.features.proxy.rules import possible_replicas
+from cluster.features.proxy.rules import possible_replicas, unknown_routes
 from cluster.model.cron import time_text
 from cluster.model.diagnosis import Finding, Severity, finding
 from cluster.model.units import SECOND_NS, Timestamp
@@ -14,7 +14,12 @@ from stack.engine_api.proxy import HAND_OVER, ON_MANAGERS, UP_AGAIN
 
 def proxy_findings(state: ClusterState, now: Timestamp) -> list[Finding]:
     """Return the problems of the proxy and its domains; there are none unless it is deployed."""
-    return [*_replica_findings(state), *_port_findings(state), *_certificate_findings(state, now)]
+    return [
+        *_replica_findings(state),
+        *_port_findings(state),
+        *_route_findings(state),
+        *_certificate_findings(state, now),
+    ]
 
 
 def _replica_findings(state: ClusterState) -> Iterator[Finding]:
@@ -37,6 +42,13 @@ def _port_findings(state: ClusterState) -> Iterator[Finding]:
         yield finding(
             "warning", "services", None, text, remedy, f"port {port} of the reverse proxy"
         )
+
+
+def _route_findings(state: ClusterState) -> Iterator[Finding]:
+    """Yield a finding for each domain with a setting that the proxy is too old for."""
+    for name in sorted({route.name for route in unknown_routes(state)}):
+        text = f"domain {name} is not served as it is set up: the reverse proxy is too old for it"
+        yield finding("error", "services", None, text, UP_AGAIN, f"routes of {name}")
 
 
 def _certificate_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:

@@ -12,9 +12,10 @@ from typing import Final
 
 import aiohttp
 from msgspec.json import encode
+from msgspec.structs import replace
 
 from cluster.ca.account_key import AccountKey
-from cluster.ca.authority import Authority, new_key_and_request, new_root_ca
+from cluster.ca.authority import Authority, new_key_and_request, new_placeholder, new_root_ca
 from cluster.ca.identity import read_site_certificate
 from cluster.errors import Unavailable
 from cluster.features.interface import ManagerContext
@@ -28,8 +29,9 @@ from cluster.model.units import SECOND_NS
 from cluster.outside_tls import client_context
 from cluster.store.proxy import lacking_ports
 from cluster.store.state import ClusterState
+from cluster.store.transaction import Transaction
 from cluster.task_group import unavailable_after
-from stack.engine_api.proxy import PROBE_PATH
+from stack.engine_api.proxy import PROBE_PATH, WILDCARD
 
 _ORDER_TIMEOUT_S: Final = 120  # all other domains wait meanwhile
 _PROBE_TIMEOUT_S: Final = 3  # a proxy of this cluster responds at once
@@ -51,18 +53,25 @@ class Issuer:
         self._ordering = asyncio.Lock()
         self._probing = asyncio.Lock()
 
+    async def make_placeholder(self) -> None:
+        """Store the self-signed certificate, unless the cluster has one."""
+        if not storage.placeholder(self._store.view()):
+            pem = new_placeholder(self._clock.now()).encode()
+            await self._store.update(lambda tx: storage.write_placeholder(pem, self._new_id, tx))
+
     async def renew(self, name: str) -> None:
         """Order a certificate for a domain if it needs one, unless its last attempt is recent."""
         state = self._store.view()
         now_s = self._clock.now() // SECOND_NS
         ca = storage.authority_of(state)
-        if not _needs_certificate(state, ca, name, now_s):
-            return
         last = storage.last_attempt(state, ca, name)
-        # Failed domains have a separate queue, so that their probes do not delay new domains.
-        queue = self._probing if last.failures else self._ordering
-        async with queue:
-            is_here = not ca.url or last.is_here or await self._points_here(name)
+        if not _needs_certificate(state, ca, name, last, now_s):
+            return
+        is_here = not ca.url or last.is_here
+        if not is_here and not last.is_requested:
+            # Failed domains have a separate queue, so that their probes do not delay new domains.
+            async with self._probing if last.failures else self._ordering:
+                is_here = await self._points_here(name)
         if not ca.key:  # the proxy names no authority
             return
         attempt = attempts.next_attempt(last, now_s, is_here=is_here)
@@ -94,13 +103,14 @@ class Issuer:
             if certificate is None:
                 raise Unavailable(f"{ca.url} has sent no certificate")
             files = {f"{name}.crt": chain, f"{name}.key": key.encode(), f"{name}.json": b"{}"}
-            attempt = attempts.successful_attempt(now_s, certificate.lifetime_s)
+            attempt = attempts.successful_attempt(attempt, now_s, certificate.lifetime_s)
             log.info("certificate obtained", domain=name)
         except Exception as error:  # noqa: BLE001 - no response of a server may end the leader
             attempt.challenge = ""
             attempt.error = (str(error) or repr(error))[:_MAX_ERROR_CHARS]
             log.warning("cannot obtain a certificate", domain=name, error=attempt.error)
-        await self._save(ca.directory(name), {"attempt": encode(attempt), **files})
+        is_answered = attempt.is_requested or bool(files)
+        await self._save_attempt(ca, name, attempt, files, ends_request=is_answered)
 
     async def _order(self, ca: storage.Ca, name: str, csr: str, attempt: Attempt) -> bytes:
         """Return the chain for a signing request; the pause of `attempt` may grow meanwhile."""
@@ -114,10 +124,11 @@ class Issuer:
         kind = attempts.challenge_kind(attempt, lacking_ports(self._store.view()))
         connector = aiohttp.TCPConnector(ssl=client_context(ca.roots))
         async with aiohttp.ClientSession(connector=connector, trust_env=True) as session:
-            client = AcmeClient(session, key, partial(self._publish, ca.directory(name), attempt))
+            client = AcmeClient(session, key, partial(self._publish, ca, name, attempt))
             try:
                 return await client.order(ca.url, ca.email, name, csr, kind)
             finally:
+                attempt.retry_after_s = client.retry_after_s
                 attempt.pause_s = max(attempt.pause_s, client.retry_after_s)
 
     async def _account_files(self, ca: storage.Ca) -> dict[str, bytes]:
@@ -129,31 +140,55 @@ class Issuer:
         if not files:
             root = new_root_ca(self._clock.now(), "Stackyard Local Authority")
             files = {"root.key": root.key_pem.encode(), "root.crt": root.cert_pem.encode()}
-            await self._save(ca.account, files)
+            await self._store.update(lambda tx: storage.write(ca.account, files, self._new_id, tx))
         return files
 
-    async def _publish(self, directory: str, attempt: Attempt, challenge: object) -> None:
+    async def _publish(
+        self, ca: storage.Ca, name: str, attempt: Attempt, challenge: object
+    ) -> None:
         """Give all replicas a challenge to answer, and lengthen the pause of `attempt`.
 
         The authority validates the domain next, and limits how often that may fail.
         """
         attempt.challenge = encode(challenge).decode()
-        await self._save(directory, {"attempt": encode(attempt)})
+        await self._save_attempt(ca, name, attempt, {}, ends_request=False)
         await self._delivered()
         # The longer pause is stored before the validation, so that a new leader keeps it too.
-        attempt.at_s = self._clock.now() // SECOND_NS
-        attempt.pause_s = attempts.pause_after_validation_s(attempt)
-        await self._save(directory, {"attempt": encode(attempt)})
+        attempts.begin_validation(attempt, self._clock.now() // SECOND_NS)
+        await self._save_attempt(ca, name, attempt, {}, ends_request=False)
 
-    async def _save(self, directory: str, files: dict[str, bytes]) -> None:
-        await self._store.update(lambda tx: storage.write(directory, files, self._new_id, tx))
+    async def _save_attempt(
+        self,
+        ca: storage.Ca,
+        name: str,
+        attempt: Attempt,
+        files: dict[str, bytes],
+        *,
+        ends_request: bool,
+    ) -> None:
+        """Store an attempt with further files; a user may have made a request since it began."""
+
+        def save(tx: Transaction) -> None:
+            is_requested = storage.last_attempt(tx.state, ca, name).is_requested
+            stored = replace(attempt, is_requested=is_requested and not ends_request)
+            all_files = {"attempt": encode(stored), **files}
+            storage.write(ca.directory(name), all_files, self._new_id, tx)
+
+        await self._store.update(save)
 
 
-def _needs_certificate(state: ClusterState, ca: storage.Ca, name: str, now_s: int) -> bool:
-    """Return whether a domain has neither a fresh certificate of `ca` nor one of the user's own."""
+def _needs_certificate(
+    state: ClusterState, ca: storage.Ca, name: str, last: Attempt, now_s: int
+) -> bool:
+    """Return whether a certificate of `ca` is to be ordered for a domain.
+
+    A replacement that a user has asked for is tried until it succeeds, as the key may have leaked.
+    No challenge that the proxy can answer validates a wildcard.
+    """
     pem = storage.read(state, ca.directory(name)).get(f"{name}.crt", b"")
     stored = read_site_certificate(pem)
     is_due = stored is None or attempts.needs_renewal(
         left_s=stored.expires_s - now_s, lifetime_s=stored.lifetime_s
     )
-    return is_due and own_certificate(state, name) is None
+    is_wanted = is_due or last.is_requested or last.failures > 0
+    return is_wanted and not name.startswith(WILDCARD) and own_certificate(state, name) is None

@@ -1,7 +1,8 @@
 """Sends each task of the reverse proxy its files, and keeps the certificates of domains fresh.
 
-`rules` computes the files, and `issuer` orders the certificates. Nothing is read back from the
-tasks. While the cluster has no leader, they go on serving with the files that they have.
+`rules` computes the files, `deliveries` records what has arrived, and `issuer` orders the
+certificates. Nothing is read back from the tasks. While the cluster has no leader, they go on
+serving with the files that they have.
 """
 
 import asyncio
@@ -10,15 +11,16 @@ from typing import Final
 
 import msgspec
 
-from cluster.errors import ClusterError, NotLeader
+from cluster.errors import ClusterError, NotLeader, Unavailable
 from cluster.features.interface import ManagerContext
 from cluster.features.proxy import older_proxy, rules
+from cluster.features.proxy.deliveries import Deliveries
 from cluster.features.proxy.issuer import Issuer
 from cluster.features.proxy.node import WriteFiles
 from cluster.log import log
 from cluster.model.task import Task
-from cluster.store.proxy import is_older, proxy_tasks
-from cluster.task_group import TaskGroup, unavailable_after
+from cluster.store.proxy import is_older
+from cluster.task_group import TaskGroup, wait_at_most
 
 _FIRST_ORDER_AFTER_S: Final = 1  # the nodes open the ports of a new proxy meanwhile
 _CHECK_CERTIFICATE_EVERY_S: Final = 15  # shorter than the shortest pause between two orders
@@ -30,14 +32,15 @@ _DELIVERY_POLL_S: Final = 0.05
 
 
 class ProxyKeeper:
-    """Looks after the proxy's files and certificates for one term of a leader."""
+    """Looks after the proxy's files and certificates while this manager leads."""
 
     def __init__(self, manager: ManagerContext) -> None:
         self._manager = manager
         self._store = manager.store
         self._issuer = Issuer(manager, self._wait_until_delivered)
         self._state_changed = asyncio.Event()  # replaced at each change of the state
-        self._revisions: dict[str, int] = {}  # by task, the store revision of its files
+        self._wake_ups: dict[str, asyncio.Event] = {}  # by domain
+        self.deliveries = Deliveries()
 
     async def run(self) -> None:
         """Keep one loop running for each task and each domain, until cancelled."""
@@ -50,7 +53,6 @@ class ProxyKeeper:
                 keys = {*tasks, *names}
                 for key in loops.keys() - keys:
                     loops.pop(key).cancel()
-                    self._revisions.pop(key, None)
                 for key in keys - loops.keys():
                     work = self._supply(tasks[key]) if key in tasks else self._certify(key)
                     loops[key] = group.create_task(work)
@@ -59,20 +61,50 @@ class ProxyKeeper:
                 self._state_changed.set()
                 self._state_changed = asyncio.Event()
 
+    def wake_up(self, name: str) -> None:
+        """Check the certificate of a domain at once, as a user has asked for a new one."""
+        if name in self._wake_ups:
+            self._wake_ups[name].set()
+
+    async def replicas_behind(self, timeout_s: float) -> list[Task]:
+        """Wait until all running replicas have the present files; return those that do not."""
+        revision = self._store.view().revision
+
+        async def arrived() -> None:
+            while self.deliveries.behind(self._store.view(), revision):  # noqa: ASYNC110
+                await asyncio.sleep(_DELIVERY_POLL_S)
+
+        await wait_at_most(timeout_s, arrived())
+        return self.deliveries.behind(self._store.view(), revision)
+
     async def _certify(self, name: str) -> None:
         """Keep the certificate of a domain fresh, until cancelled."""
         await asyncio.sleep(_FIRST_ORDER_AFTER_S)
-        while True:
-            with log.warning_on(ClusterError, event="cannot store a certificate", domain=name):
-                await self._issuer.renew(name)
-            await asyncio.sleep(_CHECK_CERTIFICATE_EVERY_S)
+        wake_up = asyncio.Event()
+        self._wake_ups[name] = wake_up
+        try:
+            while True:
+                wake_up.clear()
+                with log.warning_on(ClusterError, event="cannot store a certificate", domain=name):
+                    await self._issuer.renew(name)
+                await wait_at_most(_CHECK_CERTIFICATE_EVERY_S, wake_up.wait())
+        finally:
+            self._wake_ups.pop(name, None)
 
     async def _supply(self, task: Task) -> None:
         """Keep a task's files current until cancelled; after a failure, all are sent again."""
-        for failures in itertools.count():
-            await asyncio.sleep(min(failures * _PAUSE_PER_FAILURE_S, _LONGEST_PAUSE_S))
-            with log.warning_on(ClusterError, ValueError, event="cannot reach proxy", task=task.id):
-                await self._send_changes(task)
+        try:
+            for failures in itertools.count():
+                await asyncio.sleep(min(failures * _PAUSE_PER_FAILURE_S, _LONGEST_PAUSE_S))
+                with log.warning_on(ClusterError, event="cannot store a certificate"):
+                    await self._issuer.make_placeholder()
+                try:
+                    await self._send_changes(task)
+                except (ClusterError, ValueError) as error:
+                    log.warning("cannot reach proxy", task=task.id, error=str(error))
+                    self.deliveries.fail(task.id, self._manager.clock.now(), str(error))
+        finally:
+            self.deliveries.forget(task.id)
 
     async def _send_changes(self, task: Task) -> None:
         """Send a task all files, and then every change of them, until that fails."""
@@ -83,12 +115,13 @@ class ProxyKeeper:
             changed = self._state_changed  # taken with the state, so that no later change is missed
             inputs = (state.services, state.secrets)
             if inputs != last_inputs:
-                files = rules.proxy_files(state, is_older=is_older(task.spec))
+                files = rules.proxy_files(state, task.spec)
                 if files != sent:
+                    self.deliveries.begin(task.id, self._manager.clock.now())
                     await self._send(task, files, sent or {})
                 last_inputs = inputs
                 sent = files
-            self._revisions[task.id] = state.revision
+            self.deliveries.confirm(task.id, state.revision)
             await asyncio.sleep(_GATHER_CHANGES_S)
             await changed.wait()
 
@@ -107,13 +140,5 @@ class ProxyKeeper:
             await older_proxy.send(requests, node, container_id, update, self._manager.new_id())
 
     async def _wait_until_delivered(self) -> None:
-        """Wait until all tasks that get connections have the files of the present state."""
-        revision = self._store.view().revision
-        too_slow = "the leader cannot reach all replicas of the proxy"
-        async with unavailable_after(_DELIVERY_TIMEOUT_S, too_slow):
-            while self._is_any_behind(revision):  # noqa: ASYNC110
-                await asyncio.sleep(_DELIVERY_POLL_S)
-
-    def _is_any_behind(self, revision: int) -> bool:
-        serving = (task for task in proxy_tasks(self._store.view()) if task.is_serving)
-        return any(self._revisions.get(task.id, 0) < revision for task in serving)
+        if await self.replicas_behind(_DELIVERY_TIMEOUT_S):
+            raise Unavailable("the leader cannot reach all replicas of the proxy")

@@ -33,10 +33,16 @@ async def write_files(root: Path, step: WriteFiles, sent: AsyncIterator[bytes], 
 
 
 def _directory_of(root: Path, task_id: str) -> Path:
-    """Return the task's only directory that contains `routes`, or raise `ValueError`."""
-    candidates = (routes.parent for routes in root.glob("*/*/routes"))
-    [top] = (directory for directory in candidates if directory.parent.name == task_id)
-    return top
+    """Return the task's only directory that contains `routes`, or raise `ValueError`.
+
+    The directories of other tasks are never opened, as their content comes from users.
+    """
+    if task_id not in (entry.name for entry in root.iterdir()):
+        raise ValueError(f"task {task_id} has no files")
+    found = list((root / task_id).glob("*/routes"))
+    if len(found) != 1:
+        raise ValueError(f"task {task_id} has {len(found)} directories of routes instead of one")
+    return found[0].parent
 
 
 def _write(top: Path, files: dict[str, bytes | None]) -> None:

@@ -1,4 +1,4 @@
-"""Serves the API route that shows the reverse proxy's status, domains and certificates."""
+"""Serves the API routes that show the reverse proxy and its domains, and renew a certificate."""
 
 from typing import Final
 
@@ -8,24 +8,36 @@ from cluster.api.context import RequestContext
 from cluster.api.error_response import json_response
 from cluster.api.request import ApiRequest
 from cluster.api.routing import Routes
+from cluster.features.proxy import attempts
 from cluster.features.proxy.certificates import DomainStatus, statuses
-from cluster.features.proxy.rules import possible_replicas
+from cluster.features.proxy.deliveries import lost_nodes, running_replicas
+from cluster.features.proxy.leader import ProxyKeeper
+from cluster.features.proxy.renewal import request_renewal
+from cluster.features.proxy.rules import possible_replicas, unknown_routes
 from cluster.model.spec_struct import Json
+from cluster.model.units import SECOND_NS
 from cluster.store.proxy import claimed_routes, is_older, lacking_ports, proxy_service, proxy_tasks
 
 ROUTES = Routes()
 _MAX_CONSTRAINTS: Final = 20  # bounds the work of a request, as each is tried on every node
+_DELIVERY_WAIT_S: Final = 2.0  # a client that wants to wait longer asks again
 
 
 @ROUTES.add("GET", "/stackyard/entry", tokens="stack", dashboard="look", is_plain=True)
 async def show_proxy(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Show whether the proxy runs, and the routes of the services that the caller may see.
 
-    The parameter `on` has placement constraints, one on each line, for `PossibleReplicas`.
+    The parameter `on` has placement constraints, one on each line, for `PossibleReplicas`. With
+    the parameter `delivery`, the response only says whether the replicas have their files. That is
+    no route of its own, because an older manager would record a token's request for it as refused.
     """
+    if "delivery" in request.query:
+        return json_response(await _delivery_json(api))
     state = api.node.replica().view()
     visible = api.state.services
     domains = statuses(state)
+    unknown = unknown_routes(state)
+    now_s = api.clock.now() // SECOND_NS
     constraints = request.query.get("on", "").splitlines()[:_MAX_CONSTRAINTS]
     nodes = (state.node(task.node_id) for task in proxy_tasks(state) if task.is_serving)
     routes = [
@@ -42,6 +54,10 @@ async def show_proxy(api: RequestContext, request: ApiRequest) -> web.StreamResp
             "Protocol": route.protocol or "http",
             "HasPassword": bool(route.password),
             "IsStopped": service.spec.is_stopped,
+            "IsPublic": route.public,
+            "StripsPrefix": route.strip_prefix,
+            "NeedsNewerProxy": route in unknown,
+            **_attempt_json(domains[route.name], now_s),
         }
         for service, route, holder in claimed_routes(state)
         if service.id in visible
@@ -56,6 +72,39 @@ async def show_proxy(api: RequestContext, request: ApiRequest) -> web.StreamResp
         "Routes": sorted(routes, key=lambda row: (row["Name"], row["Path"])),
     }
     return json_response(found)
+
+
+@ROUTES.add("POST", "/stackyard/entry/renew", audit="proxy renew")
+async def renew_certificate(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Have the leader order a certificate with a new key for the parameter `domain`, at once.
+
+    The domain's routes have `IsRenewing` until the order has ended.
+    """
+    name = request.query.get("domain", "")
+    await api.store.update(lambda tx: request_renewal(tx, name, api.clock.now(), api.new_id))
+    api.node.leading_part(ProxyKeeper).wake_up(name)
+    return json_response({})
+
+
+async def _delivery_json(api: RequestContext) -> Json:
+    """Wait briefly for the present files to arrive, and describe the replicas that lack them."""
+    state = api.node.replica().view()
+    behind = []
+    if running_replicas(state):
+        keeper = api.node.leading_part(ProxyKeeper)
+        for task in await keeper.replicas_behind(_DELIVERY_WAIT_S):
+            node = state.node(task.node_id)
+            # An error may name the files of other stacks.
+            error = "" if api.caller.token else keeper.deliveries.error_of(task.id)
+            behind.append({"Node": node.shown_name if node else task.node_id, "Error": error})
+    return {"Behind": behind, "LostNodes": lost_nodes(api.node.replica().view())}
+
+
+def _attempt_json(status: DomainStatus, now_s: int) -> Json:
+    """Return whether a requested order is open, and when a failed one is repeated (or else 0)."""
+    last = status.attempt or attempts.Attempt()
+    next_s = attempts.next_attempt_s(last, now_s, is_urgent=last.is_requested)
+    return {"IsRenewing": last.is_requested, "NextAttempt": next_s if last.error else 0}
 
 
 def _certificate_json(status: DomainStatus) -> Json | None:

@@ -3,6 +3,9 @@
 Caddy finds routes and logins in the names of empty files; docs/design/reverse-proxy.md lists all
 files. An "older" proxy is one that an earlier release has deployed. It knows no passwords,
 protocols or stopped services, and it reads certificates from Caddy's own storage.
+
+A proxy never gets a route with a setting that it does not know, nor may it serve that route's
+requests with another route of the domain.
 """
 
 import base64
@@ -13,17 +16,18 @@ from typing import Final
 
 from cluster.features.proxy import storage
 from cluster.model.constraint import node_fits
-from cluster.model.service import Service
+from cluster.model.service import Service, TaskSpec
 from cluster.model.task import Task
 from cluster.store import proxy
 from cluster.store.state import ClusterState, awaited_ports
 from stack.engine_api.extensions import HttpRoute
-from stack.engine_api.proxy import FILES_FEATURE
+from stack.engine_api.proxy import FILES_FEATURE, PLACEHOLDER_FILE, WILDCARD, WILDCARD_DIRECTORY
 
 MAX_LOGINS: Final = 20  # of one domain; each is a file on every replica
 MAX_LOGIN_BYTES: Final = 180  # in Base64, a login must fit into the name of a file
 _MAX_LOGINS_BYTES: Final = 4095  # a longer secret is no list of logins, and is not even parsed
 _WANTED_REPLICAS: Final = 2  # the domains then survive the loss of a node
+_STOPPED: Final = "stopped"  # the target of a route that answers with status 503
 
 _LOGIN: Final = re.compile(rb"[^:]+:(?!\$\w+\$|\{SHA\}).+")
 """USER:PASSWORD, where the password does not begin as the hashes of htpasswd do."""
@@ -52,17 +56,28 @@ def can_answer(state: ClusterState) -> bool:
     return in_use == {service.spec.task_template.container.configs}
 
 
-def proxy_files(state: ClusterState, *, is_older: bool) -> dict[str, bytes]:
-    """Return the contents of all files of a task by their paths."""
-    if is_older:
+def proxy_files(state: ClusterState, template: TaskSpec) -> dict[str, bytes]:
+    """Return the contents of all files of a task with this spec, by their paths."""
+    if proxy.is_older(template):
         return _older_route_files(state) | _challenge_files(state) | _storage_files(state)
     return {
         **_password_files(state),
-        **_route_files(state),
+        **_route_files(state, template),
         **_challenge_files(state),
         **_key_files(state),
         "written": b"",  # lets the health check pass
     }
+
+
+def unknown_routes(state: ClusterState) -> set[HttpRoute]:
+    """Return the routes that the proxy, or one of its replicas, is too old for."""
+    service = proxy.proxy_service(state)
+    if service is None:
+        return set()
+    serving = (task.spec for task in proxy.proxy_tasks(state) if task.is_serving)
+    templates = (service.spec.task_template, *serving)
+    routes = (route for _, route, _ in proxy.claimed_routes(state))
+    return {route for route in routes if not all(proxy.can_serve(one, route) for one in templates)}
 
 
 def credentials(secret: bytes) -> list[str]:
@@ -94,29 +109,47 @@ def _password_files(state: ClusterState) -> dict[str, bytes]:
         if not route.password:
             continue
         # This file keeps the domain protected even if its secret has no valid login.
-        files[f"passwords/{route.name}/="] = b""
+        directory = f"passwords/{_directory_of(route)}"
+        files[f"{directory}/="] = b""
         secret = proxy.mounted_secrets(state, service.spec).get(route.password, b"")
         for login in credentials(secret):
-            files[f"passwords/{route.name}/={login}"] = b""
+            files[f"{directory}/={login}"] = b""
     return files
 
 
-def _route_files(state: ClusterState) -> dict[str, bytes]:
+def _route_files(state: ClusterState, template: TaskSpec) -> dict[str, bytes]:
     """Return an empty file for each route, whose name says where the route leads."""
     files = {}
     for service, route, address in _served_routes(state):
-        target = "stopped" if service.spec.is_stopped else f"{address}:{route.port}{route.protocol}"
+        is_known = proxy.can_serve(template, route)
+        target = _target(service, route, address) if is_known else _STOPPED
         files[_route_path(route, target)] = b""
     return files
 
 
+def _target(service: Service, route: HttpRoute, address: str) -> str:
+    """Return where a route leads, followed by its options."""
+    if route.redirect:
+        target = route.redirect
+    elif service.spec.is_stopped:
+        target = _STOPPED
+    else:
+        target = f"{address}:{route.port}{route.protocol}"
+    if route.strip_prefix:
+        target += "+strip"
+    if route.public:
+        target += "+public"
+    return target
+
+
 def _older_route_files(state: ClusterState) -> dict[str, bytes]:
-    """Return the routes of an older proxy, without the domains whose password it would ignore."""
-    protected = {route.name for _, route, _ in proxy.claimed_routes(state) if route.password}
+    """Return the routes of an older proxy, without the domains that it would serve wrongly."""
+    routes = (route for _, route, _ in proxy.claimed_routes(state))
+    left_out = {one.name for one in routes if one.password or proxy.needs_second_version(one)}
     files = {}
     for _, route, address in _served_routes(state):
-        if route.name not in protected:
-            files[_route_path(route, f"{address}:{route.port}")] = b""
+        if route.name not in left_out:
+            files[_route_path(route, route.redirect or f"{address}:{route.port}")] = b""
     return files
 
 
@@ -134,9 +167,12 @@ def _served_routes(state: ClusterState) -> Iterator[tuple[Service, HttpRoute, st
 
 
 def _route_path(route: HttpRoute, target: str) -> str:
-    """Return the path of a route's file; a redirect takes the place of the target."""
     url_path = route.path.replace("/", ",")
-    return f"routes/{route.name}/{url_path}={route.redirect or target}"
+    return f"routes/{_directory_of(route)}/{url_path}={target}"
+
+
+def _directory_of(route: HttpRoute) -> str:
+    return route.name.replace(WILDCARD, WILDCARD_DIRECTORY)
 
 
 def _challenge_files(state: ClusterState) -> dict[str, bytes]:
@@ -150,10 +186,17 @@ def _challenge_files(state: ClusterState) -> dict[str, bytes]:
 
 
 def _key_files(state: ClusterState) -> dict[str, bytes]:
-    """Return the chain and key of each domain that a service has."""
-    domains = state.services.index("domain")
+    """Return the chain and key of each domain that a service has, or else the placeholder.
+
+    With the placeholder, a CDN that encrypts its connections can pass the first challenge on.
+    """
     pairs = storage.key_pairs(state)
-    return {f"keys/{name}": pem for name, pem in pairs.items() if name in domains}
+    placeholder = storage.placeholder(state)
+    files = {PLACEHOLDER_FILE: placeholder}
+    for name in state.services.index("domain"):
+        if not name.startswith(WILDCARD):
+            files[f"keys/{name}"] = pairs.get(name, placeholder)
+    return {path: pem for path, pem in files.items() if pem}
 
 
 def _storage_files(state: ClusterState) -> dict[str, bytes]:

@@ -20,11 +20,13 @@ from cluster.model.stack import stack_of
 from cluster.store import proxy
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.proxy import CA_ROOT
 
 _CROWDED: Final = 1200
 """From this many directories on, unused ones are removed. This is above the limit on domains, so a
 domain that is removed and comes back usually finds its certificate."""
 
+_PLACEHOLDER: Final = "placeholder"  # the directory of the self-signed certificate, and its file
 _DIGEST_CHARS: Final = 20  # of a directory's path, in the name of its secret
 _SAFE: Final = str.maketrans({":": "-", "/": "-", "+": "_plus_"})
 
@@ -69,7 +71,7 @@ def authority_of(state: ClusterState) -> Ca:
         email = issuer["email"]
         key = _directory_name(host_and_path)
         user = _directory_name(email) or "default"
-        roots = proxy.mounted_secrets(state, spec).get("ca-root", b"").decode("ascii", "ignore")
+        roots = proxy.mounted_secrets(state, spec).get(CA_ROOT, b"").decode("ascii", "ignore")
         return Ca(key=key, account=f"acme/{key}/users/{user}", url=url, email=email, roots=roots)
     return Ca(key="", account="")
 
@@ -78,6 +80,17 @@ def last_attempt(state: ClusterState, ca: Ca, name: str) -> Attempt:
     """Return the last attempt for a domain, which is all zeros if there has been none."""
     stored = read(state, ca.directory(name)).get("attempt", b"{}")
     return msgspec.json.decode(stored, type=Attempt)
+
+
+def placeholder(state: ClusterState) -> bytes:
+    """Return the self-signed certificate and its key, in PEM; b"" until the leader has made it."""
+    return read(state, _PLACEHOLDER).get(_PLACEHOLDER, b"")
+
+
+def write_placeholder(pem: bytes, new_id: NewId, tx: Transaction) -> None:
+    """Store the self-signed certificate and its key, unless the cluster has one."""
+    if not placeholder(tx.state):
+        write(_PLACEHOLDER, {_PLACEHOLDER: pem}, new_id, tx)
 
 
 def all_files(state: ClusterState) -> dict[str, bytes]:

@@ -1,4 +1,4 @@
-"""``stack proxy``: deploys, shows and removes the reverse proxy that serves domains over HTTPS.
+"""``stack proxy``: manages the reverse proxy that serves domains over HTTPS.
 
 `stack.features.proxy.rules` makes its stack, and `stack.features.proxy.probe` tests its domains.
 """
@@ -6,7 +6,7 @@
 import ipaddress
 import re
 import ssl
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from stack.check.refusals import translated
 from stack.compose.loader import load
 from stack.compose.source import Source, SourceFile
-from stack.console.command_context import pass_client, print_warnings
+from stack.console.command_context import if_unsupported, pass_client, print_warnings
 from stack.console.confirmation import confirm, yes_option
 from stack.console.image_options import ImageOptions, StackPinning, image_options
 from stack.console.option_groups import option_group
@@ -28,17 +28,20 @@ from stack.console.wait_options import waiting_options
 from stack.deploy.deployment import Deployment, DeployOptions
 from stack.deploy.events import WarningEvent
 from stack.deploy.options import WaitOptions
+from stack.deploy.poller import Poller
+from stack.deploy.proxy_delivery import wait_for_files
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.proxy import HAND_OVER, ON_MANAGERS, SERVICE, STACK
-from stack.errors import StackError, UsageError
-from stack.features.proxy.probe import expiry_of, problems_of
+from stack.errors import StackError, TimedOut, UsageError
+from stack.features.proxy.kept_options import ALL, kept_options
+from stack.features.proxy.probe import expiry_of, next_attempt_of, problems_of
 from stack.features.proxy.rules import (
     IMAGE,
-    LETS_ENCRYPT,
     LOCAL_CA,
     PORTS,
     ProxyOptions,
+    keeps_silent_streams,
     proxy_project,
 )
 
@@ -48,9 +51,21 @@ _STOP_TIMEOUT_S: Final = 60.0
 _COLUMNS = {"Address": "ADDRESS", "Target": "TARGET", "Issuer": "ISSUER", "Expires": "EXPIRES"}
 
 
-def _repeated(flag: str, metavar: str, text: str, *default: str) -> Any:
-    text += " Repeatable."
-    return click.option(flag, multiple=True, metavar=metavar, default=default, help=text)
+_RENEW_TIMEOUT_S: Final = 300.0
+"""How long ``stack proxy renew`` waits. An order may take two minutes, and follow another one."""
+
+
+def _flag(name: str) -> str:
+    """Return a member of `ProxyOptions` as the command line spells it, without the dashes."""
+    return name.replace("_", "-")
+
+
+def _repeated(flag: str, metavar: str, text: str) -> Any:
+    return click.option(flag, multiple=True, metavar=metavar, help=f"{text} Repeatable.")
+
+
+def _given_options(**values: Any) -> dict[str, Any]:
+    return {name: value for name, value in values.items() if value not in (None, ())}
 
 
 @click.group()
@@ -64,24 +79,28 @@ def proxy() -> None:
 
 @proxy.command("up")
 @option_group(
-    "options",
-    ProxyOptions,
-    click.option("--email", default="", metavar="ADDRESS", help="Contact address for the CA."),
+    "given",
+    _given_options,
+    click.option("--email", metavar="ADDRESS", help="Contact address for the CA."),
     click.option(
         "--ca",
-        default=LETS_ENCRYPT,
         metavar="URL",
         help=f"ACME directory of the certificate authority, or '{LOCAL_CA}' for a private one, "
         "which browsers do not trust. Default: Let's Encrypt.",
     ),
-    click.option("--ca-root", default="", metavar="FILE", help="Root certificate of --ca."),
+    click.option("--ca-root", metavar="FILE", help="Root certificate of --ca."),
     _repeated("--certificate", "FILE", "Your own certificate, with chain and key in one PEM file."),
     _repeated("--behind", "CIDR", "Load balancer addresses trusted to report client IPs."),
     _repeated("--header", "NAME", "Forward this header despite a '_' or '.'; may end in *."),
-    _repeated("--constraint", "EXPRESSION", f"Where to run. Default: {ON_MANAGERS}.", ON_MANAGERS),
-    click.option(
-        "--image", default=IMAGE, metavar="IMAGE", help=f"Image of Caddy. Default: {IMAGE}."
-    ),
+    _repeated("--constraint", "EXPRESSION", f"Where to run. Default: {ON_MANAGERS}."),
+    click.option("--image", metavar="IMAGE", help=f"Image of Caddy. Default: {IMAGE}."),
+)
+@click.option(
+    "--reset",
+    multiple=True,
+    type=click.Choice([*map(_flag, ProxyOptions._fields), ALL]),
+    metavar="OPTION",
+    help=f"Return an option, such as 'behind', or '{ALL}' to the default. Repeatable.",
 )
 @click.option(
     "--standby",
@@ -95,7 +114,8 @@ def proxy() -> None:
 def up(
     client: EngineClient,
     *,
-    options: ProxyOptions,
+    given: dict[str, Any],
+    reset: tuple[str, ...],
     standby: bool,
     waiting: WaitOptions,
     images: ImageOptions,
@@ -104,18 +124,26 @@ def up(
     """Deploy or update the reverse proxy.
 
     It is Caddy on ports 80 and 443, and runs as the stack stackyard-entry, on two nodes if there
-    are two. Give all options each time: those that are left out return to their defaults.
+    are two. Options that you leave out keep their earlier values. A repeatable option that
+    you give replaces all its earlier values.
     """
     with output.showing_errors():
-        _check(options)
+        _check(ProxyOptions(**given))
+        services = client.services()
+        deployed = next((one for one in services if one["Spec"]["Name"] == SERVICE), None)
+        kept = kept_options(client, deployed, given, [one.replace("-", "_") for one in reset])
+        options = ProxyOptions(**kept, **given)
         found = client.proxy(options.constraint)
         if not (replicas := found.get("PossibleReplicas")):
             raise StackError(
                 f"no active, up-to-date node matches {', '.join(options.constraint)}: "
                 "change --constraint, or run 'stack cluster upgrade'"
             )
-        holders = _port_holders(client)
-        _check_ports(holders, found, is_standby=standby)
+        holders = _port_holders(services)
+        _check_ports(holders, found, is_standby=standby or bool(found.get("AwaitedPorts")))
+        if kept:
+            flags = ", ".join(f"--{_flag(name)}" for name in kept)
+            say(f"Keeping the earlier {flags}; --reset returns an option to its default.", err=True)
         content = proxy_project(options, found["ClusterID"], replicas)
         source = Source((SourceFile("stack proxy up", content),), str(Path.cwd()), {})
         wanted = translated(load(source, STACK, ()))
@@ -125,13 +153,19 @@ def up(
         for port, service in holders.items():
             text = f"the reverse proxy waits for port {port}: {_next_steps(service)}"
             output.show(WarningEvent(message=text))
+        if not keeps_silent_streams(options.image):
+            text = (
+                f"the tag of {options.image} names no release of Caddy as new as {IMAGE}, so the "
+                "proxy may end a stream whose client is silent for a minute"
+            )
+            output.show(WarningEvent(message=text))
     output.end(is_detached=waiting.is_detached)
 
 
-def _port_holders(client: EngineClient) -> dict[int, str]:
+def _port_holders(services: Iterable[Json]) -> dict[int, str]:
     """Return the other services that publish the proxy's ports, by port."""
     holders = {}
-    for service in client.services():
+    for service in services:
         name = service["Spec"]["Name"]
         for port in (service.get("Endpoint") or {}).get("Ports") or ():
             is_tcp = port.get("Protocol", "tcp") == "tcp"
@@ -166,7 +200,7 @@ def _next_steps(service: str) -> str:
 
 
 def _check(options: ProxyOptions) -> None:
-    """Refuse options that Caddy would fail with, and braces, which it takes for placeholders."""
+    """Refuse given options that Caddy would fail with, and braces, its mark of placeholders."""
     if options.ca != LOCAL_CA and not options.ca.startswith("https://"):
         raise UsageError(f"--ca {options.ca}: give a URL with https://, or {LOCAL_CA}")
     if {"{", "}"} & {*options.ca, *options.email}:
@@ -180,12 +214,12 @@ def _check(options: ProxyOptions) -> None:
         except ValueError:
             raise UsageError(f"--behind {text}: write it like 10.0.0.0/24") from None
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    path = options.ca_root
+    path = str(options.ca_root)
     wanted = "a certificate"
     try:
         if path:
             context.load_verify_locations(path)
-        for path in options.certificate:
+        for path in map(str, options.certificate):
             wanted = "a certificate and its key without a password"
             context.load_cert_chain(path, password="")
     except OSError as error:
@@ -234,10 +268,50 @@ def _row(route: Json, problems: list[str]) -> Json:
     }
 
 
+@proxy.command("renew")
+@click.argument("domain")
+@pass_client
+def renew(client: EngineClient, domain: str) -> None:
+    """Order a certificate with a new key for DOMAIN now.
+
+    Use it after you have fixed what made an order fail, or to replace a revoked certificate or a
+    leaked key. The command waits for the result. It refuses to exceed the limits of Let's Encrypt:
+    five failed validations in an hour, and five certificates in a week.
+    """
+    name = domain.lower().removesuffix(".")
+    too_old = "the managers cannot renew a certificate on request: run 'stack cluster upgrade'"
+    with if_unsupported(StackError(too_old)):
+        client.request("POST", "/stackyard/entry/renew", query={"domain": name})
+    route = _renewed_route(client, name)
+    if error := route["CertificateError"]:
+        raise StackError(f"{name} has got no new certificate: {error}; {next_attempt_of(route)}")
+    for node in wait_for_files(client, _RENEW_TIMEOUT_S, Poller()):
+        print_warnings(
+            [f"{node} is down: if the reverse proxy still runs there, it has the old key"]
+        )
+    say(f"{name} has a new certificate and key, valid until {expiry_of(route)} UTC")
+
+
+def _renewed_route(client: EngineClient, name: str) -> Json:
+    """Wait until the requested order for a domain has ended, and return one of its routes."""
+    route: Json = {}
+
+    def has_ended() -> bool:
+        nonlocal route
+        route = next((one for one in client.proxy()["Routes"] if one["Name"] == name), {})
+        if not route:
+            raise StackError(f"no service has the domain {name} any more")
+        return not route.get("IsRenewing", True)  # a manager of an older release cannot tell
+
+    late = TimedOut(f"the order for {name} has not ended yet: 'stack proxy' will show its result")
+    Poller().wait_until(has_ended, lambda: late, _RENEW_TIMEOUT_S)
+    return route
+
+
 @proxy.command("down")
 @yes_option
 @pass_client
 def down(client: EngineClient, *, yes: bool) -> None:
-    """Remove the reverse proxy; managers keep its certificates."""
+    """Remove the reverse proxy and its options; managers keep the ordered certificates."""
     confirm("Remove the reverse proxy, so that no domain is served any more?", yes=yes)
     remove_stacks(client, (STACK,), timeout_s=_STOP_TIMEOUT_S, yes=True, wait_s=0.0)

@@ -8,11 +8,11 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from http.client import HTTP_PORT, HTTPS_PORT
-from typing import Final
+from typing import Final, NamedTuple
 
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
-from stack.engine_api.proxy import PROBE_PATH, UP_AGAIN
+from stack.engine_api.proxy import PROBE_PATH, UP_AGAIN, WILDCARD
 
 _CONNECT_S: Final = 3.0
 _RESPONSE_S: Final = 10.0
@@ -33,6 +33,31 @@ _ADVICE: Final = {
     "or see 'stack logs {Service}'",
 }
 
+_CDN_TLS_ERRORS: Final = (525, 526)
+"""Cloudflare's statuses for a failed TLS handshake with a server, and an untrusted certificate."""
+
+_CDN_ERRORS: Final = range(520, 525)
+"""Cloudflare's statuses for a server that it cannot reach, or that does not answer."""
+
+_BEHIND_A_CDN: Final = 'see "Behind Cloudflare or another CDN" in docs/domains.md'
+
+_SAMPLE_LABEL: Final = "stackyard-probe."
+"""A wildcard is tested with the name that has this label in place of the star."""
+
+
+class _Response(NamedTuple):
+    """What a request has got.
+
+    Attributes:
+        status: 0 if there is no response.
+        text: the header Proxy-Status if the proxy reports an error, or else the body's beginning.
+        location: where a redirect leads.
+    """
+
+    status: int = 0
+    text: str = ""
+    location: str = ""
+
 
 def problems_of(client: EngineClient, proxy: Json) -> list[list[str]]:
     """Return the problems of each route in a response of ``GET /stackyard/entry``."""
@@ -42,7 +67,7 @@ def problems_of(client: EngineClient, proxy: Json) -> list[list[str]]:
     now_s = client.now_s()
 
     def of_route(route: Json) -> list[str]:
-        if proxy.get("IsOlder") and (route["HasPassword"] or route["Protocol"] != "http"):
+        if _needs_newer_proxy(route, proxy):
             return [f"{route['Name']} needs a newer reverse proxy: {UP_AGAIN}"]
         found = list(_connection_problems(route, proxy, nodes))
         if route["IsShadowed"]:
@@ -59,6 +84,8 @@ def certificate_problem(route: Json, now_s: float) -> str:
     certificate = route["Certificate"]
     error = route.get("CertificateError", "")
     why = f": {error}" if error else ""
+    if route.get("NextAttempt"):
+        why += f"; {next_attempt_of(route)}"
     if certificate is None:
         return f"has no certificate yet{why}"
     if certificate["IsOwn"] and certificate["Expires"] < now_s + _RENEW_OWN_S:
@@ -69,18 +96,30 @@ def certificate_problem(route: Json, now_s: float) -> str:
     return f"has a certificate that was not renewed in time{why}" if is_late else ""
 
 
+def next_attempt_of(route: Json) -> str:
+    """Return the words that say when the failed order of a route's certificate is repeated."""
+    at = time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(route["NextAttempt"]))
+    return f"the next attempt is at {at} UTC, or run 'stack proxy renew {route['Name']}'"
+
+
 def expiry_of(route: Json) -> str:
     """Return when the certificate of a route ends, in UTC."""
     return time.strftime("%Y-%m-%d %H:%M", time.gmtime(route["Certificate"]["Expires"]))
 
 
+def _needs_newer_proxy(route: Json, proxy: Json) -> bool:
+    if "NeedsNewerProxy" in route:
+        return bool(route["NeedsNewerProxy"])
+    return bool(proxy.get("IsOlder")) and (route["HasPassword"] or route["Protocol"] != "http")
+
+
 def _connection_problems(route: Json, proxy: Json, nodes: set[str]) -> Iterator[str]:
     """Yield why visitors would not reach a route's service, for each address of its domain.
 
-    `nodes` has the addresses of the cluster's nodes. On port 80, our proxy identifies itself with
-    the cluster's ID. A port that the `proxy` still waits for is not tested.
+    `nodes` has the addresses of the cluster's nodes. Our proxy identifies itself with the
+    cluster's ID. A port that the `proxy` still waits for is not tested.
     """
-    name = route["Name"]
+    name = route["Name"].replace(WILDCARD, _SAMPLE_LABEL)
     service = route["Service"]
     awaited = proxy.get("AwaitedPorts") or ()
     try:
@@ -93,15 +132,11 @@ def _connection_problems(route: Json, proxy: Json, nodes: set[str]) -> Iterator[
         problem = ""
         if HTTP_PORT not in awaited:
             problem = _problem_of_port_80(address, name, proxy["ClusterID"], nodes)
+        is_served = route["Certificate"] and route["Tasks"] and HTTPS_PORT not in awaited
+        if is_served and not problem:
+            problem = _problem_of_port_443(address, name, route)
         if problem:
             yield problem
-        elif route["Certificate"] and route["Tasks"] and HTTPS_PORT not in awaited:
-            status, body = _ask(address, name, "OPTIONS", route["Path"] or "/", port=HTTPS_PORT)
-            if not status:
-                yield f"points to {address}, where port 443 does not answer: check the firewall"
-            elif status == http.HTTPStatus.BAD_GATEWAY:
-                advice = _ADVICE.get(body.partition("=")[2], "see 'stack logs {Service}'")
-                yield f"gets no answer from {service} on port {{Port}}: {advice}".format_map(route)
     if route["Port"] and not route["Tasks"]:
         why = "is stopped" if route.get("IsStopped") else "has no running task"
         yield f"is routed to {service}, which {why}"
@@ -109,22 +144,63 @@ def _connection_problems(route: Json, proxy: Json, nodes: set[str]) -> Iterator[
 
 def _problem_of_port_80(address: str, name: str, cluster_id: str, nodes: set[str]) -> str:
     """Return why our proxy does not answer on port 80 of an address; "" if it does."""
-    status, body = _ask(address, name, "GET", PROBE_PATH, port=HTTP_PORT)
-    if not status and address in nodes:
+    response = _ask(address, name, "GET", PROBE_PATH, port=HTTP_PORT)
+    if not response.status and address in nodes:
         return f"points to {address}, where port 80 is closed: open it in the firewall"
-    if not status:
+    if not response.status:
         return f"points to {address}, which is not a node or has port 80 closed: check its DNS"
-    if body != cluster_id:
-        return f"points to {address}, where another server answers: correct its DNS record"
-    return ""
+    if response.location == f"https://{name}{PROBE_PATH}":
+        return _problem_behind_redirect(address, name, cluster_id)
+    if response.text == cluster_id:
+        return ""
+    other = f"points to {address}, where another server answers: correct its DNS record"
+    return _problem_of_cdn(address, response) or other
 
 
-def _ask(address: str, name: str, method: str, path: str, *, port: int) -> tuple[int, str]:
-    """Send a request for the domain `name` to one of its addresses.
+def _problem_behind_redirect(address: str, name: str, cluster_id: str) -> str:
+    """Return why our proxy does not answer behind a server that redirects to HTTPS, as CDNs do."""
+    response = _ask(address, name, "GET", PROBE_PATH, port=HTTPS_PORT)
+    if response.text == cluster_id:
+        return ""
+    return _problem_of_cdn(address, response) or (
+        f"points to {address}, which redirects to HTTPS, where this cluster does not identify "
+        "itself: if that is your CDN or load balancer, let it forward to a node, and run "
+        "'stack proxy up' again if an earlier release has started the proxy; otherwise correct the "
+        "DNS record"
+    )
 
-    Returns the status, or 0 if there is no response. The text is the header Proxy-Status if the
-    proxy reports an error, and else the beginning of the body.
-    """
+
+def _problem_of_port_443(address: str, name: str, route: Json) -> str:
+    """Return why a route's service does not answer over HTTPS at an address; "" if it does."""
+    path = route["Path"] or "/"
+    response = _ask(address, name, "OPTIONS", path, port=HTTPS_PORT)
+    if not response.status:
+        return f"points to {address}, where port 443 does not answer: check the firewall"
+    if response.status == http.HTTPStatus.BAD_GATEWAY:
+        advice = _ADVICE.get(response.text.partition("=")[2], "see 'stack logs {Service}'")
+        return f"gets no answer from {{Service}} on port {{Port}}: {advice}".format_map(route)
+    if response.location == f"https://{name}{path}":
+        return (
+            "redirects to itself: if a CDN or load balancer forwards HTTPS to port 80, let it use "
+            "port 443, or name it with 'stack proxy up --behind'; otherwise let "
+            f"{route['Service']} trust X-Forwarded-Proto"
+        )
+    return _problem_of_cdn(address, response)
+
+
+def _problem_of_cdn(address: str, response: _Response) -> str:
+    """Return what a CDN reports about its connection to the proxy; "" if it reports nothing."""
+    if response.status in _CDN_TLS_ERRORS:
+        what = "does not accept the proxy's certificate"
+    elif response.status in _CDN_ERRORS:
+        what = "cannot reach the proxy"
+    else:
+        return ""
+    return f"points to a CDN at {address}, which {what} (status {response.status}): {_BEHIND_A_CDN}"
+
+
+def _ask(address: str, name: str, method: str, path: str, *, port: int) -> _Response:
+    """Send a request for the domain `name` to one of its addresses."""
     try:
         with closing(http.client.HTTPConnection(name)) as connection:
             connection.sock = socket.create_connection((address, port), _CONNECT_S)
@@ -138,6 +214,8 @@ def _ask(address: str, name: str, method: str, path: str, *, port: int) -> tuple
             connection.request(method, path)
             response = connection.getresponse()
             body = response.read(_BODY_BYTES).decode(errors="replace")
-            return response.status, response.getheader("Proxy-Status", body)
+            text = response.getheader("Proxy-Status", body)
+            location = response.getheader("Location", "").replace(":443/", "/", 1)
+            return _Response(response.status, text, location)
     except (OSError, http.client.HTTPException):
-        return 0, ""
+        return _Response()

@@ -11,6 +11,7 @@ each request; ``{http.regexp.NAME.1}`` is the first group of the pattern that wa
 
 import ipaddress
 import json
+import re
 from typing import Final, NamedTuple
 
 from stack.engine.payloads import Json
@@ -26,6 +27,15 @@ _ADDRESSES: Final = ("0.0.0.0", "[::]")  # noqa: S104
 _HOST: Final = "{http.regexp.name.1}"
 """The domain of a request, once `_if_known` has checked it."""
 
+_SITE: Final = "{http.vars.site}"
+"""The name of that domain's directories, or of those of the wildcard that covers it."""
+
+_ROUTE: Final = "{http.vars.route}"
+"""The path of the file of the request's route; empty if it has none."""
+
+_LOGIN_HEADER: Final = "Stackyard-Login"
+"""It holds the request's login as the name of a file, while the password is checked."""
+
 _LOCAL: Final = "127.0.0.1:2020"
 """The address of the server that only Caddy itself and the health check use."""
 
@@ -34,6 +44,18 @@ _ADDRESS_HEADERS: Final = ("Forwarded", "X-Forwarded-*", "X_Forwarded_*", "X_Rea
 
 _MAX_HEADER_BYTES: Final = 64 * 1024
 """Enough for large cookies, and little enough that many connections fit into the memory limit."""
+
+_SILENT_STREAM: Final = "168h"
+"""How long the client of a stream may send nothing. TCP's keepalive finds dead clients earlier."""
+
+_SILENT_STREAM_RELEASE: Final = (2, 11, 7)
+"""The first release of Caddy that is known to have that setting; others may refuse to start."""
+
+_LOG_SAMPLING: Final = {"interval": 60 * 10**9, "first": 100, "thereafter": 1000}
+"""To spare the disk, the log takes 100 failed requests a minute, and then only each 1000th."""
+
+_UNLOGGED_FIELDS: Final = ("request>uri", "request>headers", "resp_headers")
+"""The parts of Caddy's log entries that can hold passwords, cookies and tokens."""
 
 # The statuses of HTTP. This module is pure, so it may not import them from the package `http`.
 _OK: Final = 200
@@ -53,31 +75,47 @@ _ERRORS: Final = {
 """Patterns of Caddy's error messages, with the names that RFC 9209 has for these errors."""
 
 
-class ProxyOptions(NamedTuple):
-    """The options of ``stack proxy up``; `ca_root` and `certificate` are paths."""
+class StoredFile(NamedTuple):
+    """A file that the cluster has as a secret of the proxy."""
 
-    image: str
-    ca: str
-    ca_root: str
-    email: str
-    certificate: tuple[str, ...]
-    behind: tuple[str, ...]
-    header: tuple[str, ...]
-    constraint: tuple[str, ...]
+    secret_name: str
+
+
+class ProxyOptions(NamedTuple):
+    """The options of ``stack proxy up`` with their defaults.
+
+    `ca_root` and `certificate` are paths, or the `StoredFile` of an earlier run.
+    """
+
+    image: str = IMAGE
+    ca: str = LETS_ENCRYPT
+    ca_root: str | StoredFile = ""
+    email: str = ""
+    certificate: tuple[str | StoredFile, ...] = ()
+    behind: tuple[str, ...] = ()
+    header: tuple[str, ...] = ()
+    constraint: tuple[str, ...] = (proxy.ON_MANAGERS,)
+
+
+def keeps_silent_streams(image: str) -> bool:
+    """Whether an image's tag names a release of Caddy that can be told to keep silent streams."""
+    found = re.search(r":v?(\d+)\.(\d+)\.(\d+)[^/]*$", image)
+    return found is not None and tuple(map(int, found.groups())) >= _SILENT_STREAM_RELEASE
 
 
 def proxy_project(options: ProxyOptions, cluster_id: str, replicas: int) -> bytes:
     """Return the content of the reverse proxy's compose file."""
-    files = {f"own-{number}": path for number, path in enumerate(options.certificate)}
+    numbered = enumerate(options.certificate)
+    files = {f"{proxy.OWN_CERTIFICATE}{number}": file for number, file in numbered}
     own_certificates = [f"/run/secrets/{name}" for name in files]
     config = json.dumps(_config(options, cluster_id, own_certificates))
     if options.ca_root:
-        files["ca-root"] = options.ca_root
+        files[proxy.CA_ROOT] = options.ca_root
     check = ["CMD", "wget", "-qO-", f"http://{_LOCAL}/"]
     caddy = {
         "image": options.image,
         "entrypoint": ["caddy", "run", "--config", "/entry.json"],
-        "labels": {proxy.FILES_LABEL: "1"},
+        "labels": {proxy.FILES_LABEL: proxy.FILES_VERSION},
         # With an IPv6 address of its own, Caddy sees the IPv6 addresses of clients.
         "ports": [f"{address}:{port}:{port}" for port in PORTS for address in _ADDRESSES],
         "read_only": True,
@@ -98,9 +136,15 @@ def proxy_project(options: ProxyOptions, cluster_id: str, replicas: int) -> byte
         },
     }
     project = {"services": {"caddy": caddy}, "configs": {"caddy": {"content": config}}}
-    secrets = {name: {"file": path} for name, path in files.items()}
+    secrets = {name: _secret(file) for name, file in files.items()}
     text = json.dumps({**project, "secrets": secrets})
     return text.replace("$", "$$").encode()  # or Compose would take them for variables
+
+
+def _secret(file: str | StoredFile) -> Json:
+    if isinstance(file, StoredFile):
+        return {"name": file.secret_name, "external": True}
+    return {"file": file}
 
 
 def _config(options: ProxyOptions, cluster_id: str, own_certificates: list[str]) -> Json:
@@ -119,8 +163,22 @@ def _config(options: ProxyOptions, cluster_id: str, own_certificates: list[str])
     http = {"servers": servers, "shutdown_delay": "5s", "grace_period": "30s"}
     return {
         "admin": {"disabled": True, "config": {"persist": False}},
+        "logging": _logging(),
         "storage": {"module": "file_system", "root": f"{DIRECTORY}/storage"},
         "apps": {"tls": tls, "http": http},
+    }
+
+
+def _logging() -> Json:
+    """Return Caddy's own log and that of failed requests, both without what may be secret."""
+    fields = {name: {"filter": "delete"} for name in _UNLOGGED_FIELDS}
+    encoder = {"format": "filter", "wrap": {"format": "json"}, "fields": fields}
+    requests = ["http.log.access"]
+    return {
+        "logs": {
+            "default": {"encoder": encoder, "exclude": requests},
+            "requests": {"encoder": encoder, "include": requests, "sampling": _LOG_SAMPLING},
+        }
     }
 
 
@@ -129,22 +187,29 @@ def _public_servers(options: ProxyOptions, cluster_id: str) -> Json:
     balancers = [str(ipaddress.ip_network(network)) for network in options.behind]
     from_balancer = {"remote_ip": {"ranges": balancers}}
     drop_claims = _route({"not": [from_balancer]}, _headers(delete=_ADDRESS_HEADERS))
-    preparations = [_close_at_shutdown(), _lower_case_host(), drop_claims]
+    first_routes = [
+        _route({}, {"handler": "vars", "log_skip": True}),
+        _close_at_shutdown(),
+        _lower_case_host(),
+        drop_claims,
+        _route({"path": [proxy.PROBE_PATH]}, _response(_OK, cluster_id)),
+    ]
     not_found = _route({}, _response(_NOT_FOUND, "no service has this name and path\n"))
 
     decrypted_by_balancer = {**from_balancer, "header": {"X-Forwarded-Proto": ["https"]}}
     http_routes = [
-        *preparations,
-        _route({"path": [proxy.PROBE_PATH]}, _response(_OK, cluster_id)),
+        *first_routes,
         _route(decrypted_by_balancer, _then(_serve_domain())),
         _if_known("host", _redirect(_HOST)),
         not_found,
     ]
-    https_routes = [*preparations, _serve_domain(), not_found]
+    https_routes = [*first_routes, _serve_domain(), not_found]
 
     settings = _server_settings(options, balancers)
     http = _server(":80", http_routes) | settings
     https: Json = _server(":443", https_routes) | settings | {"tls_connection_policies": [{}]}
+    if keeps_silent_streams(options.image):
+        https["read_idle_timeout"] = _SILENT_STREAM
     if balancers:
         wrapper = {"wrapper": "proxy_protocol", "allow": balancers, "fallback_policy": "skip"}
         http["listener_wrappers"] = [wrapper]
@@ -181,15 +246,21 @@ def _server_settings(options: ProxyOptions, balancers: list[str]) -> Json:
         "max_header_bytes": _MAX_HEADER_BYTES,
         "errors": {"routes": _error_routes()},
     }
-    return {key: value for key, value in settings.items() if value}
+    return {"logs": {}, **{key: value for key, value in settings.items() if value}}
 
 
 def _error_routes() -> list[Json]:
-    """Return the routes that name the reason in Proxy-Status when a service does not answer."""
-    routes = []
+    """Return the routes that log why a service does not answer, and name it in Proxy-Status."""
+    has_left = _matches("{http.error.message}", "left", "context canceled")  # the client, that is
+    routes = [
+        _route({"not": [has_left]}, {"handler": "vars", "log_skip": False}),
+        _route({}, {"handler": "log_append", "key": "route", "value": _ROUTE}),
+    ]
     for pattern, name in _ERRORS.items():
         response = _response(_BAD_GATEWAY, "", {"Proxy-Status": f"stackyard; error={name}"})
-        routes.append(_route(_matches("{http.error.message}", "error", pattern), response))
+        log_reason = {"handler": "log_append", "key": "error", "value": name}
+        is_reason = _matches("{http.error.message}", "error", pattern)
+        routes.append(_route(is_reason, log_reason, response))
     return routes
 
 
@@ -204,52 +275,77 @@ def _serve_domain() -> Json:
     split_path = {"path_regexp": {"name": "path", "pattern": f"^{parts}(?:/|$)"}}
     groups = [f",{{http.regexp.path.{number}}}" for number in range(1, MAX_PATH_PARTS + 1)]
     paths = ["".join(groups[:length]) for length in range(MAX_PATH_PARTS, -1, -1)]
-    has_route_file = _exists(*(f"/routes/{_HOST}/{path}=*" for path in paths))
-    follow_path = _route(split_path, _then(_route(has_route_file, _follow_route_file())))
-    return _if_known("host", _then(_password_check(), follow_path))
+    has_route_file = _exists(*(f"/routes/{_SITE}/{path}=*" for path in paths))
+    keep_file = {"handler": "vars", "route": "{http.matchers.file.relative}"}
+    find_route = _route(split_path, _then(_route(has_route_file, keep_file)))
+    return _if_known("host", _then(find_route, _password_check(), *_follow_route_file()))
 
 
-def _follow_route_file() -> Json:
-    """Return the handler that acts on the target after "=" in the name of the file just found.
+def _follow_route_file() -> list[Json]:
+    """Return the routes that act on the target after "=" in the name of the route's file.
 
     The target is ``ADDRESS:PORT`` with an optional protocol, "stopped", or a domain to redirect to.
+    Options follow it, each after a "+".
     """
-    file_name = "{http.matchers.file.relative}"
-    address = "=([0-9.]+):([0-9]+)"
+
+    def leads_to(target: str) -> Json:
+        return _matches(_ROUTE, "to", rf"={target}(?:\+|$)")
+
+    address = "([0-9.]+):([0-9]+)"
     stopped = _response(
         _SERVICE_UNAVAILABLE,
         "This service is stopped. Try again later.\n",
         {"Retry-After": "60"},
     )
     tls = {"server_name": _HOST, "insecure_skip_verify": True}  # the cluster has chosen the task
-    return _then(
-        _route(_matches(file_name, "to", f"{address}$"), _forward()),
-        _route(_matches(file_name, "to", f"{address}grpc$"), _forward(versions=["h2c"])),
-        _route(_matches(file_name, "to", f"{address}https$"), _forward(tls=tls)),
-        _route(_matches(file_name, "to", "=stopped$"), stopped),
-        _route(_matches(file_name, "to", "=(.+)$"), _redirect("{http.regexp.to.1}")),
+    return [
+        _strip_prefix(),
+        _route(leads_to(address), _forward()),
+        _route(leads_to(f"{address}grpc"), _forward(versions=["h2c"])),
+        _route(leads_to(f"{address}https"), _forward(tls=tls)),
+        _route(leads_to("stopped"), stopped),
+        _route(leads_to("([^+]+)"), _redirect("{http.regexp.to.1}")),
+    ]
+
+
+def _strip_prefix() -> Json:
+    """Return the route that moves the route's path from the request's to X-Forwarded-Prefix."""
+    header = "X-Forwarded-Prefix"
+    return _route(
+        _matches(_ROUTE, "prefix", r"/(,[^=]+)=.*\+strip"),
+        _headers(set={header: ["{http.regexp.prefix.1}"]}),
+        _headers(replace={header: [{"search": ",", "replace": "/"}]}),
+        {"handler": "rewrite", "strip_path_prefix": f"{{http.request.header.{header}}}"},
     )
 
 
 def _password_check() -> Json:
-    """Return the route that answers 401 for a protected domain, unless the login has a file."""
-    as_file_name = _headers(replace={"Authorization": [{"search": "/", "replace": "_"}]})
+    """Return the route that answers 401 for a protected domain, unless the login has a file.
+
+    A public route needs no login. A service may resolve dots and doubled slashes in a path
+    differently than Caddy does, and so reach a protected path. Such a request is never public.
+    """
     login = _matches(
-        "{http.request.header.Authorization}", "login", r"^(?i:basic) ([\w+=]{4,240})$"
+        f"{{http.request.header.{_LOGIN_HEADER}}}", "login", r"^(?i:basic) ([\w+=]{4,240})$"
     )
-    is_known = _exists(f"/passwords/{_HOST}/={{http.regexp.login.1}}")
+    is_known = _exists(f"/passwords/{_SITE}/={{http.regexp.login.1}}")
+    admit = {"handler": "vars", "admitted": "yes"}
+    is_ambiguous = _matches("{http.request.uri.path}", "ambiguous", r"\.\.|//|\\|%")
+    is_public = {**_matches(_ROUTE, "public", r"\+public$"), "not": [is_ambiguous]}
     ask = _response(
         _UNAUTHORIZED,
         "This site needs a password.\n",
         {"WWW-Authenticate": 'Basic realm="site"'},
     )
     check = _then(
-        _route({}, as_file_name),
-        _route(login, _then(_route(is_known, {"handler": "vars", "login": "known"}))),
-        _route({"not": [{"vars": {"login": ["known"]}}]}, ask),
-        _route({}, _headers(delete=["Authorization"])),
+        _route({}, _headers(set={_LOGIN_HEADER: ["{http.request.header.Authorization}"]})),
+        _route({}, _headers(replace={_LOGIN_HEADER: [{"search": "/", "replace": "_"}]})),
+        _route(login, _then(_route(is_known, admit, _headers(delete=["Authorization"])))),
+        _route({}, _headers(delete=[_LOGIN_HEADER])),
+        _route(is_public, admit),
+        _route({"not": [{"vars": {"admitted": ["yes"]}}]}, ask),
     )
-    return _route(_exists(f"/passwords/{_HOST}/"), check)
+    return _route(_exists(f"/passwords/{_SITE}/"), check)
 
 
 def _forward(**transport: object) -> Json:
@@ -268,10 +364,16 @@ def _forward(**transport: object) -> Json:
 
 def _local_routes() -> list[Json]:
     """Return the routes from which Caddy itself gets certificates, and that of the health check."""
-    rewrite = _route({}, {"handler": "rewrite", "uri": f"/keys/{_HOST}"})
-    key = _then(rewrite, _route({}, {"handler": "file_server", "root": DIRECTORY}))
+
+    def send(path: str) -> Json:
+        rewrite = {"handler": "rewrite", "uri": path}
+        return _then(_route({}, rewrite, {"handler": "file_server", "root": DIRECTORY}))
+
+    server_name = "{http.request.uri.query.server_name}"
+    is_nameless = {"path": ["/key"], **_matches(server_name, "nameless", "^$")}
     return [
-        _if_known("{http.request.uri.query.server_name}", key),
+        _if_known(server_name, send(f"/keys/{_HOST}")),
+        _route(is_nameless, send(f"/{proxy.PLACEHOLDER_FILE}")),
         _route({"path": ["/"], **_exists("/written")}, _response(_OK)),
         _route({}, _response(_NOT_FOUND)),
     ]
@@ -287,9 +389,9 @@ def _server(address: str, routes: list[Json]) -> Json:
     }
 
 
-def _route(match: Json, handler: Json) -> Json:
+def _route(match: Json, *handlers: Json) -> Json:
     """Return a route; an empty matcher takes every request."""
-    return {"match": [match], "handle": [handler]}
+    return {"match": [match], "handle": handlers}
 
 
 def _then(*routes: Json) -> Json:
@@ -300,10 +402,17 @@ def _then(*routes: Json) -> Json:
 def _if_known(variable: str, handler: Json) -> Json:
     """Return a route that applies if `variable` holds a domain that has a directory of routes.
 
-    The domain becomes part of file paths as `_HOST`, so the pattern admits only harmless names.
+    A domain without one takes that of the wildcard that covers it. The domain becomes part of file
+    paths as `_HOST` and `_SITE`, so the pattern admits only harmless names.
     """
-    is_name = _matches(variable, "name", r"^\.*([a-z0-9][a-z0-9.-]*[a-z0-9])\.?$")
-    return _route(is_name, _then(_route(_exists(f"/routes/{_HOST}/"), handler)))
+    is_name = _matches(variable, "name", r"^\.*([a-z0-9][a-z0-9-]*\.([a-z0-9.-]*[a-z0-9]))\.?$")
+    wildcard = f"{proxy.WILDCARD_DIRECTORY}{{http.regexp.name.2}}"
+    routes = _then(
+        _route({}, {"handler": "vars", "site": wildcard}),
+        _route(_exists(f"/routes/{_HOST}/"), {"handler": "vars", "site": _HOST}),
+        _route(_exists(f"/routes/{_SITE}/"), handler),
+    )
+    return _route(is_name, routes)
 
 
 def _exists(*paths: str) -> Json:

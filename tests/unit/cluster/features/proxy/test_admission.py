@@ -10,13 +10,15 @@ import pytest
 
 from cluster.features.proxy import storage
 from cluster.features.proxy.feature import PROXY
-from cluster.features.proxy.rules import credentials
-from cluster.store.formats import FORMAT_FEATURES
+from cluster.features.proxy.rules import credentials, proxy_files
+from cluster.store.formats import FORMAT_FEATURES, format_of
 from stack.engine_api.extensions import routes_of
 from stack.engine_api.proxy import FILES_FEATURE, SERVICE, STACK
 from stack.engine_api.well_known import EXTENSION_LABEL
-from tests.support.builders import counting_ids, make_node
+from tests.support.builders import counting_ids, make_node, make_task_spec
+from tests.support.proxy_leader import allocate
 from tests.unit.cluster.rules.test_refusals import DEPLOY, DRY_RUN, Shop, shop, wanted_by
+from tools.lab.host import run
 
 __all__ = ["shop"]
 
@@ -30,6 +32,16 @@ async def add_nodes(shop: Shop, *roles: str) -> None:
         name, features = f"added{len(shop.state.nodes)}", (FILES_FEATURE, *FORMAT_FEATURES)
         node = make_node(name, role=role, features=features)
         await shop.node.store().update(lambda tx, node=node: tx.create(node))
+
+
+def own_certificate(path: str, name: str) -> None:
+    """Write a certificate for a domain, with its key."""
+    made = run(
+        "openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
+        "-days", "90", "-subj", f"/CN={name}", "-addext", f"subjectAltName=DNS:{name}",
+        "-keyout", "-",
+    )  # fmt: skip
+    Path(path).write_text(made.stdout)
 
 
 def project(**services: object) -> str:
@@ -87,6 +99,13 @@ def test_a_route_gets_one_spelling_and_the_only_port(shop: Shop, keys: str, rout
         ("x-stack: {http: {name: a.test, password: ''}}", "needs the name of a secret"),
         ("x-stack: {http: {name: a.test, password: }}", "is empty"),
         ("x-stack: {http: {name: a.test/x, password: a}}", "protects the whole domain"),
+        ("x-stack: {http: '*.test'}", "only as in *.example.com"),
+        ("x-stack: {http: 'a.*.b.test'}", "only as in *.example.com"),
+        ("x-stack: {http: {name: a.test, redirect: '*.b.test'}}", "not in a redirect's target"),
+        ("x-stack: {http: {name: a.test, public: true}}", "write DOMAIN/PATH"),
+        ("x-stack: {http: {name: a.test, strip_prefix: true}}", "write DOMAIN/PATH"),
+        ("x-stack: {http: {name: a.test/x, redirect: b.test, strip_prefix: true}}", "no redirect"),
+        ("x-stack: {http: {name: a.test/x, strip_prefix: /x}}", "must be a boolean"),
         ("x-stack: {http: 'a.test:0'}", "port 0 is not"),
         ("x-stack: {http: {name: a.test, redirect: a.test}}", "leads to another domain"),
         ("x-stack: {http: a.test}, deploy: {mode: replicated-job}", "a job cannot"),
@@ -230,3 +249,71 @@ async def test_the_status_of_a_stack_shows_its_domains_and_a_stopped_service(sho
     assert shop.out.splitlines()[1].split()[:3] == ["shop_web", "stopped", "0/0"]
     assert "shop_web: https://a.test/api is not served" in shop.out
     assert "other.test" not in shop.out
+
+
+@pytest.mark.parametrize(("first", "second"), [("*.a.test", "x.a.test"), ("x.a.test", "*.a.test")])
+async def test_a_wildcard_and_its_names_belong_to_one_stack(
+    shop: Shop, first: str, second: str
+) -> None:
+    await shop(*DEPLOY, "other", file=project(web=first, api=["a.test", "y.x.a.test"]))
+    said = await shop(*DEPLOY, code=1, file=project(web=second))
+    assert f"{second} overlaps a domain of service other_web" in said
+    Path("token").write_text(await shop.token(Allow=["http=*.a.test"]))
+    said = await shop("--token-file", "token", *DEPLOY, code=1)
+    assert "overlaps" in said
+    assert "other_web" not in said
+    assert first not in said
+    await shop(*DEPLOY, file=project(web="*.b.a.test"))
+    await shop(*DEPLOY, "other", file=project(web=first, api=second))
+
+
+async def test_a_token_needs_a_wildcard_to_deploy_one(shop: Shop) -> None:
+    allowed = ["http=a.test", "http=x.a.test", "http=*.b.a.test"]
+    Path("token").write_text(await shop.token(Allow=allowed))
+    said = await shop("--token-file", "token", *DEPLOY, code=1, file=project(web="*.a.test"))
+    assert "--allow http=*.a.test" in said
+    await shop("--token-file", "token", *DEPLOY, file=project(web="*.b.a.test"))
+
+
+async def test_a_wildcard_needs_and_keeps_its_certificate(shop: Shop) -> None:
+    own_certificate("one.pem", "x.a.test")
+    own_certificate("all.pem", "*.a.test")
+    await add_nodes(shop, "manager")
+    await shop(*UP, "--certificate", "one.pem")
+    for command in (DRY_RUN, DEPLOY):
+        said = await shop(*command, code=1, file=project(web="*.a.test"))
+        assert "stack proxy up --certificate" in said
+    await shop(*UP, "--certificate", "one.pem", "--certificate", "all.pem")
+    await shop(*DEPLOY)
+    assert "your own certificate" in await shop("proxy", "renew", "*.a.test", code=1)
+    own_certificate("one.pem", "x.a.test")
+    for options in (("--certificate", "one.pem"), ("--reset", "certificate")):
+        assert "*.a.test would lose its certificate" in await shop(*UP, *options, code=1)
+    own_certificate("all.pem", "*.a.test")
+    await shop(*UP, "--certificate", "all.pem")
+
+
+@pytest.mark.parametrize(
+    "route",
+    [
+        {"name": "a.test/api", "strip_prefix": True},
+        {"name": "a.test/api", "public": True},
+        {"name": "*.a.test/api"},
+    ],
+)
+async def test_the_proxy_of_an_earlier_release_never_gets_a_setting_that_it_lacks(
+    shop: Shop, route: dict[str, Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await shop(*DEPLOY, file=project(web=route))
+    assert format_of(shop.state) >= 4, "no older leader may meet it"
+    await shop.node.store().update(allocate)
+    await add_nodes(shop, "manager")
+    monkeypatch.setattr("stack.engine_api.proxy.FILES_VERSION", "1")
+    await shop(*UP)
+    files = proxy_files(shop.state, shop.state.service_by_name(SERVICE).spec.task_template)
+    assert [Path(path).name for path in files if path.startswith("routes/")] == [",api=stopped"]
+    assert not proxy_files(shop.state, make_task_spec()), "the proxy before that"
+    errors = [one.text for one in PROXY.findings(shop.state, 0) if one.severity == "error"]
+    assert "too old" in errors[0]
+    said = await shop(*DEPLOY, code=1, file=project(web={**route, "name": f"{route['name']}/v2"}))
+    assert "'stack proxy up' again" in said

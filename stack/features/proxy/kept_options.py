@@ -1,0 +1,80 @@
+"""Reads the options of the deployed reverse proxy, so that ``stack proxy up`` keeps them.
+
+They are read from the proxy's service and from Caddy's configuration, which
+`stack.features.proxy.rules` has made. That also works for the proxies of earlier releases.
+"""
+
+import base64
+import json
+from collections.abc import Collection, Mapping
+from typing import Any, Final
+
+from stack.engine.client import EngineClient
+from stack.engine.payloads import Json, Service
+from stack.engine_api.proxy import CA_ROOT, OWN_CERTIFICATE, SERVICE
+from stack.engine_api.well_known import IMAGE_LABEL
+from stack.errors import StackError
+from stack.features.proxy.rules import IMAGE, LOCAL_CA, ProxyOptions, StoredFile
+
+ALL: Final = "all"
+"""The value of --reset that stands for every option."""
+
+_DEFAULT_IMAGES: Final = frozenset({"caddy:2.11", "caddy:2.11.7", IMAGE})
+"""The defaults of all releases. A proxy that runs one of them moves on to the present default."""
+
+
+def kept_options(
+    client: EngineClient, service: Service | None, given: Mapping[str, Any], reset: Collection[str]
+) -> dict[str, Any]:
+    """Return the options of the proxy's `service` that are neither given, reset nor the default.
+
+    All options are named as in `ProxyOptions`.
+
+    Raises:
+        StackError: the service is not as ``stack proxy up`` has made it.
+    """
+    if service is None or ALL in reset:
+        return {}
+    try:
+        earlier = _options_of(client, service["Spec"])
+    except (LookupError, ValueError, TypeError):
+        raise StackError(
+            f"cannot read the earlier options from service {SERVICE}, as it was changed by hand: "
+            f"give all options, and add --reset {ALL}"
+        ) from None
+    defaults = ProxyOptions()
+    replaced = {*given, *reset}
+    if "ca" in replaced and given.get("ca", defaults.ca) != earlier.ca:
+        replaced.add("ca_root")  # it belongs to the earlier authority
+    return {
+        name: value
+        for name, value in earlier._asdict().items()
+        if name not in replaced and value != getattr(defaults, name)
+    }
+
+
+def _options_of(client: EngineClient, spec: Json) -> ProxyOptions:
+    template = spec["TaskTemplate"]
+    container = template["ContainerSpec"]
+    config = client.request("GET", f"/configs/{container['Configs'][0]['ConfigID']}")
+    apps = json.loads(base64.b64decode(config["Spec"]["Data"]))["apps"]
+    issuer = apps["tls"]["automation"]["policies"][0]["issuers"][0]
+    server = apps["http"]["servers"]["http"]
+    headers = (
+        *server.get("expected_underscore_headers", ()),
+        *server.get("expected_dot_headers", ()),
+    )
+    secrets = container.get("Secrets") or ()
+    files = {one["File"]["Name"]: StoredFile(one["SecretName"]) for one in secrets}
+    count = sum(name.startswith(OWN_CERTIFICATE) for name in files)
+    image = spec["Labels"][IMAGE_LABEL]
+    return ProxyOptions(
+        image=IMAGE if image in _DEFAULT_IMAGES else image,
+        ca=issuer.get("ca", LOCAL_CA),
+        ca_root=files.get(CA_ROOT, ""),
+        email=issuer.get("email", ""),
+        certificate=tuple(files[f"{OWN_CERTIFICATE}{number}"] for number in range(count)),
+        behind=tuple(server.get("trusted_proxies", {}).get("ranges", ())),
+        header=tuple(dict.fromkeys(headers)),
+        constraint=tuple(template.get("Placement", {}).get("Constraints") or ()),
+    )

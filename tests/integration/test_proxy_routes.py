@@ -1,0 +1,129 @@
+"""What a real Caddy does with wildcards, prefixes, public paths, streams and failed requests."""
+
+import asyncio
+import json
+import socket
+from collections.abc import AsyncIterator
+
+import grpc
+import pytest
+
+from cluster.features.proxy import storage
+from tests.integration.test_proxy import CERTIFICATE, HERE, Site, received, shop, site
+from tests.support.free_port import free_port
+from tests.unit.cluster.features.proxy.test_admission import own_certificate
+from tools.lab.cluster import wait_for
+
+__all__ = ["shop", "site"]
+
+CADDYS_IDLE_LIMIT_S = 60
+
+
+async def test_a_prefix_is_stripped_and_named_in_a_header(site: Site) -> None:
+    await site.up("--ca", "local")
+    port = await site.backend()
+    stripped = [{"name": f"a.test:{port}{path}", "strip_prefix": True} for path in ("/a", "/b/v1")]
+    await site.deploy([f"a.test:{port}", f"a.test:{port}/a/kept", *stripped])
+    expected = {
+        "/a": ("/", "/a"),
+        "/a?q=/a": ("/?q=/a", "/a"),
+        "/a/a/x%2Fy%20z/?q": ("/a/x%2Fy%20z/?q", "/a"),
+        "/b/v1/x": ("/x", "/b/v1"),
+        "/a/kept/x": ("/a/kept/x", None),
+        "/ab": ("/ab", None),
+    }
+    for path, wanted in expected.items():
+        got = received(await site.get(f"https://a.test{path}", "-HX-Forwarded-Prefix: /claimed"))
+        assert (got["path"], got.get("x-forwarded-prefix")) == wanted
+
+
+async def test_a_public_path_takes_preflights_and_bearer_tokens_and_opens_no_other(
+    site: Site,
+) -> None:
+    await site.up("--ca", "local")
+    port = await site.backend()
+    public = {"name": f"a.test:{port}/api", "public": True}
+    both = {"name": f"a.test:{port}/hook", "public": True, "strip_prefix": True}
+    protected = [{"name": f"a.test:{port}", "password": "users"}, f"a.test:{port}/api/admin"]
+    await site.deploy([*protected, public, both], users="ann:secret")
+    assert received(await site.get("https://a.test/api/x", "-XOPTIONS", "-HOrigin: https://b.test"))
+    got = received(await site.get("https://a.test/api", "-HAuthorization: Bearer a/b"))
+    assert got["authorization"] == "Bearer a/b"
+    assert "stackyard-login" not in got
+    assert "authorization" not in received(await site.get("https://a.test/api", "-uann:secret"))
+    assert received(await site.get("https://a.test/hook/x"))["path"] == "/x"
+    others = ("", "apis", "api/admin", "api/../x", "x/../api", "x/%2e%2e/api", "api/..;/x", "/api")
+    for path in (*others, "api/%252e%252e/x", "api/..%5cx"):
+        assert "HTTP/2 401" in await site.get(f"https://a.test/{path}", "--path-as-is"), path
+    claimed = ("-HStackyard-Login: Basic YW5uOnNlY3JldA==", "-XOPTIONS")
+    assert "HTTP/2 401" in await site.get("https://a.test/", *claimed)
+
+
+async def test_a_wildcard_serves_each_name_with_one_more_label(site: Site) -> None:
+    own_certificate("site.pem", "*.a.test")
+    await site.up("--ca", "local", "--certificate", "site.pem")
+    port = await site.backend()
+    wildcard = {"name": f"*.a.test:{port}", "password": "users"}
+    await site.deploy([wildcard, {"name": "www.a.test", "redirect": "b.test"}], users="ann:secret")
+    assert not site.findings()
+    assert not storage.key_pairs(site.shop.state), "nothing is ordered"
+    assert "*.a.test" in await site.get("https://x.a.test/", *CERTIFICATE)
+    assert "HTTP/2 401" in await site.get("https://x.a.test/")
+    assert received(await site.get("https://X.a.test/", "-uann:secret"))["host"] == "X.a.test"
+    assert "https://x.a.test/p" in await site.get("http://x.a.test/p")
+    assert "https://b.test/" in await site.get("https://www.a.test/")
+    for host in ("a.test", "y.x.a.test", "_.a.test", "*.a.test"):
+        assert " 404" in await site.get("https://x.a.test/", f"-HHost: {host}", "-uann:secret")
+
+
+async def test_a_balancer_without_a_server_name_is_served(site: Site) -> None:
+    await site.up("--ca", "local")
+    await site.deploy(f"a.test:{await site.backend()}")
+    assert received(await site.get(f"https://{HERE}/", "-HHost: a.test"))["host"] == "a.test"
+    assert "placeholder" in await site.get(f"https://{HERE}/", *CERTIFICATE)
+    assert "alert" in await site.get("https://unknown.test/")
+
+
+async def test_a_failed_request_is_logged_without_what_may_be_secret(site: Site) -> None:
+    await site.up("--ca", "local")
+    closed = free_port()
+    with socket.create_server((HERE, 0)) as silent:
+        routes = [f"a.test:{await site.backend()}", f"a.test:{closed}/api"]
+        await site.deploy([*routes, f"a.test:{silent.getsockname()[1]}/slow"])
+        headers = ("-HAuthorization: Bearer hush", "-HX-Api-Key: hush", "-HReferer: hush")
+        assert received(await site.get("https://a.test/", *headers))
+        assert "timed out" in await site.get("https://a.test/slow/hush", "-m1", *headers)
+        assert " 502" in await site.get("https://a.test/api/hush?key=hush", "-XPOST", *headers)
+    log = site.top / "caddy.log"
+    wait_for("the log's line", lambda: "connection_refused" in log.read_text())
+    assert "hush" not in log.read_text()
+    [entry] = (json.loads(line) for line in log.read_text().splitlines() if '"status"' in line)
+    assert (entry["status"], entry["error"]) == (502, "connection_refused")
+    assert (entry["request"]["host"], entry["request"]["method"]) == ("a.test", "POST")
+    assert f"/,api={HERE}:{closed}" in entry["route"]
+
+
+@pytest.mark.timeout(300)
+async def test_a_silent_stream_stays_open(site: Site) -> None:
+    async def repeat(requests: AsyncIterator[bytes], _: object) -> AsyncIterator[bytes]:
+        async for one in requests:
+            yield one
+
+    server = grpc.aio.server()
+    methods = {"Repeat": grpc.stream_stream_rpc_method_handler(repeat)}
+    server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("Echo", methods)])
+    port = server.add_insecure_port(f"{HERE}:0")
+    await server.start()
+    site.stack.push_async_callback(server.stop, None)
+    await site.up("--ca", "local")
+    await site.deploy({"name": f"rpc.test:{port}", "protocol": "grpc"})
+    root = storage.read(site.shop.state, "pki/authorities/local")["root.crt"]
+    options = [("grpc.ssl_target_name_override", "rpc.test"), ("grpc.enable_http_proxy", 0)]
+    trust = grpc.ssl_channel_credentials(root)
+    async with grpc.aio.secure_channel(f"{HERE}:{site.https}", trust, options) as channel:
+        call = channel.stream_stream("/Echo/Repeat")(timeout=200)
+        await call.write(b"before")
+        assert await call.read() == b"before"
+        await asyncio.sleep(CADDYS_IDLE_LIMIT_S + 2)
+        await call.write(b"after")
+        assert await call.read() == b"after"

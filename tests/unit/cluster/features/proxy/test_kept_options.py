@@ -1,0 +1,103 @@
+"""`stack proxy up` keeps its earlier options unless it is told otherwise."""
+
+from pathlib import Path
+
+import pytest
+
+from cluster.features.proxy import storage
+from cluster.model.service import Service
+from cluster.store.proxy import mounted_secrets
+from stack.engine_api.proxy import SERVICE
+from stack.features.proxy.rules import IMAGE, LETS_ENCRYPT, keeps_silent_streams
+from tests.unit.cluster.features.proxy.test_admission import UP, add_nodes, own_certificate
+from tests.unit.cluster.rules.test_refusals import Shop, shop
+
+__all__ = ["shop"]
+
+OPTIONS = {
+    "image": ("--image", "mine/caddy:3.0.0"),
+    "ca": ("--ca", "https://ca.test/dir"),
+    "ca-root": ("--ca-root", "root.pem"),
+    "email": ("--email", "a$b@a.test"),
+    "certificate": ("--certificate", "a.pem", "--certificate", "b.pem"),
+    "behind": ("--behind", "10.0.0.0/24", "--behind", "10.1.0.1"),
+    "header": ("--header", "a.b", "--header", "api_*"),
+    "constraint": ("--constraint", "node.role!=worker"),
+}
+
+
+def proxy(shop: Shop) -> Service:
+    return shop.state.service_by_name(SERVICE)
+
+
+def settings(shop: Shop) -> object:
+    """Return all that the options decide, whatever versions the secrets and the config have."""
+    spec = proxy(shop).spec
+    container = spec.task_template.container
+    config = shop.state.configs.get(container.configs[0].config_id).spec.data
+    return container.image, spec.task_template.placement, config, mounted_secrets(shop.state, spec)
+
+
+async def up_with(shop: Shop, names: object, *more: str) -> str:
+    return await shop(*UP, *(word for name in names for word in OPTIONS[name]), *more)
+
+
+@pytest.fixture
+async def started(shop: Shop) -> Shop:
+    for name in ("root", "a", "b"):
+        own_certificate(f"{name}.pem", f"{name}.test")
+    await add_nodes(shop, "manager")
+    await up_with(shop, OPTIONS)
+    return shop
+
+
+async def test_without_options_nothing_changes_and_no_file_is_needed(started: Shop) -> None:
+    before = proxy(started)
+    for path in Path().glob("*.pem"):
+        path.unlink()
+    for _ in range(2):
+        said = await started(*UP)
+        assert all(f"--{name}" in said for name in OPTIONS)
+        assert proxy(started).spec == before.spec
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", OPTIONS)
+async def test_a_reset_unsets_one_option(started: Shop, name: str) -> None:
+    before = settings(started)
+    await started(*UP, "--reset", name)
+    after = settings(started)
+    assert after != before
+    dropped = {"ca", "ca-root"} if name == "ca" else {name}
+    await up_with(started, [one for one in OPTIONS if one not in dropped], "--reset", "all")
+    assert settings(started) == after
+    await up_with(started, dropped)
+    assert settings(started) == before
+
+
+async def test_the_root_certificate_stays_only_with_its_authority(started: Shop) -> None:
+    await up_with(started, ["ca"])
+    assert storage.authority_of(started.state).roots
+    await started(*UP, "--ca", LETS_ENCRYPT)
+    assert not storage.authority_of(started.state).roots
+
+
+async def test_the_default_image_of_an_earlier_release_is_not_kept(started: Shop) -> None:
+    assert "silent for a minute" in await started(*UP, "--image", "caddy:2.11")
+    assert "silent" not in await started(*UP)
+    assert proxy(started).spec.task_template.container.image == IMAGE
+
+
+@pytest.mark.parametrize(
+    ("image", "is_told"),
+    [
+        (IMAGE, True),
+        ("registry.test:5000/caddy:2.12.0-alpine@sha256:1", True),
+        ("caddy:2.9.10", False),
+        ("mine/caddy", False),
+    ],
+)
+def test_only_a_release_that_has_the_setting_is_told_to_keep_silent_streams(
+    image: str, is_told: bool
+) -> None:
+    assert keeps_silent_streams(image) is is_told
