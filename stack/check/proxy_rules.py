@@ -138,8 +138,9 @@ def _proxy_network(project: Project) -> Found:
     "traefik-route",
     Severity.NOTE,
     "Traefik rule that the built-in reverse proxy can serve",
-    "The built-in proxy reads no labels and has no middlewares. Its paths match whole segments, so "
-    "/api does not match /apis.",
+    "The built-in proxy reads no labels. Of Traefik's middlewares it replaces only redirectscheme, "
+    "and stripprefix for the router's own path. Its paths match whole segments, so /api does not "
+    "match /apis.",
     "keep Traefik, or add the printed x-stack.http line; see docs/domains.md",
 )
 def _traefik_route(project: Project) -> Found:

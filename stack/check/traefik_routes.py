@@ -51,6 +51,7 @@ class Translation(NamedTuple):
 class _Route(NamedTuple):
     address: str  # as x-stack.http has it
     protocol: str
+    strips_prefix: bool
 
 
 def translated(
@@ -63,7 +64,7 @@ def translated(
     labels = _labels(part)
     backends = _sections(labels, "services")
     others = list(others)
-    kinds = _middleware_kinds(others)
+    middlewares = _middlewares(others)
     routes: list[_Route] = []
     routers = []
     lost = []
@@ -77,16 +78,21 @@ def translated(
         port = backend.get(_PORT) or _lowest_port(service)
         is_port_guessed |= not port
         protocol = _PROTOCOLS[backend.get(_SCHEME, "http")]
-        routes += (
-            _Route(f"{host}:{port or _DEFAULT_PORT}{path}", protocol) for host, path in targets
-        )
+        used = _names_in(router.get("middlewares", ""))
+        _, prefix = targets[0]  # a rule has one path for all its hosts
+        stripping = next((one for one in used if _strips(middlewares.get(one, {}), prefix)), "")
+        if stripping:
+            used.remove(stripping)
+        for host, path in targets:
+            address = f"{host}:{port or _DEFAULT_PORT}{path}"
+            routes.append(_Route(address, protocol, strips_prefix=bool(stripping)))
         routers.append(name)
-        lost += _lost_middlewares(router.get("middlewares", ""), kinds)
+        lost += _lost_middlewares(used, middlewares)
         lost += _lost_settings(name, router, backend)
     if not routes:
         return None
     for names in _common_middlewares(others):
-        lost += _lost_middlewares(names, kinds)
+        lost += _lost_middlewares(_names_in(names), middlewares)
     return Translation(_line(routes), tuple(routers), tuple(dict.fromkeys(lost)), is_port_guessed)
 
 
@@ -106,14 +112,28 @@ def _sections(labels: Mapping[str, str], kind: str) -> dict[str, dict[str, str]]
     return sections
 
 
-def _middleware_kinds(services: Iterable[ServicePart]) -> dict[str, str]:
-    """Return what each middleware that labels define is, such as "basicauth"."""
-    kinds = {}
+def _middlewares(services: Iterable[ServicePart]) -> dict[str, dict[str, str]]:
+    """Return the settings of each middleware that labels define, such as "basicauth.users"."""
+    middlewares: dict[str, dict[str, str]] = {}
     for service in services:
-        labels = _labels(service) | _labels(service.deploy)
-        for name, settings in _sections(labels, "middlewares").items():
-            kinds[name] = next(iter(settings)).partition(".")[0]
-    return kinds
+        middlewares |= _sections(_labels(service) | _labels(service.deploy), "middlewares")
+    return middlewares
+
+
+def _names_in(listed: str) -> list[str]:
+    return list(filter(None, map(_without_provider, listed.split(","))))
+
+
+def _strips(middleware: Mapping[str, str], path: str) -> bool:
+    """Whether a middleware removes exactly a route's path from each of its requests.
+
+    Traefik removes the first of the listed prefixes that a request has.
+    """
+    listed = middleware.get("stripprefix.prefixes", "")
+    for prefix in filter(None, map(str.strip, listed.split(","))):
+        if path.startswith(prefix) or prefix.startswith(f"{path}/"):
+            return bool(path) and prefix.rstrip("/") == path
+    return False
 
 
 def _backend(
@@ -159,13 +179,17 @@ def _lowest_port(service: ServicePart) -> str:
     return min((port for port in ports if re.fullmatch("[0-9]{1,5}", port)), key=int, default="")
 
 
-def _lost_middlewares(names: str, kinds: Mapping[str, str]) -> Iterator[str]:
-    """Yield the middlewares in a list, except redirects to HTTPS, which the proxy makes too."""
-    for name in filter(None, map(_without_provider, names.split(","))):
-        if name not in kinds:
+def _lost_middlewares(
+    names: Iterable[str], middlewares: Mapping[str, Mapping[str, str]]
+) -> Iterator[str]:
+    """Yield the named middlewares, except redirects to HTTPS, which the proxy makes too."""
+    for name in names:
+        if name not in middlewares:
             yield f"the middleware {name}"
-        elif kinds[name] != "redirectscheme":
-            yield f"the middleware {name} ({kinds[name]})"
+            continue
+        kind = next(iter(middlewares[name])).partition(".")[0]
+        if kind != "redirectscheme":
+            yield f"the middleware {name} ({kind})"
 
 
 def _lost_settings(
@@ -193,8 +217,17 @@ def _common_middlewares(services: Iterable[ServicePart]) -> Iterator[str]:
 
 def _line(routes: Iterable[_Route]) -> str:
     items = []
-    for address, protocol in dict.fromkeys(routes):
-        name = json.dumps(address)
-        items.append(f"{{name: {name}, protocol: {protocol}}}" if protocol else name)
+    # A router that only redirects to HTTPS has the address of another one, without its middlewares.
+    ordered = list(dict.fromkeys(routes))
+    for route in ordered:
+        if not route.strips_prefix and route._replace(strips_prefix=True) in ordered:
+            continue
+        name = json.dumps(route.address)
+        settings = []
+        if route.protocol:
+            settings.append(f"protocol: {route.protocol}")
+        if route.strips_prefix:
+            settings.append("strip_prefix: true")
+        items.append(f"{{name: {name}, {', '.join(settings)}}}" if settings else name)
     value = items[0] if len(items) == 1 else f"[{', '.join(items)}]"
     return f"x-stack: {{http: {value}}}"

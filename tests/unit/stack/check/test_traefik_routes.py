@@ -13,6 +13,8 @@ from tests.unit.stack.check.test_rules import look, web
 
 PORT = "services.app.loadbalancer.server.port=8080"
 RULE = "routers.app.rule=Host(`a.test`)"
+API = "routers.app.rule=Host(`a.test`) && PathPrefix(`/api`)"
+STRIP = ("routers.app.middlewares=strip@docker", "middlewares.strip.stripPrefix.prefixes=/b, /api")
 
 
 def labelled(*labels: str) -> str:
@@ -27,13 +29,18 @@ def served(text: str) -> list[str]:
     """The routes that a deployment of a file makes."""
     loaded = load(Source((SourceFile("a.yml", text.encode()),), "/srv/shop", {}), "", ())
     (service,) = stack_spec(loaded.compose, loaded.root).services
-    return [f"{one.address} {one.port}{one.protocol}" for one in routes_of(service["Labels"])]
+    return [
+        f"{one.address} {one.port}{one.protocol}{' stripped' if one.strip_prefix else ''}"
+        for one in routes_of(service["Labels"])
+    ]
 
 
 @pytest.mark.parametrize(
     ("labels", "routes"),
     [
         ([RULE, PORT], ["a.test 8080"]),
+        ([API, PORT, *STRIP], ["a.test/api 8080 stripped"]),
+        ([API.replace(".app.", ".plain."), API, PORT, *STRIP], ["a.test/api 8080 stripped"]),
         (['routers.app.rule=Host("A.test") && PathPrefix("/api/")', PORT], ["a.test/api 8080"]),
         (["routers.app.rule=PathPrefix(`/`)&&Host(`a.test`)", PORT], ["a.test 8080"]),
         (["routers.app.rule=Host(`a.test`, `b.test`)", PORT], ["a.test 8080", "b.test 8080"]),
@@ -94,6 +101,11 @@ def test_without_a_label_the_port_is_the_lowest_or_is_called_a_guess() -> None:
             ["routers.app.middlewares=auth@docker, sso@file", "middlewares.auth.basicauth.users=a"],
             "the middleware auth (basicauth), the middleware sso@file",
         ),
+        (STRIP, "the middleware strip (stripprefix)"),
+        (
+            [API, STRIP[0], "middlewares.strip.stripprefix.prefixes=/api/v1,/api"],
+            "the middleware strip (stripprefix)",
+        ),
         (["routers.app.entrypoints=vpn"], "the limit of app to entrypoints=vpn"),
         (["routers.app.tls.options=clients@file"], "the setting tls.options"),
         (["services.app.loadbalancer.sticky.cookie=true"], "the setting loadbalancer.sticky"),
@@ -101,7 +113,7 @@ def test_without_a_label_the_port_is_the_lowest_or_is_called_a_guess() -> None:
     ],
 )
 def test_what_the_line_would_lose_is_named(labels: list[str], lost: str) -> None:
-    [found] = advice(web(labelled(RULE, PORT, *labels)))
+    [found] = advice(web(labelled(*([] if API in labels else [RULE]), PORT, *labels)))
     assert f"would lose {lost}" in found.message
 
 
