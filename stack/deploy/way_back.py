@@ -7,6 +7,7 @@ following revision (`cluster.commands.stacks`), so failed revisions can be skipp
 import re
 from collections.abc import Collection, Sequence
 
+from stack.deploy.after_restores import changes_reader_of_dump
 from stack.deploy.deployment_status import stack_state
 from stack.deploy.progress import past_rollback, update_state
 from stack.engine.client import EngineClient
@@ -93,14 +94,23 @@ def _commands(client: EngineClient, stack: str, services: Sequence[Service]) -> 
     except NotFound:  # also: a server that keeps no stacks
         history = []
     if not history:
-        paused = (one for one in services if update_state(one) == "paused")
-        return [service_rollback(one["Spec"]["Name"]) for one in paused if "PreviousSpec" in one]
+        return _service_rollbacks(services)
     number = history[0]["Number"]
     specs = client.stack_revision(stack, number)["Specs"]
     deployed = {spec["Name"]: spec["TaskTemplate"] for spec in specs}
     if any(deployed.get(one["Spec"]["Name"]) == one["Spec"]["TaskTemplate"] for one in services):
         number = _before_failures(history)  # else the update came after the newest revision
-    return [f"`stack rollback {stack} {number}` brings back revision {number}"] if number else []
+    if not number:
+        return []
+    earlier = client.stack_revision(stack, number)["Specs"]
+    if changes_reader_of_dump(client, client.services({"label": stack_label(stack)}), earlier):
+        return _service_rollbacks(services)
+    return [f"`stack rollback {stack} {number}` brings back revision {number}"]
+
+
+def _service_rollbacks(services: Sequence[Service]) -> list[str]:
+    paused = (one for one in services if update_state(one) == "paused")
+    return [service_rollback(one["Spec"]["Name"]) for one in paused if "PreviousSpec" in one]
 
 
 def _before_failures(history: Sequence[Json]) -> int:
