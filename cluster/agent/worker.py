@@ -82,6 +82,11 @@ class Worker:
         """Return the assigned task of that ID, or None."""
         return self.tasks.get(task_id)
 
+    def observed_task(self, task_id: TaskId) -> Task | None:
+        """Return a task with its newest status, also while its container is being removed."""
+        runner = self._leaving.get(task_id) or self._runners.get(task_id)
+        return None if runner is None else runner.task.observed(runner.status)
+
     async def running_tasks(self, timeout_s: float) -> frozenset[TaskId]:
         """Return the wanted tasks whose containers run, or have completed a job.
 

@@ -171,11 +171,15 @@ class RestoreRequest(MemberRequest, frozen=True, kw_only=True, gc=False):
         return f"RestoreRequest(advertise_addr={self.advertise_addr!r})"
 
 
-LogFeed = AsyncIterable[Sequence[tuple[Task, Sequence[LogLine]]]]
-"""The log lines that one reader receives: tasks with some of their lines, as they have arrived.
+class LogFeed(AsyncIterable[Sequence[tuple[Task, Sequence[LogLine]]]], Protocol):
+    """The log lines that one reader receives: tasks with some of their lines, as they have arrived.
 
-The lines belong to the task that they are with, whatever they say themselves.
-"""
+    The lines belong to the task that they are with, whatever they say themselves.
+    """
+
+    @property
+    def missing(self) -> Mapping[TaskId, NodeId]:
+        """The tasks whose nodes are not available."""
 
 
 class LogSource(Protocol):

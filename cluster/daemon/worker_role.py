@@ -38,6 +38,7 @@ from cluster.executor.container_access import ContainerAccess
 from cluster.executor.disks import measure, nearly_full, read_network_mounts
 from cluster.executor.engine_networks import EngineNetworks
 from cluster.executor.executor import DockerExecutor, follow_settings
+from cluster.executor.log_files import remove_kept_logs
 from cluster.executor.node_volumes import NodeVolumes
 from cluster.features.interface import Feature, NodeContext
 from cluster.log import log
@@ -238,7 +239,7 @@ class WorkerRole:
             await self.session.goodbye(is_leaving=is_leaving)
 
     async def leave(self) -> None:
-        """Say goodbye and remove all containers of the cluster; `run` must be running."""
+        """Say goodbye and remove the cluster's containers and logs; `run` must be running."""
         await self.say_goodbye(is_leaving=True)
         try:
             async with asyncio.timeout(LEAVE_TIMEOUT_S):
@@ -246,6 +247,7 @@ class WorkerRole:
                 await self.agent.drop_all(STOP_TIMEOUT_S)
         except TimeoutError:
             log.warning("cannot remove all containers in time", seconds=LEAVE_TIMEOUT_S)
+        await remove_kept_logs(self._engine, self.credentials.identity.cluster_id)
 
     async def wait_unreachable(self) -> None:
         async with TaskGroup() as group:
@@ -333,5 +335,7 @@ class WorkerRole:
         self._lines.receive(message.lines)
         self._volumes.follow(message.session_id)
         self._key.follow(message.node)
+        for follow in self.features.on_message:
+            follow(message)
         self.node = message.node
         self.node_changed.set()

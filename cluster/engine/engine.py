@@ -73,6 +73,8 @@ class Engine:
         self._sdk = SdkCalls(self._client)
         self._pulls = asyncio.Semaphore(PULLS)
         self._origins: tuple[RunningEngine, OriginSource] | None = None
+        # Features add what must be done before any container is removed; each gets its ID or name.
+        self.before_removal: list[Callable[[str], Awaitable[None]]] = []
 
     async def __aenter__(self) -> Engine:
         await self._client.__aenter__()
@@ -235,11 +237,17 @@ class Engine:
 
     async def remove(self, container: str) -> None:
         """Remove a container, running or not, and its anonymous volumes."""
+        await self._announce_removal(container)
         await self._sdk.call(lambda sdk: sdk.remove_container(container, v=True, force=True))
 
     async def remove_ended(self, container: str) -> None:
         """Remove a container unless it runs; all its volumes stay."""
+        await self._announce_removal(container)
         await self._sdk.call(lambda sdk: sdk.remove_container(container))
+
+    async def _announce_removal(self, container: str) -> None:
+        for prepare in self.before_removal:
+            await prepare(container)
 
     async def list_containers(self, filters: Mapping[str, Sequence[str]]) -> list[Json]:
         """Return all matching containers, stopped ones too."""

@@ -61,6 +61,7 @@ from cluster.executor.hooks import (
 )
 from cluster.executor.images import Images, has_same_registry, image_user
 from cluster.executor.initialisation import has_empty_storage, runs_init_scripts
+from cluster.executor.log_files import EngineLogging, limit_log
 from cluster.executor.mounted_files import TaskSource, mounted_files
 from cluster.executor.network_payload import JoinedNetwork, further_endpoints, join_first
 from cluster.executor.node_policy import check_policy
@@ -116,6 +117,7 @@ class NodeParts(msgspec.Struct, kw_only=True):
     engine_networks: EngineNetworks
     describe: Callable[[], Awaitable[NodeDescription]]
     hooks: ExtensionPoint[VolumeHooks]
+    logging: Callable[[], EngineLogging]  # of the engine that `describe` has described
 
 
 class ContainerController:
@@ -210,6 +212,7 @@ class ContainerController:
         node = await self._node.describe()
         api_version = (await self._engine.running()).newest
         payload = create_payload(self.task, node, self._node.cluster_id, api_version)
+        limit_log(payload["HostConfig"], self._node.logging())
         if joined:
             join_first(payload, joined, read_engine_resolver())
         names = [network.engine_name for network in joined]

@@ -26,6 +26,7 @@ from cluster.executor.engine_networks import EngineNetworks, NetworkSource
 from cluster.executor.hooks import read_log
 from cluster.executor.image_cleanup import clean_up
 from cluster.executor.images import Images, PulledImages
+from cluster.executor.log_files import EngineLogging, read_engine_logging, remove_kept_logs
 from cluster.executor.mounted_files import TaskSource
 from cluster.executor.node_description import node_description
 from cluster.executor.node_volumes import compared_since_s
@@ -112,6 +113,7 @@ class DockerExecutor:
             engine_networks=engine_networks,
             describe=self._known_description,
             hooks=ExtensionPoint(VolumeHooks()),
+            logging=lambda: self._logging,
         )
         # Each feature that runs containers of its own adds their IDs, so that `sweep` leaves them.
         self.spared: list[Container[TaskId]] = []
@@ -119,6 +121,7 @@ class DockerExecutor:
         self.directories: tuple[str, ...] = ()  # all directories with the engine's data
         self._described: tuple[RunningEngine, NodeDescription] | None = None
         self._describing = asyncio.Lock()
+        self._logging = EngineLogging()
 
     async def run(self) -> None:
         """Follow the engine's containers until cancelled."""
@@ -134,6 +137,8 @@ class DockerExecutor:
         description = replace(node_description(info), features=_FEATURES)
         self.engine_directory = str(info.get("DockerRootDir") or "")
         self.directories = engine_directories(info)
+        if self._described is None or self._described[0].has_ended():  # a reload leaves these
+            self._logging = await asyncio.to_thread(read_engine_logging, info)
         self._described = running, description
         return description
 
@@ -252,6 +257,7 @@ async def remove_cluster(
         label = f"{CLUSTER_LABEL}={cluster_id}"
         for container in await engine.list_containers({"label": [label]}):
             await remove_container(engine, container["Id"])
+        await remove_kept_logs(engine, cluster_id)
         if network_process.is_available():
             await network_process.put_view(NodeView(own_index=0, own_address=""))
             await networks.remove_unused(lambda _: False)

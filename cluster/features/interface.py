@@ -41,6 +41,7 @@ if TYPE_CHECKING:  # workers do not load the parts of managers
     from cluster.model.pushed_image import PushedImage
     from cluster.model.units import Timestamp
     from cluster.rpc.channel import NodeChannel
+    from cluster.rpc.messages import SessionMessage
     from cluster.rpc.server import RpcServer
     from cluster.scheduler.schedule import FindOffer
     from cluster.store.state import ClusterState
@@ -162,5 +163,6 @@ class NodeContext(_Context):
     forbidden: frozenset[str]  # by --forbid
     # the kinds of steps that the leader sends, by action, and what carries them out
     steps: list[tuple[Mapping[str, type[NodeStep]], StepHandler]] = field(default_factory=list)
+    on_message: list[Callable[[SessionMessage], None]] = field(default_factory=list)  # the leader's
     capabilities: list[str] = field(default_factory=list)  # reported to the managers
     servers: list[Callable[[], AbstractAsyncContextManager[None]]] = field(default_factory=list)

@@ -23,6 +23,7 @@ from cluster.model.audit import AuditedChange, Author
 from cluster.model.container_request import ContainerRequest
 from cluster.model.diagnosis import DiagnosisOrder, NodeDiagnosis
 from cluster.model.ids import ConfigId, NetworkId, NodeId, SecretId, ServiceId, TaskId
+from cluster.model.log_retention import LogRetention
 from cluster.model.logs import LogLine, LogOptions
 from cluster.model.manager_lag import ManagerLag
 from cluster.model.network_counters import CountersOrder
@@ -101,6 +102,7 @@ class SessionMessage(ObjectStruct, frozen=True, kw_only=True, gc=False):
     paths: tuple[PathsOrder, ...] = ()
     is_crowded: bool = False
     spread_s: float = 0.0
+    log_retention: LogRetention = LogRetention()
 
 
 class ReportRequest(ObjectStruct, Generic[Report], frozen=True, kw_only=True, gc=False):

@@ -1,7 +1,7 @@
 """``stack cluster``: initialize, join, leave and inspect a cluster.
 
-`stack.cli.cluster_keys`, `node_hosts`, `stack.features.backups` and
-`stack.features.doctor` have the other commands.
+`stack.cli.cluster_keys`, `node_hosts`, `stack.features.backups`, `stack.features.doctor` and
+`stack.features.logs` have the other commands.
 """
 
 import json
@@ -39,6 +39,7 @@ from stack.engine_api.well_known import (
 from stack.errors import StackError, UsageError
 from stack.features.backups.cluster import create, restore
 from stack.features.doctor.commands import doctor
+from stack.features.logs.commands import kept_logs
 from stack.hosts.destination import parse_destination
 
 _FORCE_QUESTION = (
@@ -54,6 +55,7 @@ def cluster() -> None:
 
 
 cluster.add_command(create, "backup")
+cluster.add_command(kept_logs)
 
 
 @cluster.command("use")

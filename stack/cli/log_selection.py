@@ -1,4 +1,4 @@
-"""Selects the lines of a log for ``--index`` and ``--until``, which the API has no queries for."""
+"""Selects the lines of a log from Docker's routes, which lack --index, --until and --grep."""
 
 import functools
 from collections.abc import Callable, Iterable, Iterator
@@ -6,6 +6,7 @@ from datetime import datetime
 
 from stack.engine.client import EngineClient
 from stack.engine.log_lines import LogLine
+from stack.engine_api.log_search import TextFilter
 from stack.errors import NotFound
 
 Batches = Iterable[list[LogLine]]
@@ -27,6 +28,17 @@ def of_replica(client: EngineClient, log: Batches, index: int) -> Iterator[list[
 def before(log: Batches, until_s: float) -> Iterator[list[LogLine]]:
     """Keep the lines up to a Unix time; they must have been read with timestamps."""
     return _kept(log, lambda line: datetime.fromisoformat(line.timestamp).timestamp() <= until_s)
+
+
+def containing(log: Batches, text: str) -> Iterator[list[LogLine]]:
+    """Keep the lines that contain a text, with all their parts."""
+    parts: TextFilter[LogLine] = TextFilter(text)
+    for batch in log:
+        found = []
+        for line in batch:
+            found += parts.feed((line.task_id, line.is_error), line.text, line)
+        if found:
+            yield found
 
 
 def _kept(log: Batches, is_wanted: Callable[[LogLine], bool]) -> Iterator[list[LogLine]]:

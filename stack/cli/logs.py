@@ -1,10 +1,14 @@
-"""``stack logs`` and ``stack service logs``: print the logs of tasks on all nodes."""
+"""``stack logs`` and ``stack service logs``: print the logs of tasks on all nodes.
+
+The nodes search their logs, with those of removed containers (`stack.features.logs.search`).
+Docker's routes serve --follow, and servers that cannot search.
+"""
 
 from __future__ import annotations
 
 import sys
 import threading
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from concurrent.futures import FIRST_EXCEPTION, ThreadPoolExecutor, wait
 from contextlib import suppress
 from itertools import chain, groupby
@@ -14,20 +18,22 @@ from typing import Final, NamedTuple
 import click
 import msgspec
 
-from stack.cli.log_selection import before, of_replica
-from stack.console.command_context import pass_client
+from stack.cli.log_selection import before, containing, of_replica
+from stack.console.command_context import pass_client, print_warnings
 from stack.console.compose_options import index_option, no_color_option
 from stack.console.option_groups import option_group, text_option
 from stack.console.output.tables import short_id
 from stack.console.points_in_time import unix_time_of
-from stack.console.project_choice import root_option, stack_here
+from stack.console.project_choice import project_here, root_option, stack_here
 from stack.console.service_names import find_service
 from stack.console.stack_or_services import named_services
 from stack.console.terminal import one_line
 from stack.engine.client import EngineClient
 from stack.engine.log_lines import LogLine, in_order_of_time
 from stack.engine.payloads import Json, Service, node_name
+from stack.engine_api.log_search import MOST_TEXT_BYTES
 from stack.errors import NotDeployed, NotFound, StackError, UsageError
+from stack.features.logs.search import LogSearch, can_search
 from stack.translate.object_names import stack_label
 
 _LAST_LINES_S: Final = 1
@@ -40,6 +46,7 @@ class _Format(msgspec.Struct, frozen=True):
     follow: bool
     since: str
     until: str
+    grep: str
     index: int
     tail: str
     timestamps: bool
@@ -56,17 +63,22 @@ _options = option_group(
         "2026-01-31T19:00:00 (local time, unless it ends with Z or +01:00), or a Unix time.",
     ),
     text_option("--until TIME", "Show only lines up to then; TIME is as for --since."),
+    text_option("--grep TEXT", "Show only lines that contain this text; it is no pattern."),
     index_option,
     click.option(
         "-n",
         "--tail",
         default="all",
         show_default=True,
-        help="Number of lines to show from the end of each task's log.",
+        help="Number of lines to show from the end of each task's log. The removed containers of a"
+        " service count as one log on each node.",
     ),
     click.option("-t", "--timestamps", is_flag=True, help="Show timestamps."),
     click.option(
-        "--raw", "--no-log-prefix", is_flag=True, help="Do not prefix lines with their task."
+        "--raw",
+        "--no-log-prefix",
+        is_flag=True,
+        help="Do not prefix lines with their task, and do not say how containers ended.",
     ),
 )
 
@@ -80,7 +92,8 @@ def logs(client: EngineClient, name: str, *, shown: _Format) -> None:
     """Show the logs of a service or task.
 
     Lines are sorted by time, or printed as they arrive with --follow. What a container wrote to
-    standard error is printed to standard error.
+    standard error is printed to standard error. Nodes keep the logs of removed containers, by
+    default for a week; --follow shows these only with --since or --grep.
     """
     _show(client, [_find(client, name)], shown)
 
@@ -94,17 +107,22 @@ def stack_logs(client: EngineClient, names: tuple[str, ...], *, shown: _Format) 
     """Show the logs of a stack, service or task; by default of the project in this directory.
 
     Lines are sorted by time, or printed as they arrive with --follow. What a container wrote to
-    standard error is printed to standard error.
+    standard error is printed to standard error. Nodes keep the logs of removed containers, by
+    default for a week; --follow shows these only with --since or --grep.
     """
-    sources: list[_Source] = []
+    targets = []
     for name in dict.fromkeys(names) or [stack_here()]:
         services = client.services({"label": stack_label(name)})
-        if not services and not names:
-            raise StackError(f"nothing found in stack: {name}")
         if services and root_option("project_name") and named_services([name], lambda: client):
             services = []  # the project's service wins over the stack of that name
-        sources += _sources(services) or [_find(client, name)]
-    _show(client, sources, shown)
+        if services:
+            targets.append(_Target([{"stack": name}], _sources(services)))
+        elif names:
+            targets.append(_find(client, name))
+        else:
+            error = StackError(f"nothing found in stack: {name}")
+            targets.append(_Target([{"stack": name}], [], error))
+    _show(client, targets, shown)
 
 
 def _sources(services: Iterable[Service]) -> list[_Source]:
@@ -121,17 +139,96 @@ class _Source(NamedTuple):
     has_terminal: bool
 
 
-def _show(client: EngineClient, sources: list[_Source], shown: _Format) -> None:
-    """Print the logs of all sources: sorted by time, or with --follow as they arrive."""
+class _Target(NamedTuple):
+    """What an argument stands for.
+
+    Attributes:
+        meanings: the parameters of searches, of which the first that finds containers counts.
+        sources: the same for Docker's routes.
+        missing: the error if the cluster has no such thing now, and no node has kept its logs.
+    """
+
+    meanings: list[dict[str, str]]
+    sources: list[_Source]
+    missing: StackError | None = None
+
+
+def _show(client: EngineClient, targets: list[_Target], shown: _Format) -> None:
+    """Print the logs of all targets: sorted by time, or with --follow as they arrive."""
     since = unix_time_of("--since", shown.since, client.now_s)
     until = unix_time_of("--until", shown.until, client.now_s)
-    if shown.index:
-        _check_replica(client, sources, shown.index)
+    shown = msgspec.structs.replace(shown, since=since, until=until)
+    _check_text(shown.grep)
     left_s = float(until) - client.now_s() + _LAST_LINES_S if until else None
     follows = shown.follow and (left_s is None or left_s > 0)
+    sources = [source for target in targets for source in target.sources]
+    if shown.index and sources and (len(sources) > 1 or sources[0].place.startswith("tasks/")):
+        raise UsageError("--index: name exactly one service")
+    wants_kept = not follows or bool(since or shown.grep)
+    searches = wants_kept and can_search(client)
+    if searches and not follows:
+        _search(client, targets, shown, is_only_removed=False)
+        return
+    if missing := next((target.missing for target in targets if target.missing), None):
+        raise missing
+    if shown.index:
+        _check_replica(client, sources[0], shown.index)
+    if searches:
+        _search(client, targets, shown, is_only_removed=True)
+    _read_sources(client, sources, shown, follows=follows, left_s=left_s)
+
+
+def _check_text(text: str) -> None:
+    encoded = text.encode(errors="replace")
+    if "\n" in text or len(encoded) > MOST_TEXT_BYTES or encoded.decode() != text:
+        raise UsageError(f"--grep: write one line of UTF-8 with at most {MOST_TEXT_BYTES} bytes")
+
+
+def _search(
+    client: EngineClient, targets: list[_Target], shown: _Format, *, is_only_removed: bool
+) -> None:
+    """Print what the nodes find, sorted by time, and then name the nodes that could not answer."""
+    query = {
+        "since": shown.since or None,
+        "until": shown.until or None,
+        "grep": shown.grep or None,
+        "slot": shown.index or None,
+        "tail": shown.tail,
+        "all": int(bool(shown.since or shown.until or shown.grep)),
+        "removed": int(is_only_removed),
+    }
+    search = LogSearch(client, query, has_ends=not shown.raw)
+
+    def read(target: _Target) -> Iterator[list[LogLine]]:
+        searched_before = search.searched
+        for meaning in target.meanings:
+            yield from search.read(meaning)
+            if search.searched > searched_before:
+                return
+        if target.missing:
+            raise target.missing
+        if shown.index:
+            _check_replica(client, target.sources[0], shown.index)
+
+    try:
+        lines = in_order_of_time(chain.from_iterable(map(read, targets)))
+        _print(client, lines, shown, search.names)
+    finally:
+        print_warnings([search.errors[node] for node in sorted(search.errors)])
+
+
+def _read_sources(
+    client: EngineClient,
+    sources: list[_Source],
+    shown: _Format,
+    *,
+    follows: bool,
+    left_s: float | None,
+) -> None:
+    """Print the logs from Docker's routes; following ends after `left_s`, if that is given."""
 
     def read(source: _Source) -> Iterator[list[LogLine]]:
-        has_times = shown.timestamps or bool(until) or not follows
+        has_times = shown.timestamps or bool(shown.until) or not follows
         query = {
             "stdout": 1,
             "stderr": 1,
@@ -139,14 +236,16 @@ def _show(client: EngineClient, sources: list[_Source], shown: _Format) -> None:
             "follow": int(follows),
             "timestamps": int(has_times),
             "tail": shown.tail,
-            "since": since or None,
+            "since": shown.since or None,
         }
         with client.another() as own_client:
             framed = not source.has_terminal
             log = own_client.logs(source.place, query, framed=framed, timestamps=has_times)
             if shown.index:
                 log = of_replica(client, log, shown.index)
-            yield from before(log, float(until)) if until else log
+            if shown.grep:
+                log = containing(log, shown.grep)
+            yield from before(log, float(shown.until)) if shown.until else log
 
     if not follows:
         _print(client, in_order_of_time(chain.from_iterable(map(read, sources))), shown)
@@ -163,20 +262,24 @@ def _show(client: EngineClient, sources: list[_Source], shown: _Format) -> None:
             threads.shutdown(wait=False, cancel_futures=True)
 
 
-def _check_replica(client: EngineClient, sources: list[_Source], index: int) -> None:
-    """Refuse --index unless the only source is a service that has such a replica."""
-    kind, _, service_id = sources[0].place.partition("/")
-    if len(sources) != 1 or kind != "services":
-        raise UsageError("--index: name exactly one service")
+def _check_replica(client: EngineClient, source: _Source, index: int) -> None:
+    """Refuse --index unless a service has such a replica."""
+    service_id = source.place.removeprefix("services/")
     if not any(task.get("Slot") == index for task in client.tasks({"service": service_id})):
         name = client.service(service_id)["Spec"]["Name"]
         raise StackError(f"--index: {name} has no replica {index}: see 'stack service ps {name}'")
 
 
-def _print(client: EngineClient, log: Iterable[list[LogLine]], shown: _Format) -> None:
+def _print(
+    client: EngineClient,
+    log: Iterable[list[LogLine]],
+    shown: _Format,
+    names: Mapping[str, str] | None = None,
+) -> None:
     """Print batches of lines, each line to the stream that its container wrote it to.
 
     Long lines arrive in parts, of which only the first gets the task's name and the timestamp.
+    Without `names`, the tasks are looked up in the cluster.
     """
     prefixes: dict[str, bytes] = {}  # by the ID of the task
     unfinished: tuple[str, bool] | None = None  # the task and stream whose last line has no end yet
@@ -187,7 +290,7 @@ def _print(client: EngineClient, log: Iterable[list[LogLine]], shown: _Format) -
             for line in lines:
                 if is_line_start:
                     if not shown.raw and task_id not in prefixes:
-                        name = _task_name(client, line)
+                        name = _task_name(client, line) if names is None else names[task_id]
                         prefixes[task_id] = f"{one_line(name)} | ".encode()
                     parts.append(prefixes.get(task_id, b""))
                     if shown.timestamps:
@@ -200,17 +303,28 @@ def _print(client: EngineClient, log: Iterable[list[LogLine]], shown: _Format) -
             out.flush()
 
 
-def _find(client: EngineClient, name: str) -> _Source:
+def _find(client: EngineClient, name: str) -> _Target:
+    """Return the service or task of a name, or else what the name may have meant earlier."""
     try:
-        return _sources([find_service(client, name, in_any_stack=True)])[0]
-    except NotDeployed:
-        raise
+        service = find_service(client, name, in_any_stack=True)
+    except NotDeployed as error:
+        return _Target(_in_project(name), [], error)
     except NotFound as error:
         with suppress(NotFound):
             task = client.task(name)
-            return _Source(f"tasks/{task['ID']}", _has_terminal(task.get("Spec") or {}))
+            source = _Source(f"tasks/{task['ID']}", _has_terminal(task.get("Spec") or {}))
+            return _Target([{"name": task["ID"]}], [source])
         error.args = (f"service or task {name} not found",)
-        raise
+        return _Target([*_in_project(name), {"name": name}] if name else [], [], error)
+    return _Target([{"service": service["Spec"]["Name"]}], _sources([service]))
+
+
+def _in_project(name: str) -> list[dict[str, str]]:
+    """Return the search for a service of the current project, if there is a project."""
+    with suppress(UsageError):
+        if stack := project_here():
+            return [{"service": f"{stack}_{name}"}]
+    return []
 
 
 def _has_terminal(template: Json) -> bool:

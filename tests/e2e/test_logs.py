@@ -163,7 +163,11 @@ def test_our_client_sorts_by_time_and_the_doctor_finds_a_log_without_end(cluster
     shown = wait_for("some lines of each", lambda: len(found := lines()) > 20 and found)
     assert shown == sorted(shown)
     container, _ = cluster.wait_running("web", 2)
-    inspected = cluster.inspect(container)
+    # A container from before logs were limited by default, which the doctor knows by its label.
+    label = f"com.docker.swarm.service.id={cluster.service('web')['ID']}"
+    older = ("run", "--detach", "--network", "host", "--label", label, "stackyard/test:1")
+    name = cluster.docker(*older, host=container.host).stdout.strip()
+    inspected = cluster.lab.engine(container.host, "GET", f"/containers/{name}/json")
     cluster.lab.enter(container.host, "truncate", "-s", "600MB", inspected["LogPath"])
     cluster.lab.enter(container.host, "prlimit", f"--pid={inspected['State']['Pid']}", "-n99:99")
     found = cluster.stack("cluster", "doctor", code=None).stdout

@@ -48,6 +48,14 @@ LOOKS = (
     Typed(MONITORING, 1, "stack top --sort memory shop"),
     Typed(MONITORING, 1, "stack top --by task --once --json"),
     Typed(LOGS, 1, "stack logs --since 1h shop"),
+    Typed(
+        LOGS,
+        1,
+        'stack logs --grep "connection refused" --since 2026-01-31T02:00:00 '
+        "--until 2026-01-31T03:00:00 shop",
+    ),
+    Typed(LOGS, 1, "stack cluster logs limit --max-age 14d --max-size 4g"),
+    Typed(LOGS, 1, "stack cluster logs rm shop"),
     Typed(TROUBLESHOOTING, 1, "stack ps shop"),
     Typed(TROUBLESHOOTING, 1, "stack logs shop"),
     Typed(OPERATIONS, 1, "docker ps -a --filter label=com.stackyard.cluster"),

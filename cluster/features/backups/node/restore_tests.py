@@ -106,9 +106,11 @@ class RestoreTests:
             text = without_secrets(str(error), task.spec.container.env, contents)
             return RestoreTestResult(error=text)
         finally:
-            self.running.discard(task.id)
-            with contextlib.suppress(ClusterError):  # the agent removes it later, as a leftover
-                await controller.remove()
+            try:
+                with contextlib.suppress(ClusterError):  # the agent removes it later, as a leftover
+                    await controller.remove()
+            finally:  # only now, or its log would be kept like that of the service
+                self.running.discard(task.id)
             controller.close()
 
     async def _start_and_restore(

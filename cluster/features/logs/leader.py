@@ -1,0 +1,150 @@
+"""Asks the nodes for their logs, and tells them of new settings.
+
+Nodes search their own files. Two kinds of logs can only be read through the engine, as Docker's
+routes do: those of other log drivers, and those on nodes of an older release. They come through the
+log broker, and are filtered here.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from itertools import chain
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from cluster.api.convert.objects import rfc3339_fixed
+from cluster.api.local_node import LogSource
+from cluster.dispatcher.node_requests import NodeRequests
+from cluster.errors import ClusterError, FailedPrecondition, Unavailable
+from cluster.features.logs.convert import LATEST, source_of
+from cluster.features.logs.rules import record_of_task
+from cluster.features.logs.steps import NodePart, PruneLogs, SearchLogs
+from cluster.model.log_retention import LogRetention
+from cluster.model.logs import LogLine, LogOptions, LogSelection
+from cluster.model.node import Node
+from cluster.model.stack import stack_of
+from cluster.model.task import Task
+from cluster.task_group import results_of
+from stack.engine_api.log_search import FEATURE, Line, Part, TextFilter
+
+NODES_AT_ONCE: Final = 8
+"""So many nodes send lines for one request at a time, which bounds the leader's memory."""
+
+PRUNE_TIMEOUT_S: Final = 20.0
+"""A node that takes longer goes on by itself, and is named in the response."""
+
+
+@dataclass(frozen=True)
+class NodeLogs:
+    """The way to the logs of all nodes."""
+
+    requests: NodeRequests
+
+    async def prune(self, nodes: Iterable[Node], retention: LogRetention) -> list[Node]:
+        """Have the nodes apply new settings now, and return those that have not done so."""
+        step = PruneLogs(retention=retention)
+
+        async def fails(node: Node) -> Node | None:
+            try:
+                await self.requests.carry_out(node, step, timeout_s=PRUNE_TIMEOUT_S)
+            except ClusterError:
+                return node
+            return None
+
+        keepers = (node for node in nodes if node.supports(FEATURE) and not node.status.has_left)
+        return list(filter(None, await results_of(map(fails, keepers))))
+
+
+@dataclass(frozen=True, kw_only=True)
+class Search:
+    """One search; `tasks` are the wanted tasks that the caller may see, by their nodes."""
+
+    requests: NodeRequests
+    broker: LogSource
+    step: SearchLogs
+    tasks: Mapping[str, Sequence[Task]]
+    write: Callable[[Part], Awaitable[None]]
+
+    async def run(self, nodes: Iterable[Node]) -> None:
+        """Write the parts of all nodes; a node that fails does not disturb the others."""
+        places = asyncio.Semaphore(NODES_AT_ONCE)
+
+        async def search(node: Node) -> None:
+            async with places:
+                await self._write(node, await self._last_part(node))
+
+        asked = (node for node in nodes if not node.status.has_left or node.id in self.tasks)
+        await results_of(map(search, asked))
+
+    async def _last_part(self, node: Node) -> Part:
+        """Write the lines of a node, and return how that has ended."""
+        name = node.shown_name
+        try:
+            if node.supports(FEATURE) or node.status.state == "down":
+                return Part(searched=await self._search_on(node))
+            tasks = self.tasks.get(node.id, ())
+            for task in tasks:
+                await self._read_through_engine(node, task)
+        except Unavailable:
+            return Part(error=f"node {name} is not available: its part of the log is missing")
+        except ClusterError as error:
+            return Part(error=f"{error}; its part of the log is missing")
+        older = (
+            f"node {name} has an older release of stackd: it keeps no logs of removed containers"
+        )
+        return Part(searched=len(tasks), error=older)
+
+    async def _search_on(self, node: Node) -> int:
+        """Pass on what a node finds, and return how many containers it has searched."""
+        searched = 0
+        unread: dict[str, NodePart] = {}
+        invalid = f"node {node.shown_name} sent an invalid response"
+        async with self.requests.open(node, self.step) as request:
+            async for data in request.chunks():
+                with FailedPrecondition.wraps(invalid, msgspec.DecodeError, UnicodeError):
+                    part = msgspec.json.decode(data, type=NodePart)
+                if part.source is None:
+                    searched = part.searched
+                elif part.has_other_driver:
+                    unread[part.source.task_id] = part
+                else:
+                    await self._write(node, part)
+        for task in self.tasks.get(node.id, ()):
+            if task.id in unread:
+                await self._read_through_engine(node, task)
+                if end := unread[task.id].end:
+                    await self._write(node, Part(source=unread[task.id].source, end=end))
+        return searched
+
+    async def _read_through_engine(self, node: Node, task: Task) -> None:
+        """Pass on the wanted lines of a task's container. The engine applies the tail first."""
+        if self.step.wanted.is_only_removed:
+            return
+        query = self.step.query
+        until = LATEST if query.until is None else query.until
+        source = source_of(record_of_task(task, stack_of(task.service_labels)))
+        parts: TextFilter[LogLine] = TextFilter(query.text)
+        options = LogOptions(since=query.since, tail=query.tail)
+        with self.broker.open(LogSelection(task_id=task.id), options) as feed:
+            async for arrived in feed:
+                if feed.missing:
+                    raise Unavailable("the node has no session")
+                found = []
+                for line in chain.from_iterable(lines for _, lines in arrived):
+                    if line.timestamp <= until:
+                        found += parts.feed(line.stream, line.data, line)
+                if found:
+                    await self._write(node, Part(source=source, lines=list(map(_line, found))))
+
+    async def _write(self, node: Node, part: Part) -> None:
+        await self.write(replace(part, node_id=node.id, node=node.shown_name))
+
+
+def _line(line: LogLine) -> Line:
+    time = rfc3339_fixed(line.timestamp)
+    with contextlib.suppress(UnicodeError):
+        return Line(time, line.stream, line.data.decode())
+    return Line(time, line.stream, line.data.decode(errors="replace"), line.data)

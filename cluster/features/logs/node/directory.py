@@ -1,0 +1,188 @@
+"""Stores the logs of removed containers on a node's disk; everything here blocks.
+
+Each log has a directory that is named after its container, and that only root can enter::
+
+    record.json       the `LogRecord`
+    0.log, 1.log ...  hard links to the engine's files, the newest first
+    log.gz            takes their place once the engine has removed its own names
+
+Links need no space and no time, so the removal of a container waits for neither. A directory gets
+its name only when it is complete, and loses its record first.
+"""
+
+import contextlib
+import errno
+import os
+import shutil
+import sys
+import tempfile
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from cluster.durable_files import TEMPORARY_SUFFIX, closing_descriptor, replace_file
+from cluster.executor.disks import measure
+from cluster.features.logs.node.entries import selected
+from cluster.features.logs.node.files import LogFile, compressed, last_bytes
+from cluster.features.logs.record import FORMAT, LogRecord
+from cluster.features.logs.rules import StoredLog
+from cluster.features.logs.steps import LineQuery
+from cluster.model.units import SECOND_NS, Timestamp
+
+RECORD: Final = "record.json"
+COMPRESSED: Final = "log.gz"
+
+_ABANDONED_NS: Final = 60 * SECOND_NS  # nothing works on a directory for so long
+_SECTOR_BYTES: Final = 512  # the unit of `st_blocks`
+
+
+class _Format(msgspec.Struct):
+    format: int
+
+
+class LogDirectory:
+    """The kept logs of one cluster. Methods raise `OSError` if the disk fails or is full."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+
+    def add(self, record: LogRecord, paths: Sequence[Path]) -> None:
+        """Keep the files of a log, which are given with the newest first."""
+        for directory in (self.path.parent, self.path):
+            directory.mkdir(mode=0o700, exist_ok=True)
+        temporary = Path(tempfile.mkdtemp(TEMPORARY_SUFFIX, dir=self.path))
+        try:
+            for number, path in enumerate(paths):
+                ending = ".log.gz" if path.suffix == ".gz" else ".log"
+                with contextlib.suppress(FileNotFoundError):  # the engine has just rotated it
+                    os.link(path, temporary / f"{number}{ending}")
+            if any(temporary.iterdir()):
+                replace_file(temporary / RECORD, [msgspec.json.encode(record)])
+                self.remove(record.container_id)
+                temporary.rename(self.path / record.container_id)
+        finally:
+            shutil.rmtree(temporary, ignore_errors=True)
+
+    def record(self, container_id: str) -> LogRecord | None:
+        """Return the record of a log; None if it is missing, damaged or of a newer format."""
+        with contextlib.suppress(OSError, msgspec.DecodeError, UnicodeError):
+            text = (self.path / container_id / RECORD).read_bytes()
+            record = msgspec.json.decode(text, type=LogRecord)
+            if record.format == FORMAT and record.container_id == container_id:
+                return record
+        return None
+
+    def records(self) -> Iterator[LogRecord]:
+        """Iterate over the records of all logs."""
+        return filter(None, map(self.record, self._names()))
+
+    def stored(self) -> list[StoredLog]:
+        """Return all logs with their sizes."""
+        found = []
+        for record in self.records():
+            directory = self.path / record.container_id
+            with contextlib.suppress(FileNotFoundError):  # it has just been removed
+                sectors = sum(path.stat().st_blocks for path in (directory, *directory.iterdir()))
+                found.append(StoredLog(record, sectors * _SECTOR_BYTES))
+        return found
+
+    def open(self, container_id: str, stack: ExitStack) -> list[LogFile]:
+        """Open the files of a log until `stack` ends, and return them with the oldest first."""
+        # The links come first: they are removed only after the compressed file is in place.
+        linked = open_files(self._links(container_id), stack)
+        return open_files([self.path / container_id / COMPRESSED], stack) or linked
+
+    def is_compressed(self, container_id: str) -> bool:
+        """Whether `compress` has finished its work on a log."""
+        return not self._links(container_id)
+
+    def is_released(self, container_id: str) -> bool:
+        """Whether the engine has removed its own names of a log's files."""
+        return all(path.stat().st_nlink == 1 for path in self._links(container_id))
+
+    def compress(self, record: LogRecord, max_bytes: int, is_wanted: Callable[[], bool]) -> None:
+        """Replace the links of a log by one compressed file of its last `max_bytes`.
+
+        Lines that a user has deleted are left out. The work is given up with an `OSError` when the
+        disk is down to its reserve, or when it is no longer wanted.
+        """
+        directory = self.path / record.container_id
+
+        def checked(blocks: Iterable[bytes]) -> Iterator[bytes]:
+            for block in blocks:
+                if not is_wanted():
+                    raise InterruptedError("stackd stops")
+                if self.room_bytes() < 0:
+                    raise OSError(errno.ENOSPC, "the disk is down to its reserve")
+                if block:
+                    yield block
+
+        if not (directory / COMPRESSED).exists():
+            with ExitStack() as stack:
+                unfinished = directory / f"{COMPRESSED}{TEMPORARY_SUFFIX}"
+                stack.callback(unfinished.unlink, missing_ok=True)
+                files = last_bytes(self.open(record.container_id, stack), max_bytes)
+                blocks = selected(files, LineQuery(since=record.deleted_until))
+                replace_file(directory / COMPRESSED, compressed(checked(blocks)))
+        for path in self._links(record.container_id):
+            path.unlink()
+
+    def room_bytes(self) -> int:
+        """Return the free space above the disk's reserve; negative if there is less than that."""
+        disks = measure([str(self.path)])
+        return disks[0].free_bytes - disks[0].reserve_bytes if disks else sys.maxsize
+
+    def remove(self, name: str) -> None:
+        """Remove a log, if it exists."""
+        (self.path / name / RECORD).unlink(missing_ok=True)
+        shutil.rmtree(self.path / name, ignore_errors=True)
+
+    def remove_unreadable(self, readable: set[str], now: Timestamp) -> None:
+        """Remove what a crash has left without a valid record, since nobody could delete it."""
+        for name in set(self._names()) - readable:
+            with contextlib.suppress(FileNotFoundError):
+                is_abandoned = abs(now - (self.path / name).stat().st_mtime_ns) > _ABANDONED_NS
+                if is_abandoned and self._is_damaged(name):
+                    self.remove(name)
+
+    def _is_damaged(self, name: str) -> bool:
+        try:
+            text = (self.path / name / RECORD).read_bytes()
+            is_newer = msgspec.json.decode(text, type=_Format).format > FORMAT
+        except (FileNotFoundError, msgspec.DecodeError, UnicodeError):
+            return True
+        return not is_newer and self.record(name) is None
+
+    def _names(self) -> list[str]:
+        try:
+            with os.scandir(self.path) as found:
+                return [one.name for one in found if one.is_dir(follow_symlinks=False)]
+        except FileNotFoundError:
+            return []
+
+    def _links(self, container_id: str) -> list[Path]:
+        try:
+            paths = list((self.path / container_id).iterdir())
+        except FileNotFoundError:
+            return []
+        numbered = {path.name.partition(".")[0]: path for path in paths}
+        return [numbered[number] for number in sorted(filter(str.isdecimal, numbered), key=int)]
+
+
+def open_files(paths: Iterable[Path], stack: ExitStack) -> list[LogFile]:
+    """Open those of a log's files that exist, and return them with the oldest first.
+
+    `paths` begin with the newest. If the engine rotates them meanwhile, a file is found under two
+    names, and counts once.
+    """
+    files: dict[int, LogFile] = {}
+    for path in paths:
+        with contextlib.suppress(FileNotFoundError):
+            descriptor = stack.enter_context(closing_descriptor(os.open(path, os.O_RDONLY)))
+            status = os.fstat(descriptor)
+            file = LogFile(descriptor, is_compressed=path.suffix == ".gz", end=status.st_size)
+            files.setdefault(status.st_ino, file)
+    return list(reversed(files.values()))
