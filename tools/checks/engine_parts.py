@@ -60,6 +60,7 @@ PARTS = (
             "tests/e2e/test_images.py",
             "tests/e2e/test_ipv6_networks.py",
             "tests/e2e/test_isolation.py",
+            "tests/e2e/test_kept_logs.py",
             "tests/e2e/test_ports_matrix.py",
             "tests/e2e/test_registry.py",
             "tests/e2e/test_room.py",

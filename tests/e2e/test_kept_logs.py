@@ -1,0 +1,136 @@
+"""Logs are limited, outlive their containers, and are read by those who may read them."""
+
+from __future__ import annotations
+
+import stat
+import subprocess
+from collections.abc import Iterator
+
+import pytest
+
+from tools.lab.cluster import WORKERS, Cluster, wait_for
+from tools.soak.logs import MIB, RESERVE_BYTES, bad_night, flood, found, kept_directory, on_host
+
+STAY = "trap 'exit 0' TERM; sleep 1000 & wait"
+TIGHT = WORKERS[-1]
+
+
+@pytest.fixture
+def tight(cluster: Cluster) -> Iterator[Cluster]:
+    """The cluster, in which one worker has a small disk of its own."""
+    cluster.lab.give_disk(TIGHT, 600 * MIB)
+    try:
+        cluster.restore()
+        yield cluster
+    finally:
+        cluster.lab.free_disk(TIGHT)
+        cluster.lab.take_disk(TIGHT)
+
+
+def remove(cluster: Cluster, stack: str) -> None:
+    cluster.stack("rm", "--yes", stack)
+    wait_for("no container", lambda: not cluster.containers(all_states=True))
+
+
+def test_the_first_crash_is_found_once_after_deployments_a_stop_and_a_power_cut(
+    cluster: Cluster,
+) -> None:
+    bad_night(cluster, "night", crashes=6, deployments=2)
+    assert not [one for one in cluster.tasks("night_app2") if one.state == "failed"]
+    for host in WORKERS:
+        assert stat.S_IMODE(kept_directory(cluster, host).stat().st_mode) == 0o700
+
+
+def test_a_flood_neither_fills_the_disk_nor_removes_other_logs(tight: Cluster) -> None:
+    flood(tight, TIGHT, runs=8)
+    kept = kept_directory(tight, TIGHT)
+    tight.lab.fill_disk(TIGHT)
+    remove(tight, "noisy")
+    wait_for("the logs to give way", lambda: tight.lab.free_bytes(TIGHT) > RESERVE_BYTES)
+    tight.stack("cluster", "leave", host=TIGHT)
+    assert not kept.exists()
+
+
+def test_runs_steps_and_long_lines_are_kept_and_other_drivers_are_left_alone(
+    cluster: Cluster,
+) -> None:
+    long_line = "printf '%16380s' x; echo '<a \"needle\">'"  # the engine splits it in the needle
+    step = {"command": ["sh", "-c", "echo migrated"]}
+    services = {
+        "web": on_host(2, f"{long_line}; {STAY}", pre_start=[step]),
+        "api": on_host(3, f"{long_line}; echo more; {STAY}", logging={"driver": "local"}),
+    }
+    cluster.deploy("kinds", services)
+    for service, config in (
+        ("kinds_web", {"Type": "json-file", "Config": {"max-file": "3", "max-size": "20m"}}),
+        ("kinds_api", {"Type": "local", "Config": {}}),
+    ):
+        [container] = cluster.wait_running(service, 1)
+        assert cluster.inspect(container)["HostConfig"]["LogConfig"] == config
+    whole = f'{"x":>16380}<a "needle">'
+    wait_for("both", lambda: found(cluster, '<a "needle">', "--raw", "kinds") == [whole, whole])
+    assert found(cluster, "more", "kinds") == ["kinds_api.1@h3 | more"]
+    assert "migrated" not in cluster.stack("logs", "kinds").stdout
+    project = ("-f", cluster.compose_file({"services": services}), "-p", "kinds")
+    cluster.stack(*project, "run", "--rm", "web", "sh", "-c", "echo once; exit 4", code=4)
+    [task] = cluster.running_tasks("kinds_web")
+    remove(cluster, "kinds")
+    assert found(cluster, '<a "needle">', "--raw", "kinds") == [whole]
+    assert found(cluster, "migrated", task.id[:12]) == ["kinds_web.1@h2 | migrated"]
+    done = cluster.stack(*project, "logs", "--grep", "once", "web")
+    assert done.stdout.startswith("kinds_web-run-")
+    assert " exited with code 4 at " in done.stderr
+    assert cluster.stack("logs", "--raw", "--tail", "1", "kinds").stdout == "once\n"
+    assert not cluster.stack("logs", "--until", "1h", "kinds").stdout
+    cluster.stack("logs", "kinds_nothing", code=1)
+
+
+def test_a_token_reads_only_its_present_stack_and_a_deletion_reaches_an_absent_node(
+    cluster: Cluster,
+) -> None:
+    def deploy(stack: str, word: str) -> None:
+        cluster.deploy(stack, {"web": on_host(2, f"echo word {word}; {STAY}")})
+        wait_for(word, lambda: found(cluster, f"word {word}", stack))
+
+    def words(name: str, token: str = "", code: int = 0) -> list[str]:
+        env = {"STACK_TOKEN": token} if token else None
+        done = cluster.stack("logs", "--raw", "--grep", "word", name, env=env, code=code)
+        return done.stdout.split()[1::2]
+
+    token = cluster.stack("token", "create", "logs", "--stack", "mine", "--expires", "1h").stdout
+    token = token.strip()
+    deploy("mine", "earlier")
+    deploy("other", "foreign")
+    old_tasks = [cluster.running_tasks(f"{stack}_web")[0].id for stack in ("mine", "other")]
+    cluster.stack("rm", "--yes", "other")
+    remove(cluster, "mine")
+    deploy("mine", "present")
+    assert words("mine") == ["earlier", "present"]
+    assert cluster.stack("logs", "--raw", "mine").stdout == "word present\n"
+    assert words("mine", token) == words("mine_web", token) == ["present"]
+    for name in ("other", "other_web", *old_tasks):
+        assert words(name, token, code=1) == []
+    cluster.stack("cluster", "logs", "rm", "other", env={"STACK_TOKEN": token}, code=1)
+    cluster.stack("token", "rm", "logs")
+
+    kept = kept_directory(cluster, 2)
+    cluster.lab.kill_stackd(2)
+    cluster.wait_for_node(2, "down")
+    assert "node h2 is not available" in cluster.stack("logs", "mine").stderr
+    assert "node h2 did not respond" in cluster.stack("cluster", "logs", "rm", "mine").stderr
+    cluster.lab.start_stackd(2)
+    cluster.wait_for_node(2, "ready")
+    remove(cluster, "mine")
+
+    def is_on_disk(word: str) -> bool:
+        search = ["zgrep", f"word {word}", "/dev/null", *kept.glob("*/*log*")]
+        return bool(subprocess.run(search, capture_output=True, check=False).stdout)
+
+    wait_for("the deletion", lambda: not is_on_disk("earlier") and not is_on_disk("present"))
+    assert is_on_disk("foreign")
+    assert words("other") == ["foreign"]
+    assert "0s" in cluster.stack("cluster", "logs", "limit", "--max-age", "0").stdout
+    try:
+        wait_for("the expiry", lambda: not any(kept.iterdir()))
+    finally:
+        cluster.stack("cluster", "logs", "limit", "--max-age", "7d")
