@@ -29,12 +29,19 @@ class TaskDependencies:
 
     def apply(self, message: AssignmentsMessage) -> None:
         """Add what a message contains, and drop what no task needs any more."""
+        secrets = {secret.id: secret for secret in message.secrets}
+        configs = {config.id: config for config in message.configs}
+        # Threads read meanwhile, so no secret or config that stays may be missing for a moment.
+        self._coming = (*self._coming, *message.more_secrets)
         if message.is_complete:
-            self.forget()
+            self._secrets = secrets
+            self._configs = configs
+            self._auths.clear()
             self._is_complete = True
+        else:
+            self._secrets.update(secrets)
+            self._configs.update(configs)
         self._coming = message.more_secrets
-        self._secrets.update((secret.id, secret) for secret in message.secrets)
-        self._configs.update((config.id, config) for config in message.configs)
         self._auths.update((login.service_id, login.auth) for login in message.logins)
         for secret_id in message.removed_secrets:
             self._secrets.pop(secret_id, None)
@@ -44,8 +51,9 @@ class TaskDependencies:
             self._auths.pop(service_id, None)
 
     def secret(self, secret_id: SecretId, name: str) -> SecretSpec:
+        is_coming = secret_id in self._coming
         secret = self._secrets.get(secret_id)
-        if secret is None and secret_id in self._coming:
+        if secret is None and is_coming:
             raise Unavailable(f"secret {name} not received yet: a manager is sending it")
         if secret is None:
             raise self._missing(f"secret {name}")
@@ -67,7 +75,7 @@ class TaskDependencies:
         return self._auths.get(service_id)
 
     def forget(self) -> None:
-        """Drop everything, before a complete set or as the node leaves the cluster."""
+        """Drop everything, as the node leaves the cluster."""
         self._secrets.clear()
         self._configs.clear()
         self._auths.clear()
