@@ -25,7 +25,9 @@ export function FirstDomain({ service }) {
   return first && html`<div>${linkTo(first)}${routes.length > 1 && html` <span class="muted">and ${routes.length - 1} more</span>`}</div>`;
 }
 
-const linkTo = ({ address }) => html`<a href=${`https://${address}`} target="_blank" rel="noopener noreferrer">${address}</a>`;
+// A wildcard is no address that a browser can open.
+const linkTo = ({ address }) =>
+  address.startsWith("*") ? address : html`<a href=${`https://${address}`} target="_blank" rel="noopener noreferrer">${address}</a>`;
 
 const COLUMNS = [
   { title: "Domain", cell: linkTo, value: (one) => one.address },
