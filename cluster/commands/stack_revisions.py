@@ -16,6 +16,7 @@ from cluster.model.ids import ConfigId, NewId, RevisionId, SecretId, StackId
 from cluster.model.meta import Meta
 from cluster.model.service import Service
 from cluster.model.stack import KEPT_REVISIONS, ServiceLogin, Stack, StackRevision, stack_of
+from cluster.store.backup_pins import pins_in
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.project_files import ARCHIVE_LABEL, MOST_BYTES
@@ -34,7 +35,8 @@ def record_revision(tx: Transaction, name: str, new_id: NewId, *, message: str, 
 
     In that case only the registry logins of the newest revision are updated. Revisions beyond
     `KEPT_REVISIONS` or `KEPT_FILE_BYTES` are deleted, together with the old versions of secrets and
-    configs that only they needed.
+    configs that only they needed. A revision with backups stays beyond `KEPT_REVISIONS`, so that
+    retries of a deployment cannot push out the revision from before the first attempt.
 
     Returns:
         The number of the newest revision.
@@ -49,11 +51,14 @@ def record_revision(tx: Transaction, name: str, new_id: NewId, *, message: str, 
     tx.create(replace(revision, message=message, author=author))
     tx.update(replace(stack, revision=revision.number))
     first_kept = max(0, len(revisions) + 1 - KEPT_REVISIONS)
+    first_that_fits = 0
     known_secrets = {secret_id for old in revisions for secret_id in old.secrets}
     if not known_secrets.issuperset(revision.secrets):  # only a new secret can add project files
-        first_kept = max(first_kept, _first_that_fits(tx.state, stack, [*revisions, revision]))
-    for old in revisions[:first_kept]:
-        tx.delete(old)
+        first_that_fits = _first_that_fits(tx.state, stack, [*revisions, revision])
+    with_backups = {pin.revision_id for pin in pins_in(tx.state)}
+    for index, old in enumerate(revisions):
+        if index < first_that_fits or (index < first_kept and old.id not in with_backups):
+            tx.delete(old)
     for item in _unused_versions(tx.state, name):
         tx.delete(item)
     return revision.number

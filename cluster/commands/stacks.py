@@ -58,6 +58,7 @@ from cluster.model.spec_struct import ObjectStruct, SpecStruct
 from cluster.model.stack import KEPT_REVISIONS, Rollout, StackRevision, archived_name, stack_of
 from cluster.model.units import DurationNs, Timestamp
 from cluster.orchestrator.rollout_outcome import has_failed
+from cluster.store.backup_pins import data_rollback_of
 from cluster.store.encryption import encryption_warnings
 from cluster.store.state import ClusterState, port_key
 from cluster.store.transaction import Transaction
@@ -414,7 +415,9 @@ def roll_back_stack(
     """
     check_lease(tx, name, lease)
     stack = stack_object(tx, name, new_id)
-    tx.update(replace(stack, rollout=None))  # the user decides now, not the leader
+    ends_data_rollback = data_rollback_of(tx.state, name) is not None
+    # The user decides now, and not the leader that watches a rollout.
+    tx.update(replace(stack, rollout=None, data_rollback=None))
     acknowledge_rollbacks(tx, name)
     number = find_revision(tx.state, name, number).number
     if was_removed(tx.state, name):
@@ -430,7 +433,8 @@ def roll_back_stack(
         )
     would_drop_target = len(revisions) >= KEPT_REVISIONS and revision.number == revisions[0].number
     # Recording the present state deletes the oldest revision, which may be the one to restore.
-    if not would_drop_target and has_services(tx.state, name):
+    # A rollback with data has recorded the state before it stopped the services.
+    if not would_drop_target and not ends_data_rollback and has_services(tx.state, name):
         record_revision(tx, name, new_id, message="as it was found", author="")
     message = ROLLBACK_TO.format(revision.number)
     return restore_revision(tx, name, revision, new_id, author=author, message=message)

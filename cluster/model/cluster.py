@@ -7,6 +7,7 @@ from typing import Literal
 
 import msgspec
 
+from cluster.model.backup_pin import BackupPin
 from cluster.model.container import Driver
 from cluster.model.generation import first_id, generation_of
 from cluster.model.ids import ClusterId, NodeId, TokenId
@@ -185,6 +186,7 @@ class Cluster(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="cluster", 
     project_paths: Mapping[str, tuple[PathRecord, ...]] = {}  # by stack, also of removed ones
     anonymous_volumes: Mapping[str, AnonymousVolume] = {}  # by name; written by `cluster.locality`
     left_volumes: tuple[LeftVolume, ...] = ()  # written by recoveries and by `cluster.locality`
+    backup_pins: tuple[BackupPin, ...] = ()  # oldest first; written by `cluster.features.backups`
     receivers: Mapping[str, AlertReceiver] = {}  # by name
     token_debts: Mapping[TokenId, Timestamp] = {}  # written by `cluster.api.token_time`
     stored_format: int = 1  # written by `store.formats`, and never lowered

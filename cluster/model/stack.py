@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
+from cluster.model.backup_pin import DataRollback
 from cluster.model.ids import ConfigId, NetworkId, RevisionId, SecretId, ServiceId, StackId, TaskId
 from cluster.model.meta import Meta
 from cluster.model.network import Network
@@ -98,6 +99,7 @@ class Stack(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="stack", tag_
     revision: int = 0
     lease: Lease | None = None
     rollout: Rollout | None = None  # the last atomic deployment
+    data_rollback: DataRollback | None = None
 
 
 class ServiceLogin(ObjectStruct, frozen=True, kw_only=True, gc=False):

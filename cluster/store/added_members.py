@@ -58,6 +58,8 @@ ADDED: Final[Mapping[str, Addition]] = {
     "ContainerExtensions.project_files": Addition(3, "files of a project"),
     "ContainerExtensions.volume_fills": Addition(3, "files of a project"),
     "Cluster.project_paths": Addition(4, "the paths of a project"),
+    "Cluster.backup_pins": Addition(4, "kept backups"),
+    "Stack.data_rollback": Addition(4, "kept backups"),
 }
 """Kinds ("Class") and members ("Class.member") with their format, and the feature's name in errors.
 

@@ -196,6 +196,27 @@ def _restore_errors(project: Project) -> Found:
 
 
 @RULES.add(
+    "backup-before-deploy",
+    Severity.NOTE,
+    "Migration without a backup before it",
+    "A pre_deploy job can change a database for good, and a rollback restores no data unless the "
+    "deployment began with a backup.",
+    "add before_deploy: true to the volume's x-stack; stack rollback --with-data then undoes a "
+    "migration",
+)
+def _backup_before_deploy(project: Project) -> Found:
+    jobs = [one.name for one in project.services if one.below("x-stack").is_true("pre_deploy")]
+    if not jobs:
+        return
+    project_paths = (mount for _, mount, _ in _mounts(project, "bind"))
+    for volume in (*project.volumes.values(), *project_paths):
+        keys = volume.below("x-stack")
+        has_backups = keys.number("backups") or keys.number("copies")
+        if has_backups and not keys.has("before_deploy"):
+            yield volume.at("x-stack"), f"no backup is made before {jobs[0]} runs"
+
+
+@RULES.add(
     "volume-anonymous",
     Severity.NOTE,
     "Volume without a name",

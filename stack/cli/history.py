@@ -5,14 +5,16 @@ import math
 import os
 from http import HTTPStatus
 from itertools import zip_longest
-from typing import Final
+from typing import Final, NamedTuple
 
 import click
 from click.core import ParameterSource
 
 from stack.cli.service_ends import wait_for_ends
 from stack.console.command_context import if_unsupported, pass_client
+from stack.console.confirmation import confirm, yes_option
 from stack.console.image_options import login_option
+from stack.console.option_groups import option_group
 from stack.console.output.deploy_output import JsonLines, Output, output_option
 from stack.console.output.rows import table_columns
 from stack.console.output.tables import Listing, age, format_options
@@ -23,6 +25,12 @@ from stack.console.stack_or_services import names_argument, refuse_service, stac
 from stack.console.terminal import say, show_progress
 from stack.console.wait_options import wait_lock_option, wait_time_options, waiting_options
 from stack.deploy.converge import converge, list_ended
+from stack.deploy.data_rollback import (
+    DataPlan,
+    DataRestore,
+    noting_way_to_finish,
+    plan_data_rollback,
+)
 from stack.deploy.deployment_status import last_rollout, stack_state
 from stack.deploy.events import WarningEvent
 from stack.deploy.image_pulls import pull_job_images
@@ -62,7 +70,8 @@ def history(client: EngineClient, stack: str, *, revision: int | None, listing: 
 
     Each deployment that changes something creates a revision. IMAGES lists the images that changed
     in the revision, with shortened digests. FILES lists the mounted project paths that were added
-    or edited. Contents of files, secrets and configs are not shown.
+    or edited. BACKUP is when the revision's data was backed up for 'stack rollback --with-data'.
+    Contents of files, secrets and configs are not shown.
     """
     refuse_service(client, stack, "history", takes_stack=True)
     with if_unsupported(NotFound(HTTPStatus.NOT_FOUND, _NO_REVISIONS)):
@@ -75,8 +84,12 @@ def history(client: EngineClient, stack: str, *, revision: int | None, listing: 
         return
     now_s = client.now_s()
     rows = [_row(later, former, now_s) for later, former in zip_longest(found, found[1:])]
-    has_files = any("ProjectFiles" in one for one in found)
-    listing.show(rows, _COLUMNS | ({"NewFiles": "FILES"} if has_files else {}))
+    columns = dict(_COLUMNS)
+    if any("ProjectFiles" in one for one in found):
+        columns["NewFiles"] = "FILES"
+    if any("Backups" in one for one in found):
+        columns["Backup"] = "BACKUP"
+    listing.show(rows, columns)
     if listing.form == "table" and found and stack_state(client, stack).get("HasDrifted"):
         say(
             f"\nThe stack differs from revision {found[0]['Number']}: another client has changed "
@@ -97,7 +110,13 @@ def _row(revision: Json, former: Json | None, now_s: float) -> Json:
         "Images": ", ".join(dict.fromkeys(images)),
         "NewImages": _new_images(revision, former),
         "NewFiles": _new_files(revision, former or {}),
+        "Backup": _backups_text(revision.get("Backups", []), now_s),
     }
+
+
+def _backups_text(backups: list[Json], now_s: float) -> str:
+    """Say when the data of a revision was backed up, and before what."""
+    return ", ".join(f"{age(one['TakenAt'], now_s)} (before {one['Reason']})" for one in backups)
 
 
 def _new_images(revision: Json, former: Json | None) -> str:
@@ -123,9 +142,36 @@ def _new_files(revision: Json, former: Json) -> str:
     return name_some(sorted(shown_path(path) for path, _ in new), _SHOWN_PATHS)
 
 
+class _DataOptions(NamedTuple):
+    """Whether a rollback restores data too, and how."""
+
+    with_data: bool
+    no_backup: bool
+    yes: bool
+
+
+_data_options = option_group(
+    "data",
+    _DataOptions,
+    click.option(
+        "--with-data",
+        is_flag=True,
+        help="Also restore the backup that 'stack history' shows for the revision. What was "
+        "written since is lost.",
+    ),
+    click.option(
+        "--no-backup",
+        is_flag=True,
+        help="With --with-data: do not back up the present data first, so there is no undo.",
+    ),
+    yes_option,
+)
+
+
 @click.command()
 @click.argument("stack")  # not from the directory, whose files may be of several stacks
 @click.argument("revision", required=False, default=0, type=click.IntRange(min=0))
+@_data_options
 @login_option
 @waiting_options
 @wait_lock_option
@@ -136,6 +182,7 @@ def rollback(
     stack: str,
     *,
     revision: int,
+    data: _DataOptions,
     with_login: bool,
     waiting: WaitOptions,
     wait_s: float,
@@ -146,9 +193,14 @@ def rollback(
     Restores the services, secrets, configs, mounted files and images of the revision, and removes
     services that it does not have. The result is a new revision. Exit codes are the same as for
     stack deploy.
+
+    Volumes keep their data unless you add --with-data. REVISION then defaults to the one from
+    before the last deployment that began with a backup, or before its first attempt. If such a
+    rollback is interrupted, run it again.
     """
     with output.showing_errors():
         refuse_service(client, stack, "service", "rollback")
+        plan = _confirmed_plan(client, stack, revision, data, output)
     poller = output.poller()
     with (
         output.showing_errors(client),
@@ -156,7 +208,6 @@ def rollback(
             client, stack, author(), wait_s=wait_s, poller=poller, report=show_progress
         ) as lease,
     ):
-        earlier_failures = list_ended(client, stack)
         label = {"label": stack_label(stack)}
         earlier_services = client.services(label)
         request = {"Revision": revision, "Author": author(), "Lease": lease.token}
@@ -166,7 +217,12 @@ def rollback(
                 revisions = client.stack_history(stack)
                 images = {service["Image"] for one in revisions for service in one["Services"]}
                 request["RegistryAuth"] = {image: logins.encoded(image) for image in images}
-            response = client.roll_back_stack(stack, request)
+            if plan is not None:
+                DataRestore(client, plan, lease, output.show, waiting.timeout_s).run()
+                request["Revision"] = plan.revision
+            with noting_way_to_finish(plan):
+                earlier_failures = list_ended(client, stack)
+                response = client.roll_back_stack(stack, request)
         for warning in response["Warnings"]:
             output.show(WarningEvent(message=warning))
         if not waiting.is_detached:
@@ -181,6 +237,21 @@ def rollback(
     if with_login:
         pull_job_images(client, stack, waiting, output.show)
     output.end(is_detached=waiting.is_detached)
+
+
+def _confirmed_plan(
+    client: EngineClient, stack: str, revision: int, data: _DataOptions, output: Output
+) -> DataPlan | None:
+    """Show what a rollback with data would lose, and ask; return None for one without data."""
+    if not data.with_data:
+        if data.no_backup:
+            raise UsageError("--no-backup requires --with-data: no other rollback makes a backup")
+        return None
+    plan = plan_data_rollback(client, stack, revision, no_backup=data.no_backup)
+    for sentence in plan.consequences:
+        output.show(WarningEvent(message=sentence))
+    confirm(f"Roll back {stack} with the data of {', '.join(plan.volumes)}?", yes=data.yes)
+    return plan
 
 
 @click.command()

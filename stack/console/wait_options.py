@@ -81,5 +81,11 @@ lock_options = option_group(
         help="If a service fails, roll back the whole stack (exit code 3). With --detach the "
         "managers do so within --timeout, and 'stack wait' reports the result.",
     ),
+    click.option(
+        "--no-backup",
+        is_flag=True,
+        help="Do not back up the volumes that have before_deploy, for example to repair a database "
+        "that does not start.",
+    ),
     wait_lock_option,
 )

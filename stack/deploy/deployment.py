@@ -15,6 +15,8 @@ With `atomic` the managers watch the deployment and roll all services back if on
 not this process lives to see it.  Without it the client judges by the same rules
 (`stack.engine_api.rollout_rules`) and leaves a failed deployment as it is.
 
+Volumes with ``before_deploy`` are backed up under the lease, before anything is changed.
+
 With `prune`, objects that the files no longer name are removed last, once all services run.  A
 pruned service whose published port a new service takes keeps the port until then. If the two cannot
 run side by side, or nobody waits, a server with revisions removes the old service in the same step
@@ -57,6 +59,7 @@ from stack.deploy.removal import Removal
 from stack.deploy.rollout import follow_rollout
 from stack.deploy.stack_reader import adopt, read_stack, superseded_files
 from stack.deploy.trial import try_steps
+from stack.deploy.volume_backups import add_way_back_with_data, back_up, volumes_at_risk
 from stack.deploy.way_back import add_way_back
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
@@ -147,6 +150,7 @@ class Deployment:
         self._waiting = None if options.waiting.is_detached else options.waiting
         self._prunes = options.plan.prune if options.plan is not None else options.stack.prune
         self._managers_prune = options.stack.atomic and self._prunes  # once the rest has succeeded
+        self._has_backup = False  # of the volumes with `before_deploy`
 
     def run(self) -> None:
         """Deploy the described stack, and wait until it runs unless detached.
@@ -178,6 +182,7 @@ class Deployment:
             self._options.images.refresh()  # the other client may have pushed newer images
         if self._options.renew is not None:
             self._check_accepted(found)  # a deployment that is refused must not discard data
+            self._back_up(lease, found)  # a dump needs the services that `renew` stops
             self._options.renew(self._poller)
         if lease.is_kept:
             found = self._compare()  # another client may have deployed before it was granted
@@ -186,9 +191,25 @@ class Deployment:
         if self._is_unchanged(found):
             self._wait_for_unchanged(found, lease.token)
         else:
+            if not self._has_backup:
+                self._back_up(lease, found)
             found = self._deploy(lease, found)
         if self._waiting is not None or not self._managers_prune:
             self._remove_surplus(lease, found)
+
+    def _back_up(self, lease: StackLease, found: Comparison) -> None:
+        """Back up the volumes with ``before_deploy`` whose data the steps may change."""
+        volumes = volumes_at_risk(self._wanted, found.observed, found.steps)
+        if not volumes:
+            return
+        if self._options.stack.no_backup:
+            message = f"--no-backup: deploying without a backup of {', '.join(volumes)}"
+            self._notify(WarningEvent(message=message))
+            return
+        self._check_accepted(found)  # a deployment that is refused must not pause a database
+        name = self._wanted.name
+        notify = self._notify
+        self._has_backup = back_up(self._client, name, volumes, lease.token, notify, self._poller)
 
     def _store(self, found: Comparison) -> None:
         """Give the managers the images and the large paths that the services need."""
@@ -298,6 +319,8 @@ class Deployment:
         except StackError as error:
             self._add_all_refusals(found, error)
             self._add_removal_advice(found.observed, error)
+            if self._has_backup and isinstance(error, NotConverged):
+                add_way_back_with_data(error, self._client, self._wanted.name)
             knows_message = lease.can_hand_over  # earlier leaders would roll back to the failure
             if isinstance(error, NotConverged) and knows_message:
                 was_undone = isinstance(error, RolledBack) and not self._options.stack.atomic

@@ -59,6 +59,12 @@ class FillEvent(Event, frozen=True, kw_only=True, tag="fill"):
         return self.percent % _MILESTONE_PERCENT == 0
 
 
+class BackupEvent(Event, frozen=True, kw_only=True, tag="backup"):
+    """A step of the backup before a deployment, or of a rollback with data."""
+
+    message: str
+
+
 class ScaleEvent(Event, frozen=True, kw_only=True, tag="scale"):
     """An update sets another number of replicas than the service has had."""
 
@@ -124,6 +130,7 @@ class EndEvent(Event, frozen=True, kw_only=True, tag="end"):
 AnyEvent = (
     ObjectEvent
     | FillEvent
+    | BackupEvent
     | ScaleEvent
     | ServiceEvent
     | WarningEvent

@@ -19,4 +19,5 @@ class StackOptions(msgspec.Struct, frozen=True):
 
     prune: bool = False  # remove objects that the files do not name
     atomic: bool = False  # roll all services back if one fails
+    no_backup: bool = False  # of the volumes with `before_deploy`
     wait_s: float = 0.0  # for another deployment of the stack to end

@@ -15,7 +15,7 @@ from stack.deploy.progress import is_given_up
 from stack.deploy.running_compose import project_of
 from stack.engine.client import EngineClient
 from stack.engine.payloads import FileKind, Json, Named, Service, Task
-from stack.engine_api.backup_policy import BACKUPS_LABEL, KEEP_LABEL
+from stack.engine_api.backup_policy import BACKUPS_LABEL, BEFORE_DEPLOY_LABEL, CAN_KEEP, KEEP_LABEL
 from stack.engine_api.docker_phrases import ONLY_LABELS
 from stack.engine_api.project_files import archived_paths
 from stack.engine_api.volume_archive import BEING_FILLED, FIRST_FILL_LABEL
@@ -45,6 +45,11 @@ _BACKUP_FEATURES = (
         label=KEEP_LABEL,
         member="KeepDays",
         complaint="has keep_days, which this cluster does not know",
+    ),
+    _BackupFeature(
+        label=BEFORE_DEPLOY_LABEL,
+        member=CAN_KEEP,
+        complaint="has before_deploy, which this cluster does not know",
     ),
 )
 

@@ -18,7 +18,21 @@ A node of an earlier release ignores a policy with an unknown member. It would t
 without the lease, the expiring permission to run on which failover relies.
 """
 
-POLICY_LABELS: Final = frozenset({BACKUPS_LABEL, KEEP_LABEL})
+BEFORE_DEPLOY_LABEL: Final = "com.stackyard.before-deploy"
+"""Is set for `before_deploy`, which has a label of its own for the same reason."""
+
+POLICY_LABELS: Final = frozenset({BACKUPS_LABEL, KEEP_LABEL, BEFORE_DEPLOY_LABEL})
+
+CAN_KEEP: Final = "CanKeep"
+"""The member in the list of volumes by which a leader says that it can keep chosen backups."""
+
+DEFAULT_KEEP_S: Final = 7 * 24 * 3600
+"""How long a backup that a user has asked for is kept; a mistake may show only after a weekend."""
+
+LONGEST_KEEP_S: Final = 366 * 24 * 3600
+
+MOST_MANUAL_BACKUPS: Final = 10
+"""How many such backups of a volume are kept, so that a script cannot fill a disk with them."""
 
 ID_CHARACTERS: Final = 12
 """So much of a backup's ID is shown to users."""
@@ -68,6 +82,7 @@ class BackupPolicy(
     failover_after_s: int = 0  # 0 for no failover
     verify: bool = True  # a restore test starts the service; else it only checks the files
     verify_at: str = "0 3 * * *"  # a schedule
+    before_deploy: bool = False  # a deployment that may change the data begins with a backup
 
     @property
     def is_wanted(self) -> bool:
@@ -91,6 +106,8 @@ class BackupPolicy(
             yield "failover_after", f"{self.failover_after_s}s is not between {SHORTEST_S}s and 24h"
         if self.failover_after_s and not self.backups:
             yield "failover_after", "needs a backup on another node: add backups: 1"
+        if self.before_deploy and self.offsite and not self.backups:
+            yield "before_deploy", "is only for backups on nodes: add backups: 1, or leave it out"
         if bool(self.dump) != bool(self.restore):
             yield "dump", "one command writes the dump, another reads it: give dump and restore"
 
@@ -98,8 +115,10 @@ class BackupPolicy(
         """Return the labels of a mount with this policy."""
         if not self.is_wanted:
             return {}
-        without_days = msgspec.structs.replace(self, keep_days=DEFAULT_KEEP_DAYS)
-        labels = {BACKUPS_LABEL: msgspec.json.encode(without_days).decode()}
+        rest = msgspec.structs.replace(self, keep_days=DEFAULT_KEEP_DAYS, before_deploy=False)
+        labels = {BACKUPS_LABEL: msgspec.json.encode(rest).decode()}
+        if self.before_deploy:
+            labels[BEFORE_DEPLOY_LABEL] = "true"
         if self.keep_days != DEFAULT_KEEP_DAYS:
             labels[KEEP_LABEL] = str(self.keep_days)
         return labels
@@ -114,13 +133,17 @@ def policy_in(labels: Mapping[str, str] | None) -> BackupPolicy:
     labels = labels or {}
     text = labels.get(BACKUPS_LABEL, "{}")
     policy = msgspec.json.decode(text, type=BackupPolicy)
-    if "keep_days" in msgspec.json.decode(text):
-        raise msgspec.ValidationError(f"keep_days belongs in the label {KEEP_LABEL}")
+    for key, label in (("keep_days", KEEP_LABEL), ("before_deploy", BEFORE_DEPLOY_LABEL)):
+        if key in msgspec.json.decode(text):
+            raise msgspec.ValidationError(f"{key} belongs in the label {label}")
+    if labels.get(BEFORE_DEPLOY_LABEL, "true") != "true":
+        raise msgspec.ValidationError(f"the label {BEFORE_DEPLOY_LABEL} can only be true")
     try:
         days = msgspec.json.decode(labels.get(KEEP_LABEL, str(DEFAULT_KEEP_DAYS)), type=int)
     except msgspec.DecodeError:
         raise msgspec.ValidationError(f"the label {KEEP_LABEL} is no number of days") from None
-    return msgspec.structs.replace(policy, keep_days=days)
+    before_deploy = BEFORE_DEPLOY_LABEL in labels
+    return msgspec.structs.replace(policy, keep_days=days, before_deploy=before_deploy)
 
 
 def without_policy(labels: Mapping[str, str] | None) -> dict[str, str]:
@@ -134,3 +157,9 @@ def rate_of(cluster_labels: Mapping[str, str]) -> int:
     given = int(text) if text.isdecimal() else 0
     megabytes = given or DEFAULT_RATE
     return megabytes * _MEGABYTE
+
+
+def data_rollback_command(stack: str, revision: int) -> str:
+    """Return the command that brings a revision back with its data; 0 names no revision."""
+    number = f" {revision}" if revision else ""
+    return f"stack rollback {stack}{number} --with-data"

@@ -72,6 +72,7 @@ class StackSpec(msgspec.Struct, frozen=True):
     notes: tuple[Notice, ...] = ()  # values that are not applied as they stand
     built_images: tuple[str, ...] = ()  # as in `Compose`
     disabled: tuple[str, ...] = ()  # full names of the services whose profiles are not enabled
+    pre_deploy: tuple[str, ...] = ()  # full names of the jobs that run before the other services
     keeps_disabled: bool = False  # a prune leaves those services, and what they use
     keeps_existing: bool = False  # services that exist are only started and scaled
     first_fills: tuple[FirstFill, ...] = ()
@@ -109,6 +110,9 @@ def stack_spec(compose: Compose, tree: Tree | None = None) -> StackSpec:
         notes=notes,
         built_images=compose.built_images,
         disabled=tuple(scoped(compose.name, one) for one in compose.disabled),
+        pre_deploy=tuple(
+            scoped(compose.name, one.name) for one in compose.services if one.pre_deploy
+        ),
         former=compose.former,
         tree=tree,
     )

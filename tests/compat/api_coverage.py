@@ -203,6 +203,9 @@ _LEASES = "e2e/test_stacks.py::test_an_operator_can_break_the_lock_of_a_deployme
 _ALERTS = "unit/cluster/features/alerts/test_routes.py::test_a_receiver_is_added_tested_and_removed_and_its_url_is_never_shown"
 _ELSEWHERE = "e2e/test_offsite_backups.py::test_a_destroyed_cluster_comes_back_on_other_hosts"
 _VOLUME_DATA = "e2e/test_volumes.py::test_a_database_keeps_its_rows_while_its_volume_moves"
+_DATA_ROLLBACK = (
+    "e2e/managers/test_data_rollback.py::test_one_command_brings_back_the_column_and_the_image"
+)
 _YESTERDAY = "e2e/test_backups.py::test_a_ruined_volume_goes_back_to_yesterday"
 _RECOVERY = (
     "e2e/test_recovery.py::test_a_database_and_files_have_all_writes_from_before_their_backups"
@@ -288,6 +291,11 @@ OWN_OPERATIONS: dict[str, str] = {
         "e2e/test_backups.py::"
         "test_backups_begin_with_a_deployment_survive_kills_and_stay_until_they_are_removed"
     ),
+    "POST /stacks/{name}/backups": _DATA_ROLLBACK,
+    "GET /stacks/{name}/data-rollback": _DATA_ROLLBACK,
+    "POST /stacks/{name}/data-rollback": _DATA_ROLLBACK,
+    "POST /stacks/{name}/data-rollback/backup": _DATA_ROLLBACK,
+    "POST /stacks/{name}/data-rollback/restore": _DATA_ROLLBACK,
     "GET /stackyard/volumes/{name}/backups/{id}": _YESTERDAY,
     "POST /stackyard/volumes/{name}/backups/{id}/restore": _YESTERDAY,
     "DELETE /stackyard/volumes/{name}/backups/{id}": _YESTERDAY,

@@ -11,6 +11,7 @@ from cluster.commands.unreported_rollbacks import has_unreported_rollback
 from cluster.model.service import ServiceSpec
 from cluster.model.stack import Rollout, StackRevision
 from cluster.model.units import Timestamp, after
+from cluster.store.backup_pins import pins_of_revision
 from cluster.store.state import ClusterState
 from stack.engine_api.project_files import path_versions
 from stack.engine_api.redaction import without_values
@@ -64,6 +65,20 @@ def revision_json(state: ClusterState, revision: StackRevision) -> dict[str, Any
         "Secrets": sorted(secret.name for secret in secrets),
         "Configs": sorted(config.spec.name for config in configs if config),
     } | ({"ProjectFiles": dict(sorted(paths.items()))} if paths else {})
+
+
+def backups_json(state: ClusterState, revision: StackRevision) -> dict[str, Any]:
+    """Return the member ``Backups`` of a revision if it has any; `state` must be the whole one."""
+    backups = [
+        {
+            "Reason": pin.reason,
+            "TakenAt": rfc3339(min(pin.moments.values())),
+            "KeptUntil": rfc3339(pin.until),
+            "Volumes": sorted(pin.moments),
+        }
+        for pin in pins_of_revision(state, revision)
+    ]
+    return {"Backups": backups} if backups else {}
 
 
 def full_revision_json(state: ClusterState, revision: StackRevision) -> dict[str, Any]:

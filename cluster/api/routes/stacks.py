@@ -101,7 +101,13 @@ def stack_history(api: RequestContext, request: ApiRequest) -> web.StreamRespons
     revisions = known_revisions(state, name)
     if not revisions and not has_services(state, name):
         raise NotFound(f"stack {name} not found")
-    return json_response([stacks.revision_json(state, one) for one in reversed(revisions)])
+    whole = api.node.replica().view()  # a deploy token's part of the state has no pins of backups
+    return json_response(
+        [
+            stacks.revision_json(state, one) | stacks.backups_json(whole, one)
+            for one in reversed(revisions)
+        ]
+    )
 
 
 @ROUTES.add("GET", "/stacks/{name}/revisions/{number}", tokens="stack", dashboard="look")

@@ -12,6 +12,7 @@ from cluster.features.backups.rules.anonymous import anonymous_with
 from cluster.features.backups.rules.groups import desired_backups, group_of, left_backups
 from cluster.features.backups.rules.health import Health, healths, is_untested, offsite_statuses
 from cluster.features.backups.rules.obstacles import obstacles, owner_name
+from cluster.features.backups.rules.pins import is_of_revision, kept_as, pins_of_backup
 from cluster.features.backups.rules.retention import (
     VolumeWarning,
     reasons_of,
@@ -110,13 +111,14 @@ def _add_kept(state: ClusterState, reasons: _Reasons, items: _Items) -> None:
     for node, backup in every:
         key = (node.id, backup.volume, backup.id)
         is_stale = key in stale
-        kept_as = reasons.get(key, [])
+        usual_reasons = reasons.get(key, [])
         series = (node.id, backup.volume, is_stale)
-        is_older = series in begun or (kept_as and KEPT_AS_NEWEST not in kept_as)
+        is_older = series in begun or (usual_reasons and KEPT_AS_NEWEST not in usual_reasons)
         begun.add(series)
+        pins = pins_of_backup(state, backup)
         shown = {
             "ID": backup.id,
-            "KeptAs": kept_as,
+            "KeptAs": [*usual_reasons, *kept_as(pins)],
             "NodeID": node.id,
             "Node": node.shown_name,
             "NodeState": node.status.state,
@@ -127,6 +129,10 @@ def _add_kept(state: ClusterState, reasons: _Reasons, items: _Items) -> None:
             "IsDamaged": backup.is_damaged,
             "IsRenewed": not is_stale,
         }
+        if pins:
+            shown["KeptUntil"] = rfc3339(max(pin.until for pin in pins))
+        if is_of_revision(state, backup):
+            shown["IsOfRevision"] = True
         if not is_stale and _lacks_anonymous(state, node, backup):
             shown["IsComplete"] = False
         home = homes_of(state).get(backup.volume)

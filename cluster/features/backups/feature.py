@@ -21,7 +21,8 @@ from cluster.features.backups.node.fences import ASK_TIMEOUT_S
 from cluster.features.backups.node.hooks import BackupHooks
 from cluster.features.backups.node.restore_tests import RestoreTests
 from cluster.features.backups.node.steps import BackupSteps
-from cluster.features.backups.routes import offsite, on_nodes, other_volume
+from cluster.features.backups.routes import of_stacks, offsite, on_nodes, other_volume
+from cluster.features.backups.rules.data_rollbacks import interrupted_findings
 from cluster.features.backups.rules.groups import check_backups, with_backups
 from cluster.features.backups.rules.lost_volumes import offer_for
 from cluster.features.backups.rules.offsite import after_restore
@@ -84,9 +85,13 @@ def _findings(turns: Turns, state: ClusterState, now: Timestamp) -> Iterator[Fin
 
 BACKUPS: Final = Feature(
     name="backups",
-    routes=(*on_nodes.ROUTES, *offsite.ROUTES, *other_volume.ROUTES),
+    routes=(*on_nodes.ROUTES, *of_stacks.ROUTES, *offsite.ROUTES, *other_volume.ROUTES),
     admission=Admission(lambda tx, spec, _: check_backups(tx, spec)),
-    findings=lambda state, _: (*volume_findings(state), *restored_findings(state)),
+    findings=lambda state, now: (
+        *volume_findings(state),
+        *restored_findings(state),
+        *interrupted_findings(state, now),
+    ),
     metrics=convert.add_backups,
     offer=offer_for,
     on_restore=after_restore,

@@ -15,7 +15,7 @@ from cluster.features.backups.rules.groups import (
     backed_up_names,
     backup_sets,
     desired_backups,
-    left_backups,
+    removable_backups,
 )
 from cluster.features.backups.rules.health import (
     LATE,
@@ -169,7 +169,7 @@ def _stale_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
     """Yield the newest stale backup of each volume on each node."""
     backed_up = backed_up_names(state)
     stale: defaultdict[str, list[tuple[Node, VolumeBackup]]] = defaultdict(list)
-    for node, backup in sorted(left_backups(state), key=lambda kept: kept[1].taken_at):
+    for node, backup in sorted(removable_backups(state), key=lambda kept: kept[1].taken_at):
         stale[backup.volume].append((node, backup))
     for name, found in sorted(stale.items()):
         why = (

@@ -20,6 +20,7 @@ from stack.console.terminal import GREEN, RED, YELLOW, say
 from stack.deploy.events import (
     AddressEvent,
     AnyEvent,
+    BackupEvent,
     EndEvent,
     FailureEvent,
     FillEvent,
@@ -97,6 +98,8 @@ class Output:
             case FillEvent():
                 if event.is_milestone:
                     say(line_of(event))
+            case BackupEvent():
+                say(event.message)
             case AddressEvent():
                 say(f"{event.service}: {event.url} ({event.target})")
             case WarningEvent():

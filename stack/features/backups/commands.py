@@ -5,6 +5,7 @@
 A backup is stale if backup runs no longer update it; the API then has ``IsRenewed`` false.
 """
 
+import math
 from collections.abc import Callable, Sequence
 from http import HTTPStatus
 from typing import Final
@@ -14,16 +15,18 @@ import click
 
 from stack.console.command_context import if_unsupported, pass_client, print_warnings
 from stack.console.confirmation import confirm, yes_option
+from stack.console.duration_type import duration
 from stack.console.option_groups import text_option
 from stack.console.output.tables import Listing, list_options
 from stack.console.terminal import say
 from stack.console.volume_jobs import follow_job
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
-from stack.engine_api.backup_policy import RATE_LABEL, rate_of
+from stack.engine_api.backup_policy import CAN_KEEP, LONGEST_KEEP_S, RATE_LABEL, rate_of
 from stack.errors import NotFound, StackError, UsageError
 from stack.features.backups.cluster import cluster
 from stack.features.backups.offsite import FORMER_OPTIONS, offsite, restore_volumes, snapshot_option
+from stack.features.backups.other_volume import choice_of, restore_into
 from stack.features.backups.output import all_backups, backup_warnings, backups_text, show_backups
 
 _MAX_RATE_MB_PER_S: Final = 100_000
@@ -78,20 +81,40 @@ def ls(client: EngineClient, names: tuple[str, ...], *, listing: Listing) -> Non
 
 @backup.command("run")
 @_volumes_argument
+@click.option(
+    "--keep",
+    "keep_s",
+    type=duration,
+    metavar="TIME",
+    help="Keep the backup for this time, such as 12h or 30d; with 0 the next backup may replace "
+    "it. Default: 7d.",
+)
 @pass_client
-def run(client: EngineClient, names: tuple[str, ...]) -> None:
+def run(client: EngineClient, names: tuple[str, ...], *, keep_s: float | None) -> None:
     """Back up volumes to other nodes now, and wait until done.
 
     The volumes need 'x-stack: {backups: N}'. 'stack backup offsite run' makes an off-site backup.
 
-    The next backup of the same day normally replaces this one. To keep the data as it is now, for
-    example before a migration, use 'stack volume save'.
+    Later backups do not replace this one for the time of --keep.
     """
+    if keep_s is not None and keep_s > LONGEST_KEEP_S:
+        raise UsageError(
+            "--keep is at most a year (366d): to keep the data longer, use 'stack volume save'"
+        )
     too_old = "this cluster cannot start a backup run by hand: upgrade stackd on the managers"
+    with if_unsupported(StackError(too_old)):
+        can_keep = CAN_KEEP in client.volumes()
+    cannot_keep = "the managers cannot keep a backup until you upgrade stackd there"
+    if keep_s and not can_keep:
+        raise StackError(f"--keep: {cannot_keep}")
+    query = {"keep": None if keep_s is None else str(math.ceil(keep_s))}
     for name in dict.fromkeys(names):
+        path = f"/stackyard/volumes/{quote(name, safe='')}/backup"
         with if_unsupported(StackError(too_old)):
-            job_id = client.start_volume_job(name, "backup")
+            job_id = client.request("POST", path, query)["ID"]
         follow_job(client, name, job_id)
+    if keep_s is None and not can_keep:
+        print_warnings([f"the next backup may replace this one, as {cannot_keep}"])
 
 
 @backup.command("verify")
@@ -114,8 +137,9 @@ def verify(client: EngineClient, name: str) -> None:
 @click.option("--dry-run", is_flag=True, help="Only show which backup would be used.")
 @click.option("--offsite", "is_offsite", is_flag=True, help="Restore from an off-site snapshot.")
 @snapshot_option
+@click.option("--to", "target", metavar="VOLUME", help="Restore into this volume instead.")
 @text_option(
-    "--node NODE", "With --offsite: the node to restore to, if the volume's own node is lost."
+    "--node NODE", "With --offsite or --to: the node to restore to, if the volume is new or lost."
 )
 @yes_option
 @pass_client
@@ -128,6 +152,7 @@ def restore(  # noqa: PLR0913 - one for each option
     dry_run: bool,
     is_offsite: bool,
     snapshot: str,
+    target: str | None,
     node: str,
     yes: bool,
 ) -> None:
@@ -144,7 +169,15 @@ def restore(  # noqa: PLR0913 - one for each option
     With --offsite, a snapshot replaces the data of the volumes. 'stack backup offsite snapshots'
     lists those of the first VOLUME. Nothing changes until all data has arrived. Then the services
     that use the volumes stop for a moment.
+
+    With --to, the newest or the chosen backup of VOLUME replaces the data of another volume, which
+    is created if necessary. VOLUME and its services are left alone. If the other volume exists, a
+    script needs --yes.
     """
+    if target is not None:
+        choice = choice_of(names, backup_id, source, snapshot, is_offsite=is_offsite)
+        restore_into(client, choice, target, node=node, dry_run=dry_run, yes=yes)
+        return
     if is_offsite:
         if source or dry_run or backup_id:
             raise UsageError(
@@ -153,7 +186,7 @@ def restore(  # noqa: PLR0913 - one for each option
         restore_volumes(client, names, snapshot=snapshot, node=node, yes=yes)
         return
     if snapshot or node:
-        raise UsageError("--snapshot and --node require --offsite")
+        raise UsageError("--snapshot requires --offsite, and --node requires --offsite or --to")
     name, *others = names
     if others:
         raise UsageError("name one volume: the other volumes of its services are restored with it")
@@ -164,8 +197,8 @@ def restore(  # noqa: PLR0913 - one for each option
     for sentence in plan["Consequences"]:
         say(sentence)
     if not dry_run:
-        target = plan.get("Target", plan["Node"])
-        confirm(f"Restore {', '.join(plan['Volumes'])} on {target}?", yes=yes)
+        there = plan.get("Target", plan["Node"])
+        confirm(f"Restore {', '.join(plan['Volumes'])} on {there}?", yes=yes)
         if backup_id:
             job_id = _on_backup(client, "POST", name, f"{backup_id}/restore", plan["NodeID"])["ID"]
         else:
@@ -223,7 +256,7 @@ def remove_backups(
             one for one in backups_of.get(name, ()) if one.get("ID", "").startswith(backup_id)
         ]
         if only_stale:
-            chosen = [one for one in chosen if not one["IsRenewed"]]
+            chosen = [one for one in chosen if not (one["IsRenewed"] or one.get("IsOfRevision"))]
         if not chosen:
             raise NotFound(HTTPStatus.NOT_FOUND, f"volume {name} has no {subject}")
         descriptions[name] = f"{name} ({backups_text({'Kept': chosen}, client.now_s())})"

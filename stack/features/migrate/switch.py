@@ -234,7 +234,7 @@ class _Switch:
         options = DeployOptions(
             images=self._images,
             waiting=WaitOptions(server.timeout_s, _STABLE_S),
-            stack=StackOptions(atomic=True),
+            stack=StackOptions(atomic=True, no_backup=True),  # only a deployed service has backups
         )
         wanted = placement.held_on(wanted, self._held, self._node_id)
         Deployment(self._client, wanted, Output().show, options, Poller()).run()

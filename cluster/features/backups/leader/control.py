@@ -1,12 +1,13 @@
 """Starts the leader's work on backups: by itself when it is due, and as jobs for the API."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
 from cluster.clock import Clock
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.features.backups.convert import backups_json
+from cluster.features.backups.leader.pinned_runs import PinnedRuns
 from cluster.features.backups.leader.recovery import VolumeRecovery
 from cluster.features.backups.leader.restore_tests import RestoreTests
 from cluster.features.backups.leader.restores import (
@@ -16,16 +17,21 @@ from cluster.features.backups.leader.restores import (
     plan_restore,
 )
 from cluster.features.backups.leader.runs import BackupRuns
+from cluster.features.backups.rules.data_rollbacks import Target
+from cluster.features.backups.rules.groups import Group
 from cluster.features.backups.rules.lost_volumes import lost_with
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.leader.transfers import Report
 from cluster.locality.homes import check_free
+from cluster.model.backup_pin import PinReason
 from cluster.model.ids import NewId
 from cluster.model.node import Node
+from cluster.model.stack import StackRevision
+from cluster.model.token import DeployToken
 from cluster.model.units import Timestamp
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
-from stack.engine_api.backup_policy import DEFAULT_KEEP_DAYS
+from stack.engine_api.backup_policy import CAN_KEEP, DEFAULT_KEEP_DAYS
 
 
 class BackupControl:
@@ -43,15 +49,44 @@ class BackupControl:
         self._store = store
         self._volumes = volumes
         self.runs = BackupRuns(store, requests, clock, new_id)
+        self._pinned_runs = PinnedRuns(store, self.runs, clock, new_id)
         self._tests = RestoreTests(store, requests, self.runs, clock, new_id)
         self.restores = BackupRestores(store, requests, volumes.transfers, self.runs)
         self.recovery = VolumeRecovery(store, requests, volumes.transfers, clock)
         volumes.loops += partial(self.recovery.run, self._fail_over), self._tests.run, self.runs.run
+        volumes.loops.append(self._pinned_runs.run)
         volumes.listings.append(_listing)
 
-    def back_up(self, name: str) -> str:
-        """Begin a backup run for a volume and the rest of its group."""
-        return self._volumes.start((), partial(self.runs.run_now, name))
+    def back_up(self, name: str, keep_s: int | None = None) -> str:
+        """Begin a backup run for a volume's group; its backups stay for `keep_s` or the default."""
+        return self._volumes.start((), partial(self._pinned_runs.run_manual, name, keep_s))
+
+    def back_up_revision(
+        self,
+        revision: StackRevision,
+        groups: Sequence[Group],
+        reason: PinReason,
+        pin_id: str,
+        token: DeployToken | None,
+    ) -> str:
+        """Begin to back up groups as the data of a revision.
+
+        A volume has one such job at a time. A pipeline that was cancelled and started again follows
+        the job of its first run.
+        """
+        names = tuple(name for group in groups for name in group.names)
+        first_names = [group.names[0] for group in groups]
+        work = partial(self._pinned_runs.run_for_revision, revision, first_names, reason, pin_id)
+        purpose = ""
+        if reason != "rollback":  # a rollback must find its backups under its own ID
+            purpose = f"back up {names} of {revision.id} for {token.id if token else ''}"
+        return self._volumes.start(names, work, purpose, token=token)
+
+    def restore_revision(self, target: Target, token: DeployToken | None) -> str:
+        """Begin to restore the backups of a revision, whose stack the caller has stopped."""
+        work = partial(self.restores.restore_revision, target)
+        purpose = f"restore {target.pin.id} for {token.id if token else ''}"
+        return self._volumes.start(tuple(target.pin.moments), work, purpose, token=token)
 
     def verify(self, name: str) -> str:
         """Begin a restore test of the newest backups of a volume."""
@@ -104,4 +139,4 @@ def _listing(
             offsite = item.get("Elsewhere")
             if offsite and offsite["Error"]:  # the error names the destination
                 offsite["Error"] = "an administrator sees why"
-    return {"Copies": shown, "KeepDays": DEFAULT_KEEP_DAYS}
+    return {"Copies": shown, "KeepDays": DEFAULT_KEEP_DAYS, CAN_KEEP: True}

@@ -20,6 +20,7 @@ from cluster.features.backups import steps
 from cluster.features.backups.leader.recovery import kept_directories
 from cluster.features.backups.leader.runs import BackupRuns
 from cluster.features.backups.rules import groups
+from cluster.features.backups.rules.data_rollbacks import Target, parts_of
 from cluster.features.backups.rules.lost_volumes import lost_with, users_of
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S, pipe
 from cluster.features.volumes.leader.transfers import Report, VolumeTransfers
@@ -76,6 +77,18 @@ class BackupRestores:
             for volume in chosen.dumps:
                 await self.until_read(volume, home, report)
         report(f"restored to {time_text(chosen.taken_at)} on {home.shown_name}")
+
+    async def restore_revision(self, target: Target, report: Report) -> None:
+        """Restore the backups of a revision, without waiting for its services to read dumps.
+
+        Raises:
+            ClusterError: some of the volumes may have their data already.
+        """
+        services = {spec.name for spec in target.revision.services}
+        async with self._runs.suspended(tuple(target.pin.moments), report):
+            for chosen, home in parts_of(self._store.view(), target.pin):
+                await self._replace(chosen, home, report, services)
+                report(f"restored {', '.join(chosen.names)} to {time_text(chosen.taken_at)}")
 
     async def _replace(
         self, chosen: groups.BackupSet, home: Node, report: Report, services: Set[str]

@@ -32,7 +32,7 @@ from cluster.features.backups.rules.groups import (
     Group,
     backups_with_id,
     group_of,
-    left_backups,
+    removable_backups,
 )
 from cluster.features.backups.rules.health import with_data
 from cluster.features.volumes.leader.pipes import NODE_TIMEOUT_S, TRANSFER_TIMEOUT_S, pipe
@@ -66,6 +66,9 @@ compares the contents, and the last one sends everything."""
 
 Targets = Callable[[ClusterState, Group, Node], list[Node]]
 """Returns the nodes that may get the backups of a group from their source, the best first."""
+
+Pin = Callable[[Sequence[str], Timestamp], Awaitable[None]]
+"""Stores that the backups of these volumes at this moment must be kept."""
 
 
 class Frozen(NamedTuple):
@@ -122,8 +125,10 @@ class BackupRuns:
                     tasks.create_task(self._remove_mirror(name, self._mirrored.pop(name)))
                 await asyncio.sleep(LOOK_EVERY_S)
 
-    async def run_now(self, name: str, report: Report) -> None:
+    async def run_now(self, name: str, report: Report, pin: Pin | None = None) -> None:
         """Back up a volume and the rest of its group, after any run of theirs that is under way.
+
+        `pin` is called once a node has the backups, before any other run could replace them.
 
         Raises:
             ClusterError: no run can begin, or it has failed.
@@ -134,7 +139,7 @@ class BackupRuns:
             present = plans.group_to_back_up(self._store.view(), name, self._clock.now())
             if present.names != group.names:
                 raise Unavailable("the volumes of the service have changed meanwhile", RUN_AGAIN)
-            if error := await self._run_and_record(present, report, plans.requested_targets):
+            if error := await self._run_and_record(present, report, plans.requested_targets, pin):
                 raise FailedPrecondition(f"the backup of volume {name} failed: {error}")
             await self._until_reported(present)  # the user's next command must see them
         for volume in present.names:
@@ -239,9 +244,8 @@ class BackupRuns:
         if backup_id:
             found = backups_with_id(state, name, backup_id)
         elif only_left:
-            found = [
-                (node, backup) for node, backup in left_backups(state) if backup.volume == name
-            ]
+            left = removable_backups(state)
+            found = [(node, backup) for node, backup in left if backup.volume == name]
         else:
             every = ((node, backup) for node in state.nodes for backup in node.backups)
             found = [(node, backup) for node, backup in every if backup.volume == name]
@@ -270,11 +274,13 @@ class BackupRuns:
         while plans.is_settling(self._store.view(), group, last, self._clock.monotonic_s()):  # noqa: ASYNC110
             await asyncio.sleep(_REPORT_POLL_S)
 
-    async def _run_and_record(self, group: Group, report: Report, targets: Targets) -> str:
+    async def _run_and_record(
+        self, group: Group, report: Report, targets: Targets, pin: Pin | None = None
+    ) -> str:
         state = self._store.view()
         began_at = plans.next_moment(state, group, self._clock.now())
         lacks_nodes = not plans.has_targets(state, group)
-        error = await self._back_up(group, report, targets)
+        error = await self._back_up(group, report, targets, pin)
         noted = error
         if lacks_nodes and not error:  # a backup on the volumes' own node does not end that lack
             noted = plans.lack_of_nodes(state, group, 0)
@@ -286,7 +292,9 @@ class BackupRuns:
         )
         return error
 
-    async def _back_up(self, group: Group, report: Report, targets: Targets = plans.targets) -> str:
+    async def _back_up(
+        self, group: Group, report: Report, targets: Targets = plans.targets, pin: Pin | None = None
+    ) -> str:
         """Renew the backups of a group; return what has gone wrong."""
         errors: list[ClusterError] = []
         kept: dict[NodeId, list[VolumeBackup]] = {}
@@ -310,14 +318,14 @@ class BackupRuns:
                     except ClusterError as error:
                         log.warning("a node got no backup", node=node.shown_name, error=str(error))
                         errors.append(error)
+            if pin is not None and kept:
+                await pin(group.names, frozen.taken_at)
             # Remove nothing if a volume was moved meanwhile, perhaps to a node with its backup.
             for name, record in frozen.records.items():
                 plans.check_home(self._store.view(), name, frozen.source.id, record.generation)
             if len(kept) >= group.backups:
                 errors.clear()  # spare nodes have stood in for those that failed
-            for node, backup in retention.surplus(self._store.view(), group, kept):
-                if backup.taken_at < frozen.taken_at and not self._is_being_read(node, backup):
-                    await self._drop(node, backup)
+            await self._drop_surplus(group, kept, frozen.taken_at)
             await self._free_full_disks(group, report)
         except ClusterError as error:
             errors.append(error)
@@ -326,6 +334,14 @@ class BackupRuns:
         if text := plans.error_text(errors):
             log.warning("a backup run failed", volumes=",".join(group.names), error=text)
         return text
+
+    async def _drop_surplus(
+        self, group: Group, made: Mapping[NodeId, Sequence[VolumeBackup]], taken_at: Timestamp
+    ) -> None:
+        """Remove the earlier backups that are not needed beside those of the run at `taken_at`."""
+        for node, backup in retention.surplus(self._store.view(), group, made):
+            if backup.taken_at < taken_at and not self._is_being_read(node, backup):
+                await self._drop(node, backup)
 
     async def _deliver_making_room(
         self, group: Group, frozen: Frozen, node: Node, report: Report

@@ -5,7 +5,7 @@ from aiohttp import web
 from cluster.api.context import RequestContext
 from cluster.api.convert.objects import rfc3339
 from cluster.api.error_response import json_response
-from cluster.api.query import lenient_flag
+from cluster.api.query import lenient_flag, read_number
 from cluster.api.request import ApiRequest
 from cluster.api.routing import Routes
 from cluster.errors import NotFound, Unavailable
@@ -13,6 +13,7 @@ from cluster.features.backups.leader.control import BackupControl
 from cluster.features.backups.leader.restores import RestorePlan
 from cluster.features.volumes.routes import job_begun, named_node, record
 from cluster.locality.homes import homes_of
+from stack.engine_api.backup_policy import LONGEST_KEEP_S
 
 ROUTES = Routes()
 
@@ -70,9 +71,14 @@ async def verify_volume(api: RequestContext, request: ApiRequest) -> web.StreamR
 
 @ROUTES.add("POST", "/stackyard/volumes/{name}/backup", audit="backup run")
 async def back_up_volume(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Begin to back up a volume on other nodes now."""
+    """Begin to back up a volume on other nodes now, and keep that backup for ``keep`` seconds."""
     name = _used_volume(api, request)
-    return await job_begun(api, api.node.leading_part(BackupControl).back_up(name), [name], None)
+    keep_s = None
+    if "keep" in request.query:
+        expected = "seconds, up to a year"
+        keep_s = read_number("keep", request.query["keep"], expected, high=LONGEST_KEEP_S)
+    job_id = api.node.leading_part(BackupControl).back_up(name, keep_s)
+    return await job_begun(api, job_id, [name], None)
 
 
 def _used_volume(api: RequestContext, request: ApiRequest) -> str:

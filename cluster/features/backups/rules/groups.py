@@ -21,6 +21,8 @@ from cluster.features.backups.rules.anonymous import (
     anonymous_with,
     unadopted_volumes,
 )
+from cluster.features.backups.rules.pins import FORMAT as PINS_FORMAT
+from cluster.features.backups.rules.pins import is_of_revision
 from cluster.locality.homes import homes_of
 from cluster.locality.renewal import is_renewable
 from cluster.locality.storage import Storage, StorageMap, storage_map, uses_of
@@ -37,7 +39,12 @@ from cluster.store.formats import use_format
 from cluster.store.state import ClusterState, Writer
 from cluster.store.table import Table
 from stack.engine_api.anonymous_volumes import SERVICE_LABEL, SLOT_LABEL, is_anonymous
-from stack.engine_api.backup_policy import BACKUPS_LABEL, KEEP_LABEL, BackupPolicy
+from stack.engine_api.backup_policy import (
+    BACKUPS_LABEL,
+    BEFORE_DEPLOY_LABEL,
+    KEEP_LABEL,
+    BackupPolicy,
+)
 
 MOST_BACKUPS: Final = 5000
 MOST_OF_VOLUME: Final = 100
@@ -119,6 +126,8 @@ def check_backups(tx: Writer, spec: ServiceSpec) -> None:
         use_format(tx, _BACKUPS_FORMAT, "backups of volumes")
     if _has_label(spec, KEEP_LABEL):
         use_format(tx, _KEEP_DAYS_FORMAT, "keep_days of backups")
+    if _has_label(spec, BEFORE_DEPLOY_LABEL):
+        use_format(tx, PINS_FORMAT, "before_deploy of backups")
 
 
 def desired_backups(state: ClusterState) -> dict[str, DesiredBackup]:
@@ -360,6 +369,11 @@ def left_backups(state: ClusterState) -> Iterator[tuple[Node, VolumeBackup]]:
         for backup in node.backups:
             if not (backup.volume in backed_up and is_current(backup, homes.get(backup.volume))):
                 yield node, backup
+
+
+def removable_backups(state: ClusterState) -> Iterator[tuple[Node, VolumeBackup]]:
+    """Yield the `left_backups` that are not kept for a rollback with data."""
+    return (left for left in left_backups(state) if not is_of_revision(state, left[1]))
 
 
 def with_backups(state: ClusterState, node: Node, reported: Sequence[VolumeBackup]) -> Node:

@@ -11,6 +11,7 @@ together. A backup stays while it shows its volume at one of these:
 | restored from | the backup that the present data came from |
 | before restore | all earlier ones, until a restore test of the present data has passed |
 | before shrinking | the last run at which a volume had several times its present size |
+| pinned | a run that a user or a deployment has asked for, as long as `pins` says |
 
 Only days with backups count, so neither an outage nor a wrong clock removes all of them.
 `leader.runs` removes the rest.
@@ -29,6 +30,7 @@ from cluster.model.ids import NodeId
 from cluster.model.node import Node
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import VolumeBackup, VolumeHome
+from cluster.store.backup_pins import pins_in
 from cluster.store.state import ClusterState
 from stack.engine_api.backup_policy import ID_CHARACTERS
 from stack.engine_api.phrases import KEPT_AS_NEWEST, KEPT_AS_RESTORED, KEPT_BEFORE_SHRINKING
@@ -94,11 +96,9 @@ def _unneeded(
     state: ClusterState, group: Group, own: list[VolumeBackup], others: list[VolumeBackup]
 ) -> list[VolumeBackup]:
     """Return those of a node's `own` backups that no kept moment needs beside the `others`."""
-    needed = [
-        moment.at
-        for moment in kept_moments(state, group, own + others)
-        if _restorable(own, moment.at) - _restorable(others, moment.at)
-    ]
+    kept = [moment.at for moment in kept_moments(state, group, own + others)]
+    kept += _pinned_moments(state, group)
+    needed = [at for at in kept if _restorable(own, at) - _restorable(others, at)]
     return [backup for backup in own if not any(_can_restore(backup, at) for at in needed)]
 
 
@@ -115,6 +115,7 @@ def expendable(state: ClusterState, group: Group, node: Node) -> list[list[Volum
         needed = [
             moment.at for moment in kept_moments(state, other, own) if not moment.is_expendable
         ]
+        needed += _pinned_moments(state, other)
         found += (backup for backup in own if not any(backup.shows(at) for at in needed))
     found.sort(key=lambda backup: backup.taken_at)
     return [list(run) for _, run in groupby(found, key=lambda backup: backup.taken_at)]
@@ -149,6 +150,12 @@ def kept_moments(
         if own and home is not None:
             found += _moments_of_volume(own, home)
     return found
+
+
+def _pinned_moments(state: ClusterState, group: Group) -> list[Timestamp]:
+    """Return the moments of a group that pins keep, in addition to the `kept_moments`."""
+    moments = (moment for pin in pins_in(state) for moment in pin.moments.items())
+    return [at for name, at in moments if name in group.members]
 
 
 def _moments_of_volume(backups: Sequence[VolumeBackup], home: VolumeHome) -> Iterator[Moment]:

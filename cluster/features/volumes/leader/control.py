@@ -226,14 +226,12 @@ class VolumeControl:
         most_chunks = MAX_CHUNKS if fill.token is None else fill_quotas.KEPT_CHUNKS
         data: BoundedStream[bytes] = BoundedStream(most_chunks)
         work = partial(self.transfers.load_new, fill.volume, labels, node, data)
-        job_id = self.start((fill.volume,), work, f"fill {fill.volume}", data)
-        self._jobs[job_id].token_id = fill.token.id if fill.token is not None else None
-        return job_id
+        return self.start((fill.volume,), work, f"fill {fill.volume}", data, fill.token)
 
     def _check_quota(self, fill: FirstFill) -> None:
         if fill.token is not None:
             own = (one for one in self._jobs.values() if one.token_id == fill.token.id)
-            running = [one for one in own if not one.state.is_done]
+            running = [one for one in own if one.data is not None and not one.state.is_done]
             others = [one for one in running if fill.volume not in one.volumes]
             self._quotas.check_job(fill.token, fill.size_bytes, len(others))
 
@@ -281,10 +279,12 @@ class VolumeControl:
         work: Work,
         purpose: str = "",
         data: BoundedStream[bytes] | None = None,
+        token: DeployToken | None = None,
     ) -> str:
         """Begin work that replaces the data of volumes, and return the ID of its job.
 
-        If a job with the same `purpose` already works on the first volume, its ID is returned.
+        If a job with the same `purpose` already works on the first volume, its ID is returned. A
+        deploy `token` can follow only the jobs that it has begun.
 
         Raises:
             FailedPrecondition: another job works on one of the volumes.
@@ -301,6 +301,7 @@ class VolumeControl:
                 f"volume {min(shared)} is being copied: wait until that has ended"
             )
         job = self._add(_Job(self._new_id(), names, purpose, data))
+        job.token_id = token.id if token is not None else None
         job.task = group.create_task(_carry_out(job, work), name="volume job")
         return job.id
 

@@ -38,6 +38,7 @@ OF_SLOT = "volumes: {data: {name: 'd-{{.Task.Slot}}'}}"
 SHARED = "volumes: {data: {x-stack: {shared: true}}}"
 SCRATCH = "volumes: {data: {x-stack: {scratch: true}}}"
 TMPFS = "volumes: {data: {driver_opts: {type: tmpfs, device: tmpfs}}}"
+BACKED_UP = "volumes: {data: {x-stack: {backups: 1%s}}}"
 RESTORED = "volumes: {data: {x-stack: {backups: 1, dump: a, restore: %s}}}"
 SAME = "{type: bind, source: %s, target: /d, x-stack: {same_on_all_nodes: true}}"
 
@@ -109,6 +110,7 @@ FOUND = [  # rule, file, line
     ("volume-replicas", pair("data:/d", others=MANY), 6),
     ("volume-replicas", pair("/srv/up:/d", others=MANY), 6),
     ("volume-replicas", pair("data:/d", others=MANY, top=TMPFS), 6),
+    ("backup-before-deploy", web("x-stack: {pre_deploy: true}", top=BACKED_UP % ""), 5),
     ("restore-errors", web("volumes: [data:/d]", top=RESTORED % "psql -U postgres"), 5),
     ("restore-errors", web("volumes: [data:/d]", top=RESTORED % "[sh, -c, 'zcat | psql']"), 5),
     ("storage-group", pair("data:/d"), 4),
@@ -226,6 +228,11 @@ QUIET = [
     ("bind-absolute", web("volumes: [/etc/localtime:/etc/localtime:ro, /dev/log:/dev/log]")),
     ("engine-socket", web("volumes: [/var/run/docker.sock:/s]", PINNED)),
     ("bind-absolute", web(f"volumes: [{SAME % '/srv/d'}]")),
+    ("backup-before-deploy", web("volumes: [data:/d]", top=BACKED_UP % "")),
+    (
+        "backup-before-deploy",
+        web("x-stack: {pre_deploy: true}", top=BACKED_UP % ", before_deploy: true"),
+    ),
     ("restore-errors", web("volumes: [data:/d]", top=RESTORED % "psql -v ON_ERROR_STOP=1")),
     ("not-applied", web("volumes: [data:/d]", top=RESTORED % "psql")),
     ("bind-relative", web(f"volumes: [{SAME % './d'}]")),

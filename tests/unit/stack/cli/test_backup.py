@@ -99,6 +99,21 @@ def test_each_volume_is_backed_up_once(cli: Cli, requests: list[str]) -> None:
     assert requests == ["POST volumes/a/backup", "POST volumes/b/backup"]
 
 
+def test_the_time_to_keep_a_backup_reaches_only_a_leader_that_follows_it(
+    cli: Cli, requests: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cli("backup", "run", "a", "--keep", "2d", code=1)
+    assert requests == []
+    cli("backup", "run", "a")
+    assert "the next backup may replace this one" in cli.err
+    monkeypatch.setitem(LISTED, "CanKeep", True)
+    for wrong in ("2y", "400d", "-1"):
+        cli("backup", "run", "a", "--keep", wrong, code=2)
+    for keep in ("2d", "0"):
+        cli("backup", "run", "a", "--keep", keep)
+    assert requests[1:] == ["POST volumes/a/backup keep=172800", "POST volumes/a/backup keep=0"]
+
+
 def test_a_backup_run_asks_to_upgrade_an_older_leader(cli: Cli) -> None:
     def answer(*_: Any) -> None:
         raise Failure(404, "page not found")

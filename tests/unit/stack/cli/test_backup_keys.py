@@ -21,6 +21,11 @@ from tests.unit.stack.cli.command_line import DEPLOY, Cli
             "has keep_days, which this cluster does not know",
         ),
         ("backups: 1, keep_days: 30", ("Copies", "KeepDays"), ""),
+        (
+            "backups: 1, before_deploy: true",
+            ("Copies", "KeepDays"),
+            "has before_deploy, which this cluster does not know",
+        ),
     ],
 )
 def test_the_leader_must_know_each_key(

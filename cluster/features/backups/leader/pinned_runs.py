@@ -1,0 +1,102 @@
+"""Makes the backups that are pinned, and drops expired pins; runs on the leader.
+
+A *pin* keeps backups from being replaced (`rules.pins`). It is stored within the backup run of
+`runs`, so that no later run can come between the backup and its pin.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import Sequence
+from functools import partial
+from typing import Final
+
+from cluster.clock import Clock
+from cluster.errors import ClusterError
+from cluster.features.backups.leader.runs import BackupRuns
+from cluster.features.backups.rules import pins
+from cluster.features.volumes.leader.transfers import Report
+from cluster.model.backup_pin import BackupPin, PinReason
+from cluster.model.cron import time_text
+from cluster.model.ids import NewId
+from cluster.model.stack import StackRevision
+from cluster.model.units import SECOND_NS, Timestamp, after
+from cluster.store.transaction import ClusterStore
+from stack.engine_api.backup_policy import DEFAULT_KEEP_S
+
+_EXPIRE_EVERY_S: Final = 5.0  # an expired pin costs only disk space meanwhile
+
+_UNFINISHED_NS: Final = 2 * 24 * 3600 * SECOND_NS
+"""How long a pin lasts whose leader has not finished its backups; a dump may take a day."""
+
+
+class PinnedRuns:
+    """Backup runs whose backups are kept for a stated time."""
+
+    def __init__(self, store: ClusterStore, runs: BackupRuns, clock: Clock, new_id: NewId) -> None:
+        self._store = store
+        self._runs = runs
+        self._clock = clock
+        self._new_id = new_id
+
+    async def run(self) -> None:
+        """Drop the pins whose time is over, until cancelled."""
+        while True:
+            if expired := pins.expired_pins(self._store.view(), self._clock.now()):
+                with contextlib.suppress(ClusterError):  # the next round tries again
+                    await self._store.update(partial(pins.drop_pins, pin_ids=expired))
+            await asyncio.sleep(_EXPIRE_EVERY_S)
+
+    async def run_manual(self, name: str, keep_s: int | None, report: Report) -> None:
+        """Back up a volume for a user, and keep the backup for `keep_s`.
+
+        Without `keep_s` it is kept for the default time if that is possible, and else only made.
+
+        Raises:
+            ClusterError: the backup has failed, or cannot be kept for `keep_s`.
+        """
+        now = self._clock.now()
+        obstacle = ""
+        if keep_s != 0:
+            try:
+                pins.check_manual_pin(self._store.view(), name, now)
+            except ClusterError as error:
+                if keep_s is not None:
+                    raise
+                obstacle = str(error)
+        if obstacle or keep_s == 0:
+            await self._runs.run_now(name, report)
+            if obstacle:
+                report(f"warning: the next backup may replace this one, as {obstacle}")
+            return
+        until = after(now, (keep_s or DEFAULT_KEEP_S) * SECOND_NS)
+        pin = BackupPin(id=self._new_id(), reason="manual", made_at=now, until=until)
+        await self._runs.run_now(name, report, partial(self._pin, pin))
+        report(f"the backup is kept until {time_text(until)}")
+
+    async def run_for_revision(
+        self,
+        revision: StackRevision,
+        names: Sequence[str],
+        reason: PinReason,
+        pin_id: str,
+        report: Report,
+    ) -> None:
+        """Back up the group of each of these volumes, as the data that a revision has run with.
+
+        Raises:
+            ClusterError: a backup has failed, and the revision has none of them.
+        """
+        now = self._clock.now()
+        until = after(now, _UNFINISHED_NS)
+        pin = BackupPin(id=pin_id, reason=reason, made_at=now, until=until, stack=revision.stack)
+        try:
+            for name in names:
+                await self._runs.run_now(name, report, partial(self._pin, pin))
+        except ClusterError:
+            with contextlib.suppress(ClusterError):  # the pin expires anyway
+                await self._store.update(lambda tx: pins.drop_pins(tx, [pin_id]))
+            raise
+        await self._store.update(lambda tx: pins.complete_pin(tx, pin_id, revision.id))
+
+    async def _pin(self, pin: BackupPin, names: Sequence[str], moment: Timestamp) -> None:
+        await self._store.update(lambda tx: pins.pin_volumes(tx, pin, names, moment))

@@ -1,0 +1,222 @@
+"""Handles requests for the backups of a stack's revisions: before a deployment, and rollbacks.
+
+`rules.data_rollbacks` describes the steps of a rollback with data. Deploy tokens may send all these
+requests, but only for volumes of their own stacks. The handlers read the whole state, so they check
+that before an error could name a volume's node or another service.
+"""
+
+from collections.abc import Iterable
+from typing import Any
+
+from aiohttp import web
+
+from cluster.api.context import RequestContext
+from cluster.api.error_response import json_response
+from cluster.api.payloads.decoding import decode_body
+from cluster.api.query import read_number
+from cluster.api.request import ApiRequest
+from cluster.api.routing import Routes
+from cluster.commands.leases import check_lease
+from cluster.commands.name_owners import OtherStacks
+from cluster.commands.stack_revisions import has_services, record_revision
+from cluster.commands.stacks import find_revision, roll_back_stack
+from cluster.commands.token_scope import anonymous, check_changes, denied, without_others
+from cluster.computation import compute
+from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, Unavailable
+from cluster.features.backups.leader.control import BackupControl
+from cluster.features.backups.rules import data_rollbacks, deployments, plans
+from cluster.features.backups.rules.data_rollbacks import Target
+from cluster.features.backups.rules.groups import Group, group_of
+from cluster.features.volumes.routes import job_begun
+from cluster.model.backup_pin import PinReason
+from cluster.model.spec_struct import SpecStruct
+from cluster.store.state import ClusterState
+from cluster.store.transaction import Transaction
+
+ROUTES = Routes()
+
+
+class _BackupRequest(SpecStruct, frozen=True, kw_only=True, gc=False):
+    """The sources of the mounts whose volumes are backed up, and the token of the lease."""
+
+    volumes: tuple[str, ...] = ()
+    lease: str = ""
+
+
+class _RollbackRequest(SpecStruct, frozen=True, kw_only=True, gc=False):
+    """A step of a rollback with data; only the first step needs more than the lease."""
+
+    lease: str = ""
+    revision: int = 0
+    backup: str = ""  # the ID in the plan that the user has confirmed
+    no_backup: bool = False  # of the present data
+
+
+@ROUTES.add("POST", "/stacks/{name}/backups", audit="backup run", tokens="stack")
+async def back_up_stack(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Begin to back up volumes before a deployment; the job has no ID if none has data yet."""
+    control = api.node.leading_part(BackupControl)
+    stack = request.parameter("name")
+    wanted = await request.decoded(decode_body, _BackupRequest)
+    state = _leased_state(api, stack, wanted.lease)
+    named = deployments.volumes_named(state, stack, wanted.volumes)
+    _check_own(api, state, named)
+    names = [name for name in named if deployments.has_data(state, name)]
+    if not names:
+        return json_response({"ID": ""})
+    if not has_services(state, stack):
+        raise FailedPrecondition(
+            f"volume {names[0]} has data, and cannot be backed up while stack {stack} is removed"
+        )
+    groups = deployments.groups_to_back_up(state, names)
+
+    def record_present(tx: Transaction) -> int:
+        check_lease(tx, stack, wanted.lease)
+        return record_revision(tx, stack, api.new_id, message="as it was found", author="")
+
+    number = await api.store.update(record_present)
+    state = api.node.store().view()
+    revision = find_revision(state, stack, number)
+    reason: PinReason = "retry" if deployments.is_retry(state, stack) else "deploy"
+    job_id = control.back_up_revision(revision, groups, reason, api.new_id(), api.caller.token)
+    return await job_begun(api, job_id, _volumes_of(groups), None)
+
+
+@ROUTES.add("GET", "/stacks/{name}/data-rollback", tokens="stack")
+async def plan_data_rollback(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Say what a rollback with data to ``revision`` would restore, and which writes it loses."""
+    stack = request.parameter("name")
+    number = read_number("revision", request.query.get("revision", "0"), "a number")
+    state = api.node.store().view()
+    target = _own_target(api, state, stack, number)
+    return json_response(
+        {
+            "Revision": target.revision.number,
+            "Backup": target.pin.id,
+            "Volumes": sorted(target.pin.moments),
+            "Consequences": data_rollbacks.consequences(state, stack, target, api.clock.now()),
+        }
+    )
+
+
+@ROUTES.add("POST", "/stacks/{name}/data-rollback", audit="stack rollback", tokens="stack")
+async def begin_data_rollback(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Check a whole rollback with data, record that it begins, and say what the client must do.
+
+    ``Stop`` are the services to stop. Those in ``Dumping`` must run until the backup is made.
+    """
+    store = api.store
+    stack = request.parameter("name")
+    wanted = await request.decoded(decode_body, _RollbackRequest)
+    state = _leased_state(api, stack, wanted.lease)
+    target = _own_target(api, state, stack, wanted.revision)
+    if target.pin.id != wanted.backup:
+        raise Unavailable(f"stack {stack} was deployed meanwhile", RUN_AGAIN)
+    data_rollbacks.parts_of(state, target.pin)
+    await compute(lambda: _try_rollback(api, state, target, wanted.lease))
+    needs_backup = not wanted.no_backup and data_rollbacks.needs_backup(state, stack, target)
+    answer: dict[str, Any] = {"NeedsBackup": needs_backup, "Dumping": []}
+    if needs_backup:
+        _check_can_back_up(api, state, target)
+        answer["Dumping"] = data_rollbacks.dumping_services(state, target)
+    answer["Stop"] = [one.spec.name for one in data_rollbacks.services_to_stop(state, stack)]
+    begun = await store.update(
+        lambda tx: data_rollbacks.begin(tx, stack, target, wanted.lease, api.new_id)
+    )
+    return json_response({**answer, "FormerRevision": begun.left_revision})
+
+
+@ROUTES.add("POST", "/stacks/{name}/data-rollback/backup", audit="backup run", tokens="stack")
+async def back_up_present_data(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Begin to back up the data that a rollback replaces, so that the rollback can be undone."""
+    control = api.node.leading_part(BackupControl)
+    stack = request.parameter("name")
+    wanted = await request.decoded(decode_body, _RollbackRequest)
+    state = _leased_state(api, stack, wanted.lease)
+    begun, target = data_rollbacks.begun_target(state, stack)
+    _check_own(api, state, target.pin.moments)
+    groups = deployments.groups_to_back_up(state, data_rollbacks.volumes_to_back_up(state, target))
+    left = find_revision(state, stack, begun.left_revision)
+    job_id = control.back_up_revision(left, groups, "rollback", begun.undo_pin_id, api.caller.token)
+    return await job_begun(api, job_id, _volumes_of(groups), None)
+
+
+@ROUTES.add("POST", "/stacks/{name}/data-rollback/restore", audit="backup restore", tokens="stack")
+async def restore_revision_data(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """Begin to replace the data of a stack by the backups of the revision that it returns to."""
+    control = api.node.leading_part(BackupControl)
+    stack = request.parameter("name")
+    wanted = await request.decoded(decode_body, _RollbackRequest)
+    state = _leased_state(api, stack, wanted.lease)
+    _, target = data_rollbacks.begun_target(state, stack)
+    _check_own(api, state, target.pin.moments)
+    await api.store.update(lambda tx: data_rollbacks.note_restore(tx, stack))
+    job_id = control.restore_revision(target, api.caller.token)
+    return await job_begun(api, job_id, target.pin.moments, None)
+
+
+def _leased_state(api: RequestContext, stack: str, lease: str) -> ClusterState:
+    """Return the leader's whole state, unless another client holds the stack's lease."""
+    state = api.node.store().view()
+    check_lease(Transaction(state, api.clock.now()), stack, lease)
+    return state
+
+
+def _own_target(api: RequestContext, state: ClusterState, stack: str, number: int) -> Target:
+    target = data_rollbacks.choose_target(state, stack, number)
+    _check_own(api, state, target.pin.moments)
+    return target
+
+
+def _check_own(api: RequestContext, state: ClusterState, names: Iterable[str]) -> None:
+    """Check that a deploy token owns volumes, and all that are backed up together with them."""
+    token = api.caller.token
+    if token is None or not api.is_limited:
+        return
+    others = OtherStacks(state, token)
+    for name in names:
+        if not others.is_own_volume(name):
+            raise denied(token, f"back up or restore volume {name}")
+        group = group_of(state, name)
+        if group is not None and not all(map(others.is_own_volume, group.names)):
+            what = f"back up or restore volume {name}"
+            raise denied(token, what, "it is backed up with a volume outside the token's stacks")
+
+
+def _check_can_back_up(api: RequestContext, state: ClusterState, target: Target) -> None:
+    """Refuse a rollback before it stops a service, if its backup could not even begin."""
+    names = data_rollbacks.volumes_to_back_up(state, target)
+    try:
+        for group in deployments.groups_to_back_up(state, names):
+            plans.group_to_back_up(state, group.names[0], api.clock.now())
+    except ClusterError as error:
+        raise FailedPrecondition(
+            f"the present data cannot be backed up: {error.text}",
+            "add --no-backup to roll back without a way to undo that",
+        ) from error
+
+
+def _try_rollback(api: RequestContext, state: ClusterState, target: Target, lease: str) -> None:
+    """Raise now what would refuse the last step of a rollback, when the data is replaced."""
+
+    def roll_back(before: ClusterState) -> Transaction:
+        tx = Transaction(before, api.clock.now())
+        stack = target.revision.stack
+        roll_back_stack(tx, stack, target.revision.number, api.new_id, author="", lease=lease)
+        return tx
+
+    token = api.caller.token
+    if token is None:
+        roll_back(state)
+        return
+    roll_back(without_others(state, token))  # these errors name nothing of other stacks
+    try:
+        tx = roll_back(state)
+    except ClusterError as error:
+        error.replace_message(anonymous(error))
+        raise
+    check_changes(tx, state, token)
+
+
+def _volumes_of(groups: Iterable[Group]) -> list[str]:
+    return [name for group in groups for name in group.names]

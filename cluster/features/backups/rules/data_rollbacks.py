@@ -1,0 +1,299 @@
+"""Plans a rollback with data: the revision, its backups, and the services that must stop.
+
+The client leads such a rollback under the stack's lease (`stack.deploy.data_rollback`):
+
+1. `begin` stores the intention in the stack, once nothing speaks against the whole rollback.
+2. The services stop, and their present data is backed up, so that the rollback can be undone.
+3. The backups of the revision replace the data.
+4. An ordinary rollback starts the services of the revision, and ends the intention.
+
+No service runs between steps 2 and 4, so none sees the data of another revision. After an
+interruption all steps run again, except a backup that was complete.
+
+A *pin* keeps the backups of a revision (`pins`). A volume's *home* is the node with its data.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from cluster.commands.leases import check_lease, held_lease
+from cluster.commands.stack_revisions import record_revision, services_of_stack, stack_object
+from cluster.commands.stacks import find_revision, was_removed
+from cluster.errors import RUN_AGAIN, FailedPrecondition, NotFound, Unavailable
+from cluster.features.backups.rules.deployments import groups_to_back_up, revision_pins
+from cluster.features.backups.rules.groups import BackupSet, below_dumps
+from cluster.features.backups.rules.pins import find_pin
+from cluster.locality.homes import check_free, home_node, homes_of
+from cluster.locality.renewal import is_renewable
+from cluster.locality.restored import check_certain
+from cluster.model.backup_pin import BackupPin, DataRollback
+from cluster.model.cron import time_text
+from cluster.model.diagnosis import Finding, finding
+from cluster.model.ids import NewId, NodeId
+from cluster.model.node import Node
+from cluster.model.service import Service
+from cluster.model.stack import StackRevision
+from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.volume import VolumeBackup
+from cluster.model.volume_mounts import volumes_of_service
+from cluster.store.backup_pins import data_rollback_of, pinned_backups
+from cluster.store.state import ClusterState
+from cluster.store.transaction import Transaction
+from stack.engine_api.anonymous_volumes import is_anonymous
+from stack.engine_api.backup_policy import data_rollback_command
+
+_ONE_RELEASE_NS: Final = 24 * 3600 * SECOND_NS
+"""A retry within this time belongs to its first attempt. A later one may be another release."""
+
+
+class Target(NamedTuple):
+    """The revision that a stack returns to, and the pin of its backups."""
+
+    revision: StackRevision
+    pin: BackupPin
+
+
+class Part(NamedTuple):
+    """Backups that are restored together, and the home of their volumes."""
+
+    backups: BackupSet
+    home: Node
+
+
+def choose_target(state: ClusterState, stack: str, number: int) -> Target:
+    """Return the revision with this number and its backups.
+
+    The number 0 stands for the revision of an unfinished rollback, or else for the one from before
+    the first attempt of the last deployment that began with a backup.
+
+    Raises:
+        ClusterError: there is no such backup, or it is not clear which one is meant.
+    """
+    if was_removed(state, stack):
+        raise FailedPrecondition(
+            f"stack {stack} was removed", f"bring it back with `stack rollback {stack}` first"
+        )
+    found = [Target(*pinned) for pinned in revision_pins(state, stack)]
+    if number:
+        revision = find_revision(state, stack, number)
+        found = [target for target in found if target.revision.id == revision.id]
+    if not found:
+        subject = f"revision {number} of stack {stack}" if number else f"stack {stack}"
+        raise NotFound(
+            f"{subject} has no backup from before a deployment: `stack history {stack}` lists such"
+            " backups, and a volume gets them with x-stack: {backups: 1, before_deploy: true}"
+        )
+    begun = data_rollback_of(state, stack)
+    for target in found:
+        if begun is not None and target.pin.id == begun.pin_id:
+            return target
+    newest = found[0]
+    first = next((target for target in found if target.pin.reason != "retry"), newest)
+    if not number:
+        _check_is_meant(stack, first, newest)
+    return first
+
+
+def _check_is_meant(stack: str, first: Target, newest: Target) -> None:
+    """Refuse to guess a revision where a wrong guess would lose much, or undo a rollback."""
+    command = data_rollback_command(stack, first.revision.number)
+    if first.pin.reason == "rollback":
+        raise FailedPrecondition(
+            f"stack {stack} was already rolled back with its data: name a revision of"
+            f" `stack history {stack}`; `{command}` undoes that rollback"
+        )
+    if newest.pin.made_at - first.pin.made_at > _ONE_RELEASE_NS:
+        later = data_rollback_command(stack, newest.revision.number)
+        raise FailedPrecondition(
+            f"name a revision: `{command}` returns to {time_text(first.pin.made_at)}, and"
+            f" `{later}` to {time_text(newest.pin.made_at)}"
+        )
+
+
+def begun_target(state: ClusterState, stack: str) -> tuple[DataRollback, Target]:
+    """Return the unfinished rollback of a stack, and its target.
+
+    Raises:
+        Unavailable: the stack has none.
+    """
+    begun = data_rollback_of(state, stack)
+    for revision, pin in revision_pins(state, stack):
+        if begun is not None and pin.id == begun.pin_id:
+            return begun, Target(revision, pin)
+    raise Unavailable(f"stack {stack} has changed during the rollback", RUN_AGAIN)
+
+
+def parts_of(state: ClusterState, pin: BackupPin) -> list[Part]:
+    """Return the backups of a pin as they are restored, each from the best node that has it.
+
+    Raises:
+        ClusterError: one of them cannot be restored now.
+    """
+    together = defaultdict[tuple[Timestamp, NodeId, NodeId], list[VolumeBackup]](list)
+    nodes = {}
+    for name, moment in sorted(pin.moments.items()):
+        check_free(state, name)
+        check_certain(state, name)
+        keeper, backup = _best_copy(state, pin, name)
+        home = _home_for(state, pin, backup)
+        together[moment, keeper.id, home.id].append(backup)
+        nodes |= {keeper.id: keeper, home.id: home}
+    return [
+        Part(BackupSet(nodes[keeper_id], moment, tuple(backups)), nodes[home_id])
+        for (moment, keeper_id, home_id), backups in together.items()
+    ]
+
+
+def _best_copy(state: ClusterState, pin: BackupPin, name: str) -> tuple[Node, VolumeBackup]:
+    """Return an intact backup of a volume on a ready node, if possible on the volume's own."""
+    subject = f"the backup of volume {name} from {time_text(pin.moments[name])}"
+    copies = pinned_backups(state, pin, name)
+    intact = [(node, backup) for node, backup in copies if not backup.is_damaged]
+    if not intact:
+        fate = "is damaged" if copies else "is on no node"
+        raise FailedPrecondition(f"{subject} {fate}: `stack backup ls {name}` lists the others")
+    ready = [(node, backup) for node, backup in intact if node.status.state == "ready"]
+    if not ready:
+        keeper, _ = intact[0]
+        raise Unavailable(f"{subject} is on {keeper.shown_name}, which is {keeper.status.state}")
+    home = home_node(state, name)
+    return min(ready, key=lambda copy: home is None or copy[0].id != home.id)
+
+
+def _home_for(state: ClusterState, pin: BackupPin, backup: VolumeBackup) -> Node:
+    """Return the node that gets a backup; a discarded anonymous volume follows its group."""
+    name = backup.volume
+    candidates = [name]
+    if is_anonymous(name, backup.labels):
+        candidates += (other for other, at in pin.moments.items() if at == pin.moments[name])
+    homes = (home_node(state, one) for one in candidates if one in homes_of(state))
+    node = next(homes, None)
+    if node is None or node.status.state != "ready":
+        raise FailedPrecondition(
+            f"volume {name} is on no node that is ready",
+            f"wait for its node, or run `stack backup restore {name}` first",
+        )
+    return node
+
+
+def consequences(state: ClusterState, stack: str, target: Target, now: Timestamp) -> list[str]:
+    """Return what a user must know before a rollback with data, a sentence each.
+
+    Raises:
+        ClusterError: as `parts_of`.
+    """
+    parts = parts_of(state, target.pin)
+    number = target.revision.number
+    sentences = [
+        f"Stack {stack} stops until its data is restored, and returns to revision {number}."
+    ]
+    sentences += [
+        f"What was written to {', '.join(part.backups.names)} between"
+        f" {time_text(part.backups.taken_at)} and now ({time_text(now)}) is lost."
+        for part in parts
+    ]
+    dumps = [name for part in parts for name in part.backups.dumps]
+    replaced = {*target.pin.moments, *below_dumps(state, dumps)}
+    services = services_of_stack(state, stack)
+    mounted = {name for service in services for name in volumes_of_service(service)}
+    sentences += [
+        f"Volume {name} has no backup from that time, and is unchanged."
+        for name in sorted(mounted - replaced)
+        if not is_renewable(state, name)
+    ]
+    return sentences
+
+
+def needs_backup(state: ClusterState, stack: str, target: Target) -> bool:
+    """Whether the present data lacks its backup; an interrupted rollback may have made it.
+
+    That backup counts until a service is started or changed. A second one would be of data that is
+    partly restored.
+    """
+    begun = data_rollback_of(state, stack)
+    undo = find_pin(state, begun.undo_pin_id) if begun is not None else None
+    if begun is None or undo is None or not undo.revision_id:
+        return True
+    if not undo.moments.keys() >= set(volumes_to_back_up(state, target)):
+        return True
+    services = services_of_stack(state, stack)
+    return any(service.spec_version > begun.restore_version for service in services)
+
+
+def volumes_to_back_up(state: ClusterState, target: Target) -> list[str]:
+    """Return the volumes whose present data a rollback replaces."""
+    return [name for name in target.pin.moments if name in homes_of(state)]
+
+
+def dumping_services(state: ClusterState, target: Target) -> list[str]:
+    """Return the services that must run until the present data is backed up.
+
+    Raises:
+        FailedPrecondition: the data cannot be backed up.
+    """
+    groups = groups_to_back_up(state, volumes_to_back_up(state, target))
+    members = (group.members[name] for group in groups for name in group.dumps)
+    return sorted({member.service.spec.name for member in members})
+
+
+def services_to_stop(state: ClusterState, stack: str) -> list[Service]:
+    """Return the services that run, or may begin to. A job that has ended is left alone."""
+    return [
+        service for service in services_of_stack(state, stack) if not _has_ended(state, service)
+    ]
+
+
+def _has_ended(state: ClusterState, service: Service) -> bool:
+    """Whether all tasks of a service's present spec have ended, and no schedule starts others."""
+    tasks = state.tasks_of_service(service.id)
+    has_run = any(task.spec_version == service.spec_version for task in tasks)
+    is_over = all(task.status.state.is_terminal for task in tasks)
+    return has_run and is_over and service.timetable is None
+
+
+def begin(tx: Transaction, stack: str, target: Target, lease: str, new_id: NewId) -> DataRollback:
+    """Store that a stack is being rolled back with its data; no watched deployment goes on.
+
+    The revision that it leaves is recorded first, unless an interrupted rollback has done that.
+    """
+    check_lease(tx, stack, lease)
+    earlier = data_rollback_of(tx.state, stack)
+    if earlier is None:
+        record_revision(tx, stack, new_id, message="as it was found", author="")
+    found = stack_object(tx, stack, new_id)
+    if earlier is None or needs_backup(tx.state, stack, target):
+        begun = DataRollback(
+            left_revision=found.revision, pin_id=target.pin.id, undo_pin_id=new_id()
+        )
+    else:
+        begun = replace(earlier, pin_id=target.pin.id)
+    tx.update(replace(found, rollout=None, data_rollback=begun))
+    return begun
+
+
+def note_restore(tx: Transaction, stack: str) -> None:
+    """Store that the data of an unfinished rollback may be replaced from now on.
+
+    Raises:
+        Unavailable: the stack has no such rollback.
+    """
+    begun, _ = begun_target(tx.state, stack)
+    found = tx.state.stack_by_name(stack)
+    assert found is not None, "it has a rollback"
+    tx.update(replace(found, data_rollback=replace(begun, restore_version=tx.revision)))
+
+
+def interrupted_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
+    """Yield the stacks that a rollback with data has stopped, and that no client works on."""
+    for stack in state.stacks:
+        begun = data_rollback_of(state, stack.name)
+        if begun is None or held_lease(stack, now) is not None:
+            continue
+        services = services_of_stack(state, stack.name)
+        if any(service.spec.is_stopped for service in services):
+            text = f"the rollback of stack {stack.name} with its data was interrupted"
+            remedy = f"finish it: {data_rollback_command(stack.name, 0)}"
+            yield finding("error", "volumes", None, text, remedy, stack.name)

@@ -1,0 +1,95 @@
+"""Decides what is backed up before a deployment, and whether that deployment is a retry.
+
+The client names the volumes that have `before_deploy`, and `leader.pinned_runs` makes the backups.
+A *pin* keeps them for the revision that the deployment leaves (`pins`).
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
+
+from cluster.commands.stack_revisions import services_of_stack
+from cluster.errors import FailedPrecondition
+from cluster.features.backups.rules.groups import Group, group_of
+from cluster.features.backups.rules.health import backed_up_group
+from cluster.features.backups.rules.lost_volumes import users_of
+from cluster.locality.homes import home_node, homes_of
+from cluster.locality.storage import storage_map, uses_of
+from cluster.model.backup_pin import BackupPin
+from cluster.model.service import Service
+from cluster.model.stack import Rollout, StackRevision
+from cluster.model.units import Timestamp
+from cluster.orchestrator.rollout_outcome import service_facts
+from cluster.orchestrator.update_failures import is_rollback
+from cluster.store.backup_pins import pins_in
+from cluster.store.state import ClusterState
+
+
+def volumes_named(state: ClusterState, stack: str, sources: Sequence[str]) -> list[str]:
+    """Return the volumes that mounts with these sources stand for; a template names several."""
+    storages = storage_map(state)
+    found: dict[str, set[str]] = {source: set() for source in sources}
+    for service in services_of_stack(state, stack):
+        uses = (use for slot in storages.slots_of(service) for use in uses_of(service, slot))
+        for use in uses:
+            if use.storage.kind == "volume" and use.mount.source in found:
+                found[use.mount.source].add(use.storage.name)
+    return sorted({name for source, names in found.items() for name in names or (source,)})
+
+
+def has_data(state: ClusterState, name: str) -> bool:
+    """Whether a volume may have data. It has none until a task has started with it."""
+    if any(node.has_volume(name) for node in state.nodes):
+        return True
+    if name not in homes_of(state):
+        return False
+    node = home_node(state, name)
+    if node is None or node.status.state != "ready":
+        return True
+    return any(task.is_wanted and task.running_since for task in users_of(state, node, [name]))
+
+
+def groups_to_back_up(state: ClusterState, names: Iterable[str]) -> list[Group]:
+    """Return the groups of volumes, each once.
+
+    Raises:
+        FailedPrecondition: no deployed service asks for backups of one of the volumes.
+    """
+    groups = {}
+    for name in names:
+        deployed = group_of(state, name)
+        if deployed is None or not deployed.backups:
+            raise FailedPrecondition(
+                f"volume {name} has data, but no deployed service asks for its backups yet"
+            )
+        group = backed_up_group(state, name)
+        groups[group.names] = group
+    return list(groups.values())
+
+
+def revision_pins(state: ClusterState, stack: str) -> Iterator[tuple[StackRevision, BackupPin]]:
+    """Yield the pins of a stack's kept revisions, each after its revision, the newest first."""
+    revisions = {revision.id: revision for revision in state.revisions_of(stack)}
+    for pin in reversed(pins_in(state)):
+        if pin.revision_id in revisions:
+            yield revisions[pin.revision_id], pin
+
+
+def is_retry(state: ClusterState, stack: str) -> bool:
+    """Whether the last deployment that began with a backup has not succeeded since.
+
+    That deployment is unfinished, or it was rolled back without its data.
+    """
+    first_attempts = (found for found in revision_pins(state, stack) if found[1].reason != "retry")
+    revision, pin = next(first_attempts, (None, None))
+    if revision is None or pin is None or pin.reason == "rollback":
+        return False
+    present = state.revisions_of(stack)[-1]
+    if present.id != revision.id and present.is_same_as(revision):
+        return True
+    changed = (one for one in services_of_stack(state, stack) if one.meta.updated_at > pin.made_at)
+    return any(_is_unfinished(state, service) for service in changed)
+
+
+def _is_unfinished(state: ClusterState, service: Service) -> bool:
+    ever = Rollout(revision=0, former=0, began_at=Timestamp(0), timeout_ns=0, stable_ns=0)
+    is_done = service_facts(state, service, ever, Timestamp(0)).is_done
+    return is_rollback(service.update_status) or not is_done

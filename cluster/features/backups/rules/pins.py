@@ -1,0 +1,129 @@
+"""Decides which backups are pinned, and for how long; `retention` keeps what is pinned.
+
+A *pin* (`cluster.model.backup_pin`) keeps the backups that a user has asked for, and those from
+before a deployment or a rollback with data. Only the leader removes backups, and pins need a stored
+format that earlier releases cannot read. So no manager that would ignore a pin can lead.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from cluster.errors import FailedPrecondition
+from cluster.model.backup_pin import BackupPin, PinReason
+from cluster.model.cron import time_text
+from cluster.model.ids import RevisionId
+from cluster.model.units import SECOND_NS, Timestamp, after
+from cluster.model.volume import VolumeBackup
+from cluster.store.backup_pins import data_rollback_of, has_backups, keeps, pins_in
+from cluster.store.formats import use_format
+from cluster.store.state import ClusterState
+from cluster.store.transaction import Transaction
+from stack.engine_api.backup_policy import MOST_MANUAL_BACKUPS
+
+FORMAT: Final = 4
+"""The first stored format that has pins."""
+
+REVISION_PIN_NS: Final = 30 * 24 * 3600 * SECOND_NS
+"""How long the backups of a revision are kept. Few would give up the writes of a longer time."""
+
+_MOST_OF_STACK: Final[Mapping[PinReason, int]] = {"deploy": 3, "retry": 2, "rollback": 2}
+"""How many pins a stack has for each reason. Retries count apart, so they push out no other pin."""
+
+_LABELS: Final[Mapping[PinReason, str]] = {
+    "manual": "manual",
+    "deploy": "before deploy",
+    "retry": "before retry",
+    "rollback": "before rollback",
+}
+
+
+def check_manual_pin(state: ClusterState, name: str, now: Timestamp) -> None:
+    """Check that one more backup of a volume can be pinned at a user's request.
+
+    Raises:
+        ClusterError: a manager is too old or away, or the volume has too many such backups.
+    """
+    use_format(Transaction(state, now), FORMAT, "kept backups")
+    manual = (pin for pin in pins_in(state) if pin.reason == "manual" and name in pin.moments)
+    if sum(has_backups(state, pin) for pin in manual) >= MOST_MANUAL_BACKUPS:
+        raise FailedPrecondition(
+            f"volume {name} already has {MOST_MANUAL_BACKUPS} manual backups that are kept: remove"
+            f" one with `stack backup rm {name} --id ID`"
+        )
+
+
+def pin_volumes(tx: Transaction, pin: BackupPin, names: Sequence[str], moment: Timestamp) -> None:
+    """Store a pin with the backups of one run, in addition to those that it has already."""
+    stored = find_pin(tx.state, pin.id) or pin
+    moments = {**stored.moments, **dict.fromkeys(names, moment)}
+    _write(tx, [*_without(tx.state, {pin.id}), replace(stored, moments=moments)])
+
+
+def complete_pin(tx: Transaction, pin_id: str, revision_id: RevisionId) -> None:
+    """Record that a pin has all backups of a revision, and drop the pins that it supersedes."""
+    pin = find_pin(tx.state, pin_id)
+    if pin is None:
+        return
+    pin = replace(pin, revision_id=revision_id, until=after(tx.now, REVISION_PIN_NS))
+    alike = [
+        other
+        for other in pins_in(tx.state)
+        if other.revision_id and other.stack == pin.stack and other.reason == pin.reason
+    ]
+    # Two pins of one revision stem from a deployment that was not sent, or that changed no spec.
+    superseded = {other.id for other in alike if other.revision_id == revision_id}
+    newest_first = [other.id for other in reversed(alike) if other.id not in superseded]
+    superseded.update(newest_first[_MOST_OF_STACK[pin.reason] - 1 :])
+    superseded -= set(_in_use(tx.state))
+    _write(tx, [*_without(tx.state, {pin_id, *superseded}), pin])
+
+
+def drop_pins(tx: Transaction, pin_ids: Iterable[str]) -> None:
+    """Drop pins, so that the next backup run may replace their backups."""
+    _write(tx, _without(tx.state, set(pin_ids)))
+
+
+def expired_pins(state: ClusterState, now: Timestamp) -> set[str]:
+    """Return the IDs of the pins whose time is over, unless an unfinished rollback needs them."""
+    expired = {pin.id for pin in pins_in(state) if pin.until <= now}
+    return expired - set(_in_use(state)) if expired else expired
+
+
+def find_pin(state: ClusterState, pin_id: str) -> BackupPin | None:
+    """Return the pin with an ID."""
+    return next((pin for pin in pins_in(state) if pin.id == pin_id), None)
+
+
+def pins_of_backup(state: ClusterState, backup: VolumeBackup) -> list[BackupPin]:
+    """Return the pins that keep a backup."""
+    return [pin for pin in pins_in(state) if keeps(pin, backup)]
+
+
+def is_of_revision(state: ClusterState, backup: VolumeBackup) -> bool:
+    """Whether a backup is kept for a rollback with data."""
+    return any(pin.revision_id for pin in pins_of_backup(state, backup))
+
+
+def kept_as(pins: Iterable[BackupPin]) -> list[str]:
+    """Return for a listing why and until when these pins keep a backup."""
+    longest = {pin.reason: pin.until for pin in sorted(pins, key=lambda pin: pin.until)}
+    return [f"{_LABELS[reason]} until {time_text(until)}" for reason, until in longest.items()]
+
+
+def _in_use(state: ClusterState) -> Iterator[str]:
+    """Yield the IDs of the pins that unfinished rollbacks need."""
+    for stack in state.stacks:
+        if rollback := data_rollback_of(state, stack.name):
+            yield rollback.pin_id
+            yield rollback.undo_pin_id
+
+
+def _without(state: ClusterState, pin_ids: set[str]) -> list[BackupPin]:
+    return [pin for pin in pins_in(state) if pin.id not in pin_ids]
+
+
+def _write(tx: Transaction, pins: Iterable[BackupPin]) -> None:
+    assert tx.state.cluster is not None
+    tx.update(replace(tx.state.cluster, backup_pins=tuple(pins)))

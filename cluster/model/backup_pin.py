@@ -1,0 +1,42 @@
+"""Pins, which keep backups from being replaced, and the progress of a rollback with data.
+
+`cluster.features.backups.rules.pins` decides which pins exist.
+"""
+
+from collections.abc import Mapping
+from typing import Literal
+
+from cluster.model.ids import RevisionId
+from cluster.model.spec_struct import ObjectStruct
+from cluster.model.units import Timestamp
+
+PinReason = Literal["manual", "deploy", "retry", "rollback"]
+"""Why backups were made: a user asked for them, or a change of their stack was about to begin.
+
+A "retry" is a deployment that follows one that has not succeeded.
+"""
+
+
+class BackupPin(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """Keeps the backups that show some volumes at `moments`, on whichever nodes they are.
+
+    With `revision_id`, they have the data with which that revision of `stack` last ran. The ID is
+    set once all backups are made. Unlike a number, it is not used again by a new stack of the name.
+    """
+
+    id: str
+    reason: PinReason
+    made_at: Timestamp
+    until: Timestamp
+    moments: Mapping[str, Timestamp] = {}  # by volume
+    stack: str = ""
+    revision_id: RevisionId = RevisionId("")
+
+
+class DataRollback(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """A rollback with data that has begun; it is outdated once its stack has a newer revision."""
+
+    left_revision: int  # the number of the revision that the stack had at the beginning
+    pin_id: str  # of the backups to restore
+    undo_pin_id: str  # of the backups of the data that is replaced; they may not exist yet
+    restore_version: int = 0  # of the state when a restore last began; 0 if none has

@@ -1,0 +1,134 @@
+"""Backs up the volumes with ``before_deploy`` before a deployment that may change their data.
+
+The managers keep such a backup for the revision that the deployment leaves, and `data_rollback`
+returns to both.
+"""
+
+import contextlib
+from collections.abc import Callable, Iterable, Sequence
+from datetime import datetime
+from urllib.parse import quote
+
+from stack.deploy.events import AnyEvent, BackupEvent
+from stack.deploy.plan import ObservedStack, Step
+from stack.deploy.poller import INTERVAL_S, Poller
+from stack.deploy.stopping import is_stopped
+from stack.engine.client import EngineClient
+from stack.engine.payloads import Json
+from stack.engine_api.backup_policy import BEFORE_DEPLOY_LABEL, data_rollback_command
+from stack.errors import StackError
+from stack.translate.stack_spec import StackSpec
+
+_NOT_DEPLOYED = "nothing was deployed for lack of a backup; --no-backup deploys without one"
+
+
+def volumes_at_risk(wanted: StackSpec, observed: ObservedStack, steps: Sequence[Step]) -> list[str]:
+    """Return the volumes with ``before_deploy`` whose data the steps may change for good.
+
+    A ``pre_deploy`` job may change all of them, and a service with another image those it mounts.
+    """
+    specs = {name: service["Spec"] for name, service in observed.services.items()}
+    specs |= {spec["Name"]: spec for spec in wanted.services}
+    protected = {
+        mount["Source"]
+        for spec in specs.values()
+        for mount in _mounts(spec)
+        if BEFORE_DEPLOY_LABEL in (mount.get("VolumeOptions") or {}).get("Labels", ())
+    }
+    changes = [step for step in steps if step.kind == "service" and step.action != "keep"]
+    if any(step.name in wanted.pre_deploy and not _only_starts(step) for step in changes):
+        return sorted(protected)
+    renewed = (step.request for step in changes if _has_new_image(step))
+    return sorted(protected & {mount.get("Source") for spec in renewed for mount in _mounts(spec)})
+
+
+def back_up(
+    client: EngineClient,
+    stack: str,
+    volumes: Sequence[str],
+    lease: str,
+    notify: Callable[[AnyEvent], None],
+    poller: Poller,
+) -> bool:
+    """Back up volumes under a stack's lease; return False if none has data yet.
+
+    Raises:
+        StackError: there is no backup, and so nothing may be deployed.
+    """
+    path = f"/stacks/{quote(stack, safe='')}/backups"
+    try:
+        job_id = client.request("POST", path, body={"Volumes": volumes, "Lease": lease})["ID"]
+        if job_id:
+            notify(BackupEvent(message=f"Backing up {', '.join(volumes)} before the deployment"))
+            follow_backup_job(client, job_id, notify, poller)
+    except StackError as error:
+        error.add_note(_NOT_DEPLOYED)
+        raise
+    return bool(job_id)
+
+
+def follow_backup_job(
+    client: EngineClient, job_id: str, notify: Callable[[AnyEvent], None], poller: Poller
+) -> None:
+    """Notify of the steps of a job that makes or restores backups, until it is done.
+
+    Raises:
+        StackError: it failed.
+    """
+    shown = 0
+    while True:
+        job = client.volume_job(job_id)
+        for step in job["Steps"][shown:]:
+            notify(BackupEvent(message=step))
+        shown = len(job["Steps"])
+        if job["Error"]:
+            raise StackError(job["Error"])
+        if job["IsDone"]:
+            return
+        poller.sleep(INTERVAL_S)
+
+
+def add_way_back_with_data(error: StackError, client: EngineClient, stack: str) -> None:
+    """Add to the error of a deployment that began with a backup the commands that restore it.
+
+    After a retry, the backup from before the first attempt is named too.
+    """
+    with contextlib.suppress(StackError):  # the error of the deployment matters more
+        for number, backup in _since_first_attempt(client.stack_history(stack)):
+            when = "this retry" if backup["Reason"] == "retry" else "the deployment"
+            error.add_note(
+                f"`{data_rollback_command(stack, number)}` brings back revision {number} with its"
+                f" data from before {when}; no other rollback restores data"
+            )
+
+
+def _since_first_attempt(history: Iterable[Json]) -> list[tuple[int, Json]]:
+    """Return the backup from before the first attempt, and the newest one if that is another."""
+    backups = [(one["Number"], backup) for one in history for backup in one.get("Backups", ())]
+    backups.sort(key=lambda found: datetime.fromisoformat(found[1]["TakenAt"]), reverse=True)
+    first = [found for found in backups if found[1]["Reason"] == "deploy"][:1]
+    return list(dict((*backups[:1], *first)).items())[::-1]
+
+
+def _has_new_image(step: Step) -> bool:
+    """Whether a service is new, or gets another image."""
+    return not step.current or _image(step.request) != _image(step.current["Spec"])
+
+
+def _only_starts(step: Step) -> bool:
+    """Whether a job was stopped and starts again with its image, as with ``stack start``."""
+    return not _has_new_image(step) and is_stopped(step.current["Spec"]) and _is_same_task(step)
+
+
+def _is_same_task(step: Step) -> bool:
+    old = step.current["Spec"]["TaskTemplate"]["ContainerSpec"]
+    new = step.request["TaskTemplate"]["ContainerSpec"]
+    return all(old.get(member) == new.get(member) for member in ("Command", "Args", "Env"))
+
+
+def _image(spec: Json) -> str:
+    return str(spec["TaskTemplate"]["ContainerSpec"].get("Image", ""))
+
+
+def _mounts(spec: Json) -> list[Json]:
+    return (spec["TaskTemplate"].get("ContainerSpec") or {}).get("Mounts") or []

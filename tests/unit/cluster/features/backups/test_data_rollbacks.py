@@ -1,0 +1,191 @@
+"""Which backup a rollback with data returns to, after retries, rollbacks and removals."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from cluster.commands.services import drop_services
+from cluster.commands.stack_revisions import archive_if_empty, record_revision
+from cluster.commands.stacks import roll_back_stack
+from cluster.errors import FailedPrecondition, NotFound
+from cluster.features.backups.rules import data_rollbacks, deployments, pins
+from cluster.features.backups.rules.retention import DAY_NS
+from cluster.model.backup_pin import BackupPin, PinReason
+from cluster.model.stack import KEPT_REVISIONS
+from cluster.model.task_state import TaskState
+from cluster.model.units import SECOND_NS, Timestamp
+from cluster.store.backup_pins import pins_in
+from cluster.store.transaction import Transaction
+from stack.engine_api.well_known import NAMESPACE_LABEL
+from tests.compat.memory_node import MemoryNode
+from tests.support.builders import counting_ids, make_cluster, make_node, make_service, make_state
+from tests.support.builders import make_task as task_of
+from tests.support.manual_clock import ManualClock
+from tests.unit.cluster.api.api_client import HeaderClient, cluster_client
+
+
+class Shop:
+    """A stack with one service, whose deployments begin with a backup."""
+
+    def __init__(self) -> None:
+        self.state = make_state(make_cluster(), make_node("a"))
+        self.now = Timestamp(DAY_NS)
+        self.new_id = counting_ids()
+        self.set_image("good", TaskState.RUNNING)
+
+    def write(self, work: Callable[[Transaction], Any]) -> None:
+        self.now = Timestamp(self.now + SECOND_NS)
+        tx = Transaction(self.state, self.now)
+        work(tx)
+        self.state = tx.state
+
+    def set_image(self, image: str, outcome: TaskState) -> None:
+        service = make_service("shop_web", image=image, labels={NAMESPACE_LABEL: "shop"})
+
+        def work(tx: Transaction) -> None:
+            for task in list(tx.state.tasks):
+                tx.delete(task)
+            if present := tx.state.service(service.id):
+                tx.update(replace(present, spec=service.spec))
+            else:
+                tx.create(service)
+            tx.create(task_of(self.new_id(), service, node="a", state=outcome))
+            record_revision(tx, "shop", self.new_id, message="", author="")
+
+        self.write(work)
+
+    def back_up(self, reason: PinReason | None = None, pin_id: str = "") -> None:
+        reason = reason or ("retry" if deployments.is_retry(self.state, "shop") else "deploy")
+        pin_id = pin_id or self.new_id()
+        pin = BackupPin(id=pin_id, reason=reason, made_at=self.now, until=self.now, stack="shop")
+        revision = self.state.revisions_of("shop")[-1]
+        self.write(lambda tx: pins.pin_volumes(tx, pin, ["shop_data"], self.now))
+        self.write(lambda tx: pins.complete_pin(tx, pin.id, revision.id))
+
+    def deploy(self, image: str, outcome: TaskState = TaskState.RUNNING) -> None:
+        self.back_up()
+        self.set_image(image, outcome)
+
+    def roll_back(self, number: int) -> None:
+        self.write(lambda tx: roll_back_stack(tx, "shop", number, self.new_id, author="", lease=""))
+
+    def target(self, number: int = 0) -> data_rollbacks.Target:
+        return data_rollbacks.choose_target(self.state, "shop", number)
+
+
+@pytest.fixture
+def shop() -> Shop:
+    return Shop()
+
+
+@pytest.mark.parametrize("retry", ["another image", "the same revision", "after a rollback"])
+def test_no_number_of_retries_pushes_out_the_first_backup_or_its_revision(
+    shop: Shop, retry: str
+) -> None:
+    shop.deploy("bad", TaskState.FAILED)
+    first = shop.target()
+    for number in range(2 * KEPT_REVISIONS):
+        if retry == "after a rollback":
+            shop.set_image("good", TaskState.RUNNING)
+        shop.deploy("bad" if retry == "the same revision" else f"bad{number}", TaskState.FAILED)
+    shop.deploy("fixed")
+    assert shop.target() == first
+    assert first.revision.number == 1
+    assert len(pins_in(shop.state)) <= 3
+
+
+def test_the_last_three_releases_keep_their_backups(shop: Shop) -> None:
+    for number in range(5):
+        shop.deploy(f"release{number}")
+    assert [shop.target(number).revision.number for number in (0, 3, 4)] == [5, 3, 4]
+    with pytest.raises(NotFound, match="revision 2 of stack shop has no backup"):
+        shop.target(2)
+
+
+def test_the_backup_of_a_deployment_that_was_never_sent_gives_way(shop: Shop) -> None:
+    shop.back_up(pin_id="unused")
+    shop.back_up(pin_id="used")
+    assert [pin.id for pin in pins_in(shop.state)] == ["used"]
+
+
+def test_attempts_that_are_days_apart_need_a_revision(shop: Shop) -> None:
+    shop.deploy("bad", TaskState.FAILED)
+    shop.now = Timestamp(shop.now + 2 * DAY_NS)
+    shop.deploy("fixed")
+    with pytest.raises(FailedPrecondition, match=r"shop 1 --with-data.*shop 2 --with-data"):
+        shop.target()
+    assert shop.target(1).pin.reason == "deploy"
+
+
+def test_a_new_stack_of_the_same_name_gets_no_data_of_the_removed_one(shop: Shop) -> None:
+    def remove(tx: Transaction) -> None:
+        drop_services(tx, list(tx.state.services))
+        archive_if_empty(tx, "shop")
+
+    shop.deploy("new")
+    shop.write(remove)
+    with pytest.raises(FailedPrecondition, match="was removed"):
+        shop.target()
+    shop.roll_back(0)
+    assert shop.target().revision.number == 1
+    shop.write(remove)
+    shop.set_image("good", TaskState.RUNNING)
+    with pytest.raises(NotFound, match="revision 1 of stack shop has no backup"):
+        shop.target(1)
+
+
+def test_an_unfinished_rollback_keeps_its_backups_and_records_no_stopped_state(shop: Shop) -> None:
+    def stop(tx: Transaction) -> None:
+        [service] = tx.state.services
+        stopped = make_service("shop_web", replicas=0).spec.mode
+        spec = replace(service.spec, mode=stopped)
+        tx.update(replace(service, spec=spec, spec_version=tx.revision))
+
+    shop.deploy("new")
+    target = shop.target()
+    shop.write(lambda tx: data_rollbacks.begin(tx, "shop", target, "", shop.new_id))
+    begun, _ = data_rollbacks.begun_target(shop.state, "shop")
+    shop.write(stop)
+    shop.back_up("rollback", begun.undo_pin_id)
+    assert data_rollbacks.needs_backup(shop.state, "shop", target), "no restore has begun"
+    shop.write(lambda tx: data_rollbacks.note_restore(tx, "shop"))
+    assert shop.target() == target
+    assert not data_rollbacks.needs_backup(shop.state, "shop", target)
+    later = Timestamp(shop.now + 100 * DAY_NS)
+    assert not pins.expired_pins(shop.state, later)
+    assert list(data_rollbacks.interrupted_findings(shop.state, later))
+
+    shop.roll_back(1)
+    assert [one.number for one in shop.state.revisions_of("shop")] == [1, 2, 3]
+    assert not list(data_rollbacks.interrupted_findings(shop.state, later))
+    assert len(pins.expired_pins(shop.state, later)) == 2
+    with pytest.raises(FailedPrecondition, match="`stack rollback shop 2 --with-data` undoes"):
+        shop.target()
+
+
+@pytest.mark.with_features
+@pytest.mark.parametrize(
+    ("method", "path", "volume"),
+    [
+        ("POST", "/stacks/shop/backups", "blog_data"),
+        ("POST", "/stacks/blog/backups", "shop_data"),
+        ("GET", "/stacks/blog/data-rollback", ""),
+        ("POST", "/stacks/blog/data-rollback", ""),
+        ("POST", "/stacks/blog/data-rollback/backup", ""),
+        ("POST", "/stacks/blog/data-rollback/restore", ""),
+    ],
+)
+async def test_a_token_reaches_no_backup_of_another_stack(
+    tmp_path: Path, method: str, path: str, volume: str
+) -> None:
+    async with cluster_client(HeaderClient, MemoryNode(), ManualClock(), tmp_path) as api:
+        _, made = await api("POST", "/stackyard/tokens/create", {"Name": "ci", "Stacks": ["shop"]})
+        api.token = made["Token"]
+        status, said = await api(method, path, {"Volumes": [volume]} if volume else None)
+    assert status == 403
+    assert "may only deploy shop" in said["message"]

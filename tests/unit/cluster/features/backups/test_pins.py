@@ -1,0 +1,147 @@
+"""Pinned backups outlast later runs, a full disk and a move, for the stated time and no longer."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import Coroutine
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from cluster.errors import FailedPrecondition
+from cluster.features.backups.leader.pinned_runs import PinnedRuns
+from cluster.features.backups.leader.restores import BackupRestores
+from cluster.features.backups.rules import pins
+from cluster.features.backups.rules.data_rollbacks import Target
+from cluster.features.backups.rules.groups import check_backups, removable_backups
+from cluster.features.backups.rules.retention import DAY_NS, expendable
+from cluster.features.volumes.leader.transfers import VolumeTransfers
+from cluster.model.ids import NodeId, RevisionId
+from cluster.model.meta import Meta
+from cluster.model.stack import StackRevision
+from cluster.store.backup_pins import pins_in
+from stack.engine_api.backup_policy import BACKUPS_LABEL, BackupPolicy, policy_in
+from tests.support.builders import make_node
+from tests.unit.cluster.features.backups.backup_lab import NAMES, Lab
+from tests.unit.cluster.features.backups.test_retention import Days, days, names, size_bytes
+
+__all__ = ["days", "names", "size_bytes"]
+
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners")
+
+REVISION = StackRevision(id=RevisionId("first"), meta=Meta(), stack="shop", number=1)
+
+
+@pytest.fixture
+def pinned(lab: Lab, days: Days) -> PinnedRuns:
+    lab.ask(backups=1, keep_days=0)
+    days.at += DAY_NS // 24
+    return PinnedRuns(lab.store, lab.runs, days, lab.new_id)
+
+
+async def reporting(lab: Lab, work: Coroutine[Any, Any, None]) -> None:
+    """Run work of the leader while the nodes report."""
+    running = asyncio.ensure_future(work)
+    while not (await asyncio.wait([running], timeout=0.02))[0]:
+        await lab.report()
+    await lab.report()
+    running.result()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("keep_s", "kept_days"), [(None, 7), (2 * 24 * 3600, 2)])
+async def test_a_manual_backup_is_kept_for_the_stated_time(
+    lab: Lab, days: Days, pinned: PinnedRuns, keep_s: int | None, kept_days: int
+) -> None:
+    await reporting(lab, pinned.run_manual("data", keep_s, lab.said.append))
+    until = lab.said[-1].removeprefix("the backup is kept until ")
+    await days.run(0)
+    await days.run(kept_days - 1)
+    assert days.kept() == {("b", 0, 1): f"manual until {until}", ("b", kept_days - 1, 12): "newest"}
+    state = lab.store.view()
+    assert not expendable(state, lab.group, state.node(NodeId("b")))
+    assert not pins.expired_pins(state, days.now())
+
+    days.at += DAY_NS
+    expiring = asyncio.ensure_future(pinned.run())
+    while pins_in(lab.store.view()):
+        await asyncio.sleep(0)
+    expiring.cancel()
+    await days.run(kept_days, 13)
+    assert days.kept() == {("b", kept_days, 13): "newest"}
+
+
+@pytest.mark.slow
+async def test_a_pinned_backup_stays_on_a_node_that_gets_no_new_ones(
+    lab: Lab, days: Days, pinned: PinnedRuns
+) -> None:
+    await reporting(lab, pinned.run_manual("data", None, lab.said.append))
+    await days.run(0)
+    lab.ask("node.hostname!=b", backups=1, keep_days=0)
+    await days.run(1)
+    assert set(days.kept()) == {("b", 0, 1), ("c", 1, 12)}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("obstacle", ["an older release", "already has 1 manual backups"])
+async def test_a_backup_that_cannot_be_kept_says_so_or_is_refused(
+    lab: Lab, pinned: PinnedRuns, monkeypatch: pytest.MonkeyPatch, obstacle: str
+) -> None:
+    if obstacle == "an older release":
+        lab.store.put(make_node("old", role="manager", features=("format 2", "format 3")))
+    else:
+        monkeypatch.setattr(pins, "MOST_MANUAL_BACKUPS", 1)
+        await reporting(lab, pinned.run_manual("data", None, lab.said.append))
+    before = pins_in(lab.store.view())
+    with pytest.raises(FailedPrecondition, match=obstacle):
+        await pinned.run_manual("data", 60, lab.said.append)
+    await reporting(lab, pinned.run_manual("data", None, lab.said.append))
+    assert lab.said[-1].startswith("warning: the next backup may replace this one")
+    assert obstacle in lab.said[-1]
+    assert pins_in(lab.store.view()) == before
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("names", [NAMES])
+async def test_a_revision_gets_back_the_moment_of_its_pin_though_one_volume_has_not_changed(
+    lab: Lab, days: Days, pinned: PinnedRuns
+) -> None:
+    then = lab.present()
+    await reporting(lab, pinned.run_for_revision(REVISION, ["data"], "deploy", "p", print))
+    (lab.a.data("logs") / "later").write_text("a row")
+    await days.run(0, changes=False)
+    await reporting(lab, pinned.run_for_revision(REVISION, ["data"], "rollback", "undo", print))
+    now = lab.present()
+    transfers = VolumeTransfers(lab.store, lab.requests, days, lab.new_id)
+    restores = BackupRestores(lab.store, lab.requests, transfers, lab.runs)
+    for pin_id, expected in (("p", then), ("undo", now)):
+        target = Target(REVISION, pins.find_pin(lab.store.view(), pin_id))
+        await restores.restore_revision(target, print)
+        assert lab.present() == expected
+        assert not list(removable_backups(lab.store.view())), "--stale must not remove the undo"
+
+
+@pytest.mark.slow
+async def test_a_revision_gets_no_pin_unless_all_its_backups_are_made(
+    lab: Lab, pinned: PinnedRuns
+) -> None:
+    with pytest.raises(FailedPrecondition, match="volume other gets no backups"):
+        await reporting(
+            lab, pinned.run_for_revision(REVISION, ["data", "other"], "deploy", "p", print)
+        )
+    assert lab.backups()
+    assert not pins_in(lab.store.view())
+
+
+async def test_before_deploy_leaves_the_policy_readable_and_needs_new_managers(lab: Lab) -> None:
+    labels = BackupPolicy(backups=1, before_deploy=True).labels()
+    assert labels[BACKUPS_LABEL] == BackupPolicy(backups=1).labels()[BACKUPS_LABEL]
+    assert policy_in(labels).before_deploy
+    lab.ask(backups=1, before_deploy=True)
+    lab.store.put(replace(lab.store.view().cluster, stored_format=3))
+    lab.store.put(make_node("old", role="manager", features=("format 2", "format 3")))
+    spec = lab.group.members["data"].service.spec
+    with pytest.raises(FailedPrecondition, match="before_deploy of backups while a manager"):
+        await lab.store.update(lambda tx: check_backups(tx, spec))
