@@ -142,6 +142,7 @@ def session_message(
         paths=tuple(one for one in orders if isinstance(one, PathsOrder)),
         is_crowded=len(state.nodes) > CROWDED_NODES,
         spread_s=spread_s(state, node),
+        log_retention=cluster.log_retention,
     )
 
 

@@ -11,6 +11,7 @@ from cluster.model.backup_pin import BackupPin
 from cluster.model.container import Driver
 from cluster.model.generation import first_id, generation_of
 from cluster.model.ids import ClusterId, NodeId, TokenId
+from cluster.model.log_retention import LogRetention
 from cluster.model.meta import Meta
 from cluster.model.network_view import DEFAULT_DATA_PORT
 from cluster.model.offsite import Offsite
@@ -189,6 +190,7 @@ class Cluster(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="cluster", 
     backup_pins: tuple[BackupPin, ...] = ()  # oldest first; written by `cluster.features.backups`
     receivers: Mapping[str, AlertReceiver] = {}  # by name
     token_debts: Mapping[TokenId, Timestamp] = {}  # written by `cluster.api.token_time`
+    log_retention: LogRetention = LogRetention()  # written by `cluster.features.logs`
     stored_format: int = 1  # written by `store.formats`, and never lowered
     format_reason: str = ""  # the feature that first needed it
 

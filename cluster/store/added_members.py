@@ -57,6 +57,7 @@ ADDED: Final[Mapping[str, Addition]] = {
     "Cluster.path_homes": Addition(3, "the nodes of bind mounts"),
     "ContainerExtensions.project_files": Addition(3, "files of a project"),
     "ContainerExtensions.volume_fills": Addition(3, "files of a project"),
+    "Cluster.log_retention": Addition(4, "settings of kept logs"),
     "Cluster.project_paths": Addition(4, "the paths of a project"),
     "Cluster.backup_pins": Addition(4, "kept backups"),
     "Stack.data_rollback": Addition(4, "kept backups"),

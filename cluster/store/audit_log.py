@@ -22,6 +22,7 @@ from cluster.model.audit import (
 )
 from cluster.model.cluster import Cluster
 from cluster.model.ids import AuditId, TokenId, id_from_int
+from cluster.model.log_retention import LogRetention
 from cluster.model.meta import Meta
 from cluster.model.network import Network
 from cluster.model.node import Node
@@ -322,6 +323,7 @@ def _of_cluster(deed: Deed, cluster: Cluster, former: Cluster | None) -> Iterato
     for name in sorted(cluster.receivers.keys() ^ former.receivers.keys()):
         deed = "created" if name in cluster.receivers else "removed"
         yield AuditedChange(deed=deed, kind="cluster", name="alert receiver", note=printable(name))
+    yield from _of_kept_logs(cluster.log_retention, former.log_retention)
     for name, is_new in (
         ("worker join token", cluster.worker_token != former.worker_token),
         ("manager join token", cluster.manager_token != former.manager_token),
@@ -330,6 +332,14 @@ def _of_cluster(deed: Deed, cluster: Cluster, former: Cluster | None) -> Iterato
     ):
         if is_new:
             yield AuditedChange(deed="rotated", kind="cluster", name=name)
+
+
+def _of_kept_logs(retention: LogRetention, former: LogRetention) -> Iterator[AuditedChange]:
+    if replace(retention, deleted=former.deleted) != former:
+        yield AuditedChange(deed="updated", kind="cluster", name="limits of kept logs")
+    for stack, deleted_at in retention.deleted.items():
+        if deleted_at != former.deleted.get(stack):
+            yield AuditedChange(deed="removed", kind="logs of stack", name=stack)
 
 
 def printable(text: str, length: int = _MAX_TEXT_LENGTH) -> str:
