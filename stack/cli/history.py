@@ -24,6 +24,7 @@ from stack.console.service_names import find_service
 from stack.console.stack_or_services import names_argument, refuse_service, stack_and_services
 from stack.console.terminal import say, show_progress
 from stack.console.wait_options import wait_lock_option, wait_time_options, waiting_options
+from stack.deploy.after_restores import failures_before_stops
 from stack.deploy.converge import converge, list_ended
 from stack.deploy.data_rollback import (
     DataPlan,
@@ -297,7 +298,7 @@ def _wait_for_stack(client: EngineClient, stack: str, waiting: WaitOptions, outp
             services = client.services({"label": stack_label(stack)})
             if not services:
                 raise StackError(f"nothing found in stack: {stack}")
-            earlier_failures: set[str] = set()
+            earlier_failures = failures_before_stops(client.tasks({"label": stack_label(stack)}))
             for service in harmless_rollbacks(client, stack, services):
                 earlier_failures |= past_rollback(service)
                 name = service["Spec"]["Name"]

@@ -33,7 +33,7 @@ def changes_reader_of_dump(
 ) -> bool:
     """Whether `specs` have another image for a service whose volume was restored from a dump.
 
-    The present image has written that volume's files, and an earlier one may be unable to read them.
+    The present image has written that volume's files, which an earlier one may not understand.
     """
     images = {spec["Name"]: _container(spec).get("Image") for spec in specs}
     mounted = set()
