@@ -55,6 +55,7 @@ from stack.deploy.plan import (
 from stack.deploy.plan_file import PlanFile, check_plan
 from stack.deploy.poller import Poller
 from stack.deploy.progress import update_state
+from stack.deploy.proxy_delivery import specs_of, wait_for_routes
 from stack.deploy.removal import Removal
 from stack.deploy.rollout import follow_rollout
 from stack.deploy.stack_reader import adopt, read_stack, superseded_files
@@ -165,6 +166,7 @@ class Deployment:
             self._notify(WarningEvent(message=message))
         if self._is_unchanged(found) and not self._logins() and self._options.renew is None:
             self._wait_for_unchanged(found, lease_token="")
+            self._wait_for_routes(found)
             if found.removals or self._superseded(found.observed):
                 with self._lock() as lease:
                     self._remove_surplus(lease, found)
@@ -173,6 +175,7 @@ class Deployment:
             pull_new_images(self._client, found.steps, self._logins(), self._waiting.timeout_s)
         with self._lock() as lease:
             self._run_under_lease(lease, found)
+            self._wait_for_routes(found)
         if self._logins():
             pull_job_images(self._client, self._wanted.name, self._options.waiting, self._notify)
 
@@ -472,6 +475,13 @@ class Deployment:
                 self._notify(event)
             add_way_back(error, self._client, name, applied.changed_ids)
             raise
+
+    def _wait_for_routes(self, found: Comparison) -> None:
+        """Wait for the reverse proxy if the stack has domains, or had them when it was `found`."""
+        if self._waiting is not None:
+            specs = [*specs_of(found.observed.services.values()), *self._wanted.services]
+            timeout_s = self._waiting.timeout_s
+            wait_for_routes(self._client, specs, timeout_s, self._poller, self._notify)
 
     def _remove_surplus(self, lease: StackLease, found: Comparison) -> None:
         """Remove what the files no longer name, and record that as a revision."""

@@ -4,8 +4,8 @@ The leader sends them shortly after a change of a service. A command that has ch
 a domain ends only once they have arrived, as a site would otherwise be open without its password.
 """
 
-from collections.abc import Callable, Iterable
-from typing import Final
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, Final
 
 from stack.deploy.events import WarningEvent
 from stack.deploy.poller import Poller
@@ -20,7 +20,7 @@ LONGEST_WAIT_S: Final = 45.0
 
 def wait_for_routes(
     client: EngineClient,
-    specs: Iterable[Json],
+    specs: Iterable[Mapping[str, Any]],
     timeout_s: float,
     poller: Poller,
     notify: Callable[[WarningEvent], None] = lambda _: None,
@@ -42,7 +42,7 @@ def wait_for_routes(
         notify(WarningEvent(message=text))
 
 
-def specs_of(services: Iterable[Json]) -> list[Json]:
+def specs_of(services: Iterable[Mapping[str, Any]]) -> list[Json]:
     """Return the present and the previous spec of each service."""
     specs = (service.get(key) for service in services for key in ("Spec", "PreviousSpec"))
     return [spec for spec in specs if spec]

@@ -9,7 +9,6 @@ from typing import Final
 
 from cluster.allocator.proxy_ports import STANDBY_FORMAT, ports_of_sites
 from cluster.errors import AlreadyExists, FailedPrecondition
-from cluster.features.proxy.certificates import WILDCARD_NEEDS_OWN, certificate_in, own_certificate
 from cluster.features.proxy.rules import MAX_LOGIN_BYTES, MAX_LOGINS, credentials
 from cluster.model.ids import NetworkId
 from cluster.model.service import ServiceSpec
@@ -56,7 +55,6 @@ def check_domains(tx: Writer, spec: ServiceSpec, leaving: Leaving) -> None:
         use_format(tx, needed, "the reverse proxy")
         if ports_of_sites(state, spec):
             use_format(tx, STANDBY_FORMAT, "a reverse proxy that waits for its ports")
-        _check_kept_wildcards(state, spec)
     routes = routes_of(spec.labels)
     if not routes:
         return
@@ -73,7 +71,6 @@ def check_domains(tx: Writer, spec: ServiceSpec, leaving: Leaving) -> None:
             use_format(tx, _PROXY_FORMAT, "passwords and protocols of domains")
         if needs_second_version(route):
             use_format(tx, _SECOND_VERSION_FORMAT, "wildcards, public paths and stripped prefixes")
-            _check_servable(state, spec, route, place)
         if route.password in secrets and not credentials(secrets[route.password]):
             raise FailedPrecondition(
                 f"the secret for the password of {route.name} must have 1 to {MAX_LOGINS} lines "
@@ -83,6 +80,15 @@ def check_domains(tx: Writer, spec: ServiceSpec, leaving: Leaving) -> None:
         for lead, other in _conflicts(state, spec, route, covered, leaving):
             rest = f"service {other.name}: choose another domain, or remove it there first"
             raise AlreadyExists.conflict("service", lead, rest).at(place)
+    _check_known_settings(state, spec)
+
+
+def new_routes(state: ClusterState, spec: ServiceSpec) -> list[tuple[int, HttpRoute]]:
+    """Return the routes of a spec that its service does not have yet, with their positions."""
+    service = state.service_by_name(spec.name)
+    present = set(routes_of(service.spec.labels)) if service is not None else set()
+    numbered = enumerate(routes_of(spec.labels))
+    return [(number, route) for number, route in numbered if route not in present]
 
 
 def domain_warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
@@ -104,30 +110,15 @@ def domain_warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
         yield f"service {spec.name}: http gives it outbound access despite its internal networks"
 
 
-def _check_kept_wildcards(state: ClusterState, spec: ServiceSpec) -> None:
-    """Refuse a spec of the proxy that drops the certificate of a wildcard that a service has."""
-    if len(mounted_secrets(state, spec)) < len(spec.task_template.container.secrets):
-        return  # the spec is checked again once its new secrets exist
-    for name in state.services.index("domain"):
-        is_served = name.startswith(WILDCARD) and own_certificate(state, name) is not None
-        if is_served and certificate_in(state, spec, name) is None:
-            raise FailedPrecondition(
-                f"the domain {name} would lose its certificate: give --certificate for each of "
-                "your certificates, or remove that domain first"
-            )
-
-
-def _check_servable(state: ClusterState, spec: ServiceSpec, route: HttpRoute, place: str) -> None:
-    """Refuse a route that the deployed proxy cannot serve, unless the service has it already."""
+def _check_known_settings(state: ClusterState, spec: ServiceSpec) -> None:
+    """Refuse a new route that needs version 2 of the files while the proxy has an earlier one."""
     proxy = proxy_service(state)
-    present = state.service_by_name(spec.name)
-    if proxy is None or (present is not None and route in routes_of(present.spec.labels)):
+    if proxy is None:
         return
-    if not can_serve(proxy.spec.task_template, route):
-        raise FailedPrecondition(_too_old(route)).at(place).naming_no_others()
-    if route.name.startswith(WILDCARD) and own_certificate(state, route.name) is None:
-        text = f"the reverse proxy has no certificate for {route.name}, and {WILDCARD_NEEDS_OWN}"
-        raise FailedPrecondition(text).at(place).naming_no_others()
+    for number, route in new_routes(state, spec):
+        if needs_second_version(route) and not can_serve(proxy.spec.task_template, route):
+            place = f"{PLACE}.http[{number}]"
+            raise FailedPrecondition(_too_old(route)).at(place).naming_no_others()
 
 
 def _too_old(route: HttpRoute) -> str:

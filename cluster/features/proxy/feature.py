@@ -9,8 +9,15 @@ from cluster.features.proxy.certificates import add_metrics
 from cluster.features.proxy.findings import proxy_findings
 from cluster.features.proxy.leader import ProxyKeeper
 from cluster.features.proxy.node import WriteFiles, write_files
-from cluster.store.state import Admission
+from cluster.features.proxy.wildcards import check_wildcards
+from cluster.model.service import ServiceSpec
+from cluster.store.state import Admission, Leaving, Writer
 from stack.engine_api.proxy import FEATURE, FILES_FEATURE
+
+
+def _check(tx: Writer, spec: ServiceSpec, leaving: Leaving) -> None:
+    admission.check_domains(tx, spec, leaving)
+    check_wildcards(tx.state, spec)
 
 
 def _on_manager(manager: ManagerContext) -> None:
@@ -29,7 +36,7 @@ def _on_node(node: NodeContext) -> None:
 PROXY: Final = Feature(
     name="proxy",
     routes=routes.ROUTES,
-    admission=Admission(admission.check_domains, admission.domain_warnings),
+    admission=Admission(_check, admission.domain_warnings),
     findings=proxy_findings,
     metrics=add_metrics,
     on_manager=_on_manager,

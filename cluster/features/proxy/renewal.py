@@ -1,4 +1,4 @@
-"""Stores a user's request for a new certificate, which `issuer` then orders; pure."""
+"""Stores a user's request for a new certificate, which `issuer` then orders."""
 
 from msgspec.json import encode
 from msgspec.structs import replace

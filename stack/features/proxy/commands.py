@@ -31,7 +31,7 @@ from stack.deploy.options import WaitOptions
 from stack.deploy.poller import Poller
 from stack.deploy.proxy_delivery import wait_for_files
 from stack.engine.client import EngineClient
-from stack.engine.payloads import Json
+from stack.engine.payloads import Json, Service
 from stack.engine_api.proxy import HAND_OVER, ON_MANAGERS, SERVICE, STACK
 from stack.errors import StackError, TimedOut, UsageError
 from stack.features.proxy.kept_options import ALL, kept_options
@@ -162,7 +162,7 @@ def up(
     output.end(is_detached=waiting.is_detached)
 
 
-def _port_holders(services: Iterable[Json]) -> dict[int, str]:
+def _port_holders(services: Iterable[Service]) -> dict[int, str]:
     """Return the other services that publish the proxy's ports, by port."""
     holders = {}
     for service in services:
