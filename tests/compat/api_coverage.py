@@ -207,6 +207,9 @@ _DATA_ROLLBACK = (
     "e2e/managers/test_data_rollback.py::test_one_command_brings_back_the_column_and_the_image"
 )
 _YESTERDAY = "e2e/test_backups.py::test_a_ruined_volume_goes_back_to_yesterday"
+_STAGING = (
+    "e2e/test_restore_to.py::test_staging_gets_files_and_dumps_and_production_notices_nothing"
+)
 _RECOVERY = (
     "e2e/test_recovery.py::test_a_database_and_files_have_all_writes_from_before_their_backups"
 )
@@ -299,6 +302,8 @@ OWN_OPERATIONS: dict[str, str] = {
     "GET /stackyard/volumes/{name}/backups/{id}": _YESTERDAY,
     "POST /stackyard/volumes/{name}/backups/{id}/restore": _YESTERDAY,
     "DELETE /stackyard/volumes/{name}/backups/{id}": _YESTERDAY,
+    "GET /stackyard/volumes/{name}/restore-to/{target}": _STAGING,
+    "POST /stackyard/volumes/{name}/restore-to/{target}": _STAGING,
     "POST /stackyard/volumes/{name}/use": _VOLUMES,
     "PUT /stackyard/project-paths/{name}": "unit/cluster/features/volumes/test_path_table.py::test_records_are_stored_listed_and_audited_once",
     "POST /stackyard/volumes/{name}/compare": "unit/cluster/features/volumes/test_comparisons.py::test_the_route_says_why_no_node_can_compare",
