@@ -112,7 +112,8 @@ def _trouble_finding(
     """
     text = f"volume {health.name} {trouble}"
     source = state.node(health.home.node_id)
-    if health.own_sets and not health.sets and source and is_alone(state, health.group, source):
+    uses_own_node = health.own_sets or health.group.members[health.name].policy.before_deploy
+    if uses_own_node and not health.sets and source and is_alone(state, health.group, source):
         return _alone_finding(health, text, source)
     if health.sets:
         newest = health.sets[0]
@@ -134,7 +135,7 @@ def _alone_finding(health: Health, text: str, source: Node) -> Finding:
     if not health.group.members[health.name].policy.offsite:
         remedy += ", or add `offsite: true` to the volume's x-stack"
         severity = "error"
-    text += f": they do not survive the loss of {source.shown_name}"
+    text += f": no backup on a node would survive the loss of {source.shown_name}"
     return finding(severity, "volumes", health.home, text, remedy, health.name)
 
 

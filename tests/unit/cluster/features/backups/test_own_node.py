@@ -58,7 +58,8 @@ async def test_the_backup_stays_on_the_node_and_is_no_protection(lab: Lab) -> No
     assert lab.newest() == lab.present()
     assert "does not survive the loss of a" in lab.said[-1]
 
-    text = "volume data has backups only on its own node: they do not survive the loss of a"
+    cause = "no backup on a node would survive the loss of a"
+    text = f"volume data has backups only on its own node: {cause}"
     assert severities(lab) == {text: "error"}
     assert [health.sets for health in healths(lab.store.view())] == [[]]
     [listed] = backups_json(lab.store.view(), SystemClock().now())
