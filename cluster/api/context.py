@@ -35,6 +35,7 @@ from cluster.api.local_node import LocalNode
 from cluster.api.request import ApiRequest
 from cluster.api.scrape_cache import ScrapeCache
 from cluster.api.throttling import PollThrottle
+from cluster.api.token_images import TokenImages
 from cluster.api.token_views import TokenViews
 from cluster.api.viewers import Viewers
 from cluster.clock import Clock
@@ -161,7 +162,8 @@ class RequestContext(msgspec.Struct, frozen=True, kw_only=True):
 
     def _guarded(self, lease: str | None) -> GuardedStore:
         token = self.caller.token
-        limits = TokenLimits(token, self.write_rates, self.sizes) if token else None
+        images = TokenImages(self.engine, lambda: self.node.manager().image_records())
+        limits = TokenLimits(token, self.write_rates, self.sizes, images) if token else None
         return GuardedStore(self.node.store(), self.author, self.action, lease, limits)
 
     # -- the audit log -----------------------------------------------------------------------

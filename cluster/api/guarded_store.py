@@ -9,7 +9,8 @@ operation of `commands`:
    request was authenticated changes nothing.
 2. The work runs. If it fails, it runs again on a state without the other stacks, so that the error
    reveals nothing about them.
-3. The changes are checked against the token's scope, quota and write rate.
+3. The changes are checked against the token's scope, quota and write rate, and for private images
+   of other stacks. If a registry has to confirm an image, all steps are repeated after it has.
 4. With `leased_store`, a change of a stack that another client is deploying is refused: that client
    holds the stack's lease, a lock that expires.
 5. Features add their own changes, such as the timetable of a new cron job.
@@ -26,7 +27,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import NamedTuple, TypeVar
 
+from cluster.api.token_images import TokenImages
 from cluster.commands.leases import check_leased_changes
+from cluster.commands.private_images import UnconfirmedImages
 from cluster.commands.stack_trial import Outcome
 from cluster.commands.token_quota import Sizes, check_quota, limit_mounts, written_bytes
 from cluster.commands.token_scope import anonymous, check_changes, denied, visible, without_others
@@ -45,11 +48,12 @@ T = TypeVar("T")
 
 
 class TokenLimits(NamedTuple):
-    """A deploy token, with the server's accounts of write rates and object sizes."""
+    """A deploy token, with the server's accounts of writes and sizes, and the check of images."""
 
     token: DeployToken
     rates: WriteLimit
     sizes: Sizes
+    images: TokenImages
 
     def charge(self, tx: Transaction, before: ClusterState) -> None:
         """Charge changes to the write rate, since the quota misses objects that are deleted again.
@@ -102,6 +106,7 @@ class GuardedStore:
                 if token.is_read_only:
                     raise denied(token, "change anything")
                 result = _as_token(work, tx, token, limits.sizes)
+                limits.images.check(tx, before, token)
             if self._lease is not None:
                 check_leased_changes(tx, before, self._lease)
             if limits is not None:
@@ -111,6 +116,11 @@ class GuardedStore:
             record(tx, before, self._author, self._action)
             return result
 
+        try:
+            return await self._store.compute_update(guarded)
+        except UnconfirmedImages as error:
+            assert limits is not None
+            await limits.images.confirm(limits.token, error.uses)
         return await self._store.compute_update(guarded)
 
     async def trial(self, work: Callable[[ClusterState], Outcome]) -> Outcome:
@@ -131,7 +141,7 @@ def _as_token(
 ) -> T:
     """Run and check the work of a token; its errors name no object of another stack.
 
-    If the work fails, it is repeated on a state without the other stacks. An error of that second
+    If that fails, it is repeated on a state without the other stacks. An error of that second
     run is safe to show, and is raised. If the second run succeeds, other stacks have caused the
     first error, which is then raised with an anonymous message.
     """
@@ -139,6 +149,7 @@ def _as_token(
     limit_mounts(tx, token)
     try:
         result = work(tx)
+        check_changes(tx, before, token)
     except ClusterError as error:
         own = without_others(before, token)
         alone = Transaction(own, tx.now)
@@ -147,7 +158,6 @@ def _as_token(
         check_changes(alone, own, token)
         error.replace_message(anonymous(error))
         raise
-    check_changes(tx, before, token)
     check_quota(tx, before, token, sizes)
     return result
 

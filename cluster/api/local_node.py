@@ -310,6 +310,9 @@ class LocalManager(Protocol):
     def pushed_images(self, name: str) -> tuple[PushedImage, ...]:
         """Return the images that were pushed to the cluster under a name."""
 
+    def image_records(self) -> Iterable[PushedImage]:
+        """Return the records of all pushed images, also of removed ones; any thread may ask."""
+
     async def find_paths(
         self, nodes: Iterable[Node], order: PathsOrder, token: DeployToken | None
     ) -> Mapping[NodeId, PathsReport]:

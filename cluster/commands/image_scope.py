@@ -2,8 +2,8 @@
 
 An image that an administrator has pushed is used by all stacks. One that was pushed with a deploy
 token is used only by the stacks of that token, so no other stack runs it in place of a public one.
-`image_choice` chooses among the images that a stack may use. `token_scope` has the other limits of
-deploy tokens.
+`image_choice` chooses among the images that a stack may use. `private_images` keeps a token from
+running those of other stacks, and `token_scope` has its other limits.
 """
 
 from collections.abc import Iterable
@@ -25,6 +25,7 @@ from cluster.model.stack import plain_name, stack_of
 from cluster.model.token import DeployToken
 from cluster.store.state import ClusterState
 from stack.engine_api.built_images import run_name
+from stack.engine_api.packs import REPOSITORIES
 from stack.engine_api.phrases import USE_PUSHED_IMAGE
 from stack.engine_api.proxy import STACK as ENTRY
 
@@ -81,23 +82,36 @@ def pinned(
     return replace(spec, task_template=replace(spec.task_template, placement=placement))
 
 
-def check_lookup(token: DeployToken, state: ClusterState, image: PushedImage) -> None:
-    """Check that a token may learn the digest of a pushed image, or raise PermissionDenied.
+def is_open_to(token: DeployToken, state: ClusterState, image: PushedImage) -> bool:
+    """Whether a token may know that an image was pushed, run it, and use its layers in others.
 
-    With the digest it can run the image. So an administrator's image must be named after the
-    token's stacks, or have been built for or deployed to one of them.
+    That holds for the images of its stacks, and for those that an administrator has pushed for all
+    stacks. Earlier releases did not tell such a push from a build, so there the name decides.
     """
-    stacks = {one.stack for one in image.builds} | {one.stack for one in image.deployments}
-    if not image.token and any(map(token.covers, stacks - {""})):
-        return
-    name = repository(image.name)
-    if not image.token and not _own_stack_prefix(token, name):
+    if _is_of_own_stacks(token, state, image):
+        return True
+    if image.token or image.is_stored or not image.pushed_explicitly_at:
+        return False
+    return image.is_stamped_as_explicit or not owner_of_image(state, image.name)
+
+
+def check_lookup(token: DeployToken, state: ClusterState, image: PushedImage) -> None:
+    """Check that a token may learn the digest of an image that `is_open_to` it.
+
+    An administrator's image must be named after the token's stacks, or have been built for or
+    deployed to one of them. So a token cannot find the images for all stacks by guessing names.
+
+    Raises:
+        PermissionDenied: it may not.
+    """
+    if image.token:
+        check_image_name(token, state, image.name)
+    elif not _is_of_own_stacks(token, state, image):
         way_out = (
             f"write `image: {image.name}@DIGEST` with the digest that `stack image push` has "
             "printed, or have an administrator deploy the stack once"
         )
-        raise denied(token, f"{USE_PUSHED_IMAGE} {name}", way_out)
-    check_image_name(token, state, image.name)
+        raise denied(token, f"{USE_PUSHED_IMAGE} {repository(image.name)}", way_out)
 
 
 def check_image_name(token: DeployToken, state: ClusterState, image: str) -> None:
@@ -162,6 +176,22 @@ def stacks_of_image(state: ClusterState, image: PushedImage) -> tuple[str, ...]:
     if not image.token:
         return ("*",)
     return image.stacks or tuple(filter(None, (owner_of_image(state, image.name),)))
+
+
+def _is_of_own_stacks(token: DeployToken, state: ClusterState, image: PushedImage) -> bool:
+    """Whether an image was pushed for a token's stacks, has run there, or is named after one."""
+    stacks = {one.stack for one in image.builds} | {one.stack for one in image.deployments}
+    if image.token:
+        stacks.update(stacks_of_image(state, image))
+    if any(map(token.covers, stacks - {""})):
+        return True
+    if image.token:
+        return any(_is_usable_by(state, image, stack) for stack in token.stacks)
+    name = repository(image.name)
+    if image.is_packs:
+        return token.covers(name.removeprefix(REPOSITORIES))
+    own = _own_stack_prefix(token, name)
+    return bool(own) and not image.is_stored and len(own) >= len(owner_of_image(state, name))
 
 
 def _is_usable_by(state: ClusterState, image: PushedImage, stack: str) -> bool:

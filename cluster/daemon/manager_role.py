@@ -5,7 +5,7 @@
 
 import asyncio
 import itertools
-from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Sequence
 from contextlib import aclosing
 from functools import partial
 from typing import Any, Final
@@ -237,6 +237,9 @@ class ManagerRole:
 
     def pushed_images(self, name: str) -> tuple[PushedImage, ...]:
         return self.features.pushed_images.value(name)
+
+    def image_records(self) -> Iterable[PushedImage]:
+        return self.features.image_records.value()
 
     def with_own_findings(self, found: Sequence[Finding]) -> tuple[Finding, ...]:
         """Add what only this manager knows: rival managers and wrong clocks."""

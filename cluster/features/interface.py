@@ -129,6 +129,10 @@ class ManagerContext(_Context):
     pushed_images: ExtensionPoint[Callable[[str], tuple[PushedImage, ...]]] = field(
         default_factory=lambda: ExtensionPoint(lambda _: ())
     )
+    # the records of all pushed images, also of removed ones
+    image_records: ExtensionPoint[Callable[[], Iterable[PushedImage]]] = field(
+        default_factory=lambda: ExtensionPoint(tuple)
+    )
     # the digests of images that need no registry
     served_digests: ExtensionPoint[Callable[[], set[str]]] = field(
         default_factory=lambda: ExtensionPoint(set)

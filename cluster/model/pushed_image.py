@@ -98,6 +98,11 @@ class PushedImage(ObjectStruct, frozen=True, kw_only=True, gc=False):
             return self.pushed_at
         return next((one.at for one in self.builds if not one.stack), Timestamp(0))
 
+    @property
+    def is_stamped_as_explicit(self) -> bool:
+        """Whether the last push is known to be explicit, and does not only lack a stamp."""
+        return any(not one.stack and one.at == self.pushed_at for one in self.builds)
+
     def pushed_for(self, stack: str) -> Timestamp:
         """Return when it was last built for a stack or pushed explicitly, 0 for never."""
         built_at = next((one.at for one in self.builds if one.stack == stack), Timestamp(0))
@@ -106,7 +111,7 @@ class PushedImage(ObjectStruct, frozen=True, kw_only=True, gc=False):
     @property
     def token(self) -> str:
         """The name of the deploy token that has pushed it, "" for an administrator."""
-        return self.author.removeprefix(_PREFIX) if self.author.startswith(_PREFIX) else ""
+        return token_of_author(self.author)
 
     @property
     def is_stored(self) -> bool:
@@ -160,6 +165,11 @@ class BlobState(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     received_bytes: int
     is_complete: bool = False
+
+
+def token_of_author(author: str) -> str:
+    """Return the name of the deploy token that is the author of a push, "" for an administrator."""
+    return author.removeprefix(_PREFIX) if author.startswith(_PREFIX) else ""
 
 
 def latest_stamps(stamps: Iterable[Stamp], after: int = 0) -> tuple[Stamp, ...]:

@@ -433,10 +433,14 @@ class ForwardPart(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
 
 class BlobRequest(ObjectStruct, frozen=True, kw_only=True, gc=False):
-    """Requests a blob of a pushed image, by its digest, from `offset` on."""
+    """Requests a blob of a pushed image, by its digest, from `offset` on.
+
+    With `is_image` the digest must be that of a whole image. Managers of older releases ignore it.
+    """
 
     digest: str
     offset: int = 0
+    is_image: bool = False
 
 
 class BlobChunk(ObjectStruct, frozen=True, kw_only=True, gc=False):

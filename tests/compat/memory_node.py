@@ -231,6 +231,9 @@ class MemoryNode:
     def pushed_images(self, name: str) -> tuple[PushedImage, ...]:
         return self.images().named(name)
 
+    def image_records(self) -> Iterable[PushedImage]:
+        return self.images().records()
+
     def attachments(self) -> NetworkAttachments:
         return self
 

@@ -433,6 +433,9 @@ class _Manager(MemoryNode):
         is_there = host is not None and host.leader is not None
         return {one.id: report for one in nodes if host and is_there and one.id == host.node_id}
 
+    def image_records(self) -> tuple[()]:
+        return ()
+
     def pushed_images(self, name: str) -> tuple[()]:
         return ()
 

@@ -20,10 +20,18 @@ from cluster.api.request import ApiRequest
 from cluster.api.routing import NOT_AUDITED, Routes
 from cluster.api.versions import OLDEST
 from cluster.commands.image_choice import ImageChoice, Purpose
-from cluster.commands.image_scope import check_lookup, choice_for
+from cluster.commands.image_scope import check_lookup, choice_for, is_open_to
+from cluster.commands.private_images import KnownImages, is_image_id
 from cluster.commands.token_scope import denied
+from cluster.computation import compute
 from cluster.errors import NotFound, NotManager
-from cluster.model.image_origin import image_origin, origin_source, registry_host, tagged_name
+from cluster.model.image_origin import (
+    image_origin,
+    origin_source,
+    registry_host,
+    repository,
+    tagged_name,
+)
 from cluster.model.placement import Platform
 from cluster.model.pushed_image import PushedImage
 from cluster.model.spec_struct import Json, kept
@@ -48,7 +56,7 @@ async def digest(api: RequestContext, request: ApiRequest) -> web.StreamResponse
 
     Raises:
         NotFound: with ``pushed``, if no such image was pushed.
-        PermissionDenied: for a deploy token: the pushed image may belong to another stack, or the
+        PermissionDenied: for a deploy token: it may not look the pushed image up, or the
             registry is an address of the node itself or of its link.
     """
     image = request.parameters["image"]
@@ -138,13 +146,18 @@ def _chosen_image(api: RequestContext, image: str, purpose: Purpose) -> ImageCho
     """Choose among the pushed images of this name that the stack, or else the caller, may use."""
     token = api.caller.token
     stack = purpose.stack
+    if token is not None and stack and not token.covers(stack):
+        raise denied(token, f"look up images of stack {stack}")
     if not _pushed_under_name(api, image) and not _pushed_under_name(api, run_name(image)):
         return None
     state = api.node.replica().view()
-    if token is not None and stack and not token.covers(stack):
-        raise denied(token, f"look up images of stack {stack}")
+
+    def known_to_caller(name: str) -> list[PushedImage]:
+        pushed = _pushed_under_name(api, name)
+        return [one for one in pushed if token is None or is_open_to(token, state, one)]
+
     stacks = (stack,) if stack or token is None else token.stacks
-    choice = choice_for(state, api.node.manager().pushed_images, image, stacks, purpose)
+    choice = choice_for(state, known_to_caller, image, stacks, purpose)
     if choice is not None and token is not None:
         check_lookup(token, state, choice.image)
     return choice
@@ -168,15 +181,23 @@ def _choice_json(choice: ImageChoice, token: DeployToken | None) -> Json:
 
 @TOKEN_ROUTES.add("GET", "/images/{image}/json", owner="node", tokens="engine")
 async def local_digests(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Show the registry digests of an image that the engine has, and nothing else about it."""
+    """Show the digests that an image of the engine has in its repository, and nothing else.
+
+    An image that is named by its ID, or is private to another stack, is reported as missing.
+    """
     image = request.parameters["image"]
+    token = api.caller.token
+    assert token is not None
+    known = KnownImages(api.node.replica().view(), token, api.node.manager().image_records())
+    is_hidden = await compute(lambda: not known.is_own(image) and bool(known.private_in(image)))
     answer = await api.engine.request("GET", f"/images/{image}/json")
-    if answer.status != HTTPStatus.OK:
+    if is_hidden or is_image_id(image) or answer.status != HTTPStatus.OK:
         raise NotFound(f"No such image: {image}")
     info = await api.engine.request("GET", "/info")
     version = await api.engine.newest_version() or OLDEST
     origin = image_origin(answer.json(), origin_source(info.json(), version))
-    return json_response({"RepoDigests": origin.digests})
+    digests = [one for one in origin.digests if repository(one) == repository(image)]
+    return json_response({"RepoDigests": digests})
 
 
 def check_registry(token: DeployToken, state: ClusterState, image: str) -> None:

@@ -20,12 +20,14 @@ from cluster.rpc.messages import BlobChunk, BlobRequest
 class BlobSource(msgspec.Struct, frozen=True):
     """The blobs that some `managers` (host:port) have; they are asked in their order.
 
-    With `asks_all` a blob is found even if only one manager has it, as during a push.
+    With `asks_all` a blob is found even if only one manager has it, as during a push. With
+    `only_images` it is found only if it is the manifest that a push has named.
     """
 
     managers: Callable[[], Sequence[str]]
     connect: Callable[[str], NodeChannel]
     asks_all: bool = False
+    only_images: bool = False
 
     async def chunks(self, digest: str, offset: int = 0) -> AsyncGenerator[BlobChunk, None]:
         """Iterate over a blob from `offset`; the first chunk may be empty, and has the full size.
@@ -41,7 +43,7 @@ class BlobSource(msgspec.Struct, frozen=True):
         lacking = 0  # managers that have answered that they do not have the blob
         unavailable = None
         for addr in managers:
-            request = BlobRequest(digest=digest, offset=offset)
+            request = BlobRequest(digest=digest, offset=offset, is_image=self.only_images)
             try:
                 async with (
                     self.connect(addr) as channel,

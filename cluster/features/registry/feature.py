@@ -35,6 +35,7 @@ def _on_manager(manager: ManagerContext) -> None:
     manager.loops.append(record_deployments)
     manager.metrics.append(add_metrics)
     manager.pushed_images.provide(images.named)
+    manager.image_records.provide(images.records)
     manager.served_digests.provide(images.served_digests)
 
 

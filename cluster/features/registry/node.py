@@ -69,8 +69,11 @@ class PullRegistry:
         return f"{self._address}/{path}:{tag}@{digest}"
 
     async def has(self, image: str) -> bool:
+        """Whether an image was pushed; managers check its layers only when a push names it."""
+        digest = image.partition("@")[2]
+        source = msgspec.structs.replace(self._source, only_images=True)
         try:
-            await self._manifest_of(image.partition("@")[2])
+            self._keep_manifest(digest, await source.manifest(digest))
         except NotFound:
             return False
         return True
@@ -78,12 +81,14 @@ class PullRegistry:
     async def _manifest_of(self, digest: str) -> bytes:
         """Return a manifest; the engine requests it twice after `has`."""
         if digest not in self._manifests:
-            content = await self._source.manifest(digest)
-            read_manifest(content)
-            if sum(map(len, self._manifests.values())) > _KEPT_BYTES:
-                self._manifests.clear()
-            self._manifests[digest] = content
+            self._keep_manifest(digest, await self._source.manifest(digest))
         return self._manifests[digest]
+
+    def _keep_manifest(self, digest: str, content: bytes) -> None:
+        read_manifest(content)
+        if sum(map(len, self._manifests.values())) > _KEPT_BYTES:
+            self._manifests.clear()
+        self._manifests[digest] = content
 
     @asynccontextmanager
     async def serving(self) -> AsyncIterator[None]:

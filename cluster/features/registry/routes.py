@@ -10,7 +10,7 @@ was copied from its registry, and not pushed under a name of the user's.
 
 import asyncio
 import contextlib
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from http import HTTPStatus
 from typing import Any, Final
 
@@ -24,9 +24,10 @@ from cluster.api.query import read_number, strict_flag
 from cluster.api.request import ApiRequest
 from cluster.api.routes.images import ask_registry
 from cluster.api.routing import NOT_AUDITED, Routes
-from cluster.commands.image_scope import check_push, owner_of_image, stacks_of_image
+from cluster.commands.image_scope import check_push, is_open_to, owner_of_image, stacks_of_image
 from cluster.commands.stack_revisions import check_stack_name
 from cluster.commands.token_scope import denied
+from cluster.computation import compute
 from cluster.errors import ClusterError, InvalidArgument
 from cluster.features.registry.leader import NodeImages
 from cluster.features.registry.removal import plan_removal
@@ -43,6 +44,9 @@ from cluster.task_group import TaskGroup
 ROUTES = Routes()
 
 _LONGEST_PUSH_ID: Final = 32
+_MOST_LENDING_IMAGES: Final = 100
+"""A token need not send the layers of so many of its newest images again."""
+
 _PARALLEL_LOOKUPS: Final = 8
 _REGISTRIES_TIMEOUT_S: Final = 8.0
 _JUST_PUSHED_NS: Final = 600 * SECOND_NS
@@ -88,21 +92,24 @@ async def blob_state(api: RequestContext, request: ApiRequest) -> web.StreamResp
 
     With ``whole``, the digest is that of an image, and ``Complete`` covers all its blobs.
 
+    A deploy token gets the response that it would get if other stacks had no images.
+
     Raises:
         InvalidArgument: it is no name of an image.
         PermissionDenied: the caller's deploy token does not cover the name, or has no room left.
     """
     digest = request.parameter("digest")
     images = api.node.part(ImageReplication)
+    known = await _known_images(api)
+    same = [image for image in known if image.digest == digest]
     if strict_flag(request.query, "whole"):
-        is_known = any(image.digest == digest for image in images.images)
-        is_whole = is_known and digest not in await images.files.incomplete()
+        is_whole = bool(same) and digest not in await images.files.incomplete()
         return json_response({"Complete": is_whole})
-    pushed = [image for image in images.images if image.digest == digest and not image.is_stored]
+    pushed = [image for image in same if not image.is_stored]
     name = request.query.get("name", "")
     if name.endswith(f"@{digest}"):
         only = images.node_platforms()
-        is_served = digest in images.served_digests()
+        is_served = bool(same) and digest in images.served_digests()
         if pushed or (is_served and not (await images.files.blobs_of(digest, only)).missing):
             return json_response({"StoreFor": None})
         platforms = [f"{platform.os}/{platform.architecture}" for platform in only]
@@ -114,6 +121,8 @@ async def blob_state(api: RequestContext, request: ApiRequest) -> web.StreamResp
         if api.caller.token is not None:
             await images.files.check_room(api.caller.token.name)
     newest = max(pushed, key=lambda image: image.pushed_at, default=None)
+    if api.caller.token is not None:
+        await images.files.grant(api.caller.token.name, [digest], _lending(known, digest))
     state = await images.files.blob(digest, *_sender(api, request))
     content = {"Received": state.received_bytes, "Complete": state.is_complete}
     return json_response({**content, "PushedBy": newest.author} if newest else content)
@@ -164,7 +173,9 @@ async def push(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     before = images.images
     stacks = () if token is None else token.stacks
     built_for = _stack_of_build(api, request)
-    result = await api.run_to_completion(images.push(name, wanted.digest, who, stacks, built_for))
+    lending = _lending(await _known_images(api), wanted.digest) if token else ()
+    pushing = images.push(name, wanted.digest, who, stacks, built_for, lending=lending)
+    result = await api.run_to_completion(pushing)
     pushed = result.image
     former = [
         image for image in before if image.name == pushed.name and image.token == pushed.token
@@ -279,6 +290,22 @@ async def _record(api: RequestContext, image: PushedImage, *, is_new: bool) -> N
     stack = "" if image.is_stored else owner_of_image(api.node.replica().view(), image.name)
     log.info("image pushed", who=api.author.name, image=image.name, digest=image.digest)
     await api.record_on_leader(api.action, stack, change)
+
+
+async def _known_images(api: RequestContext) -> Sequence[PushedImage]:
+    """Return the kept images; for a deploy token, only those that are open to it."""
+    images = api.node.part(ImageReplication)
+    token = api.caller.token
+    if token is None:
+        return images.images
+    state = api.node.replica().view()
+    return await compute(lambda: [one for one in images.images if is_open_to(token, state, one)])
+
+
+def _lending(known: Sequence[PushedImage], digest: str) -> Sequence[str]:
+    """Return the digests of the images whose blobs a token need not send, the likeliest first."""
+    in_order = sorted(known, key=lambda image: (image.digest != digest, -image.pushed_at))
+    return list(dict.fromkeys(image.digest for image in in_order))[:_MOST_LENDING_IMAGES]
 
 
 def _check_name(api: RequestContext, name: str) -> None:

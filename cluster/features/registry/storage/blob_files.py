@@ -2,7 +2,11 @@
 
 A blob that is not complete has the suffix ``.part``. It stays when a transfer breaks off, so that
 the next one continues there. Each deploy token has its own ``.part`` files, so that its wrong bytes
-cannot spoil what others send. All methods block, and `image_store` calls them in threads.
+cannot spoil what others send. For a token, a blob is complete only once that token has sent all of
+it or was granted it, which an empty ``.granted`` file records. So knowing the digest of another
+stack's layer is not enough to use it, or to learn that it is here.
+
+All methods block, and `image_store` calls them in threads.
 """
 
 import contextlib
@@ -19,6 +23,7 @@ from cluster.model.pushed_image import BlobState, check_digest
 from cluster.model.room import room_bytes
 
 _PART: Final = ".part"
+_GRANTED: Final = ".granted"
 
 
 class NoSpace(FailedPrecondition):
@@ -33,13 +38,25 @@ class BlobFiles:
         self._directory = directory
 
     def state(self, digest: str, token: str = "") -> BlobState:
-        """Return how much of a blob is here; if it is unfinished, how much `token` has sent."""
+        """Return how much of a blob is here, as far as `token` has sent it or was granted it."""
         path = self._path(digest)
+        with contextlib.suppress(FileNotFoundError):
+            if not token or _grant(path, token).exists():
+                return BlobState(received_bytes=path.stat().st_size, is_complete=True)
+        part = _part(path, token)
+        return BlobState(received_bytes=part.stat().st_size if part.exists() else 0)
+
+    def grant(self, digest: str, token: str) -> None:
+        """Let a blob that is here count as sent by a token.
+
+        Raises:
+            NoSpace: the disk does not take the record of that.
+        """
+        path = _grant(self._path(digest), token)
         try:
-            return BlobState(received_bytes=path.stat().st_size, is_complete=True)
-        except FileNotFoundError:
-            part = _part(path, token)
-            return BlobState(received_bytes=part.stat().st_size if part.exists() else 0)
+            path.touch(mode=0o600)
+        except OSError as error:
+            raise NoSpace(f"cannot store an image in {path}: {error.strerror}") from error
 
     def write(self, digest: str, offset: int, size: int, data: bytes, token: str = "") -> BlobState:
         """Append a chunk, and verify the blob once it has its full `size`.
@@ -81,6 +98,8 @@ class BlobFiles:
             part.unlink(missing_ok=True)
             raise InvalidArgument(f"blob {digest}: its content has the digest {found}")
         part.replace(path)
+        if token:
+            self.grant(digest, token)
         return BlobState(received_bytes=size, is_complete=True)
 
     def read(self, digest: str, offset: int, limit: int) -> tuple[bytes, int]:
@@ -164,6 +183,10 @@ class BlobFiles:
 
 def _part(path: Path, token: str) -> Path:
     return path.with_name(f"{path.name}.{token}{_PART}" if token else f"{path.name}{_PART}")
+
+
+def _grant(path: Path, token: str) -> Path:
+    return path.with_name(f"{path.name}.{token}{_GRANTED}")
 
 
 def _digest(path: Path) -> str:

@@ -3,7 +3,8 @@
 What a manifest may cost is limited, as users write them. All functions block.
 """
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 from cluster.errors import InvalidArgument
@@ -43,8 +44,12 @@ class _Part(NamedTuple):
     is_needed: bool  # an image is complete without the other parts
 
 
-def blobs_of(files: BlobFiles, digest: str, only: Collection[Platform] = ()) -> Blobs:
+def blobs_of(
+    files: BlobFiles, digest: str, only: Collection[Platform] = (), token: str = ""
+) -> Blobs:
     """Find the blobs of an image, in all its platforms or `only` in these.
+
+    With `token`, those are missing that this deploy token has neither sent nor been granted.
 
     Raises:
         InvalidArgument: a manifest is invalid, or the image has too many parts.
@@ -58,7 +63,7 @@ def blobs_of(files: BlobFiles, digest: str, only: Collection[Platform] = ()) -> 
         one, is_manifest, is_needed = waiting.pop()
         if one in (read if is_manifest else found):
             continue
-        state = files.state(one)
+        state = files.state(one, token)
         if not state.is_complete:
             if is_needed:
                 missing.append(one)
@@ -81,6 +86,48 @@ def blobs_of(files: BlobFiles, digest: str, only: Collection[Platform] = ()) -> 
         if len(found) + len(waiting) > MOST_BLOBS:
             raise InvalidArgument(f"image {digest}: it has more than {MOST_BLOBS} layers")
     return Blobs(found, tuple(dict.fromkeys(missing)))
+
+
+def blobs_for(
+    files: BlobFiles, digest: str, only: Collection[Platform], token: str, lending: Sequence[str]
+) -> Blobs:
+    """Find the blobs of an image that a token pushes, after granting it those of `lending` images.
+
+    It raises as `blobs_of` does.
+    """
+    blobs = blobs_of(files, digest, only, token)
+    while grant_from(files, token, blobs.missing, lending):
+        blobs = blobs_of(files, digest, only, token)  # a granted manifest names further blobs
+    return blobs
+
+
+def withheld(files: BlobFiles, digest: str, token: str) -> tuple[str, ...]:
+    """Return the blobs of an image, in any platform, that are here but are not a token's.
+
+    An engine may choose a part of an index whose platform only resembles that of its node.
+    """
+    missing = blobs_of(files, digest, (), token).missing
+    return tuple(blob for blob in missing if files.state(blob).is_complete)
+
+
+def grant_from(
+    files: BlobFiles, token: str, wanted: Iterable[str], images: Iterable[str]
+) -> set[str]:
+    """Grant a token those `wanted` blobs that are parts of `images`, and return these blobs.
+
+    Blobs and images are given by their digests.
+    """
+    here = (digest for digest in wanted if files.state(digest).is_complete)
+    lacking = {digest for digest in here if not files.state(digest, token).is_complete}
+    granted: set[str] = set()
+    for image in images:
+        if granted == lacking:
+            break
+        with suppress(InvalidArgument):  # an earlier release took an image that cannot be read
+            granted |= lacking & blobs_of(files, image).found.keys()
+    for digest in granted:
+        files.grant(digest, token)
+    return granted
 
 
 def platforms_of(files: BlobFiles, digest: str) -> tuple[Platform, ...]:

@@ -10,7 +10,7 @@ The record of a removed image stays for a while, so that the other managers lear
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final, NamedTuple, TypeVar
@@ -26,7 +26,12 @@ from cluster.features.registry.storage.push_quota import MOST_RECORD_BYTES, Push
 from cluster.log import log
 from cluster.model.image_origin import tagged_name
 from cluster.model.placement import Platform
-from cluster.model.pushed_image import BlobState, ImageBuild, PushedImage, latest_stamps
+from cluster.model.pushed_image import (
+    BlobState,
+    ImageBuild,
+    PushedImage,
+    latest_stamps,
+)
 from cluster.model.units import SECOND_NS, Timestamp
 
 RECORDS_FILE: Final = "images.json"
@@ -213,6 +218,26 @@ class ImageStore:
         loop = asyncio.get_running_loop()
         return await loop.run_in_executor(self._threads, self._files.read, digest, offset, limit)
 
+    async def check_sent(
+        self, image: str, digest: str, only: Only, token: str, lending: Sequence[str]
+    ) -> None:
+        """Check that a deploy token has sent all blobs of an image, except those of its own images.
+
+        `lending` are the digests of the images whose blobs it may use.
+
+        Raises:
+            FailedPrecondition: it has not; the message is the same whether or not the blob is here.
+            InvalidArgument: it is no image.
+        """
+        files = self._files
+        blobs = await self._in_thread(image_blobs.blobs_for, files, digest, only, token, lending)
+        missing = blobs.missing
+        is_new = all(record.digest != digest for record in self._images.values())
+        if only and is_new and not missing:
+            missing = await self._in_thread(image_blobs.withheld, files, digest, token)
+        if missing:
+            raise _not_sent(image, missing[0])
+
     async def add(
         self,
         image: str,
@@ -235,7 +260,7 @@ class ImageStore:
         async with self._sweeping:
             blobs, missing = await self.blobs_of(digest, only)
             if missing:
-                raise FailedPrecondition(f"image {image}: blob {missing[0]} has not been sent")
+                raise _not_sent(image, missing[0])
             pushed = PushedImage(
                 name=tagged_name(image),
                 digest=digest,
@@ -249,6 +274,8 @@ class ImageStore:
                 pushed = msgspec.structs.replace(pushed, platforms=only)
             if built_for:
                 pushed = _as_build(pushed, built_for, self._images.get(_key(pushed)))
+            elif not pushed.token and not pushed.is_stored:
+                pushed = msgspec.structs.replace(pushed, builds=(ImageBuild(at=pushed.pushed_at),))
             if pushed.token and _key(pushed) not in self._images:
                 check_images(pushed.token, self._images.values(), self._record_bytes)
             await self.merge((pushed,))
@@ -279,6 +306,10 @@ class ImageStore:
     async def blobs_of(self, digest: str, only: Collection[Platform] = ()) -> image_blobs.Blobs:
         """Find the blobs of an image; see `image_blobs`."""
         return await self._in_thread(image_blobs.blobs_of, self._files, digest, only)
+
+    async def grant(self, token: str, wanted: Iterable[str], images: Iterable[str]) -> set[str]:
+        """Grant a token the `wanted` blobs of some images; see `image_blobs.grant_from`."""
+        return await self._in_thread(image_blobs.grant_from, self._files, token, wanted, images)
 
     async def incomplete(self) -> tuple[str, ...]:
         """Return the digests of the images of which a blob is missing."""
@@ -380,6 +411,10 @@ class ImageStore:
         except asyncio.CancelledError:
             await asyncio.wait([running])
             raise
+
+
+def _not_sent(image: str, blob: str) -> FailedPrecondition:
+    return FailedPrecondition(f"image {image}: blob {blob} has not been sent")
 
 
 def _spared_until(image: PushedImage, unused_for_ns: int) -> int:

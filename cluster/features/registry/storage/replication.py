@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from cluster.ca.identity import NodeIdentity
 from cluster.commands.image_choice import awaited_builds
-from cluster.errors import ClusterError
+from cluster.errors import ClusterError, NotFound
 from cluster.features.registry.blob_source import BlobSource
 from cluster.features.registry.manifest import MAX_MANIFEST_BYTES
 from cluster.features.registry.storage.blob_files import NoSpace
@@ -30,7 +30,7 @@ from cluster.model.hooks import images_of
 from cluster.model.image_origin import registry_host
 from cluster.model.node_images import UsedImages
 from cluster.model.placement import Platform
-from cluster.model.pushed_image import ImageCopies, PushedImage, stored_name
+from cluster.model.pushed_image import ImageCopies, PushedImage, stored_name, token_of_author
 from cluster.model.registry_login import RegistryAuth
 from cluster.model.service import TaskSpec
 from cluster.model.token import DeployToken
@@ -115,6 +115,12 @@ class ImageReplication:
         tokens = self._store.view().tokens
         return tuple(_with_stacks(image, tokens) for image in self.files.images if image.is_kept)
 
+    def records(self) -> Iterator[PushedImage]:
+        """Yield all records; nodes may still have the images that were removed here."""
+        tokens = self._store.view().tokens
+        for image in self.files.images:
+            yield _with_stacks(image, tokens)
+
     def named(self, image: str) -> tuple[PushedImage, ...]:
         """Return the images that were pushed under a name."""
         tokens = self._store.view().tokens
@@ -154,9 +160,16 @@ class ImageReplication:
         author: str,
         stacks: tuple[str, ...] = (),
         built_for: str = "",
+        *,
+        lending: Sequence[str] = (),
     ) -> ImageCopies:
-        """Name an image whose blobs are here, and bring it to the other managers."""
+        """Name an image whose blobs are here, and bring it to the other managers.
+
+        A deploy token must have sent each blob, unless one of the `lending` images has it.
+        """
         only = self.node_platforms() if image == stored_name(image, digest) else ()
+        if token := token_of_author(author):
+            await self.files.check_sent(image, digest, only, token, lending)
         pushed = await self.files.add(image, digest, author, stacks, only, built_for=built_for)
         others = self._others()
         responses = await self._exchange_with_all()
@@ -205,8 +218,10 @@ class ImageReplication:
         """Stream a blob to a node, which must know its digest.
 
         Raises:
-            NotFound: this manager does not have it.
+            NotFound: this manager does not have it, or it is asked for as an image and is none.
         """
+        if request.is_image and all(one.digest != request.digest for one in self.files.images):
+            raise NotFound(f"no image {request.digest}")
         offset = request.offset
         async with self._streams:
             while True:

@@ -81,7 +81,8 @@ async def engine_paths(tmp_path: Path) -> AsyncIterator[list[str]]:
         if request.path.endswith("/networks"):
             return web.json_response([{"Name": "bridge", "Id": "b1"}])
         if "/images/" in request.path:
-            return web.json_response({"RepoDigests": ["a@sha256:1"], "Config": {"Env": ["P=hush"]}})
+            digests = ["registry.example:5000/a/b@sha256:1", "private@sha256:2"]
+            return web.json_response({"RepoDigests": digests, "Config": {"Env": ["P=hush"]}})
         return web.json_response({"Descriptor": {}})
 
     app = web.Application()
@@ -240,7 +241,7 @@ async def test_images_are_looked_up_by_the_engine(api: Client, engine_paths: lis
     assert status == 200
     assert engine_paths[-1].endswith("/distribution/registry.example:5000/a/b:1.0/json")
     status, shown = await api("GET", "/images/registry.example:5000/a/b:1.0/json")
-    assert (status, shown) == (200, {"RepoDigests": ["a@sha256:1"]})
+    assert (status, shown) == (200, {"RepoDigests": ["registry.example:5000/a/b@sha256:1"]})
     assert "/images/registry.example:5000/a/b:1.0/json" in engine_paths
 
 

@@ -227,7 +227,7 @@ async def test_a_token_gets_an_administrators_image_once_its_stack_has_had_it(
     await cluster.release("private", stack="secret")
     monkeypatch.setenv("STACK_TOKEN", made["Token"])
     refusal = await cluster.deploy("ci", ONLY_USES, code=1)
-    assert "may not use the pushed image app: write `image: app:latest@DIGEST`" in refusal
+    assert "image app:latest: its registry gave no digest" in refusal  # as if it did not exist
     monkeypatch.delenv("STACK_TOKEN")
     await cluster.deploy("ci", ONLY_USES)
     await cluster.remove("ci_web")

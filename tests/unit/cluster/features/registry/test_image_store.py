@@ -318,8 +318,9 @@ async def test_a_token_cannot_damage_uploads_of_others(
         assert (await store.write(DIGEST, 0, 10, DATA[:4], token)).received_bytes == 4
     assert (await store.blob(DIGEST, "ci")).received_bytes == 4
     assert (await store.write(DIGEST, 4, 10, DATA[4:], "ci")).is_complete
-    for token in ("ci", "bad", ""):
+    for token in ("ci", ""):
         assert (await store.blob(DIGEST, token)).is_complete
+    assert not (await store.blob(DIGEST, "bad")).is_complete  # it has not sent the content
     digest, blobs = image(DATA)
     await fill(store, blobs.values())
     await store.add("web", digest, "token ci")
@@ -328,7 +329,7 @@ async def test_a_token_cannot_damage_uploads_of_others(
         os.utime(path, (0, 0))
     clock.advance(25 * 3600)
     await store.sweep()
-    left = {path.name for path in directory.iterdir()}
+    left = {path.name.removesuffix(".ci.granted") for path in directory.iterdir()}
     assert left == {one.removeprefix("sha256:") for one in blobs}, "no part is left"
 
 

@@ -124,7 +124,9 @@ class Site:
         return {one.name: one.read_bytes() for one in self.app.iterdir() if not one.is_symlink()}
 
     def blobs(self) -> set[Path]:
-        return set((self.directory / "images/blobs").iterdir())
+        return {
+            one for one in (self.directory / "images/blobs").iterdir() if one.suffix != ".granted"
+        }
 
 
 def contents(files: OpenedFiles, names: list[str]) -> dict[str, bytes]:

@@ -213,6 +213,8 @@ async def test_only_the_engine_can_pull_from_the_registry(managers: list[Manager
         name = registry.name_of(f"Registry.example:5000/team/web@{digest}")
         address, _, rest = name.partition("/")
         assert rest == f"registry.example-5000/team/web:latest@{digest}"
+        assert not await registry.has(f"web:1@{digest}")  # no push has named it yet
+        await first.images.add("web:1", digest, "root")
         assert await registry.has(f"web:1@{digest}")
         assert not await registry.has(f"web:1@{digest_of(b'other')}")
 
