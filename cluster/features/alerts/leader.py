@@ -17,6 +17,7 @@ import aiohttp
 from cluster.clock import Clock
 from cluster.errors import ClusterError
 from cluster.features.alerts import rules
+from cluster.features.alerts.problem_stacks import stacks_by_name
 from cluster.features.interface import Monitor
 from cluster.log import log
 from cluster.model.cluster import AlertReceiver
@@ -62,7 +63,9 @@ class Alerter:
     async def _serve(self, name: str, receiver: AlertReceiver, found: Sequence[Finding]) -> None:
         """Send a receiver what is due, and store what it knows now or why the request failed."""
         state = self._states.get(name, rules.ReceiverState())
-        state, notice = rules.decide(state, name, receiver, found, self._clock.monotonic_s())
+        stacks = stacks_by_name(self._store.view()) if found else {}
+        now_s = self._clock.monotonic_s()
+        state, notice = rules.decide(state, name, receiver, found, stacks, now_s)
         self._states[name] = state
         if notice is None:
             return

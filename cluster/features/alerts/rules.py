@@ -2,16 +2,21 @@
 
 A problem is identified by the subject of its finding, NODE_ID/CHECK/TOPIC. It fires once it has
 lasted a while, and is resolved once it has been gone for a while. `leader` sends the messages.
+
+A *group* is the problems that one check finds in one stack, or outside all stacks. Limits apply to
+each group, so that the failures of one stack hide none of another.
 """
 
 import math
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
+from itertools import zip_longest
 from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
 from cluster.commands.cluster import the_cluster
+from cluster.features.alerts.problem_stacks import stack_of_problem
 from cluster.model.cluster import AlertReceiver
 from cluster.model.diagnosis import Finding, headline
 from cluster.store.audit_log import printable
@@ -22,7 +27,8 @@ FIRING_AFTER_S: Final = 60.0  # shorter problems, such as a reboot, cause no mes
 RESOLVED_AFTER_S: Final = 30.0  # a problem that comes and goes stays open
 REPEAT_S: Final = 55.0  # at least, between two requests to a receiver
 _GROUPING_S: Final = 60.0  # how long a change that is due waits for younger ones
-_MAX_PER_CHECK: Final = 50  # limits what is stored and sent
+_MAX_PER_MESSAGE: Final = 50  # of new problems, and of resolved ones; the others stay due
+_MAX_PER_GROUP: Final = _MAX_PER_MESSAGE - 1  # limits what is stored; a line counts the others
 _MAX_LINES: Final = 9  # of 200 characters each; Discord takes 2,000
 _CLUSTER_ID_CHARS: Final = 12  # as in the tables of the command line
 
@@ -46,24 +52,40 @@ class Notice(NamedTuple):
     resolved: Mapping[str, str]
 
 
+class _Group(NamedTuple):
+    check: str
+    stack: str
+
+
 def decide(
-    state: ReceiverState, name: str, receiver: AlertReceiver, found: Sequence[Finding], now_s: float
+    state: ReceiverState,
+    name: str,
+    receiver: AlertReceiver,
+    found: Sequence[Finding],
+    stacks: Mapping[str, str],
+    now_s: float,
 ) -> tuple[ReceiverState, Notice | None]:
     """Return the next state of a receiver, and the notice to send it now if there is one.
 
-    A webhook gets a notice when changes are due. A heartbeat URL gets one whenever it may.
+    A webhook gets a notice when changes are due. A heartbeat URL gets one whenever it may. The
+    notice of a lost node names all services that do not run, whether or not they are due or known.
+    `stacks` is the result of `problem_stacks.stacks_by_name`.
     """
     reported = receiver.reported
     is_webhook = receiver.kind == "webhook"
-    problems = _problems_for(name, receiver, found) if is_webhook else {}
+    problems = _problems_for(name, receiver, found, stacks) if is_webhook else {}
     due_at_s = _due_times(state.due_at_s, problems, reported, now_s)
     due = _due_subjects(due_at_s, now_s)
     has_nothing_to_say = is_webhook and not due
     if has_nothing_to_say or now_s < state.quiet_until_s:
         return state._replace(due_at_s=due_at_s), None
+    begun = [subject for subject in due if subject in problems]
+    ended = [subject for subject in due if subject not in problems]
+    if lost_nodes := list(filter(_is_lost_node, begun)):
+        begun = list(dict.fromkeys([*lost_nodes, *_outages(found, problems), *begun]))
     notice = Notice(
-        firing={subject: problems[subject] for subject in due if subject in problems},
-        resolved={subject: reported[subject] for subject in due if subject in reported},
+        firing={subject: problems[subject] for subject in begun[:_MAX_PER_MESSAGE]},
+        resolved={subject: reported[subject] for subject in ended[:_MAX_PER_MESSAGE]},
     )
     return ReceiverState(due_at_s=due_at_s, quiet_until_s=now_s + REPEAT_S), notice
 
@@ -115,38 +137,64 @@ def update_receiver(tx: Transaction, url: str, **members: Any) -> None:
             tx.update(replace(cluster, receivers={**cluster.receivers, name: new}))
 
 
-def _problems_for(name: str, receiver: AlertReceiver, found: Sequence[Finding]) -> dict[str, str]:
+def _problems_for(
+    name: str, receiver: AlertReceiver, found: Sequence[Finding], stacks: Mapping[str, str]
+) -> dict[str, str]:
     """Return a line for each problem that the receiver `name` should know of, by its subject.
 
     Once it knows that a node is down, no other problem of that node begins or ends. It is not told
-    about notes, nor that it cannot be reached itself.
+    about notes, nor that it cannot be reached itself. The groups take turns, so that each has a
+    place at the start of a message.
     """
     reported = receiver.reported
     lost_nodes = {
         problem.node_id
         for problem in found
-        if problem.subject == f"{problem.node_id}/nodes/down" and problem.subject in reported
+        if _is_lost_node(problem.subject) and problem.subject in reported
     }
-    lines = {subject: line for subject, line in reported.items() if _node_of(subject) in lost_nodes}
-    counts = Counter[str]()
-    # Within the limit of a check, reported problems come first, and then errors before warnings.
+    groups: defaultdict[_Group, list[Finding]] = defaultdict(list)
+    # Within the limit of a group, reported problems come first, and then errors before warnings.
     ranked = sorted(found, key=lambda problem: (problem.subject not in reported, problem.severity))
     for problem in ranked:
-        counts[problem.check] += 1
         is_about_receiver = problem.subject == f"/alerts/{name}"
-        if (
-            problem.severity == "note"
-            or is_about_receiver
-            or _node_of(problem.subject) in lost_nodes
-        ):
-            continue
-        excess = counts[problem.check] - _MAX_PER_CHECK
-        if excess > 0:
-            lines[f"/{problem.check}"] = f"{problem.check}: {excess} more problems"
-        else:
+        is_of_lost_node = _node_of(problem.subject) in lost_nodes
+        if problem.severity != "note" and not is_about_receiver and not is_of_lost_node:
+            groups[_Group(problem.check, stack_of_problem(problem, stacks))].append(problem)
+    lines = {subject: line for subject, line in reported.items() if _node_of(subject) in lost_nodes}
+    of_groups = (_lines_of(group, problems, reported).items() for group, problems in groups.items())
+    for turn in zip_longest(*of_groups):
+        lines.update(filter(None, turn))
+    return lines
+
+
+def _lines_of(
+    group: _Group, problems: Sequence[Finding], reported: Mapping[str, str]
+) -> dict[str, str]:
+    """Return the lines of a group by subject; the last one counts the problems beyond its limit."""
+    lines = {}
+    excess = 0
+    for problem in problems:
+        if len(lines) < _MAX_PER_GROUP or problem.subject in reported:
             place = f"[{problem.node}] " if problem.node else ""
             lines[problem.subject] = printable(place + headline(problem.text))
+        else:
+            excess += 1
+    if excess and group.stack:
+        text = f"{group.check}: {excess} more problems of stack {group.stack}"
+        lines[f"/{group.check}:{group.stack}"] = printable(text)
+    elif excess:
+        lines[f"/{group.check}"] = f"{group.check}: {excess} more problems"
     return lines
+
+
+def _outages(found: Sequence[Finding], problems: Mapping[str, str]) -> list[str]:
+    """Return the subjects of the services that do not run, in the order of `problems`."""
+    down = {one.subject for one in found if (one.check, one.severity) == ("services", "error")}
+    return [subject for subject in problems if subject in down]
+
+
+def _is_lost_node(subject: str) -> bool:
+    return subject == f"{_node_of(subject)}/nodes/down"
 
 
 def _node_of(subject: str) -> str:

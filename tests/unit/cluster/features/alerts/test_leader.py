@@ -14,8 +14,10 @@ from cluster.features.doctor.findings.cluster import findings
 from cluster.features.doctor.leader.queries import ASK_EVERY_S, Doctor
 from cluster.model.cluster import AlertReceiver
 from cluster.model.diagnosis import NetworkDiagnosis, NodeDiagnosis, finding
+from cluster.model.service import UpdateStatus
 from cluster.model.task_state import TaskState
 from cluster.model.volume import VolumeHold, VolumeHome
+from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.support.builders import make_node, make_service, make_state, make_task
 from tests.support.growth import lines_of
 from tests.support.memory_store import MemoryStore
@@ -173,11 +175,84 @@ async def test_thousands_of_problems_fit_a_chat_and_hide_no_lost_node(world):
     world.further = [finding("warning", "volumes", None, text, "") for text in texts]
     async with world.term():
         [(firing, _)] = await world.within(100)
-        assert firing[50:] == ["volumes: 1950 more problems"]
+        assert firing[49:] == ["volumes: 1951 more problems"]
         assert len(world.sent[0]["content"]) <= 2000
         assert not {"@", "<"} & set(world.sent[0]["content"])
         world.store.put(make_node("h1", state="down"))
         assert await world.within(100) == [(["[h1] is down"], [])]
+
+
+def fail_services(world, stack, names):
+    for name in names:
+        service = make_service(f"{stack}_{name}")
+        service = replace(service, spec=replace(service.spec, labels={NAMESPACE_LABEL: stack}))
+        task = make_task(f"t{service.id}", service, state=TaskState.PENDING, error="no node")
+        world.store.put(service, task)
+
+
+@in_virtual_time
+async def test_the_failures_of_one_stack_silence_no_other_stack(world):
+    async with world.term():
+        fail_services(world, "noisy", range(60))
+        [(firing, _)] = await world.within(100)
+        assert firing[49:] == ["services: 11 more problems of stack noisy"]
+        fail_services(world, "shop", ["db"])
+        assert await world.within(100) == [(["service shop_db: 0 of 1 tasks run"], [])]
+
+
+@in_virtual_time
+async def test_each_stack_has_a_line_in_the_text_of_a_crowded_message(world):
+    async with world.term():
+        fail_services(world, "noisy", range(60))
+        fail_services(world, "shop", ["db"])
+        await world.within(100)
+    assert "service shop_db" in world.sent[0]["text"]
+
+
+@in_virtual_time
+async def test_a_message_has_at_most_50_problems_and_the_next_ones_bring_the_others(world):
+    checks = ("volumes", "certificates", "logins")
+    lines = {f"{check} x{number} fails": check for check in checks for number in range(40)}
+    world.further = [finding("warning", check, None, line, "") for line, check in lines.items()]
+    async with world.term():
+        firing = [one for one, _ in await world.within(300)]
+        assert list(map(len, firing)) == [50, 50, 20]
+        assert set().union(*firing) == set(lines)
+        world.further = []
+        assert [len(resolved) for _, resolved in await world.within(300)] == [50, 50, 20]
+
+
+@in_virtual_time
+async def test_notes_do_not_count_towards_a_limit(world):
+    world.further = [finding("note", "volumes", None, f"v{n} is fine", "") for n in range(60)]
+    world.further.append(finding("warning", "volumes", None, "a backup is late", ""))
+    async with world.term():
+        assert await world.within(100) == [(["a backup is late"], [])]
+
+
+@in_virtual_time
+async def test_the_message_of_a_lost_node_names_a_service_whose_alert_is_not_due_yet(world):
+    async with world.term():
+        world.store.put(make_node("h1", state="down"))
+        assert await world.within(50) == []
+        world.further = [finding("warning", "volumes", None, "a backup is late", "")]
+        assert await world.within(50) == []
+        world.wait_for_node()
+        [(firing, _)] = await world.within(600)
+        assert firing[:2] == ["[h1] is down", "service web: 0 of 1 tasks run"]
+
+
+@in_virtual_time
+async def test_the_message_of_a_lost_node_names_a_service_that_had_another_problem(world):
+    async with world.term():
+        world.store.put(replace(WEB, update_status=UpdateStatus(state="paused")))
+        world.store.put(make_task("t", WEB, node="h1"))
+        assert await world.within(100) == [(["service web: the update is paused"], [])]
+        world.store.put(make_node("h1", state="down"))
+        world.store.put(make_task("t", WEB, node="h1", desired=TaskState.SHUTDOWN))
+        [(firing, resolved)] = await world.within(600)
+        assert firing[1] == "service web: no task is running, and the update is paused"
+        assert resolved == []
 
 
 @in_virtual_time
