@@ -19,10 +19,12 @@ from cluster.orchestrator.update_failures import failed_after_early_check, is_in
 from cluster.store.state import ClusterState
 from stack.engine_api.rollout_rules import (
     BRIEF_RUN_S,
+    NOT_COMPLETED,
     UNPLACED_S,
     Failure,
     ServiceFacts,
     TaskFacts,
+    awaited_services,
     ended_places,
     find_failure,
     find_restart_loop,
@@ -52,13 +54,16 @@ Outcome = Succeeded | Failure | Undecided
 
 def evaluate_rollout(state: ClusterState, stack: str, rollout: Rollout, now: Timestamp) -> Outcome:
     """Return the outcome of a deployment so far."""
-    mine = (
+    mine = [
         service
         for service in state.services
         if stack_of(service.spec.labels) == stack and service.id not in rollout.surplus_services
-    )
+    ]
+    awaited = awaited_services(service.spec.labels for service in mine)
     services = [
-        service_facts(state, service, rollout, now)
+        service_facts(state, service, rollout, now)._replace(
+            is_awaited=service.spec.name in awaited
+        )
         for service in sorted(mine, key=lambda service: service.spec.name)
     ]
     for service in services:
@@ -179,8 +184,15 @@ def _is_brief(task: Task) -> bool:
 
 
 def _update(status: UpdateStatus | None, rollout: Rollout) -> tuple[str, str]:
-    """Return an update's state and message. One from before `rollout` shows only if it runs."""
-    if status is not None and status.since >= rollout.began_at:
+    """Return an update's state and message. One from before `rollout` shows only if it runs.
+
+    A service may begin its own rollback in the very step in which the stack goes back. That
+    rollback belongs to the failed deployment, and is no failure of the way back.
+    """
+    if status is None:
+        return "", ""
+    began_at = status.started_at if rollout.state == "going back" else status.since
+    if began_at >= rollout.began_at:
         return status.state, status.message
     return ("updating", "") if is_in_progress(status) else ("", "")
 
@@ -204,6 +216,8 @@ def _steady_since(
 def _progress_line(service: ServiceFacts) -> str:
     wanted = "?" if service.wanted is None else service.wanted
     counts = f"{service.name}: {service.filled}/{wanted} running"
+    if service.is_up:
+        return f"{counts}: {NOT_COMPLETED}"
     starting = [task for task in service.tasks if task.state == "starting" and task.error]
     errors = [task.error for task in (*starting, *service.failed, *service.unplaced)]
     return f"{counts}: {errors[-1]}" if any(errors) else counts

@@ -20,7 +20,8 @@ from stack.deploy.service_stops import change_service
 from stack.deploy.stopping import restart_spec
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Task
-from stack.engine_api.extensions import dependencies_of, schedule_in
+from stack.engine_api.extensions import schedule_in
+from stack.engine_api.rollout_rules import awaited_services
 from stack.errors import NotConverged, StackError, TimedOut, UsageError
 from stack.translate.object_names import scoped
 from stack.translate.stack_spec import StackSpec
@@ -30,6 +31,8 @@ _POLL_S: Final = 1
 
 _LAST_LINES_S: Final = 2
 """How long it then waits for lines that are still on their way."""
+
+_FAILED: Final = ("failed", "rejected")
 
 
 class Attachment(msgspec.Struct, frozen=True, kw_only=True):
@@ -130,7 +133,8 @@ class ExitWatch:
         self._decisive = ""
         if attachment.exit_code_from:
             self._decisive = scoped(wanted.name, attachment.exit_code_from)
-        self._awaited = _awaited_to_complete(wanted) - {self._decisive}
+        awaited = awaited_services(spec["Labels"] for spec in wanted.services)
+        self._awaited = awaited - {self._decisive}
         watched = (spec["Name"] for spec in wanted.services if not schedule_in(spec["Labels"]))
         self._names = {client.service(name)["ID"]: name for name in watched}
         self._exits: list[Exit] = []
@@ -185,10 +189,9 @@ class ExitWatch:
         for task in tasks:
             name = self._names[task["ServiceID"]]
             status = task["Status"]
-            code = (status.get("ContainerStatus") or {}).get("ExitCode", 0)
-            if status["State"] == "complete" or (status["State"] == "failed" and code):
+            if (code := _exit_code(task)) is not None:
                 yield Exit(name, code)
-            elif status["State"] in ("failed", "rejected"):
+            elif status["State"] in _FAILED:
                 raise NotConverged(f"{name} has failed: {status.get('Err', status['State'])}")
 
     def _aborts(self, one: Exit) -> bool:
@@ -202,6 +205,33 @@ class ExitWatch:
             for one in services
             if one["ID"] in self._names and one["Spec"]["Mode"] != {"Replicated": {"Replicas": 0}}
         }
+
+
+class ExitReport:
+    """Prints the exit of each container while the command follows logs without aborting."""
+
+    def __init__(
+        self, client: EngineClient, names: Sequence[str], earlier: Collection[str]
+    ) -> None:
+        """`earlier` are the IDs of the tasks that had ended before the deployment."""
+        self._client = client
+        self._names = {client.service(name)["ID"]: name for name in names}
+        self._known = set(earlier)
+
+    def have_all_ended(self) -> bool:
+        """Print the exits since the last call, and return whether no task is left."""
+        tasks = self._client.tasks({"service": [*self._names]}) if self._names else []
+        for task in tasks:
+            status = task["Status"]
+            if task["ID"] in self._known or not has_ended(task):
+                continue
+            self._known.add(task["ID"])
+            name = self._names[task["ServiceID"]]
+            if (code := _exit_code(task)) is not None:
+                say(f"{name} exited with code {code}", err=True)
+            elif status["State"] in _FAILED:
+                say(f"{name} has failed: {status.get('Err', status['State'])}", err=True)
+        return all(map(has_ended, tasks))
 
 
 def follow_logs(
@@ -233,6 +263,14 @@ def follow_logs(
         logs.result()
 
 
+def _exit_code(task: Task) -> int | None:
+    """Return the code with which a task's container has exited by itself, None if it has not."""
+    status = task["Status"]
+    code: int = (status.get("ContainerStatus") or {}).get("ExitCode", 0)
+    has_exited = status["State"] == "complete" or (status["State"] == "failed" and code != 0)
+    return code if has_exited else None
+
+
 def _runs(task: Task) -> bool:
     return bool(task["Status"]["State"] == "running")
 
@@ -241,12 +279,3 @@ def _why(tasks: Iterable[Task], service_id: str) -> str:
     """Return what a service's task says about its delay, after a colon; "" if it says nothing."""
     errors = (task["Status"].get("Err") for task in tasks if task["ServiceID"] == service_id)
     return next((f": {error}" for error in errors if error), "")
-
-
-def _awaited_to_complete(wanted: StackSpec) -> set[str]:
-    return {
-        name
-        for spec in wanted.services
-        for name, dependency in dependencies_of(spec["Labels"]).items()
-        if dependency.condition == "service_completed_successfully"
-    }

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 import click
 
-from stack.cli.attached_up import Attachment, ExitWatch, attachment_options, follow_logs
+from stack.cli.attached_up import Attachment, ExitReport, ExitWatch, attachment_options, follow_logs
 from stack.cli.deploy import deploy
 from stack.cli.lifecycle import restart, services_argument, stop
 from stack.cli.up_choices import UpChoices, choice_options, without_waiting
@@ -24,8 +24,10 @@ from stack.console.compose_options import (
     with_time_to_stop,
 )
 from stack.console.option_groups import option_group
+from stack.console.terminal import show_progress
 from stack.deploy.converge import list_ended
-from stack.deploy.progress import has_ended
+from stack.deploy.lease import StackLease, author
+from stack.deploy.poller import Poller
 from stack.deploy.service_stops import change_service
 from stack.deploy.stop_timeouts import stopping_within
 from stack.deploy.stopping import restart_spec
@@ -99,6 +101,7 @@ def up(
     """Deploy the project, or some services with their dependencies, and wait until they run.
 
     Without -d it then follows their logs, and Ctrl-C stops them. Exit codes are those of 'deploy'.
+    A container that exits later is named with its code, which --exit-code-from passes on.
     """
     _check_exclusions(options, recreation, choices, attachment, detach=detach)
     if wait_timeout_s is None:
@@ -120,7 +123,7 @@ def up(
             if options["no_deps"]:
                 adapted = without_waiting(adapted, deployed=former_templates)
             attachment.check(adapted)
-            if attachment.aborts:
+            if not detach:
                 earlier.update(list_ended(client, adapted.name))
             if stop_s is not None and not options["dry_run"]:
                 present = client.services({"label": stack_label(adapted.name)})
@@ -135,7 +138,8 @@ def up(
         names = names or [one["Name"] for one in wanted.services]
         forced = recreation.forced(wanted, names)
         if unchanged := _unchanged(client, forced, former_templates):
-            _restart(ctx, unchanged, options["timeout_s"], is_detached=attachment.aborts)
+            with _locked(client, wanted.name, options["wait_s"]):
+                _restart(ctx, unchanged, options["timeout_s"], is_detached=attachment.aborts)
     if detach:
         return 0
     shown = attachment.shown(wanted, names)
@@ -147,8 +151,9 @@ def up(
         finally:
             ctx.invoke(stop, names=[one["Name"] for one in wanted.services], stop_s=stop_s)
         return watch.exit_code()
+    exits = ExitReport(client, names, earlier)
     try:
-        follow_logs(ctx, shown, attachment, since, lambda: _have_ended(client, names))
+        follow_logs(ctx, shown, attachment, since, exits.have_all_ended)
     except KeyboardInterrupt:
         ctx.invoke(stop, names=names, stop_s=stop_s)
         raise
@@ -198,6 +203,13 @@ def _unchanged(
     ]
 
 
+def _locked(client: EngineClient, stack: str, wait_s: float) -> StackLease:
+    """Wait for the stack's lock, which a deployment without changes has not done."""
+    return StackLease.acquire(
+        client, stack, author(), wait_s=wait_s, poller=Poller(), report=show_progress
+    )
+
+
 def _restart(ctx: click.Context, names: list[str], timeout_s: float, *, is_detached: bool) -> None:
     if not is_detached:
         ctx.invoke(restart, names=names, timeout_s=timeout_s, stable_s=0)
@@ -205,7 +217,3 @@ def _restart(ctx: click.Context, names: list[str], timeout_s: float, *, is_detac
     client = api_client(ctx)
     for name in names:
         change_service(client, name, restart_spec)
-
-
-def _have_ended(client: EngineClient, names: Sequence[str]) -> bool:
-    return all(map(has_ended, client.tasks({"service": names})))

@@ -13,6 +13,7 @@ from stack.deploy.events import ServiceEvent, WarningEvent
 from stack.deploy.options import WaitOptions
 from stack.deploy.poller import Poller
 from stack.deploy.progress import Progress, has_ended, progress_of, update_id, update_state
+from stack.deploy.unawaited_jobs import unawaited_job_warnings
 from stack.engine.client import EngineClient, Filters
 from stack.engine.payloads import Task
 from stack.engine_api import rollout_rules
@@ -61,7 +62,7 @@ def converge(
 
     All services must run for `stable_s` seconds, and for at least five seconds if a task has
     failed. If it failed before this call, the time for which they have run before the call counts
-    too.
+    too. At the end it warns of the services of a stack that may be jobs and still run.
 
     Raises:
         NotConverged: a task was rejected, failed again and again, or an update was paused.
@@ -71,12 +72,17 @@ def converge(
     """
     watch = _Watch(notify, waiting.stable_s)
     timeout_s = waiting.timeout_s
+    services: list[Progress] = []
 
     def look() -> bool:
+        nonlocal services
         services = read_progress(client, stack, seen, service_ids)
         return watch.judge(services, poller.now(), client.now_s)
 
     poller.wait_until(look, lambda: watch.time_out(timeout_s), timeout_s)
+    if stack:
+        for warning in unawaited_job_warnings(services, client.now_s):
+            notify(warning)
 
 
 def _filters(stack: str, service_ids: Collection[str]) -> tuple[Filters, Filters]:
@@ -107,13 +113,15 @@ def read_progress(
             f"services were removed during the deployment: {', '.join(sorted(gone))}"
         )
     phases = {str(service["Spec"]["Name"]): "" for service in services}
+    chosen = [service for service in services if service["ID"] in wanted]
+    awaited = rollout_rules.awaited_services(one["Spec"].get("Labels") or {} for one in chosen)
 
     def judge() -> list[Progress]:
-        return [
+        each = (
             progress_of(service, current[service["ID"]], everything[service["ID"]], seen, phases)
-            for service in services
-            if service["ID"] in wanted
-        ]
+            for service in chosen
+        )
+        return [one.awaited() if one.name in awaited else one for one in each]
 
     found = judge()
     if any(one.facts.former and not one.facts.filled for one in found):

@@ -15,11 +15,13 @@ from typing import NamedTuple
 from stack.deploy.events import Phase, ServiceEvent, Wait, service_line
 from stack.deploy.schedule_status import is_scheduled, schedule_line
 from stack.engine.payloads import JobStatus, Json, Service, Task
-from stack.engine_api.extensions import dependencies_of
+from stack.engine_api.extensions import dependencies_of, routes_of
 from stack.engine_api.rollout_rules import (
     BRIEF_RUN_S,
+    COMPLETED_FOR_GOOD,
     ENDED,
     MOST_CRASHES,
+    NOT_COMPLETED,
     REQUESTED_ROLLBACK,
     RESTART_LOOP,
     RESTART_LOOP_REMEDY,
@@ -85,6 +87,7 @@ class Progress(NamedTuple):
     remark: str = ""  # what is worth knowing although it is done
     warnings: tuple[str, ...] = ()  # of the nodes about its newest tasks
     has_next_run: bool = False  # it is a cron job whose schedule is not paused
+    may_be_running_job: bool = False  # it runs, may end for good, and has no sign of a server
 
     @property
     def name(self) -> str:
@@ -96,7 +99,7 @@ class Progress(NamedTuple):
         """The phase of the deployment that the service is in."""
         if self.facts.stopped:
             return "rolling back" if self.facts.update == "rollback_started" else "stopped"
-        if self.facts.is_done:
+        if self.facts.is_up:
             return "completed" if self.facts.has_completed else "running"
         if self.facts.hopeless:
             return "failed"
@@ -116,6 +119,10 @@ class Progress(NamedTuple):
             facts=facts._replace(update="", update_message=""),
             remark="its last update was rolled back",
         )
+
+    def awaited(self) -> Progress:
+        """Return the progress of a service on whose completion another service depends."""
+        return self._replace(facts=self.facts._replace(is_awaited=True))
 
     @property
     def event(self) -> ServiceEvent:
@@ -139,6 +146,8 @@ class Progress(NamedTuple):
         restart_loop = f"{RESTART_LOOP}: {RESTART_LOOP_REMEDY}" if facts.loops else ""
         if facts.is_done:
             return restart_loop or self.remark
+        if facts.is_up:
+            return NOT_COMPLETED
         culprits = facts.recoverable or facts.hopeless or _recent_failures(facts)
         if errors := [task.error for task in culprits if task.error]:
             return errors[0]
@@ -197,7 +206,27 @@ def progress_of(
         ),
         remark=_about_ports(service, facts) or schedule_line(service),
         warnings=task_warnings(current),
+        may_be_running_job=_may_be_running_job(service, facts),
     )
+
+
+def _may_be_running_job(service: Service, facts: ServiceFacts) -> bool:
+    """Whether a service that has not completed may be a job.
+
+    One without a restart policy counts only if an earlier task of it has completed for good.
+    """
+    was_job = any(task.message == COMPLETED_FOR_GOOD for task in facts.tasks)
+    may_end = facts.may_end or (was_job and not facts.has_restart_policy)
+    return may_end and facts.is_unfinished and not _is_server(service)
+
+
+def _is_server(service: Service) -> bool:
+    """Whether a service has published ports, a domain or a health check in its spec."""
+    spec = service["Spec"]
+    container = (spec.get("TaskTemplate") or {}).get("ContainerSpec") or {}
+    test = (container.get("Healthcheck") or {}).get("Test") or ["NONE"]
+    ports = (spec.get("EndpointSpec") or {}).get("Ports")
+    return bool(ports or routes_of(spec.get("Labels") or {}) or test[0] != "NONE")
 
 
 def task_warnings(tasks: Iterable[Task]) -> tuple[str, ...]:

@@ -12,6 +12,7 @@ from stack.deploy.events import AnyEvent, WarningEvent
 from stack.deploy.failure_details import failure_events
 from stack.deploy.poller import INTERVAL_S, Poller
 from stack.deploy.progress import FailedTask, failed_task
+from stack.deploy.unawaited_jobs import unawaited_job_warnings
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.rollout_rules import UNDECIDED
@@ -58,7 +59,8 @@ def follow_rollout(
             if rollout.get("State") == "going back" and not failure:
                 failure = rollout
                 _notify_failure(client, rollout, notify)
-            notify_changes(read_progress(client, stack, seen), notified, notify)
+            services = read_progress(client, stack, seen)
+            notify_changes(services, notified, notify)
             reached_at = poller.now()
         except NotFound:
             raise NotConverged(f"stack {stack} was removed during the deployment") from None
@@ -70,6 +72,8 @@ def follow_rollout(
         if rollout.get("Revision") != revision:
             raise NotConverged(f"another client deployed stack {stack} in the meantime")
         if rollout["State"] == "held":
+            for warning in unawaited_job_warnings(services, client.now_s):
+                notify(warning)
             return
         if rollout["State"] not in UNDECIDED:
             if not failure:

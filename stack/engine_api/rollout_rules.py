@@ -5,7 +5,8 @@ For ``stack deploy --atomic`` the leader judges stored objects, whatever becomes
 (`cluster.orchestrator.rollout_outcome`). Both describe each service as `ServiceFacts`:
 
 - A service is done when each of its slots, or of its nodes, has a task that runs or has completed
-  for good, and no update is under way.
+  for good, and no update is under way. The tasks of a job must have completed, and so must those of
+  a service whose completion another service of the deployment waits for.
 - One that is not done has failed when an update stopped or went back, when a task cannot run, when
   one slot has failed three times or has used up its attempts, or when a task has found no node for
   ten seconds.
@@ -19,7 +20,7 @@ releases and by the dashboard. So they are part of the stored format, and are no
 """
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import takewhile
 from typing import Final, Literal, NamedTuple
 
@@ -29,6 +30,7 @@ from stack.engine_api.docker_phrases import (
     task_in_update_message,
     update_cause,
 )
+from stack.engine_api.extensions import dependencies_of
 from stack.engine_api.phrases import RESTORE_COMMAND
 
 RolloutState = Literal["under way", "held", "going back", "back", "stuck"]
@@ -96,6 +98,8 @@ The first is for a service with `MAY_COMPLETE_LABEL` whose container has ended b
 second the container got a signal through its engine, or ended while its node could not watch.
 """
 
+NOT_COMPLETED: Final = "it has not completed yet"
+
 RESTART_LOOP: Final = "it ends with exit code 0 and is started again"
 RESTART_LOOP_REMEDY: Final = 'a job needs restart: "no", a server restart: always'
 
@@ -155,6 +159,7 @@ class ServiceFacts(NamedTuple):
     unplaced_s: float = 0.0  # for how long `is_unplaced` has held
     waits: bool = False  # it has not started because it waits for another service
     is_judged_by_cluster: bool = False  # the cluster rolls a failing update back by itself
+    is_awaited: bool = False  # another service of the deployment depends on its completion
 
     @property
     def filled(self) -> int:
@@ -184,9 +189,24 @@ class ServiceFacts(NamedTuple):
         return self.wanted is not None and self.filled >= self.wanted
 
     @property
-    def is_done(self) -> bool:
+    def is_up(self) -> bool:
         """Whether it is filled, and no update is under way."""
         return self.is_filled and not self.stopped and self.update not in UPDATING
+
+    @property
+    def is_done(self) -> bool:
+        """Whether it is up, and has completed if that is awaited."""
+        return self.is_up and not (self.is_awaited and self.may_end and self.is_unfinished)
+
+    @property
+    def may_end(self) -> bool:
+        """Whether its spec says that a task is not replaced once it has completed."""
+        return self.is_job or self.restart in {"none", "on-failure"}
+
+    @property
+    def is_unfinished(self) -> bool:
+        """Whether one of its slots or nodes has no task that has completed for good."""
+        return len(self._completed) < (self.wanted or 0)
 
     @property
     def has_completed(self) -> bool:
@@ -327,9 +347,8 @@ class ServiceFacts(NamedTuple):
     @property
     def _completed(self) -> set[object]:
         """The slots or nodes whose task has completed and is not to be replaced."""
-        may_end = self.is_job or self.restart in {"none", "on-failure"}
         complete = (task for task in self.tasks if task.is_present and task.state == "complete")
-        return {task.place for task in complete if may_end or task.message == COMPLETED_FOR_GOOD}
+        return {one.place for one in complete if self.may_end or one.message == COMPLETED_FOR_GOOD}
 
     @property
     def _has_completed_early(self) -> bool:
@@ -342,6 +361,16 @@ def ended_places(tasks: Iterable[TaskFacts], restart: str) -> set[object]:
     """Return the nodes on which a global service's task has ended and is not restarted."""
     ends = {"none": ("complete", "failed"), "on-failure": ("complete",)}.get(restart, ())
     return {task.place for task in tasks if task.is_present and task.state in ends}
+
+
+def awaited_services(labels: Iterable[Mapping[str, str]]) -> set[str]:
+    """Return the names of the services on whose completion services with these labels depend."""
+    return {
+        name
+        for of_service in labels
+        for name, dependency in dependencies_of(of_service).items()
+        if dependency.condition == "service_completed_successfully"
+    }
 
 
 def find_failure(service: ServiceFacts, *, is_atomic: bool = False) -> Failure | None:
