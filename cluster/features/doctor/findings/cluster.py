@@ -19,6 +19,7 @@ from cluster.dispatcher import node_status
 from cluster.dispatcher.network_views import mtu_of, peer_of, tunnel_ports
 from cluster.dispatcher.node_queries import Response
 from cluster.features.doctor.findings import exposure
+from cluster.features.doctor.findings.rollbacks import rollback_findings
 from cluster.features.doctor.findings.services import limit_findings, service_findings
 from cluster.features.doctor.findings.storage import storage_findings
 from cluster.locality.restored import way_to_reports
@@ -165,6 +166,7 @@ def findings(
     found += _crashing_engines(state)
     found += _few_managers(state)
     found += service_findings(state, now)
+    found += rollback_findings(state)
     found += storage_findings(state)
     found += limit_findings(state, responses)
     found += exposure.encryption_findings(state)

@@ -12,13 +12,16 @@ from cluster.locality.homes import homes_of
 from cluster.model.diagnosis import Finding, NodeDiagnosis, Severity, TaskLimits, finding
 from cluster.model.ids import NodeId, ServiceId, TaskId
 from cluster.model.node import Node
+from cluster.model.service import Service
 from cluster.model.stack import Rollout, stack_of
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.orchestrator.rollout_outcome import service_facts
+from cluster.orchestrator.update_failures import is_in_progress
 from cluster.store.state import ClusterState
 from stack.engine_api import docker_phrases, phrases
 from stack.engine_api.rollout_rules import (
+    LOST_WITH_ENGINE,
     MOST_CRASHES,
     PAUSED,
     RESTART_LOOP,
@@ -68,11 +71,14 @@ def service_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
     """Yield a finding for each service that does not run as requested."""
     began_at = Timestamp(max(0, now - MINUTES * 60 * SECOND_NS))
     recent = Rollout(revision=0, former=0, began_at=began_at, timeout_ns=0, stable_ns=0)
+    down = {node.id: node for node in state.nodes if node.status.state == "down"}
     for service in state.services:
         update = service.update_status
         is_paused = update is not None and update.state in PAUSED
         tasks = state.tasks.each("service", service.id)
-        if not is_paused and not any(t.status.error or t.status.state in _ENDS for t in tasks):
+        lost_node = _lost_node(state, service, down) if down else None
+        has_trouble = any(t.status.error or t.status.state in _ENDS for t in tasks)
+        if not (is_paused or has_trouble or lost_node):
             continue  # alerts ask often, and the facts of many tasks take long
         facts = service_facts(state, service, recent, now)._replace(update="", update_message="")
         if update is not None and is_paused:
@@ -81,7 +87,8 @@ def service_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
             remedy = f"stack service rollback {facts.name}"
             if stack := stack_of(service.spec.labels):  # its previous spec may have failed too
                 remedy = f"roll back as 'stack status {stack}' says"
-            if facts.is_filled or any(task.state == "running" for task in facts.tasks):
+            runs = lost_node is None and any(task.state == "running" for task in facts.tasks)
+            if facts.is_filled or runs:
                 yield _finding(state, facts, "warning", facts.stopped, remedy, facts.culprits)
             else:
                 text = f"no task is running, and {facts.stopped}"
@@ -89,11 +96,15 @@ def service_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
         elif facts.loops and not (facts.hopeless or facts.unplaced):
             yield _finding(state, facts, "warning", RESTART_LOOP, RESTART_LOOP_REMEDY, ())
         elif not facts.is_done:
-            yield from _not_running(state, facts)
+            if problem := _not_running(state, facts) or _down_with(lost_node, facts):
+                yield problem
         elif facts.crashes >= MOST_CRASHES:
             text = f"a task has failed {facts.crashes} times within {MINUTES} minutes"
             text += f": {facts.failed[-1].error or facts.failed[-1].message}"
             yield _finding(state, facts, "warning", text, _remedy(facts, text), facts.failed)
+        elif crashes := _crashes_after_update(state, service, facts):
+            text = f"a task has failed soon after its update: {crashes[-1].error}"
+            yield _finding(state, facts, "warning", text, _remedy(facts, text), crashes)
 
 
 def limit_findings(
@@ -136,16 +147,58 @@ def _unequal_open_files(name: str, reports: Sequence[_Reported]) -> Iterator[Fin
         yield finding("warning", "engine", lowest.node, text, remedy)
 
 
-def _not_running(state: ClusterState, facts: ServiceFacts) -> Iterator[Finding]:
+def _not_running(state: ClusterState, facts: ServiceFacts) -> Finding | None:
     starting = {task.place for task in facts.tasks if _is_starting(task)}
     with_error = [t for t in facts.tasks if t.is_present and t.error and t.place not in starting]
     culprits = facts.recoverable or facts.hopeless or facts.failed or facts.unplaced or with_error
     if not culprits:  # it is starting
-        return
+        return None
     last = culprits[-1]
     text = f"{facts.filled} of {facts.wanted or 0} tasks run: {last.error or last.message}"
     severity: Severity = "note" if _names_held_volume(state, text) else "error"
-    yield _finding(state, facts, severity, text, _remedy(facts, text), culprits)
+    return _finding(state, facts, severity, text, _remedy(facts, text), culprits)
+
+
+def _lost_node(state: ClusterState, service: Service, down: Mapping[NodeId, Node]) -> Node | None:
+    """Return the node of `down` with which a service has lost its last running task, if any."""
+    tasks = state.tasks.each("service", service.id)
+    nodes = [task.node_id for task in tasks if task.status.state is TaskState.RUNNING]
+    return down[nodes[0]] if nodes and all(node_id in down for node_id in nodes) else None
+
+
+def _down_with(node: Node | None, facts: ServiceFacts) -> Finding | None:
+    """Return the finding of a service that was lost with a node, although no task has an error.
+
+    Its next task may wait for a dependency, or it is a global service with no other node.
+    """
+    if node is None:
+        return None
+    text = f"service {facts.name}: no task is running: its node is down"
+    remedy = f"bring the node back, or see what the service waits for: stack ps {facts.name}"
+    subject = _subject(facts)
+    return Finding("error", "services", node.id, node.shown_name, text, remedy, subject)
+
+
+def _crashes_after_update(
+    state: ClusterState, service: Service, facts: ServiceFacts
+) -> list[TaskFacts]:
+    """Return the tasks that failed within `MINUTES` after the update of their service completed.
+
+    The command has reported success by then, so the first crash counts. One during another update
+    of the stack does not, as a program may exit while its database restarts.
+    """
+    update = service.update_status
+    if not facts.failed or update is None or update.state != "completed":
+        return []
+    stack = stack_of(service.spec.labels)
+    together = state.services.find("stack", stack) if stack else [service]
+    updates = [one.update_status for one in together if one.update_status is not None]
+    if any(map(is_in_progress, updates)):
+        return []
+    quiet_since_s = max(one.completed_at for one in updates) / SECOND_NS
+    until_s = update.completed_at / SECOND_NS + MINUTES * 60
+    own_faults = (task for task in facts.failed if task.message != LOST_WITH_ENGINE)
+    return [task for task in own_faults if quiet_since_s < task.since_s < until_s]
 
 
 def _names_held_volume(state: ClusterState, error: str) -> bool:
@@ -200,6 +253,9 @@ def _finding(
     shown = node.shown_name if node is not None else node_id
     if task is not None:  # the message of an update has the ID
         text = text.replace(f"task {task.id}", f"task {facts.name}.{task.slot or shown}")
-    subject = f"/services/{facts.name}"  # of no node, as the next task may fail on another
     text = f"service {facts.name}: {text}"
-    return Finding(severity, "services", node_id, shown, text, remedy, subject)
+    return Finding(severity, "services", node_id, shown, text, remedy, _subject(facts))
+
+
+def _subject(facts: ServiceFacts) -> str:
+    return f"/services/{facts.name}"  # of no node, as the next task may fail on another
