@@ -149,6 +149,7 @@ PARTS = (
         "20.10",
         (
             "tests/e2e/test_alerts.py",
+            "tests/e2e/test_failing_releases.py",
             "tests/e2e/test_interrupted_deployments.py",
             "tests/e2e/test_deploy_exit_codes.py",
             "tests/e2e/test_stack_changes.py",
