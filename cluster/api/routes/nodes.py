@@ -17,7 +17,7 @@ from cluster.api.payloads.decoding import decode_body
 from cluster.api.payloads.swarm import decode_node_spec
 from cluster.api.query import lenient_flag, object_version
 from cluster.api.request import ApiRequest
-from cluster.api.routing import NOT_AUDITED, Routes, computed
+from cluster.api.routing import NOT_AUDITED, Routes
 from cluster.commands.lookup import find_node
 from cluster.commands.nodes import remove_node, update_node
 from cluster.errors import InvalidArgument, NotFound
@@ -34,8 +34,7 @@ _POLL_INTERVAL_S = 0.05
 
 
 @ROUTES.add("GET", "/nodes", tokens="stack", dashboard="look", is_plain=True)
-@computed
-def list_nodes(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+async def list_nodes(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """List the nodes that match the filters."""
     state = api.state
     filters = Filters.parse(request.query.get("filters"), _FILTERS)
