@@ -54,7 +54,7 @@ async def show_changes(api: RequestContext, request: ApiRequest) -> web.StreamRe
     caller = api.caller.token.id if api.caller.token is not None else ""
     before = api.viewers.recall(caller, request.query.get("since", ""))
     while True:
-        seen, news = await compute(partial(_look, api, before))
+        seen, news = await _look(api, before)
         if before is None or news or api.clock.monotonic_s() >= ends_at_s:
             break
         before = seen
@@ -72,17 +72,21 @@ async def show_changes(api: RequestContext, request: ApiRequest) -> web.StreamRe
     return response
 
 
-def _look(api: RequestContext, before: Seen | None) -> tuple[Seen, Mapping[str, bytes]]:
+async def _look(api: RequestContext, before: Seen | None) -> tuple[Seen, Mapping[str, bytes]]:
     """Return what a client sees now, and what of that is new to it."""
-    api = api.with_fixed_state()
     state = api.state
-    tasks = task_changes(before.state if before else None, state)
+    # These ask Raft, which lives in the event loop.
     nodes: dict[str, bytes] = {
         one.id: encoded_node(api, one, node_overview_json, _VARIANT) for one in state.nodes
     }
     has_leader = api.node.leader_id() is not None
-    seen = Seen(state, has_leader, nodes, _services(api, state, before, tasks))
-    return seen, _news(api, before, seen, tasks)
+
+    def compare() -> tuple[Seen, Mapping[str, bytes]]:
+        tasks = task_changes(before.state if before else None, state)
+        seen = Seen(state, has_leader, nodes, _services(api, state, before, tasks))
+        return seen, _news(api, before, seen, tasks)
+
+    return await compute(compare)
 
 
 def _news(
