@@ -2,7 +2,8 @@
 
 A computation is a function whose time grows with a user's input: decoding a request, a transaction,
 a list in a response, the templates of a task. It must only read what is immutable, such as a
-`ClusterState`, and change nothing that others see, because it may be aborted at any line.
+`ClusterState`, and change nothing that others see, because it may be aborted at any line. It cannot
+use the event loop, or objects that live there, such as Raft and the dispatcher.
 
 Python's threads take turns every half a millisecond (`stackd_command`), but not within one call of
 a C function. Those calls stay short because the sizes of requests and objects are limited.
@@ -127,9 +128,9 @@ class _Job(Generic[T]):
             try:
                 self._results.append(self._work())
             finally:
+                # An abort that is on its way arrives when the lock is released, at the latest.
                 with self._aborting:
                     self._thread = None
-                    _raise_in(threading.get_ident(), None)  # it may still be on its way
         except BaseException as error:  # noqa: BLE001 - `result` raises it
             self._errors.append(error)
         self.cpu_s = time.thread_time() - self._began_cpu_s
@@ -155,7 +156,7 @@ class _Job(Generic[T]):
             used_s = time.clock_gettime(time.pthread_getcpuclockid(thread)) - self._began_cpu_s
             if used_s >= limit_s and _module_in(thread).startswith(_OWN_MODULES):
                 self._thread = None
-                _raise_in(thread, _Aborted)
+                _abort(thread)
         finally:
             self._aborting.release()
 
@@ -173,7 +174,6 @@ def _module_in(thread: int) -> str:
     return str(frame.f_globals.get("__name__", ""))
 
 
-def _raise_in(thread: int, kind: type[BaseException] | None) -> None:
-    """Have a thread raise an exception at its next line; None withdraws one that is pending."""
-    exception = None if kind is None else ctypes.py_object(kind)
-    ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread), exception)
+def _abort(thread: int) -> None:
+    """Have a thread raise `_Aborted` at its next call or at the end of its present loop."""
+    ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread), ctypes.py_object(_Aborted))

@@ -7,7 +7,9 @@ a part of that snapshot while it is written. Values with many small members take
 bytes, and each task has a copy of its service's template, labels and ports.
 """
 
+import contextlib
 import functools
+import re
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
@@ -16,9 +18,11 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.commands.name_owners import OtherStacks
-from cluster.errors import PermissionDenied
+from cluster.errors import InvalidArgument, PermissionDenied
 from cluster.model.cluster import DEFAULT_TASK_HISTORY
+from cluster.model.container import Mount
 from cluster.model.cron import runs_a_minute
+from cluster.model.hooks import extensions_of, runs_of
 from cluster.model.meta import Meta
 from cluster.model.service import Service
 from cluster.model.stack import stack_of
@@ -46,6 +50,14 @@ MOST_PORTS: Final = 2_000
 
 MOST_MOUNTS: Final = 20_000
 """If a mount has a template, the leader works out all mounts of that service for each slot."""
+
+_MOST_PLACEHOLDERS: Final = 4
+_PLACEHOLDER: Final = re.compile(
+    r'\{\{[- ]{,2}(?:[\w.]{1,100}|index \.Service\.Labels "[\w./-]{1,100}")[- ]{,2}\}\}'
+)
+_LONGEST_PLAIN_TEMPLATE: Final = 1024
+"""Reconcilers and agents fill in a mount's source and target in the event loop, again and again. So
+these may only name a few placeholders, whose cost is known."""
 
 MOST_KIB_OF_PATHS: Final = 512
 """The records of paths are part of the cluster object, which is written as a whole."""
@@ -178,6 +190,11 @@ def _measure_quotas(state: ClusterState, token: DeployToken, sizes: Sizes) -> li
         _Quota(sum(map(_allowed_source_count, services)), MOST_SOURCES, "allowed sources of ports"),
         _Quota(_volume_count(state, token, services), MOST_VOLUMES, "volumes"),
         _Quota(sum(map(_mount_count, services)), MOST_MOUNTS, "mounts"),
+        _Quota(
+            sum(map(_costly_mount_count, services)),
+            0,
+            f"mounts whose template does more than name up to {_MOST_PLACEHOLDERS} placeholders",
+        ),
         _Quota(_rounded_up(path_bytes, KIB_BYTES), MOST_KIB_OF_PATHS, "KiB of records of paths"),
         _Quota(len({route.name for route in routes}), MOST_DOMAINS, "domains"),
         _Quota(len(routes), MOST_ROUTES, "paths of domains"),
@@ -271,7 +288,24 @@ def _items_of_stacks(state: ClusterState) -> Iterator[tuple[str, StoredObject]]:
 
 
 def _mount_count(service: Service) -> int:
-    return len(slots_of(service)) * len(all_mounts(service.spec.task_template))
+    template = service.spec.task_template
+    of_project = extensions_of(template).container.project_files
+    return len(slots_of(service)) * len(all_mounts(template)) + len(of_project)
+
+
+def _costly_mount_count(service: Service) -> int:
+    mounts: list[Mount] = []
+    with contextlib.suppress(InvalidArgument):  # a step with invalid settings never runs
+        for run in runs_of(service.spec):
+            mounts += mounts_of(run.spec.task_template)
+    return sum(_is_costly(mount.source) or _is_costly(mount.target) for mount in mounts)
+
+
+def _is_costly(text: str) -> bool:
+    if "{{" not in text:
+        return False
+    rest = _PLACEHOLDER.sub("", text, count=_MOST_PLACEHOLDERS)
+    return "{{" in rest or len(text) > _LONGEST_PLAIN_TEMPLATE
 
 
 def _port_count(service: Service) -> int:

@@ -6,13 +6,14 @@ that are due and commits all their plans as one log entry. Changes that a plan m
 keys, which are reconciled in the same turn. So a new service becomes assigned tasks with a single
 log entry and a single sync of the disk, although its reconcilers do not know each other.
 
-A turn runs without giving way to other coroutines, so that it sees one state. To keep the leader
-responsive, it ends early after `MAX_TURN_S` or `MAX_CHANGES_A_TURN`. A reconciler may also split a
-plan into parts, by returning changes with a `wake_at` that is already due. Its next part waits for
-the next turn, so that the other reconcilers first complete the objects of this part. That keeps the
-log small, as an object is written once for every turn that changes it. The decisions for one
-service are then in several log entries, in the same order. A turn longer than `LONG_TURN_S` is
-followed by a pause of the same length, in which others can work.
+Reconcilers run outside the event loop, one call at a time (`cluster.computation`), as a single plan
+may take long. Other updates wait during a turn, so that it sees one state. For their sake it ends
+early after `MAX_TURN_S` or `MAX_CHANGES_A_TURN`. A reconciler may also split a plan into parts, by
+returning changes with a `wake_at` that is already due. Its next part waits for the next turn, so
+that the other reconcilers first complete the objects of this part. That keeps the log small, as an
+object is written once for every turn that changes it. The decisions for one service are then in
+several log entries, in the same order. A turn longer than `LONG_TURN_S` is followed by a pause of
+the same length, in which others can work.
 
 The caller must
 
@@ -39,6 +40,7 @@ from msgspec.structs import replace
 
 from cluster.clock import Clock, pause_ns
 from cluster.commands.token_quota import WRITES_OF_A_TASK, encoded_bytes
+from cluster.computation import compute
 from cluster.control.work_queue import WorkQueue
 from cluster.errors import ClusterError, NotLeader, Unavailable
 from cluster.log import log
@@ -52,14 +54,14 @@ from cluster.orchestrator.restart_policy import ended_by_itself
 from cluster.rpc.write_limit import WriteLimit
 from cluster.store.change import Change, Created, Deleted, Plan, Updated
 from cluster.store.state import ClusterState
-from cluster.store.transaction import ClusterStore, Subscription, Transaction
+from cluster.store.transaction import ClusterStore, Committed, Subscription, Transaction
 from cluster.task_group import TaskGroup, wait_at_most
 
 MAX_CHANGES_A_TURN = 1000
 """Keeps a log entry near a megabyte."""
 
 MAX_TURN_S = 0.1
-"""Heartbeats and requests wait while a turn runs."""
+"""Other updates wait while a turn runs."""
 
 MIN_WAIT_NS = SECOND_NS // 10
 """The least time until a key is reconciled again if its last plan was empty."""
@@ -131,6 +133,7 @@ class Controller:
         self._failures: dict[Key, int] = {}
         self._alone: set[Key] = set()  # keys of a refused turn, which get one turn each
         self._own_changes: dict[int, Change] = {}  # of the last turn, by `id`
+        self._unseen: list[Committed] = []  # changes of others whose keys are not queued yet
         self._restarts = WriteLimit()
         self._woken = asyncio.Event()
         self._looked_at = Timestamp(0)
@@ -142,7 +145,7 @@ class Controller:
             NotLeader: this manager may not write any more.
         """
         async with self._store.subscribe() as feed:
-            self._wake_all(feed.start)
+            await compute(lambda: self._wake_all(feed.start))
             async with TaskGroup() as group:
                 group.create_task(self._follow(feed))
                 group.create_task(self._work())
@@ -153,11 +156,17 @@ class Controller:
                 self._queue.add((number, key))
 
     async def _follow(self, feed: Subscription) -> None:
+        """Collect changes for `_work`, which alone uses the queue and the reconcilers."""
         async for committed in feed:
-            for change in committed.changes:
-                if id(change) not in self._own_changes:  # a turn queues the keys of its own
-                    self._wake(change, committed.state)
+            own = self._own_changes  # a turn queues the keys of its own
+            if changes := tuple(one for one in committed.changes if id(one) not in own):
+                self._unseen.append(Committed(changes=changes, state=committed.state))
             self._woken.set()
+
+    def _wake_each(self, unseen: Iterable[Committed]) -> None:
+        for committed in unseen:
+            for change in committed.changes:
+                self._wake(change, committed.state)
 
     def _wake(self, change: Change, state: ClusterState) -> None:
         for number, reconciler in enumerate(self._reconcilers):
@@ -174,7 +183,7 @@ class Controller:
             await self._wait_for_work()
             turn = _Turn()
             try:
-                await self._store.update(functools.partial(self._take_turn, turn))
+                await self._store.compute_update(functools.partial(self._take_turn, turn))
             except NotLeader:
                 raise
             except Unavailable as error:
@@ -265,11 +274,14 @@ class Controller:
         """Return when a key is due."""
         while True:
             self._woken.clear()
+            if unseen := self._unseen:
+                self._unseen = []
+                await compute(functools.partial(self._wake_each, unseen))
             before = self._looked_at
             now = self._clock.now()
             self._looked_at = now
             if now < before - SET_BACK_NS:  # the times in the queue may be years away now
-                self._wake_all(self._store.view())
+                await compute(lambda: self._wake_all(self._store.view()))
             due = self._queue.next_due()
             if due is not None and due <= now:
                 return

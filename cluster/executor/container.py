@@ -69,6 +69,7 @@ from cluster.executor.node_volumes import check_volumes
 from cluster.executor.observed_container import failed_check, without_secrets
 from cluster.executor.read_only_paths import give_private_files, write_files
 from cluster.executor.slot_volumes import SlotVolumes
+from cluster.executor.task_computations import TaskComputations
 from cluster.executor.task_files import TaskFiles
 from cluster.executor.template_context import TemplateContext
 from cluster.executor.volume_fills import VolumeFills
@@ -117,6 +118,7 @@ class NodeParts(msgspec.Struct, kw_only=True):
     engine_networks: EngineNetworks
     describe: Callable[[], Awaitable[NodeDescription]]
     hooks: ExtensionPoint[VolumeHooks]
+    computations: TaskComputations = msgspec.field(default_factory=TaskComputations)
     logging: Callable[[], EngineLogging]  # of the engine that `describe` has described
 
 
@@ -211,7 +213,9 @@ class ContainerController:
             return
         node = await self._node.describe()
         api_version = (await self._engine.running()).newest
-        payload = create_payload(self.task, node, self._node.cluster_id, api_version)
+        payload = await self._node.computations.run(
+            self.task, lambda: create_payload(self.task, node, self._node.cluster_id, api_version)
+        )
         limit_log(payload["HostConfig"], self._node.logging())
         if joined:
             join_first(payload, joined, read_engine_resolver())
@@ -510,7 +514,9 @@ class ContainerController:
     async def _write_task_files(self, node: NodeDescription) -> list[dict[str, Any]]:
         """Write the task's secrets, configs and project files to memory; return their mounts."""
         source = self._node.source
-        plain = mounted_files(self.task, node, source)
+        plain = await self._node.computations.run(
+            self.task, lambda: mounted_files(self.task, node, source)
+        )
         return await write_files(
             self.task, plain, source, self._files, self._node.fills.blobs.value
         )

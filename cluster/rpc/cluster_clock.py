@@ -14,6 +14,7 @@ was 0.
 """
 
 import math
+import threading
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
@@ -60,6 +61,7 @@ class ClusterClock:
         self._host = host
         self.own = own
         self._callers: dict[NodeId, _Caller] = {}
+        self._voting = threading.Lock()  # computations read the time too
         self._managers: set[NodeId] = set()  # all that have called as managers
         self._decided_s = host.monotonic_s()
         self._host_origin_ns = self._origin_of(host.now())
@@ -130,11 +132,14 @@ class ClusterClock:
         """Return how far the host's clock is ahead; vote again if that is due, or it has jumped."""
         host_ns = self._origin_of(host_now)
         now_s = self.monotonic_s()
-        if now_s - self._decided_s >= _DECIDE_EVERY_S or not _agree(host_ns, self._host_origin_ns):
-            self._decided_s = now_s
-            self._host_origin_ns = host_ns
-            self._origin_ns = self._elect(host_ns, since_s=now_s - VOTE_S)
-        return 0 if self._origin_ns == self._host_origin_ns else host_ns - self._origin_ns
+        with self._voting:
+            is_due = now_s - self._decided_s >= _DECIDE_EVERY_S
+            if is_due or not _agree(host_ns, self._host_origin_ns):
+                elected_ns = self._elect(host_ns, since_s=now_s - VOTE_S)
+                self._decided_s = now_s
+                self._host_origin_ns = host_ns
+                self._origin_ns = elected_ns
+            return 0 if self._origin_ns == self._host_origin_ns else host_ns - self._origin_ns
 
     def _elect(self, host_ns: int, *, since_s: float) -> int:
         """Return the clock that most managers agree with, and update `_held_until_s`.
@@ -152,7 +157,7 @@ class ClusterClock:
         contradicting = [one for one in (self._origin_ns, *managers) if not _agree(one, host_ns)]
         nodes = []
         if contradicting:  # counting all nodes is needed only if a clock contradicts the host's
-            nodes = [host_ns, *(caller.origin_ns for caller in voters(self._callers))]
+            nodes = [host_ns, *(caller.origin_ns for caller in voters(list(self._callers)))]
         if managers:  # the only manager would always outvote its workers
             managers.append(host_ns)
 

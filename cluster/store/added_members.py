@@ -70,6 +70,7 @@ A member needs its format once it differs from its default. The members inside i
 PASSED_OVER: Final = frozenset(
     {
         "Cluster.anonymous_volumes",
+        "Cluster.token_debts",  # without it, a new leader lets each token begin without debt
         "Node.backups",
         "Node.is_unreported",
         "NodeDescription.network_mounts",

@@ -1,6 +1,6 @@
 """An event loop in virtual time: it skips all waiting, so tests are fast and deterministic.
 
-It supports timers, tasks and sockets, but no threads.
+It supports timers, tasks and sockets. What is meant for a thread runs at once instead.
 """
 
 from __future__ import annotations
@@ -27,6 +27,15 @@ class VirtualLoop(asyncio.SelectorEventLoop):
 
     def time(self) -> float:
         return self._now_s
+
+    def run_in_executor(self, executor: Any, func: Any, *args: Any) -> asyncio.Future[Any]:
+        """Run at once: beside a real thread, virtual time would pass at random."""
+        done = self.create_future()
+        try:
+            done.set_result(func(*args))
+        except Exception as error:
+            done.set_exception(error)
+        return done
 
     def jump(self, seconds: float) -> None:
         """Advance the time as if this process had been frozen."""

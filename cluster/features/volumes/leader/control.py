@@ -20,6 +20,7 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.clock import Clock
+from cluster.computation import compute
 from cluster.dispatcher.node_requests import NodeRequests, time_limit
 from cluster.errors import ClusterError, FailedPrecondition, NotFound, NotLeader, Unavailable
 from cluster.features.volumes.first_fills import FillPlan, FirstFill, plan_first_fill, unfinished_on
@@ -195,7 +196,7 @@ class VolumeControl:
         if unfinished_on(self._store.view(), name) is None:
             return None
         self._check_quota(fill)
-        plan = plan_first_fill(self._store.view(), fill, self._new_id)
+        plan = await compute(lambda: plan_first_fill(self._store.view(), fill, self._new_id))
         node = await self._node_with_room(fill, plan)
         if is_trial:
             return BegunFill("", node)
