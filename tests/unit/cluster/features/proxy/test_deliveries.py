@@ -119,7 +119,7 @@ async def test_no_command_succeeds_while_the_files_cannot_be_written(
 
     assert findings(shop.state, manager.clock.now()) == []
     [found] = findings(shop.state, late)
-    assert (found.severity, found.node_name) == ("error", "added1")
+    assert (found.severity, found.node_id) == ("error", "added1")
     assert "Is a directory" in found.text
     obstacle.rmdir()
     await shop(*WAITING, file=PROTECTED)
