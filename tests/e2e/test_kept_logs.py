@@ -32,6 +32,18 @@ def remove(cluster: Cluster, stack: str) -> None:
     wait_for("no container", lambda: not cluster.containers(all_states=True))
 
 
+def leave_a_container(cluster: Cluster, host: int, script: str) -> None:
+    """Start the container of a task that nobody knows, as after a node has lost its state."""
+    labels = {
+        "com.stackyard.cluster": cluster.api("GET", "/swarm")["ID"],
+        "com.docker.swarm.task.id": "t" * 25,
+        "com.docker.swarm.service.name": "lost",
+    }
+    body = {"Image": "stackyard/test:1", "Cmd": ["sh", "-c", script], "Labels": labels}
+    made = cluster.lab.engine(host, "POST", "/containers/create", body)
+    cluster.lab.engine(host, "POST", f"/containers/{made['Id']}/start")
+
+
 def test_the_first_crash_is_found_once_after_deployments_a_stop_and_a_power_cut(
     cluster: Cluster,
 ) -> None:
@@ -42,7 +54,8 @@ def test_the_first_crash_is_found_once_after_deployments_a_stop_and_a_power_cut(
 
 
 def test_a_flood_neither_fills_the_disk_nor_removes_other_logs(tight: Cluster) -> None:
-    flood(tight, TIGHT, runs=8)
+    tight.lab.fill_disk(TIGHT, leave_bytes=200 * MIB)
+    flood(tight, TIGHT, runs=14, run_bytes=10_000_000)
     kept = kept_directory(tight, TIGHT)
     tight.lab.fill_disk(TIGHT)
     remove(tight, "noisy")
@@ -80,7 +93,7 @@ def test_runs_steps_and_long_lines_are_kept_and_other_drivers_are_left_alone(
     done = cluster.stack(*project, "logs", "--grep", "once", "web")
     assert done.stdout.startswith("kinds_web-run-")
     assert " exited with code 4 at " in done.stderr
-    assert cluster.stack("logs", "--raw", "--tail", "1", "kinds").stdout == "once\n"
+    assert cluster.stack("logs", "--raw", "--tail", "2", "kinds").stdout == f"{whole}\n"
     assert not cluster.stack("logs", "--until", "1h", "kinds").stdout
     cluster.stack("logs", "kinds_nothing", code=1)
 
@@ -104,10 +117,13 @@ def test_a_token_reads_only_its_present_stack_and_a_deletion_reaches_an_absent_n
     old_tasks = [cluster.running_tasks(f"{stack}_web")[0].id for stack in ("mine", "other")]
     cluster.stack("rm", "--yes", "other")
     remove(cluster, "mine")
+    deploy("mine", "stopped")
+    cluster.stack("-p", "mine", "stop")
+    wait_for("no container", lambda: not cluster.containers(all_states=True))
     deploy("mine", "present")
-    assert words("mine") == ["earlier", "present"]
-    assert cluster.stack("logs", "--raw", "mine").stdout == "word present\n"
-    assert words("mine", token) == words("mine_web", token) == ["present"]
+    assert words("mine") == ["earlier", "stopped", "present"]
+    assert cluster.stack("logs", "--raw", "mine").stdout == "word stopped\nword present\n"
+    assert words("mine", token) == words("mine_web", token) == ["stopped", "present"]
     for name in ("other", "other_web", *old_tasks):
         assert words(name, token, code=1) == []
     cluster.stack("cluster", "logs", "rm", "other", env={"STACK_TOKEN": token}, code=1)
@@ -118,6 +134,7 @@ def test_a_token_reads_only_its_present_stack_and_a_deletion_reaches_an_absent_n
     cluster.wait_for_node(2, "down")
     assert "node h2 is not available" in cluster.stack("logs", "mine").stderr
     assert "node h2 did not respond" in cluster.stack("cluster", "logs", "rm", "mine").stderr
+    leave_a_container(cluster, 2, f"echo word leftover; {STAY}")
     cluster.lab.start_stackd(2)
     cluster.wait_for_node(2, "ready")
     remove(cluster, "mine")
@@ -129,6 +146,7 @@ def test_a_token_reads_only_its_present_stack_and_a_deletion_reaches_an_absent_n
     wait_for("the deletion", lambda: not is_on_disk("earlier") and not is_on_disk("present"))
     assert is_on_disk("foreign")
     assert words("other") == ["foreign"]
+    assert words("lost") == ["leftover"]
     assert "0s" in cluster.stack("cluster", "logs", "limit", "--max-age", "0").stdout
     try:
         wait_for("the expiry", lambda: not any(kept.iterdir()))

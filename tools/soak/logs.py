@@ -98,15 +98,15 @@ def _check_night(cluster: Cluster, stack: str, crashes: int, deployments: int) -
         assert " exited with code 3 at " in ends, ends
 
 
-def flood(cluster: Cluster, host: int, runs: int) -> int:
-    """Let one stack print `RUN_BYTES` so many times beside a quiet one; return the least room.
+def flood(cluster: Cluster, host: int, runs: int, run_bytes: int = RUN_BYTES) -> int:
+    """Let one stack print `run_bytes` so many times beside a quiet one; return the least room.
 
     The host needs a disk of its own.
     """
     cluster.deploy("quiet", {"web": on_host(host, f"echo 'a quiet line'; {_STAY}")})
     wait_for("the quiet line", lambda: found(cluster, "a quiet line", "quiet"))
     cluster.stack("rm", "--yes", "quiet")
-    noise = f"head -c {RUN_BYTES * 3 // 4} /dev/urandom | base64 -w 8000"  # it hardly compresses
+    noise = f"head -c {run_bytes * 3 // 4} /dev/urandom | base64 -w 8000"  # it hardly compresses
     script = f'{_COUNT}; [ $$n -le {runs} ] || {{ {_STAY}; }}; {noise}; echo "end of run $$n."'
     services = {"web": on_host(host, script, volumes=["count:/data"])}
     file = cluster.compose_file({"services": services, "volumes": {"count": {}}})
@@ -123,7 +123,9 @@ def flood(cluster: Cluster, host: int, runs: int) -> int:
     assert len(found(cluster, f"end of run {runs}.", "noisy")) == 1
     assert not found(cluster, "end of run 1.", "noisy"), "the disk was not short of room"
     assert found(cluster, "a quiet line", "quiet") == [f"quiet_web.1@h{host} | a quiet line"]
-    assert min(free) > RESERVE_BYTES, f"only {min(free)} bytes were free"
+    assert cluster.lab.free_bytes(host) > RESERVE_BYTES
+    # A running container may write into the reserve for the second that the node needs to react.
+    assert min(free) > RESERVE_BYTES // 2, f"only {min(free)} bytes were free"
     return min(free)
 
 

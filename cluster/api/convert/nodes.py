@@ -8,6 +8,7 @@ from cluster.api.convert.objects import common_members
 from cluster.model.manager_lag import ManagerLag
 from cluster.model.node import Node
 from cluster.model.spec_struct import kept
+from stack.engine_api.log_search import FEATURE as KEPT_LOGS
 
 
 def node_json(node: Node, *, is_leader: bool, lag: ManagerLag | None = None) -> dict[str, Any]:
@@ -25,10 +26,11 @@ def node_json(node: Node, *, is_leader: bool, lag: ManagerLag | None = None) -> 
 
 
 def node_summary_json(node: Node) -> dict[str, Any]:
-    """Return only a node's name, role and state."""
+    """Return only a node's name, role and state, and the one feature that tokens must know of."""
+    features = [KEPT_LOGS] if node.supports(KEPT_LOGS) else []
     return common_members(node.id, node.meta) | {
         "Spec": {"Role": node.spec.role, "Availability": node.spec.availability},
-        "Description": {"Hostname": node.hostname},
+        "Description": {"Hostname": node.hostname, **kept(Features=features)},
         "Status": {"State": node.status.state},
     }
 

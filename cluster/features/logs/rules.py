@@ -189,8 +189,9 @@ def _most_valuable_first(logs: Iterable[StoredLog]) -> list[StoredLog]:
 
 def _began_at(state: ClusterState, stack: str) -> Timestamp:
     """Return since when a stack is known to exist; its revisions are archived when it ends."""
-    evidence = (*services_of_stack(state, stack), *state.revisions_of(stack))
-    return min(one.meta.created_at for one in evidence)
+    times = [service.meta.created_at for service in services_of_stack(state, stack)]
+    times += [revision.meta.created_at for revision in state.revisions_of(stack)]
+    return min(times)
 
 
 def _is_asked(state: ClusterState, task: Task, wanted: Wanted) -> bool:

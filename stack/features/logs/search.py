@@ -18,12 +18,15 @@ _decoder = msgspec.json.Decoder(Part)
 
 
 def can_search(client: EngineClient) -> bool:
-    """Whether the leader searches logs; an older one would record a token's attempt as refused."""
-    return any(
-        FEATURE in ((node.get("Description") or {}).get("Features") or ())
-        for node in client.nodes({"role": "manager"})
-        if (node.get("ManagerStatus") or {}).get("Leader")
-    )
+    """Whether the leader searches logs; an older one would record a token's attempt as refused.
+
+    A deploy token is not told who leads. But the leader answers it, and an older one shows it no
+    features at all.
+    """
+    managers = client.nodes({"role": "manager"})
+    leaders = [node for node in managers if (node.get("ManagerStatus") or {}).get("Leader")]
+    descriptions = (node.get("Description") or {} for node in leaders or managers)
+    return any(FEATURE in (one.get("Features") or ()) for one in descriptions)
 
 
 class LogSearch:
