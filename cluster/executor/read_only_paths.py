@@ -5,6 +5,7 @@
 
 from collections.abc import Mapping, Sequence
 from functools import partial
+from typing import Final
 
 from cluster.engine.engine import Engine
 from cluster.executor.container_users import ContainerUsers
@@ -17,8 +18,11 @@ from cluster.model.hooks import extensions_of
 from cluster.model.ids import SecretId
 from cluster.model.spec_struct import Json
 from cluster.model.task import Task
-from cluster.model.units import Timestamp
+from cluster.model.units import MIB_BYTES, Timestamp
 from stack.engine_api.project_files import READ_ONLY_OF_TASK
+
+_FEW_FILES: Final = 32
+"""So many small files are written in the event loop, and need not wait for a thread."""
 
 
 async def write_files(
@@ -35,7 +39,8 @@ async def write_files(
         ClusterError: they cannot be written; the message says why.
     """
     targets = [one.archive for one in extensions_of(task.spec).container.project_files]
-    if not targets:  # a few small files need not wait for a thread
+    is_little = len(plain) <= _FEW_FILES and sum(len(one.content) for one in plain) <= MIB_BYTES
+    if is_little and not targets:
         return _write(task, plain, {}, {}, files)
     try:
         async with opened_archives(task, source, targets, blobs, READ_ONLY_OF_TASK) as archives:

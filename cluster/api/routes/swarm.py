@@ -79,8 +79,7 @@ async def leave(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
 async def update(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Update the cluster's settings; rotate its join tokens, unlock key and root CA."""
     store = api.store
-    body = await request.body()
-    spec = swarm.decode_cluster_spec(body)
+    spec = await request.decoded(swarm.decode_cluster_spec)
     version = object_version(request.query, "swarm")
     rotates_unlock_key = strict_flag(request.query, "rotateManagerUnlockKey")
     root = the_cluster(store.view()).root_ca.cert_pem
@@ -88,7 +87,7 @@ async def update(api: RequestContext, request: ApiRequest) -> web.StreamResponse
     rotates_manager = strict_flag(request.query, "rotateManagerToken")
     worker_token = new_join_token(root) if rotates_worker else None
     manager_token = new_join_token(root) if rotates_manager else None
-    root_ca = swarm.decode_imported_root(body)
+    root_ca = await request.decoded(swarm.decode_imported_root)
     now = api.clock.now()
     imported = (
         imported_root_ca(root_ca.signing_ca_cert, root_ca.signing_ca_key, now) if root_ca else None

@@ -99,7 +99,7 @@ async def renew_token(api: RequestContext, request: ApiRequest) -> web.StreamRes
     """Replace the secret of a deploy token."""
     store = api.store
     text = request.parameter("id")
-    until_s = decode_body(await request.body() or b"{}", _RotationBody).until
+    until_s = await request.decoded(lambda body: decode_body(body or b"{}", _RotationBody).until)
     until = None if until_s is None else timestamp_of(until_s)
     made = await store.update(lambda tx: rotate_token(tx, text, api.new_id, until=until))
     return _shown_once(api, made, HTTPStatus.OK)

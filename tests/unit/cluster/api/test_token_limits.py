@@ -21,6 +21,7 @@ from cluster.commands import token_quota as quota
 from cluster.errors import InvalidArgument
 from cluster.features.proxy.admission import MAX_DOMAINS
 from cluster.model.port_guard import FEATURE as GUARDS
+from stack.engine_api.project_files import ARCHIVE_LABEL, TARGETS, Entry, pack
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
 from tests.compat.memory_node import MANAGER_ID
 from tests.unit.cluster.rules.test_refusals import DEPLOY, DRY_RUN, Shop, shop
@@ -179,6 +180,40 @@ async def test_a_cluster_with_the_most_domains_takes_further_paths(shop: Shop, c
 async def test_the_mounts_of_too_many_slots_are_never_worked_out(ci: Holder, way: str) -> None:
     endless = volumes("shop_{{.Task.Slot}}", 1000) | replicas(100_000)
     assert "may have 20000 mounts" in await ci(endless, way=way)
+
+
+@pytest.mark.parametrize(
+    ("text", "is_allowed"),
+    [
+        ("{{.Service.Name}}-{{ .Task.Slot }}", True),
+        ('{{index .Service.Labels "a.b"}}', True),
+        ("{{range .Service.Labels}}a{{end}}", False),
+        ('{{printf "%9s" .Task.Slot}}', False),
+        ("{{.Task.Slot}}" * 5, False),
+    ],
+)
+@pytest.mark.parametrize("member", ["Source", "Target"])
+async def test_a_template_in_a_mount_may_only_name_placeholders(
+    ci: Holder, member: str, text: str, *, is_allowed: bool
+) -> None:
+    mount = {"Type": "volume", "Source": "shop_a", "Target": "/a"}
+    mount[member] += text
+    refusal = await ci({"Mounts": [mount]})
+    assert refusal == "" if is_allowed else "may have 0 mounts whose template" in refusal
+
+
+async def test_project_files_count_as_mounts(ci: Holder, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(quota, "MOST_MOUNTS", 2)
+    mounts = [{"archive": f"{TARGETS}a", "path": "a", "target": f"/{n}"} for n in range(3)]
+    archive = base64.b64encode(pack([Entry("a", "", "file")])).decode()
+    secret = {"Data": archive, "Labels": {ARCHIVE_LABEL: '["a"]'}}
+    assert await ci(Secrets=[secret]) == ""
+    [stored] = ci.shop.state.secrets
+    file = {"Name": f"{TARGETS}a", "UID": "0", "GID": "0", "Mode": 0o444}
+    container = {"Image": "i", "Secrets": [{"SecretName": stored.spec.name, "File": file}]}
+    template = {"TaskTemplate": {"ContainerSpec": container, "Networks": [{"Target": "shop_1"}]}}
+    assert "may have 2 mounts" in await ci(extended(container={"project_files": mounts}) | template)
+    assert await ci(extended(container={"project_files": mounts[:2]}) | template) == ""
 
 
 @pytest.mark.slow

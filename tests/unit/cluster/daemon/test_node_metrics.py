@@ -14,6 +14,7 @@ from cluster.daemon.member import Member
 from cluster.daemon.node_metrics import NodeMetrics, add_networks
 from cluster.daemon.state_dir import StateDir
 from cluster.metrics.page import MetricsPage
+from cluster.model.loop_times import Durations, LoopTimes
 from cluster.model.network_counters import NameCounts, NetworkCounters, NodeCounters, Traffic
 from cluster.model.task import TaskStatus
 from cluster.model.task_state import TaskState
@@ -111,3 +112,17 @@ def test_networks_show_dropped_packets() -> None:
     assert shown['stackyard_dns_failures_total{network="shop_front"}'] == 1
     assert shown["stackyard_refused_tunnel_packets_total"] == 9
     assert shown['stackyard_published_port_connections_total{port="80/tcp"}'] == 4
+
+
+async def test_both_daemons_show_how_late_their_event_loop_runs(tmp_path: Path) -> None:
+    config = DaemonConfig(hostname="one", network_socket=tmp_path / "no.sock")
+    page = MetricsPage()
+    await NodeMetrics(config, SystemClock()).add(page, None)
+    delays = Durations(bounds=(1.0,), counts=(7, 8), total_s=2.5)
+    times = LoopTimes(delays=delays, busy=replace(delays, total_s=2.0))
+    counters = NodeCounters(networks=(), ports={}, refused_tunnel_packets=0, loop_times=times)
+    add_networks(page, counters)
+    shown = values(page)
+    assert shown['stackyard_event_loop_delay_seconds_count{process="stackd"}'] == 0
+    assert shown['stackyard_event_loop_delay_seconds_bucket{process="stack-netd",le="1.0"}'] == 7
+    assert shown['stackyard_event_loop_busy_seconds_sum{process="stack-netd"}'] == 2

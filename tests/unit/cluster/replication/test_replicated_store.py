@@ -2,6 +2,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import threading
 from collections.abc import Callable
 from pathlib import Path
 
@@ -306,3 +307,58 @@ def put(name: str, label: str):
             tx.create(item)
 
     return work
+
+
+class HeldWork:
+    """Creates a network once the test lets it."""
+
+    def __init__(self) -> None:
+        self.has_begun = threading.Event()
+        self.may_end = threading.Event()
+
+    def __call__(self, tx: Transaction) -> None:
+        self.has_begun.set()
+        self.may_end.wait(60)
+        tx.create(network("slow"))
+
+
+async def test_raft_goes_on_during_a_computed_update_and_other_updates_wait(tmp_path: Path) -> None:
+    async with running_group(tmp_path, 1) as group, asyncio.TaskGroup() as tasks:
+        store = await group.leader()
+        work = HeldWork()
+        tasks.create_task(store.compute_update(work))
+        await asyncio.to_thread(work.has_begun.wait)
+        computed = tasks.create_task(store.compute_update(create("computed")))
+        plain = tasks.create_task(store.update(lambda tx: names(tx.state)))
+        assert names(await store.read_barrier()) == []
+        work.may_end.set()
+        assert await plain == ["slow"]  # it does not wait for the next computation too
+        await computed
+        assert names(store.view()) == ["computed", "slow"]
+
+
+async def test_a_computed_update_that_fails_lets_the_next_one_run(tmp_path: Path) -> None:
+    async with running_group(tmp_path, 1) as group:
+        store = await group.leader()
+        await store.compute_update(create("a"))
+        with pytest.raises(AlreadyExists):
+            await store.compute_update(create("a"))
+        await store.update(create("b"))
+        assert store.view().revision == 2
+
+
+async def test_a_computed_update_of_a_replaced_leader_changes_nothing(tmp_path: Path) -> None:
+    async with running_group(tmp_path, 3) as group:
+        work = HeldWork()
+        while not work.has_begun.is_set():  # a slow machine may cause an election before it
+            store = await group.leader()
+            updating = asyncio.ensure_future(store.compute_update(work))
+            await asyncio.to_thread(work.has_begun.wait, 1)
+        group.cut_off.add(group.id_of(store))
+        await group.update(lambda tx: tx.state.networks or tx.create(network("a")))
+        group.cut_off.clear()
+        await group.agree(1)
+        work.may_end.set()
+        with pytest.raises(NotLeader):
+            await updating
+        assert all(names(one.view()) == ["a"] for one in group.stores.values())
