@@ -566,9 +566,13 @@ def test_staging_runs_beside_production_and_gets_its_data(desk: Desk) -> None:
         assert [len(cluster.rows("services", name)) for name in ("shop", "shop-staging")] == [3, 2]
         desk.run("stack exec shop_db touch /data/order")
         assert desk.run("stack exec shop-staging_db ls /data") == ""
+        wait_for("the volumes", lambda: len(cluster.rows("volume", "ls")) == 2)
+        desk.run("stack backup run shop_data")
         desk.run(script(copying))
         desk.run("stack wait shop-staging")
         assert "order" in desk.run("stack exec shop-staging_db ls /data")
     finally:
         for name in ("staging", "production"):
             desk.run(f"stack --env-file {name}.env down --volumes --yes")
+        for name in ("shop_data", "shop-staging_data"):
+            cluster.stack("backup", "rm", name, code=None)

@@ -229,6 +229,9 @@ def test_a_destroyed_cluster_comes_back_on_other_hosts(
             cluster.stack("exec", "shop_db", "cat", "/data/file", code=None).stdout == "first\n"
         ),
     )
+    stack("backup", "restore", "--offsite", "shop_uploads", "--to", "copy_uploads", "--node", "h3")
+    copied = lab.engine(NEW_MANAGER, "GET", "/volumes/copy_uploads")
+    assert lab.path_in(NEW_MANAGER, f"{copied['Mountpoint']}/file").read_text() == "photo\n"
     assert "has no volume shop_row" in stack("backup", "restore", "--offsite", "shop_row", code=1)
     stack("backup", "offsite", "set", url, "--keep", "last=1", **SECRETS)
     stack("backup", "offsite", "resume")

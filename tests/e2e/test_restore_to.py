@@ -22,8 +22,7 @@ def cluster(cluster: Cluster) -> Iterator[Cluster]:
     cluster.stack("node", "update", "--availability", "pause", "h1")
     deploy(cluster, "shop", "h2")
     write(cluster, "shop", "backed-up")
-    wait_for("the volumes", lambda: len(cluster.rows("volume", "ls")) == 3)
-    cluster.stack("backup", "run", "shop_files")
+    back_up(cluster, "shop")
     write(cluster, "shop", "later")
     yield cluster
     cluster.restore()
@@ -38,6 +37,15 @@ def deploy(cluster: Cluster, stack: str, host: str) -> None:
     volumes = {"files": {"x-stack": KEYS}, "rows": {"x-stack": KEYS | DUMP}}
     file = cluster.compose_file({"services": {"db": db}, "volumes": volumes})
     cluster.stack("deploy", "-c", file, "--stable", "0", "--resolve-image", "never", stack)
+
+
+def back_up(cluster: Cluster, stack: str) -> None:
+    def has_all_volumes() -> bool:
+        listed = cluster.api("GET", "/stackyard/volumes")["Copies"]
+        return sum(item["Name"].startswith(stack) and item["Wanted"] for item in listed) == 3
+
+    wait_for("the anonymous volume to join the others", has_all_volumes)
+    cluster.stack("backup", "run", f"{stack}_files")
 
 
 def write(cluster: Cluster, stack: str, text: str) -> None:
@@ -70,6 +78,7 @@ def production(cluster: Cluster) -> Any:
         f"--filter=container={container.id}",
         "--filter=event=pause",
     )
+    assert events.stdout, "its own backup has paused it"
     listed = cluster.api("GET", "/stackyard/volumes")["Copies"]
     backups = [item["Kept"] for item in listed if item["Name"].startswith("shop_")]
     return container.id, events.stdout, backups, read(cluster, "shop", "/files", "/rows")
@@ -91,11 +100,11 @@ def as_token(cluster: Cluster, stack: str) -> subprocess.CompletedProcess[str]:
 def test_staging_gets_files_and_dumps_and_production_notices_nothing(cluster: Cluster) -> None:
     before = production(cluster)
     deploy(cluster, "staging", "h3")
-    wait_for("the volumes", lambda: len(cluster.rows("volume", "ls")) == 6)
-    cluster.stack("backup", "run", "staging_files")
+    back_up(cluster, "staging")
 
     with cluster.unchanged("staging_db"):
-        assert "present data is deleted" in restore(cluster, "files", "staging", "--dry-run")
+        said = restore(cluster, "files", "staging", "--dry-run")
+        assert "for a moment: staging_db.\nIts present data is deleted" in said
         assert "add --yes" in restore(cluster, "files", "staging", code=1)
         for stack in ("shop", "staging"):
             assert f"deploy token {stack} " in as_token(cluster, stack).stderr
@@ -106,7 +115,7 @@ def test_staging_gets_files_and_dumps_and_production_notices_nothing(cluster: Cl
     assert read(cluster, "staging", "/rows") == ["backed-up-read"]
     cluster.stack("backup", "run", "staging_files")
     states = [row["State"] for row in cluster.rows("backup", "ls", "staging_files")]
-    assert (states[0], states[-1]) == ("ok", "stale")
+    assert (states[0], states[-1]) == ("not enough", "stale"), "it is pinned to its node"
 
     assert "No service uses volume preview_rows yet" in restore(cluster, "rows", "preview")
     deploy(cluster, "preview", "h3")

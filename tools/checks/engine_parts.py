@@ -98,6 +98,7 @@ PARTS = (
             "tests/e2e/test_backups.py",
             "tests/e2e/test_database_recipes.py",
             "tests/e2e/test_offsite_backups.py",
+            "tests/e2e/test_postgres_upgrade.py",
             "tests/e2e/test_restore_tests.py",
             "tests/e2e/test_recovery.py",
         ),

@@ -134,13 +134,13 @@ def consequences(state: ClusterState, source: Source, plan: Plan) -> list[str]:
     there = plan.node.shown_name
     data = f"the data that {source.volume} had at {time_text(source.taken_at)}"
     sentences = [f"Volume {target} is created on {there}, with {data}."]
+    services = sorted({mounting.service.spec.name for mounting in _mountings(state, target)})
     if has_data(state, plan):
-        sentences = [
-            f"Volume {', '.join(plan.targets)} on {there} gets {data}.",
-            "The services that use it stop for a moment.",
-            _about_present_data(state, target),
-        ]
-    if not any(_mountings(state, target)):
+        sentences = [f"Volume {', '.join(plan.targets)} on {there} gets {data}."]
+        if services:
+            sentences.append(f"The services that use it stop for a moment: {', '.join(services)}.")
+        sentences.append(_about_present_data(state, target))
+    if not services:
         sentences.append(f"No service uses volume {target} yet.")
         if source.volume in source.dumps:
             sentences.append("The backup is a dump: the service needs dump and restore in x-stack.")
