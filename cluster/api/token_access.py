@@ -27,7 +27,8 @@ _FINDERS: Final[Mapping[str, Callable[[ClusterState, str], object]]] = {
     "configs": lambda state, text: find_file(state, "config", text),
 }
 
-_ID: Final = re.compile(r"[0-9a-z]{25}")
+_ID: Final = re.compile(r"[0-9a-z]{25}|[0-9a-z]{12}")
+"""An ID, whole or as lists show it."""
 
 
 def check_target(token: DeployToken, api: RequestContext, request: ApiRequest) -> None:

@@ -12,7 +12,7 @@ from stack.console.project_choice import command_here, declared_services, projec
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Service
 from stack.engine_api.well_known import NAMESPACE_LABEL
-from stack.errors import NoComposeFile, NotDeployed, NotFound, StackError, UsageError
+from stack.errors import EngineError, NoComposeFile, NotDeployed, NotFound, StackError, UsageError
 
 _SHORT_ID_LENGTH: Final = 12
 """Lists show IDs with this length. A shorter name may begin some ID by chance, as "db" does."""
@@ -27,10 +27,8 @@ def find_service(client: EngineClient, name: str, *, in_any_stack: bool = False)
     Raises:
         NotFound: it does not exist; the error suggests full names.
     """
-    with suppress(NotFound):
-        exact = client.service(name)
-        if name == exact["ID"] or (name == exact["Spec"]["Name"] and _stack_of(exact)):
-            return exact
+    if exact := _exact_service(client, name):
+        return exact
     services = client.services()
     if found := service_called(services, name, in_any_stack=in_any_stack):
         return found
@@ -104,6 +102,19 @@ def namesakes(services: Sequence[Service], name: str) -> dict[str, Service]:
         for service in services
         if service["Spec"]["Name"] == f"{_stack_of(service)}_{name}"
     }
+
+
+def _exact_service(client: EngineClient, name: str) -> Service | None:
+    """Return the service with this ID, or the service of a stack with this full name."""
+    try:
+        found = client.service(name)
+    except EngineError as error:
+        # A deploy token is refused a name without its stack's prefix, and so each short name.
+        if error.status in (HTTPStatus.NOT_FOUND, HTTPStatus.FORBIDDEN):
+            return None
+        raise
+    is_exact = name == found["ID"] or (name == found["Spec"]["Name"] and _stack_of(found))
+    return found if is_exact else None
 
 
 def _stack_of(service: Service) -> str:

@@ -21,6 +21,7 @@ from cluster.errors import AlreadyExists, ClusterError, FailedPrecondition, Inva
 from cluster.features.run import ports
 from cluster.locality.runs import tasks_at_work, why_not_beside
 from cluster.locality.storage import has_storage_of_slots, storage_map, uses_of
+from cluster.model.constraint import parse
 from cluster.model.container import HealthCheck, Mount
 from cluster.model.ids import NewId, NodeId, ServiceId, TaskId
 from cluster.model.meta import Meta
@@ -277,7 +278,11 @@ def _with_idle_volumes(state: ClusterState, task: Task, origin: Service) -> Task
 
 
 def _beside(state: ClusterState, task: Task, origin: Service) -> Task:
-    """Pin a task to the node and slot of an active replica, which has all the storage it needs."""
+    """Pin a task to the node and slot of an active replica, which has all the storage it needs.
+
+    Of its other constraints only those on the node's role stay, as a deploy token may depend on
+    them. The others may name labels that the node has lost, or that a newer file has changed.
+    """
     places = []
     for replica in state.tasks_of_service(origin.id):
         node = state.node(replica.node_id)
@@ -286,7 +291,9 @@ def _beside(state: ClusterState, task: Task, origin: Service) -> Task:
     if not places:
         return task
     best = min(places)
-    placement = Placement(constraints=(f"node.id=={best.node_id}",))
+    own = task.spec.placement.constraints if task.spec.placement else ()
+    on_role = (text for text in own if parse(text).key.lower() == "node.role")
+    placement = Placement(constraints=(f"node.id=={best.node_id}", *on_role))
     return replace(task, slot=best.slot, spec=replace(task.spec, placement=placement))
 
 
