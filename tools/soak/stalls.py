@@ -1,8 +1,9 @@
-"""The command `scripts/soak stalls`: no deploy token and no stranger makes the leader change.
+"""The command `scripts/soak stalls`: no deploy token and no other client makes the leader change.
 
-Three managers with little memory get the requests of `costly_requests`, while `strangers` fill the
-leader's token port and an administrator writes. It fails if an election takes place, a manager ends
-or a write of the administrator fails. It also prints the managers' longest stalls.
+Three managers with little memory get the requests of `costly_requests`, while
+`unauthenticated_clients` fill the leader's token port and an administrator writes. It fails if an
+election takes place, a manager ends or a write of the administrator fails. It also prints the
+managers' longest stalls.
 """
 
 from __future__ import annotations
@@ -110,12 +111,13 @@ def main() -> int:
     parser = argparse.ArgumentParser(
         prog="scripts/soak stalls",
         description="Let the holder of a deploy token send its most expensive requests to three"
-        " managers, while strangers fill the token port and an administrator writes. Needs root.",
+        " managers, while unauthenticated clients fill the token port and an administrator"
+        " writes. Needs root.",
     )
     parser.add_argument("--minutes", type=float, default=5, help="each kind is sent at least once")
     parser.add_argument("--memory", type=int, default=256, help="of each manager, in MiB")
     parser.add_argument("--kinds", default="", help="only those whose name contains this text")
-    parser.add_argument("--no-strangers", action="store_true", help="leave the token port empty")
+    parser.add_argument("--empty-port", action="store_true", help="no unauthenticated clients")
     parser.add_argument("--name", default="stalls", help="of the lab")
     parser.add_argument("--subnet", default="10.87.0.0/24", help="of the lab")
     options = parser.parse_args()
@@ -165,27 +167,27 @@ def _soak(lab: Lab, managers: Sequence[Manager], options: argparse.Namespace) ->
     with contextlib.ExitStack() as stack:
         memories = [stack.enter_context(Memory(manager.pid)) for manager in managers]
         administrator = stack.enter_context(Administrator(hosts))
-        strangers = [
-            stack.enter_context(_program(lab, host, "strangers", leader.address))
-            for host in ([] if options.no_strangers else followers)
+        clients = [
+            stack.enter_context(_program(lab, host, "unauthenticated_clients", leader.address))
+            for host in ([] if options.empty_port else followers)
         ]
         words = (token, str(options.minutes * 60), options.kinds, *(one.address for one in hosts))
-        # The leader's own address is the only one whose connections no stranger has used up.
+        # The leader's own address is the only one whose connections are not used up.
         holder = stack.enter_context(_program(lab, leader, "costly_requests", *words))
         assert holder.stdout is not None
         for line in holder.stdout:
             stalls = " ".join(manager.longest_stall() for manager in managers)
             peaks = " ".join(str(memory.peak_mib) for memory in memories)
             print(f"{line.strip()}; {stalls}; {peaks}", flush=True)
-        connections = sum(int(one.communicate()[0] or 0) for one in strangers)
+        connections = sum(int(one.communicate()[0] or 0) for one in clients)
     waits_s = administrator.waits_s
-    print(f"strangers had {connections} connections on average")
+    print(f"{connections} unauthenticated connections were open on average")
     print(f"the slowest of an administrator's {len(waits_s)} writes took {max(waits_s):.1f} s")
     problems = administrator.failures
     if holder.returncode:
         problems.append("a kind of request has not got the expected response")
-    if any(one.returncode for one in strangers):
-        problems.append("the program of the strangers has failed")
+    if any(one.returncode for one in clients):
+        problems.append("the program of the unauthenticated clients has failed")
     for manager in managers:
         if running(manager.host, "stackd") != manager.pid:
             problems.append(f"the manager on {manager.host.name} has ended")

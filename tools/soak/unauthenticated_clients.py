@@ -30,7 +30,7 @@ _UPGRADE = (
 _UPGRADE_EVERY = 32  # one in so many connections sends `_UPGRADE`
 
 
-class Strangers:
+class Clients:
     """The connections from this host."""
 
     def __init__(self, address: str, context: ssl.SSLContext) -> None:
@@ -61,19 +61,19 @@ class Strangers:
 
 
 async def _run(address: str) -> None:
-    strangers = Strangers(address, any_certificate())
+    clients = Clients(address, any_certificate())
     counts = []
     async with asyncio.TaskGroup() as group:
         keeping = []
         for number in range(CONNECTIONS):
             if number % _UPGRADE_EVERY:
-                keeping.append(group.create_task(strangers.keep(_SLOW_HEAD, PAUSE_S)))
+                keeping.append(group.create_task(clients.keep(_SLOW_HEAD, PAUSE_S)))
             else:
-                keeping.append(group.create_task(strangers.keep(_UPGRADE, REFUSED_PAUSE_S)))
+                keeping.append(group.create_task(clients.keep(_UPGRADE, REFUSED_PAUSE_S)))
         ending = group.create_task(asyncio.to_thread(sys.stdin.read))
         while not ending.done():
             await asyncio.wait({ending}, timeout=1)
-            counts.append(strangers.open)
+            counts.append(clients.open)
         for task in keeping:
             task.cancel()
     print(round(statistics.mean(counts)))
