@@ -46,6 +46,10 @@ class ComposeError(UsageError):
     """
 
 
+class ProjectTooLarge(ComposeError):
+    """The files of a project expand beyond a limit, so nothing more should be done with them."""
+
+
 class NoComposeFile(ComposeError):
     """No compose file was named, and neither the directory nor one of its parents has one."""
 

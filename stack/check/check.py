@@ -17,6 +17,7 @@ from stack.check.refusals import refusals, unfollowed_schedules
 from stack.check.rule import Finding, Severity
 from stack.check.specification import violations
 from stack.check.storage_rules import BIND_RELATIVE
+from stack.compose.budget import Budget, size_of
 from stack.compose.interpolation import interpolate_tree
 from stack.compose.keys import ROOT
 from stack.compose.loader import Loaded, load
@@ -27,7 +28,7 @@ from stack.compose.source import Source
 from stack.compose.structure import UNKNOWN_KEY
 from stack.compose.tree import Mapping, Node
 from stack.compose.yaml_reader import read_yaml
-from stack.errors import ComposeError, UsageError
+from stack.errors import ComposeError, ProjectTooLarge, UsageError
 from stack.project_files.layout import Note
 from stack.translate.stack_spec import stack_spec
 
@@ -51,8 +52,12 @@ def check(
     files = [file.name for file in source.files]
     findings: list[Finding] = []
     tree = None
-    with suppress(UsageError):  # the loader reports it below
+    try:
         tree = resolve(source, Options(stack=stack, profiles=profiles)).root
+    except ProjectTooLarge as error:  # each further check would expand the files again
+        return [rules.of_loader(rules.NOT_LOADED, str(error), files)]
+    except UsageError:
+        pass  # the loader reports it below
     with suppress(UsageError):
         tree = tree or merged_tree(source, stack)
     project: Project | None = None
@@ -88,13 +93,16 @@ def merged_tree(source: Source, stack: str) -> Mapping | None:
     """
     environment = {**source.environment, "COMPOSE_PROJECT_NAME": stack}
     merged: Node | None = None
+    budget = Budget()
     for file in source.files:
         for document in read_yaml(file.content, file.name):
             tree = interpolate_tree(document, environment.get, lambda _name, _mark: None)
+            budget.spend_on_document(size_of(tree), tree.mark)
             if not isinstance(tree, Mapping):
                 return None
             merged = merged or Mapping({}, tree.mark)
             merged = finish(merge_values(merged, expand(tree), ROOT, ""), ROOT)
+            budget.spend_on_merged(merged, tree.mark)
     assert merged is None or isinstance(merged, Mapping)
     return merged
 

@@ -17,8 +17,9 @@ from jsonschema.validators import extend
 
 from stack.check.project import Place
 from stack.compose import structure, tree
+from stack.compose.budget import Budget
 from stack.compose.casts import cast
-from stack.compose.interpolation import interpolate_tree
+from stack.compose.interpolation import interpolate_tree, limited
 from stack.compose.keys import ROOT, Key
 from stack.compose.source import Source
 from stack.compose.yaml_reader import read_yaml
@@ -37,15 +38,17 @@ def violations(source: Source) -> Iterator[tuple[Place, str]]:
     Files that cannot be parsed or interpolated are skipped: the loader reports them.
     """
     specification = _Specification()
+    variables = {"COMPOSE_PROJECT_NAME": "stack", **source.environment}
+    lookup = limited(variables.get)  # for all documents together
+    budget = Budget()
     for file in source.files:
         try:
-            documents = read_yaml(file.content, file.name)
+            documents = read_yaml(file.content, file.name, budget)
         except ComposeError:
             continue
         for document in documents:
-            variables = {"COMPOSE_PROJECT_NAME": "stack", **source.environment}
             with suppress(ComposeError):  # Compose interpolates and casts before it validates
-                root = interpolate_tree(document, variables.get, lambda _name, _mark: None)
+                root = interpolate_tree(document, lookup, lambda _name, _mark: None)
                 with suppress(ComposeError):
                     root = cast(root, ROOT)
                 yield from specification.violations(root)

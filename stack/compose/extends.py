@@ -8,6 +8,7 @@ import posixpath
 from collections.abc import Callable
 from typing import NamedTuple
 
+from stack.compose.budget import Budget
 from stack.compose.keys import ROOT
 from stack.compose.merge import finish, merge_values
 from stack.compose.paths import BaseDirectory, resolve_service_paths
@@ -29,10 +30,12 @@ def extended_part(root: Mapping, wanted: str) -> Mapping:
     for name in names:
         value = root.below("services").below(name).get("extends") or EMPTY
         other = value.text or value.text_at("service")
-        if other and other not in names and not value.text_at("file"):
+        is_too_far = len(names) > _MAX_CHAIN  # `Extender` refuses such a chain
+        if other and other not in names and not value.text_at("file") and not is_too_far:
             names.append(other)
     kept = {name: services[name] for name in names if name in services}
-    part = root.without(*(key for key in root.entries if key != "services"))
+    section = root.entries.get("services")
+    part = Mapping({"services": section} if section else {}, root.mark, root.tag)
     return part.change_maps("services", lambda one: Mapping(kept, one.mark, one.tag))
 
 
@@ -59,6 +62,7 @@ class Extender(NamedTuple):
 
     read_services: ReadServices
     home: str
+    budget: Budget
 
     def extend_all(self, root: Mapping, file: str, directory: str) -> Mapping:
         """Resolve all services of a file in canonical form.
@@ -110,4 +114,5 @@ class Extender(NamedTuple):
         inherited = finish(origin.without("extends"), _SERVICE)
         merged = merge_values(inherited, service.without("extends"), _SERVICE, f"services.{name}")
         assert isinstance(merged, Mapping)
+        self.budget.spend_on_merged(merged, extends.mark)
         return merged

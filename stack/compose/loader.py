@@ -39,6 +39,7 @@ from collections.abc import Mapping as AbstractMapping
 
 import msgspec
 
+from stack.compose.budget import Budget, Size
 from stack.compose.builds import Build, read_builds
 from stack.compose.keys import ROOT
 from stack.compose.normalise import with_image_names
@@ -173,6 +174,15 @@ def _project(root: Mapping, name: str, context: LoadContext) -> Compose:
         """Yield only the objects that services use, as the files of unused ones need not exist."""
         return ((key, one) for key, one in reader.below(kind).children() if key in used)
 
+    contents = Budget()
+
+    def files(kind: str, used: set[str]) -> dict[str, FileObject]:
+        found = {}
+        for key, one in declared(kind, used):
+            found[key] = _file_object(key, one, name, context)
+            contents.spend(Size(values=0, characters=len(found[key].content or b"")), one.node.mark)
+        return found
+
     volumes = reader.below("volumes").children()
     return Compose(
         name=name,
@@ -180,8 +190,8 @@ def _project(root: Mapping, name: str, context: LoadContext) -> Compose:
         built_images=tuple(one.string("image") for _, one in below.children() if one.has("build")),
         networks={k: _network(k, one, name, context) for k, one in declared("networks", networks)},
         volumes={key: _volume(key, one, name, context) for key, one in volumes},
-        configs={k: _file_object(k, one, name, context) for k, one in declared("configs", configs)},
-        secrets={k: _file_object(k, one, name, context) for k, one in declared("secrets", secrets)},
+        configs=files("configs", configs),
+        secrets=files("secrets", secrets),
     )
 
 

@@ -14,6 +14,7 @@ from typing import NamedTuple
 import msgspec
 
 from stack.compose import variables
+from stack.compose.budget import Budget, Size, size_of
 from stack.compose.casts import cast
 from stack.compose.consistency import check_objects, check_services
 from stack.compose.env_file import read_env_text
@@ -81,11 +82,15 @@ def resolve(source: Source, options: Options = Options()) -> Resolved:  # noqa: 
         ComposeError: a file is invalid.
         UsageError: the stack's name is invalid.
     """
-    documents = _top_maps([(file.name, _read(file.name, file.content)) for file in source.files])
+    loader = _ProjectLoader(source, options.interpolates)
+    documents = loader.given_documents()
     name = _project_name(source, [tree for _, tree in documents], options)
     environment = {**source.environment, "COMPOSE_PROJECT_NAME": name}
-    loader = _ProjectLoader(source, options.interpolates)
-    whole = normalise(loader.load(documents, _Scope(source.directory, environment)), name)
+    try:
+        whole = normalise(loader.load(documents, _Scope(source.directory, environment)), name)
+    except RecursionError:  # each kind of nesting has a limit, but they add up
+        problem = "includes, extends, values and variables are together nested too deeply"
+        raise ComposeError(f"{source.files[0].name}: {problem}: flatten one of them") from None
     # Without any profile the one named "" is enabled; files use that for "by default".
     listed = source.environment.get("COMPOSE_PROFILES", "").split(",")
     profiles = [*(options.profiles or map(str.strip, listed))]
@@ -116,7 +121,7 @@ def resolve(source: Source, options: Options = Options()) -> Resolved:  # noqa: 
 
 def project_name(source: Source) -> str:
     """The name that `resolve` gives a project if the user gives none, with the same errors."""
-    documents = _top_maps([(file.name, _read(file.name, file.content)) for file in source.files])
+    documents = _ProjectLoader(source, interpolates=True).given_documents()
     return _project_name(source, [tree for _, tree in documents], Options())
 
 
@@ -140,6 +145,8 @@ def _with_env_and_label_files(
     root: Mapping, environment: dict[str, str], source: Source, warn: Callable[[Notice], None]
 ) -> Mapping:
     read_bytes = 0
+    budget = Budget()
+    budget.spend(size_of(root), root.mark)
 
     def read(file: str) -> bytes | None:
         nonlocal read_bytes
@@ -158,16 +165,10 @@ def _with_env_and_label_files(
             filled = steps.map_list(lambda index, one: service(f"{path}.pre_start[{index}]", one))
             node = node.with_values({"pre_start": filled})
         if "env_file" in node.entries:
-            node = variables.read_env_files(node, path, environment.get, read, warn)
-        return variables.read_label_files(node, path, environment.get, read, warn)
+            node = variables.read_env_files(node, path, environment.get, read, warn, budget=budget)
+        return variables.read_label_files(node, path, environment.get, read, warn, budget=budget)
 
     return root.change_services(lambda name, one: service(f"services.{name}", one))
-
-
-def _read(name: str, content: bytes) -> list[Node]:
-    if len(content) > MAX_FILE_BYTES:
-        raise ComposeError(f"{name}: too large: the limit for compose files is 1 MiB")
-    return read_yaml(content, name)
 
 
 def _top_maps(files: Iterable[tuple[str, list[Node]]]) -> list[tuple[str, Mapping]]:
@@ -211,14 +212,23 @@ class _ProjectLoader:
         self._unset: set[str] = set()
         self._documents_by_file: dict[str, list[Node]] = {}
         self._included_count = 0
+        self._parsed = Budget()  # each file counts once
+        self._used = Budget()  # a part of a file counts each time it is included or extended
         self.contents: dict[str, str] = {}  # variables of includes that secrets and configs name
         self.notices: dict[Notice, None] = dict.fromkeys(source.notices)  # an ordered set
+
+    def given_documents(self) -> list[tuple[str, Mapping]]:
+        """Parse the files that the user has chosen; each document has the name of its file."""
+        files = self._source.files
+        return _top_maps([(file.name, self._parse(file.name, file.content)) for file in files])
 
     def load(self, documents: list[tuple[str, Mapping]], scope: _Scope) -> Mapping:
         """Load a project, or one that another includes; each document has the name of its file."""
         directory, environment, including = scope
         extender = Extender(
-            lambda file, wanted: self._services_of(file, wanted, environment), self._source.home
+            lambda file, wanted: self._services_of(file, wanted, environment),
+            self._source.home,
+            self._used,
         )
         root: Node = Mapping({}, documents[0][1].mark)
         for file, document in documents:
@@ -231,18 +241,22 @@ class _ProjectLoader:
                 self.warn(Notice(mark, problem, harmless=True, in_deploy=False))
                 tree = tree.without("version")
             root = finish(merge_values(root, tree, ROOT, ""), ROOT)
+            self._used.spend_on_merged(root, document.mark)
         assert isinstance(root, Mapping)
         check_required(root)
         root = set_defaults(root)
         if self._interpolates:
             check_objects(root)
         root = resolve_paths(root, BaseDirectory(directory, self._source.home))
-        return (
-            variables.fill_from_environment(root, environment.get) if self._interpolates else root
-        )
+        if self._interpolates:
+            root = variables.fill_from_environment(root, environment.get)
+            self._used.spend_on_merged(root, root.mark)
+        return root
 
     def _prepare(self, document: Mapping, environment: dict[str, str], *bases: Node) -> Mapping:
         """Bring a document into canonical form; it will be merged over `bases`."""
+        written = size_of(document)
+        self._used.spend_on_document(written, document.mark)
         for notice in lost_values(document, environment):
             self.warn(notice)
         tree: Node = without_nulls(document)
@@ -255,6 +269,8 @@ class _ProjectLoader:
             for path in _SHAPING:
                 fill = partial(interpolate_tree, lookup=environment.get, unset=self._warn_unset)
                 tree = tree.change_at(path, fill)
+        filled_in = max(0, size_of(tree).characters - written.characters)
+        self._used.spend(Size(values=0, characters=filled_in), document.mark)
         tree = cast(tree, ROOT)
         assert isinstance(tree, Mapping)
         check_structure(tree)
@@ -267,13 +283,18 @@ class _ProjectLoader:
         ]
         return with_current_directory(expand(tree.without(*holders)), document)
 
+    def _parse(self, name: str, content: bytes) -> list[Node]:
+        if len(content) > MAX_FILE_BYTES:
+            raise ComposeError(f"{name}: too large: the limit for compose files is 1 MiB")
+        return read_yaml(content, name, self._parsed)
+
     def _documents(self, file: str) -> list[Node] | None:
         """The documents of an included or extended file, read once; None if it does not exist."""
         if file not in self._documents_by_file:
             content = self._source.read_file(file)
             if content is None:
                 return None
-            self._documents_by_file[file] = _read(file, content)
+            self._documents_by_file[file] = self._parse(file, content)
         return self._documents_by_file[file]
 
     def _services_of(self, file: str, wanted: str, environment: dict[str, str]) -> Mapping | None:
@@ -285,6 +306,7 @@ class _ProjectLoader:
         for document in documents:
             tree = self._prepare(extended_part(_top_map(document), wanted), environment)
             root = tree if root is None else merge_values(root, tree, ROOT, "")
+            self._used.spend_on_merged(root, document.mark)
         services = root.map_at("services") if root else None
         if services is None:
             raise ComposeError(f"{file}: the file has no services to extend")
@@ -300,6 +322,8 @@ class _ProjectLoader:
             if isinstance(item, Mapping):
                 loaded = self._include(item, f"include[{index}]", scope)
                 whole = _merged(_only(loaded, *_IMPORTED), whole)
+                objects = sum(len(whole.entries_at(kind)) for kind in _IMPORTED)
+                self._used.spend_on_merge(objects, item.mark)
         return whole
 
     def _include(self, item: Mapping, path: str, scope: _Scope) -> Mapping:
@@ -328,6 +352,7 @@ class _ProjectLoader:
             documents.append((file, found))
         env_files = [base.absolute(text) for text in item.texts_at("env_file")]
         own = {**self._env_values(item, path, env_files, own_directory, environment), **environment}
+        self._used.spend_on_merge(len(own), item.mark)
         if not self._interpolates and len(own) > len(environment):
             problem = "its own variables are not in the output: set them where that is loaded"
             self.warn(Notice(item.mark, f"{path}: {problem}"))
@@ -360,7 +385,11 @@ class _ProjectLoader:
                 raise fail(item.mark, f"{path}.env_file", f"file not found: {file}")
             text = decode_text(content, file)
             known = {**values, **outer}
-            values.update(read_env_text(text, file, known, warn=self.warn))
+            self._used.spend(Size(values=0, characters=len(text)), item.mark)
+            self._used.spend_on_merge(len(known), item.mark)
+            found = read_env_text(text, file, known, warn=self.warn)
+            self._used.spend_on_variables(found, item.mark)
+            values.update(found)
         return values
 
     def _warn_unset(self, name: str, mark: Mark) -> None:

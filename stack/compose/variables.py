@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterator
 from typing import Final
 
+from stack.compose.budget import Budget
 from stack.compose.env_file import read_env_text, read_raw_env_text
 from stack.compose.interpolation import Lookup
 from stack.compose.text_encoding import decode_text
@@ -72,7 +73,7 @@ def is_utf8(value: str) -> bool:
 
 
 def read_env_files(
-    service: Mapping, path: str, lookup: Lookup, read: ReadFile, warn: Warn
+    service: Mapping, path: str, lookup: Lookup, read: ReadFile, warn: Warn, *, budget: Budget
 ) -> Mapping:
     """Add the variables of a service's ``env_file`` to its ``environment``.
 
@@ -107,6 +108,7 @@ def read_env_files(
             case other:
                 problem = f"invalid format {other!r}: only 'raw' is supported"
                 raise fail(item.mark, f"{path}.env_file", problem)
+        budget.spend_on_variables(found, item.mark)
         for name, value in found.items():
             entries[name] = Entry(item.mark, Scalar(value, item.mark))
     service = service.without("env_file")
@@ -120,7 +122,7 @@ def _given(node: Node) -> str | None:
 
 
 def read_label_files(
-    service: Mapping, path: str, lookup: Lookup, read: ReadFile, warn: Warn
+    service: Mapping, path: str, lookup: Lookup, read: ReadFile, warn: Warn, *, budget: Budget
 ) -> Mapping:
     """Add the labels of a service's ``label_file`` to its ``labels``.
 
@@ -136,6 +138,7 @@ def read_label_files(
         if content is None:
             raise fail(item.mark, f"{path}.label_file", f"file not found: {file}")
         found = read_env_text(decode_text(content, file), file, lookup, warn=warn)
+        budget.spend_on_variables(found, item.mark)
         labels |= {
             name: Entry(item.mark, Scalar(value, item.mark)) for name, value in found.items()
         }

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import binascii
 import re
-from typing import Any
+from typing import Any, NamedTuple
 
 import yaml
 from yaml import nodes
@@ -19,6 +19,7 @@ from yaml.composer import Composer, ComposerError
 from yaml.error import YAMLError
 from yaml.events import AliasEvent
 
+from stack.compose.budget import MAX_CHARACTERS, Budget, Size
 from stack.compose.text_encoding import BLANKS, decode_text, odd_blank
 from stack.compose.tree import (
     DATE,
@@ -39,7 +40,7 @@ MAX_EXPANDED_NODES = 60_000
 """Maximum number of nodes in a document with aliases expanded: a guard against alias bombs."""
 
 MAX_DEPTH = 100
-"""Maximum nesting of mappings and lists."""
+"""Maximum nesting of mappings and lists, with aliases expanded."""
 
 _PLAIN = "plain"
 _LOST_WORD = re.compile(r"&|[ \t]+#[^\s#]+\s*$")
@@ -52,8 +53,10 @@ _BASE: Any = getattr(yaml, "CBaseLoader", yaml.BaseLoader)
 """With the parser of libyaml, or the one in Python where PyYAML was built without that."""
 
 
-def read_yaml(text: str | bytes, file: str) -> list[Node]:
+def read_yaml(text: str | bytes, file: str, budget: Budget | None = None) -> list[Node]:
     """Parse all documents of a YAML stream, without empty ones.
+
+    `budget` is that of the project; by default, the file is a project by itself.
 
     Raises:
         ComposeError: invalid YAML, or YAML that a compose file must not have: a key that is not a
@@ -61,26 +64,29 @@ def read_yaml(text: str | bytes, file: str) -> list[Node]:
     """
     if isinstance(text, bytes):
         text = decode_text(text, file)
+    budget = budget or Budget()
+    budget.spend(Size(values=0, characters=len(text)), Mark(file))
     try:
         try:
-            return _documents(_Loader, text, file)
+            return _documents(_Loader, text, file, budget)
         except ComposerError as error:
             if not (error.context or error.problem or "").startswith("found duplicate anchor"):
                 raise
-        return _documents(_RepeatedAnchorLoader, text, file)
+        return _documents(_RepeatedAnchorLoader, text, file, budget)
     except YAMLError as error:
         from stack.compose.yaml_errors import syntax_error  # its patterns take time to compile
 
         raise syntax_error(error, file, text) from None
 
 
-def _documents(loader_type: type[_Loader], text: str, file: str) -> list[Node]:
+def _documents(loader_type: type[_Loader], text: str, file: str, budget: Budget) -> list[Node]:
     loader = loader_type(text)
     builder = _TreeBuilder(file, text)
     documents: list[Node] = []
     try:
         while loader.check_node():
-            root = builder.build(loader.get_node())
+            root, size = builder.build(loader.get_node())
+            budget.spend_on_document(size, root.mark)
             if not (isinstance(root, Scalar) and root.value is None):
                 documents.append(root)
     except RecursionError:
@@ -118,39 +124,53 @@ class _RepeatedAnchorLoader(_LatestAnchors, _Loader):
         self.anchors: dict[str, nodes.Node] = {}
 
 
+class _Built(NamedTuple):
+    """A mapping or list that aliases may repeat."""
+
+    node: Node
+    size: Size
+
+
 class _TreeBuilder:
     """Converts the parser's nodes of one file to trees; a shared mapping or list stays shared."""
 
     def __init__(self, file: str, text: str) -> None:
         self._file = file
         self._lines = text.splitlines()
-        self._built: dict[int, tuple[Node, int]] = {}  # mappings and lists, with their sizes
+        self._built: dict[int, _Built] = {}  # by the `id` of the parser's node
+        self._depths: dict[int, int] = {}  # of the same, by the `id` of our node
         self._open: set[int] = set()
         self._size = 0  # nodes so far, with aliases expanded
+        self._characters = 0  # of their keys and texts
 
-    def build(self, root: nodes.Node) -> Node:
+    def build(self, root: nodes.Node) -> tuple[Node, Size]:
         """Convert a document. Its nodes are known by `id`, which is unique only while they live."""
         self._built = {}
+        self._depths = {}
         self._size = 0
-        return self._node(root)
+        self._characters = 0
+        node = self._node(root)
+        return node, Size(self._size, self._characters)
 
     def _node(self, source: nodes.Node) -> Node:
         if isinstance(source, nodes.ScalarNode) and len(self._open) < MAX_DEPTH:
             self._size += 1
+            self._count_text(source)
             return self._scalar(source)
         if known := self._built.get(id(source)):
-            node, size = known
-            self._size += size
-            return node
+            self._size += known.size.values
+            self._characters += known.size.characters
+            return known.node
         mark = self._mark(source)
         if id(source) in self._open:
             raise fail(mark, "", "recursive anchor")
         if len(self._open) >= MAX_DEPTH:
             raise fail(mark, "", f"nested more than {MAX_DEPTH} deep")
         size_before = self._size
+        characters_before = self._characters
         self._size += 1
         self._open.add(id(source))
-        built: Node
+        built: Sequence | Mapping
         if isinstance(source, nodes.SequenceNode):
             items = tuple([self._node(child) for child in source.value])
             built = Sequence(items, mark, _own_tag(source))
@@ -165,8 +185,27 @@ class _TreeBuilder:
                 f"more than {MAX_EXPANDED_NODES} values, with aliases expanded",
             )
         self._open.discard(id(source))
-        self._built[id(source)] = (built, size)
+        self._built[id(source)] = _Built(built, Size(size, self._characters - characters_before))
+        self._check_depth(built)
         return built
+
+    def _count_text(self, source: nodes.Node) -> None:
+        """Count a key or value before it is converted, which each of its aliases does again."""
+        if isinstance(source, nodes.ScalarNode):
+            self._characters += len(source.value)
+        if self._characters > MAX_CHARACTERS:
+            Budget().spend(Size(self._size, self._characters), self._mark(source))
+
+    def _check_depth(self, built: Sequence | Mapping) -> None:
+        """Note how deep a new node is, and refuse one that aliases have made too deep."""
+        if isinstance(built, Sequence):
+            children = built.items
+        else:
+            children = tuple(entry.value for entry in built.entries.values())
+        depth = 1 + max((self._depths.get(id(child), 0) for child in children), default=0)
+        if depth > MAX_DEPTH:
+            raise fail(built.mark, "", f"nested more than {MAX_DEPTH} deep, with aliases expanded")
+        self._depths[id(built)] = depth
 
     def _scalar(self, source: nodes.ScalarNode) -> Scalar:
         mark = self._mark(source)
@@ -181,12 +220,13 @@ class _TreeBuilder:
                 return Scalar(None, mark, is_cut=True)
         return Scalar(_scalar(source), mark, _own_tag(source))
 
-    def _mapping(self, source: nodes.MappingNode, mark: Mark) -> Node:
+    def _mapping(self, source: nodes.MappingNode, mark: Mark) -> Mapping:
         entries: dict[str, Entry] = {}
         merged: list[Mapping] = []
         merge_mark: Mark | None = None
         for key_source, value_source in source.value:
             key_mark = self._mark(key_source)
+            self._count_text(key_source)
             value = self._node(value_source)
             if _is_merge_key(key_source):
                 if merge_mark is not None:
@@ -203,6 +243,8 @@ class _TreeBuilder:
                 first = entries[key].key_mark.line
                 raise fail(key_mark, "", f"duplicate key '{key}' (first on line {first})")
             entries[key] = Entry(key_mark, value)
+        if self._size > MAX_EXPANDED_NODES:
+            merged = []  # the document is refused, so it is not worth the time
         for other in merged:  # explicit keys win, then those of the earlier mapping
             for key, entry in other.entries.items():
                 entries.setdefault(key, entry)

@@ -1,0 +1,94 @@
+"""Limits the work of loading a project, however its files multiply their contents.
+
+Aliases, variables, includes, ``extends`` and environment files each let a small text stand for a
+large one. Every step of `stack.compose.resolve` that does so spends its result from a `Budget`. A
+step has a limit of its own, so the work ends at most one step after the budget.
+"""
+
+from collections.abc import Mapping as AbstractMapping
+from typing import Final, NamedTuple
+
+from stack.compose.tree import Mapping, Mark, Node, Sequence
+from stack.errors import ProjectTooLarge
+
+MAX_VALUES: Final = 400_000
+MAX_CHARACTERS: Final = 32 * 1024 * 1024
+"""The limits of a project. A thousand services with a hundred variables each need a third."""
+
+MAX_MERGED_VALUES: Final = 2_000_000
+"""A merge goes through all earlier values again, but each costs far less than loading it."""
+
+_VALUES_PER_DOCUMENT: Final = 20
+"""What a document costs besides its values, so that very many empty ones are refused too."""
+
+_EXPANDED: Final = "with aliases, variables, includes, extends and environment files expanded"
+_WAY_OUT: Final = "repeat less, or split it into several stacks"
+
+
+class Size(NamedTuple):
+    """The values of a tree, and the characters of its keys and strings, with aliases expanded."""
+
+    values: int
+    characters: int
+
+
+class Budget:
+    """Counts what has been loaded of one project; methods raise `ProjectTooLarge` at a limit."""
+
+    def __init__(self) -> None:
+        self._values = 0
+        self._characters = 0
+        self._merged_values = 0
+
+    def spend(self, size: Size, mark: Mark) -> None:
+        """Count something that was loaded at a place."""
+        self._values += size.values
+        self._characters += size.characters
+        if self._values > MAX_VALUES:
+            raise _too_large(mark, f"has more than {MAX_VALUES} values, {_EXPANDED}")
+        if self._characters > MAX_CHARACTERS:
+            raise _too_large(mark, f"has more than {MAX_CHARACTERS >> 20} MiB of text, {_EXPANDED}")
+
+    def spend_on_document(self, size: Size, mark: Mark) -> None:
+        """Count a document, or the part of one that a service extends."""
+        self.spend(Size(size.values + _VALUES_PER_DOCUMENT, size.characters), mark)
+
+    def spend_on_variables(self, variables: AbstractMapping[str, str], mark: Mark) -> None:
+        """Count the variables of an environment file, each time that it is read."""
+        characters = sum(len(name) + len(value) for name, value in variables.items())
+        self.spend_on_document(Size(len(variables), characters), mark)
+
+    def spend_on_merge(self, values: int, mark: Mark) -> None:
+        """Count values that were loaded before, and that a merge has gone through again."""
+        self._merged_values += values
+        if self._merged_values > MAX_MERGED_VALUES:
+            problem = f"merges more than {MAX_MERGED_VALUES} values in its documents and extends"
+            raise _too_large(mark, problem)
+
+    def spend_on_merged(self, merged: Node, mark: Mark) -> None:
+        """Count the result of a merge, which must not be larger than a whole project either."""
+        size = size_of(merged)
+        Budget().spend(size, mark)
+        self.spend_on_merge(size.values, mark)
+
+
+def size_of(root: Node) -> Size:
+    """Measure a tree."""
+    values = 0
+    characters = 0
+    waiting = [root]
+    while waiting:
+        node = waiting.pop()
+        values += 1
+        if isinstance(node, Mapping):
+            characters += sum(map(len, node.entries))
+            waiting += [entry.value for entry in node.entries.values()]
+        elif isinstance(node, Sequence):
+            waiting += node.items
+        elif isinstance(node.value, str):
+            characters += len(node.value)
+    return Size(values, characters)
+
+
+def _too_large(mark: Mark, problem: str) -> ProjectTooLarge:
+    return ProjectTooLarge(f"{mark}: the project {problem}: {_WAY_OUT}")
