@@ -32,7 +32,11 @@ def decode_extensions(labels: Mapping[str, str]) -> Extensions:
     if text is None:
         return Extensions()
     if len(text) > MAX_LENGTH:
-        raise InvalidArgument(f"{PLACE}: {len(text)} characters, at most {MAX_LENGTH} are allowed")
+        raise InvalidArgument(
+            f"{PLACE}: the mounts of project files, hooks and other settings that Docker Swarm"
+            f" lacks take {len(text)} characters, at most {MAX_LENGTH} are allowed: mount a"
+            " directory in place of many single files, or move long commands into scripts"
+        )
     with InvalidArgument.wraps(f"{PLACE}: not valid JSON", msgspec.DecodeError, RecursionError):
         tree = msgspec.json.decode(text)
     if not isinstance(tree, dict):

@@ -18,9 +18,12 @@ A `Use` is one mount of a path, and `local` is always an absolute path on this m
 """
 
 import posixpath
+from collections import Counter
+from typing import Final
 
 from msgspec.structs import replace
 
+from stack.compose.tree import fail
 from stack.engine_api.host_paths import is_within
 from stack.engine_api.project_files import Entry
 from stack.errors import UsageError
@@ -36,14 +39,18 @@ from stack.project_files.uses import Use
 from stack.project_files.volumes import with_keys
 from stack.translate.object_names import full_name
 
+_MOST_MOUNTS: Final = 1500
+"""The settings of a service have no room for more mounts of the project, however short they are."""
+
 
 def decide(layout: Layout) -> None:
     """Fill in a new layout.
 
     Raises:
-        UsageError: an option names a path that is in no volume.
+        UsageError: an option names a path that is in no volume, or a service mounts too many.
     """
-    layout.uses = [one for one in layout.uses if _is_of_project(layout, one)]
+    layout.keep_uses(one for one in layout.uses if _is_of_project(layout, one))
+    _refuse_too_many(layout)
     layout.records = read_records(layout)
     for use in (one for one in layout.uses if one.is_on_hosts):
         layout.data[use.local] = OnHost(use.local, is_declared=True)
@@ -89,6 +96,17 @@ def _is_of_project(layout: Layout, use: Use) -> bool:
     if not use.is_data:
         known += facts.sent
     return any(is_within(use.local, layout.local(one)) for one in known)
+
+
+def _refuse_too_many(layout: Layout) -> None:
+    """Refuse at once what the managers would refuse after each path has been read and hashed."""
+    counts: Counter[str] = Counter()
+    for use in (one for one in layout.uses if one.is_enabled and not one.is_on_hosts):
+        counts[use.service.name] += 1
+        if counts[use.service.name] > _MOST_MOUNTS:
+            problem = f"the service mounts more than {_MOST_MOUNTS} paths of the project"
+            way_out = "mount a directory in place of many single files"
+            raise fail(use.path.mark, use.path.key, f"{problem}: {way_out}")
 
 
 def _is_needed(layout: Layout, use: Use) -> bool:

@@ -9,7 +9,7 @@ of a path. `local` is an absolute path on this machine, and `path` is relative t
 
 import hashlib
 import posixpath
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from shlex import quote
 from typing import Final, Literal, NamedTuple
 
@@ -18,7 +18,7 @@ import msgspec
 from stack.compose.path_choices import PathChoices
 from stack.compose.tree import Mark, Notice
 from stack.compose.types import Compose, Volume
-from stack.engine_api.host_paths import PATH_LABEL, is_within, normal_path, overlap
+from stack.engine_api.host_paths import PATH_LABEL, is_within, normal_path
 from stack.engine_api.path_records import PathRecord
 from stack.engine_api.project_files import Entry, Stored, shown_path
 from stack.engine_api.well_known import SCRATCH
@@ -27,6 +27,7 @@ from stack.project_files.cluster import Cluster
 from stack.project_files.content import Content, Disk, Limits, Packed
 from stack.project_files.facts import Facts, KnownVolume
 from stack.project_files.names import COPY, relative_path, volume_key
+from stack.project_files.use_index import UseIndex, upwards
 from stack.project_files.uses import Use, uses_in
 from stack.translate.object_names import scoped
 from stack.translate.stack_spec import FirstFill
@@ -147,7 +148,7 @@ class Layout:
         self.cluster = cluster
         self.facts = facts
         self.choices = choices
-        self.uses = list(uses_in(compose))
+        self._index = UseIndex(uses_in(compose))
         self.records: dict[str, PathRecord] = {}
         self.data: dict[str, OnHost | InVolume] = {}
         self.sent: dict[str, tuple[Entry, ...]] = {}
@@ -161,6 +162,15 @@ class Layout:
         self._contents: dict[tuple[str, tuple[str, ...], Limits], Content] = {}
         self._in_home = [one.local for one in self.uses if one.path.home]
         self._home = next((one.path.home for one in self.uses if one.path.home), "")
+
+    @property
+    def uses(self) -> Sequence[Use]:
+        """The mounts of the project's paths, in the order of the files."""
+        return self._index.uses
+
+    def keep_uses(self, uses: Iterable[Use]) -> None:
+        """Forget all other mounts."""
+        self._index = UseIndex(uses)
 
     # -- names ---------------------------------------------------------------------------------
 
@@ -201,11 +211,12 @@ class Layout:
 
     def holder_of(self, local: str) -> str:
         """Return the innermost path with data that contains a path; "" if there is none."""
-        return max((one for one in self.data if is_within(local, one)), key=len, default="")
+        return next((one for one in upwards(local) if one in self.data), "")
 
     def below(self, local: str) -> list[str]:
         """Return the paths within a path that have data of their own."""
-        return sorted(one for one in self.data if one != local and is_within(one, local))
+        prefix = local.rstrip("/") + "/"
+        return sorted([one for one in self.data if one.startswith(prefix) and one != local])
 
     def uses_of(self, local: str) -> list[Use]:
         """Return the mounts through which containers see a path or a part of it.
@@ -213,7 +224,7 @@ class Layout:
         Mounts of the path itself come first. Those of inner paths with their own data are left out.
         """
         inner = self.below(local)
-        uses = (one for one in self.uses if overlap(one.local, local))
+        uses = self._index.overlapping(local)
         own = (one for one in uses if not any(is_within(one.local, path) for path in inner))
         return sorted(own, key=lambda one: (one.local != local, not one.is_enabled))
 

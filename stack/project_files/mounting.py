@@ -92,7 +92,7 @@ class _Mounts:
         self._secrets: dict[str, FileReference] = {}  # by target
         self._held: dict[str, str] = {}  # node IDs by the bind sources that tie the service there
         sent = {one.local for one in self._uses.values() if self._is_sent(one)}
-        self._files = sorted(one for one in sent if layout.sent[one][0].kind == "file")
+        self._files = sorted(one for one in sent if self._is_file(one))
 
     def service(self) -> Service:
         service = self._service
@@ -117,7 +117,7 @@ class _Mounts:
         for mount in container.mounts:
             use = self._uses.get(id(mount))
             if use is not None and self._is_sent(use):
-                paths = self._files if use.local in self._files else [use.local]
+                paths = self._files if self._is_file(use.local) else [use.local]
                 if paths[0] not in archives:
                     archives[paths[0]] = self._attach_secret(self._archives.of_sent(use, paths))
                 archive = archives[paths[0]]
@@ -153,6 +153,9 @@ class _Mounts:
     def _is_sent(self, use: Use) -> bool:
         return use.local in self._layout.sent and not self._layout.keeps_bind(use)
 
+    def _is_file(self, sent_path: str) -> bool:
+        return self._layout.sent[sent_path][0].kind == "file"
+
     def _attach_delivery(self, use: Use, held: InVolume, path: str) -> str:
         """Give the service the archive that it brings to a volume; return its target, or ""."""
         delivery = self._layout.deliveries.get((self._service.name, held.name))
@@ -175,9 +178,12 @@ class _Mounts:
         outer = normal_path(use.mount.target)
         if layout.holder_of(use.local):
             yield use.local, use.mount.target
+        inner_paths = layout.below(use.local)
+        if not inner_paths:
+            return
         targets = [normal_path(one.target) for one in container.mounts]
         covering = [one for one in targets if one != outer and is_within(one, outer)]
-        for inner in layout.below(use.local):
+        for inner in inner_paths:
             target = posixpath.join(outer, posixpath.relpath(inner, use.local))
             above = layout.holder_of(posixpath.dirname(inner))
             kept = None if self._is_sent(use) else OnHost(use.local)

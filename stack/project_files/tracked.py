@@ -9,13 +9,14 @@ import hashlib
 import os
 import posixpath
 import subprocess
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from typing import Final
 
 import msgspec
 
 from stack.engine_api.host_paths import is_within
 from stack.engine_api.project_files import Origin
+from stack.project_files.use_index import upwards
 
 _TIMEOUT_S: Final = 60
 _SHA1_DIGITS: Final = 40
@@ -53,7 +54,7 @@ class Tracked(msgspec.Struct, frozen=True):
 
 def repository_of(place: str) -> str:
     """Return the top of the nearest checkout at or above a real path; "" if there is none."""
-    holders = (one for one in _upwards(place) if os.access(posixpath.join(one, ".git"), os.F_OK))
+    holders = (one for one in upwards(place) if os.access(posixpath.join(one, ".git"), os.F_OK))
     return next(holders, "")
 
 
@@ -71,7 +72,7 @@ def tracked_in(repository: str, project: str) -> Tracked:
         blobs[place] = facts.split()[1]
         if facts.startswith(_MODE_OF_SUBMODULES):
             submodules.append(place)
-        for one in _upwards(place):
+        for one in upwards(place):
             if one in paths:
                 break
             paths.add(one)
@@ -100,10 +101,3 @@ def index_of(repository: str) -> list[str]:
     except (OSError, subprocess.SubprocessError):
         return []
     return os.fsdecode(listed.stdout).split("\0")[:-1]
-
-
-def _upwards(place: str) -> Iterator[str]:
-    yield place
-    while place != posixpath.dirname(place):
-        place = posixpath.dirname(place)
-        yield place

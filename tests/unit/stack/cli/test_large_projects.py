@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from stack.cli.main import run
-from tests.support.growth import grows_too_fast, no_garbage_collection, seconds_of
+from tests.support.growth import grows_too_fast, lines_of, no_garbage_collection, seconds_of
 
 
 @pytest.fixture(autouse=True)
@@ -68,3 +68,33 @@ def test_the_time_for_unset_variables_grows_evenly(
         return taken
 
     assert not grows_too_fast(seconds, 5000, noticeable_s=0.15)
+
+
+def mounting_files(count: int, mode: str) -> None:
+    for number in range(count):
+        Path(f"f{number}").write_text("x")
+    mounts = numbered(f"      - ./f#:/etc/f#:{mode}", count)
+    Path("compose.yaml").write_text(f"services:\n  web:\n    image: i:1\n    volumes:\n{mounts}")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("mode", "count"), [("ro", 100), ("rw", 25)])
+def test_four_times_the_mounted_files_need_about_four_times_the_lines(
+    mode: str, count: int
+) -> None:
+    def lines(files: int) -> int:
+        mounting_files(files, mode)
+        return lines_of(lambda: run(["check"]))
+
+    lines(1)  # imports
+    assert lines(4 * count) < 4.5 * lines(count)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("count", [1000, 5000])
+def test_too_many_mounted_files_are_refused_with_a_way_out(
+    capsys: pytest.CaptureFixture[str], count: int
+) -> None:
+    mounting_files(count, "ro")
+    assert run(["check"]) != 0
+    assert "mount a directory in place of many single files" in "".join(capsys.readouterr())
