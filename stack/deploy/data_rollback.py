@@ -7,7 +7,7 @@ The managers remember an unfinished rollback, so that the same command can finis
 
 import contextlib
 from collections.abc import Callable, Collection, Iterator
-from typing import NamedTuple
+from typing import Final, NamedTuple
 from urllib.parse import quote
 
 from stack.deploy.events import AnyEvent, BackupEvent
@@ -20,6 +20,13 @@ from stack.engine.payloads import Json
 from stack.engine_api.backup_policy import CAN_KEEP, data_rollback_command
 from stack.errors import NotFound, StackError
 from stack.translate.object_names import stack_label
+
+_ABOUT_UNDO: Final = {
+    "needed": "The present data is backed up first, so that this can be undone.",
+    "made": "The interrupted rollback has backed up the data, so that this can be undone.",
+    "impossible": "The present data is not backed up, so this cannot be undone.",
+}
+"""What the user is told for each state of the backup that undoes a rollback."""
 
 
 class DataPlan(NamedTuple):
@@ -53,16 +60,14 @@ def plan_data_rollback(
     if not is_supported:
         raise StackError("--with-data needs this release of stackd on the managers: upgrade them")
     answer = client.request("GET", _path(stack), {"revision": revision})
-    undo = "The present data is backed up first, so that this can be undone."
-    if no_backup:
-        undo = "The present data is not backed up, so this cannot be undone."
+    undo = "impossible" if no_backup and answer["Undo"] == "needed" else answer["Undo"]
     return DataPlan(
         stack=stack,
         revision=answer["Revision"],
         backup_id=answer["Backup"],
         volumes=answer["Volumes"],
-        consequences=[*answer["Consequences"], undo],
-        no_backup=no_backup,
+        consequences=[*answer["Consequences"], _ABOUT_UNDO[undo]],
+        no_backup=undo == "impossible",
     )
 
 

@@ -206,7 +206,7 @@ class Deployment:
         if not volumes:
             return
         if self._options.stack.no_backup:
-            message = f"--no-backup: deploying without a backup of {', '.join(volumes)}"
+            message = f"deploying without a backup of {', '.join(volumes)}"
             self._notify(WarningEvent(message=message))
             return
         self._check_accepted(found)  # a deployment that is refused must not pause a database

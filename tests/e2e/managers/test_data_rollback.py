@@ -159,7 +159,9 @@ def test_one_command_brings_back_the_column_and_the_image(
 
     # The undo follows a move, and is killed when it has restored one of the two volumes.
     sql(group, "insert into items values (2, 'blue')")
-    group.stack("volume", "move", "undo_files")
+    [moving] = group.containers("undo_files")
+    [other] = set(WORKERS) - {moving.host}
+    group.stack("volume", "move", "undo_files", f"h{other}")
     group.wait_running("undo_files", 1)
     undo = pipeline.argv(*ROLLBACK, str(released))
     with subprocess.Popen(undo, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True) as run:
@@ -181,5 +183,6 @@ def test_one_command_brings_back_the_column_and_the_image(
     pipeline.describe("1", CREATE, before_deploy=True)
     with group.unchanged("undo_web", "undo_files"):
         assert "--no-backup deploys without one" in pipeline.run(*DEPLOY, code=1).stderr
+        assert "add --no-backup" in pipeline.run(*ROLLBACK, str(good), code=1).stderr
     pipeline.run(*DEPLOY, "--no-backup")
     assert image_of_web(group) == f"{IMAGE}:1"

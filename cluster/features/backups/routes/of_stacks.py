@@ -28,6 +28,7 @@ from cluster.features.backups.rules import data_rollbacks, deployments, plans
 from cluster.features.backups.rules.data_rollbacks import Target
 from cluster.features.backups.rules.groups import Group, group_of
 from cluster.features.volumes.routes import job_begun
+from cluster.features.volumes.rules import common_source
 from cluster.model.backup_pin import PinReason
 from cluster.model.spec_struct import SpecStruct
 from cluster.store.state import ClusterState
@@ -94,6 +95,7 @@ async def plan_data_rollback(api: RequestContext, request: ApiRequest) -> web.St
             "Revision": target.revision.number,
             "Backup": target.pin.id,
             "Volumes": sorted(target.pin.moments),
+            "Undo": data_rollbacks.undo_state(state, stack, target),
             "Consequences": data_rollbacks.consequences(state, stack, target, api.clock.now()),
         }
     )
@@ -114,7 +116,8 @@ async def begin_data_rollback(api: RequestContext, request: ApiRequest) -> web.S
         raise Unavailable(f"stack {stack} was deployed meanwhile", RUN_AGAIN)
     data_rollbacks.parts_of(state, target.pin)
     await compute(lambda: _try_rollback(api, state, target, wanted.lease))
-    needs_backup = not wanted.no_backup and data_rollbacks.needs_backup(state, stack, target)
+    undo = data_rollbacks.undo_state(state, stack, target)
+    needs_backup = undo == "needed" and not wanted.no_backup
     answer: dict[str, Any] = {"NeedsBackup": needs_backup, "Dumping": []}
     if needs_backup:
         _check_can_back_up(api, state, target)
@@ -189,6 +192,9 @@ def _check_can_back_up(api: RequestContext, state: ClusterState, target: Target)
     try:
         for group in deployments.groups_to_back_up(state, names):
             plans.group_to_back_up(state, group.names[0], api.clock.now())
+            source = common_source(state, group.names, api.clock.now())
+            for name in group.dumps:
+                plans.dumping_task(state, group, name, source)
     except ClusterError as error:
         raise FailedPrecondition(
             f"the present data cannot be backed up: {error.text}",

@@ -15,7 +15,7 @@ A *pin* keeps the backups of a revision (`pins`). A volume's *home* is the node 
 
 from collections import defaultdict
 from collections.abc import Iterator
-from typing import Final, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 from msgspec.structs import replace
 
@@ -47,6 +47,9 @@ from stack.engine_api.backup_policy import data_rollback_command
 
 _ONE_RELEASE_NS: Final = 24 * 3600 * SECOND_NS
 """A retry within this time belongs to its first attempt. A later one may be another release."""
+
+UndoState = Literal["needed", "made", "impossible"]
+"""The state of the backup with which a rollback can be undone."""
 
 
 class Target(NamedTuple):
@@ -207,20 +210,21 @@ def consequences(state: ClusterState, stack: str, target: Target, now: Timestamp
     return sentences
 
 
-def needs_backup(state: ClusterState, stack: str, target: Target) -> bool:
-    """Whether the present data lacks its backup; an interrupted rollback may have made it.
+def undo_state(state: ClusterState, stack: str, target: Target) -> UndoState:
+    """Return whether the data that a rollback replaces still has to be backed up.
 
-    That backup counts until a service is started or changed. A second one would be of data that is
-    partly restored.
+    Once an interrupted rollback has begun to restore, a backup would be of partly restored data.
+    That holds until a service is started or changed.
     """
     begun = data_rollback_of(state, stack)
-    undo = find_pin(state, begun.undo_pin_id) if begun is not None else None
-    if begun is None or undo is None or not undo.revision_id:
-        return True
-    if not undo.moments.keys() >= set(volumes_to_back_up(state, target)):
-        return True
     services = services_of_stack(state, stack)
-    return any(service.spec_version > begun.restore_version for service in services)
+    if begun is None or any(one.spec_version > begun.restore_version for one in services):
+        return "needed"
+    undo = find_pin(state, begun.undo_pin_id)
+    if undo is None or not undo.revision_id:
+        return "impossible"
+    is_complete = undo.moments.keys() >= set(volumes_to_back_up(state, target))
+    return "made" if is_complete else "impossible"
 
 
 def volumes_to_back_up(state: ClusterState, target: Target) -> list[str]:
@@ -264,7 +268,7 @@ def begin(tx: Transaction, stack: str, target: Target, lease: str, new_id: NewId
     if earlier is None:
         record_revision(tx, stack, new_id, message="as it was found", author="")
     found = stack_object(tx, stack, new_id)
-    if earlier is None or needs_backup(tx.state, stack, target):
+    if earlier is None or undo_state(tx.state, stack, target) == "needed":
         begun = DataRollback(
             left_revision=found.revision, pin_id=target.pin.id, undo_pin_id=new_id()
         )

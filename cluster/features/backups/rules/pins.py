@@ -102,8 +102,8 @@ def pins_of_backup(state: ClusterState, backup: VolumeBackup) -> list[BackupPin]
 
 
 def is_of_revision(state: ClusterState, backup: VolumeBackup) -> bool:
-    """Whether a backup is kept for a rollback with data."""
-    return any(pin.revision_id for pin in pins_of_backup(state, backup))
+    """Whether a backup is kept for a rollback with data, to a revision that still exists."""
+    return any(pin.revision_id in state.revisions for pin in pins_of_backup(state, backup))
 
 
 def kept_as(pins: Iterable[BackupPin]) -> list[str]:

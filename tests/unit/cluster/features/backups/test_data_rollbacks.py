@@ -152,10 +152,10 @@ def test_an_unfinished_rollback_keeps_its_backups_and_records_no_stopped_state(s
     begun, _ = data_rollbacks.begun_target(shop.state, "shop")
     shop.write(stop)
     shop.back_up("rollback", begun.undo_pin_id)
-    assert data_rollbacks.needs_backup(shop.state, "shop", target), "no restore has begun"
+    assert data_rollbacks.undo_state(shop.state, "shop", target) == "needed", "nothing is restored"
     shop.write(lambda tx: data_rollbacks.note_restore(tx, "shop"))
     assert shop.target() == target
-    assert not data_rollbacks.needs_backup(shop.state, "shop", target)
+    assert data_rollbacks.undo_state(shop.state, "shop", target) == "made"
     later = Timestamp(shop.now + 100 * DAY_NS)
     assert not pins.expired_pins(shop.state, later)
     assert list(data_rollbacks.interrupted_findings(shop.state, later))

@@ -108,6 +108,7 @@ async def test_a_backup_that_cannot_be_kept_says_so_or_is_refused(
 async def test_a_revision_gets_back_the_moment_of_its_pin_though_one_volume_has_not_changed(
     lab: Lab, days: Days, pinned: PinnedRuns
 ) -> None:
+    lab.store.put(REVISION)
     then = lab.present()
     await reporting(lab, pinned.run_for_revision(REVISION, ["data"], "deploy", "p", print))
     (lab.a.data("logs") / "later").write_text("a row")
