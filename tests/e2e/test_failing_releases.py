@@ -133,5 +133,5 @@ def test_up_in_the_foreground_names_the_exit_code_of_a_job_that_fails_late(
     cluster: Cluster,
 ) -> None:
     file = cluster.compose_file({"name": "shop", "services": {"test": job("sleep 8; exit 3")}})
-    said = cluster.stack("up", "-c", file, "--stable", "0", "--resolve-image", "never", code=None)
-    assert "shop_test exited with code 3" in said.stderr or said.returncode == 1, said.stderr
+    said = cluster.stack("up", "-c", file, "--stable", "0", "--resolve-image", "never")
+    assert "shop_test exited with code 3" in said.stderr

@@ -171,7 +171,7 @@ def _lines_of(
     group: _Group, problems: Sequence[Finding], reported: Mapping[str, str]
 ) -> dict[str, str]:
     """Return the lines of a group by subject; the last one counts the problems beyond its limit."""
-    lines = {}
+    lines: dict[str, str] = {}
     excess = 0
     for problem in problems:
         if len(lines) < _MAX_PER_GROUP or problem.subject in reported:

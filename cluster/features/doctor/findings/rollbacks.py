@@ -48,5 +48,6 @@ def _of_service(service: Service, error: str) -> Finding:
     text = f"service {name}: its update has failed and was rolled back: {error}"
     remedy = _DEPLOY_AGAIN
     if not stack_of(service.spec.labels):
-        remedy = f"update it again, or keep the previous version: stack service update {name}"
+        restart = f"stack service update --force {name}"
+        remedy = f"update it again, or restart the previous version to keep it: {restart}"
     return finding("warning", "deployments", None, text, remedy, f"rollback of service {name}")

@@ -136,6 +136,7 @@ def test_a_rollback_restores_the_previous_spec() -> None:
         started_at=seconds(900),
         since=seconds(NOW),
         message="update rolled back due to failure or early termination of task new1",
+        unreported_error="a task has ended",
     )
 
 

@@ -147,6 +147,17 @@ async def test_a_deployment_of_the_previous_files_ends_the_warning_of_a_rollback
     assert len(shop.node.memory.view().revisions_of("shop")) == 1
 
 
+async def test_the_advice_ends_the_warning_of_a_service_outside_stacks(shop: Shop) -> None:
+    spec = {"Name": "solo", "TaskTemplate": {"ContainerSpec": {"Image": "i"}}}
+    await shop.api("POST", "/services/create", spec)
+    solo = shop.node.memory.view().service_by_name("solo")
+    back = UpdateStatus(state="rollback_completed", unreported_error="task: non-zero exit (3)")
+    shop.node.memory.put(replace(solo, update_status=back))
+    [problem] = rollback_findings(shop.node.memory.view())
+    await shop.stack(*problem.remedy.partition(": stack ")[2].split(), "--detach")
+    assert shop.findings() == []
+
+
 @pytest.mark.parametrize(
     ("command", "seconds"),
     [

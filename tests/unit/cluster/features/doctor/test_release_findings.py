@@ -15,6 +15,7 @@ from cluster.commands.stacks import (
     deploy_stack,
     roll_back_stack,
 )
+from cluster.commands.token_scope import check_changes
 from cluster.features.doctor.findings.rollbacks import rollback_findings
 from cluster.features.doctor.findings.services import MINUTES, service_findings
 from cluster.model.diagnosis import headline
@@ -26,6 +27,7 @@ from stack.engine_api.well_known import EXTENSION_LABEL
 from tests.support.builders import make_node
 from tests.support.cluster_model import Behaviour, ClusterModel
 from tests.unit.cluster.commands.stack_steps import service
+from tests.unit.cluster.commands.test_token_scope import TOKEN
 from tests.unit.cluster.dispatcher.peers import CLUSTER
 
 ATOMIC = Watch(timeout=300 * SECOND_NS, stable=5 * SECOND_NS)
@@ -115,6 +117,13 @@ def test_a_command_that_has_reported_the_rollback_ends_the_finding(rolled_back: 
     rolled_back.deploy(message=AS_ROLLED_BACK)
     assert rolled_back.problems() == []
     assert list(rolled_back.state.tasks) == list(tasks)
+
+
+def test_a_deploy_token_may_end_the_finding_of_its_stack(rolled_back: Shop) -> None:
+    tx = Transaction(rolled_back.state, rolled_back.now)
+    deploy_stack(tx, "shop", Deployment(message=AS_ROLLED_BACK), rolled_back.new_id)
+    check_changes(tx, rolled_back.state, TOKEN)
+    assert list(rollback_findings(tx.state)) == []
 
 
 def test_a_rollback_of_the_stack_by_a_user_ends_the_finding(rolled_back: Shop) -> None:
