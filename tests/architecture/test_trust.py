@@ -73,6 +73,11 @@ CANNOT = {
             f"{UNIT}features/registry/test_routes.py::test_an_image_pushed_by_a_token_is_used_only_by_its_stacks",
             f"{UNIT}features/registry/test_routes.py::test_an_image_that_another_stack_runs_is_not_replaced",
         ),
+        "run their private images": (
+            f"{UNIT}features/registry/test_private_images.py::test_the_digest_of_a_private_image_is_not_enough",
+            f"{UNIT}features/registry/test_private_images.py::test_each_way_of_running_an_image_is_guarded",
+            f"{UNIT}features/registry/test_private_images.py::test_a_manifest_names_only_layers_that_the_token_has_sent",
+        ),
         "access the hosts": (
             f"{UNIT}commands/test_token_policy.py::test_a_setting_that_reaches_beyond_the_container_needs_its_permission",
             f"{UNIT}commands/test_token_policy.py::test_a_member_that_was_not_judged_is_refused",
@@ -147,7 +152,8 @@ CANNOT = {
         ),
     },
     "TCP 2377, or the API with `--accept-tokens`, without credentials": {
-        "read or change anything": (
+        "read or change anything else": (
+            "integration/test_connection_costs.py::test_an_unauthenticated_connection_costs_little",
             f"{UNIT}rpc/test_server.py::test_a_caller_without_certificate_is_refused",
             f"{UNIT}api/test_unauthenticated.py::test_requests_with_effects_need_authentication",
             f"{UNIT}api/test_unauthenticated.py::test_unauthenticated_clients_see_no_versions",
