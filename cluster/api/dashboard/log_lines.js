@@ -48,15 +48,20 @@ function joined(first, second) {
 function lineOf(whole, isError) {
   const [, time = "", details = "", text = ""] = /^(\S+) (\S*) ?([^]*)$/.exec(whole) ?? [];
   const idOf = (kind) => new RegExp(`com\\.docker\\.swarm\\.${kind}\\.id=(\\w+)`).exec(details)?.[1] ?? "";
-  const plain = text.trimEnd(); // a pattern would look at each of many line ends again
   return {
     at: Date.parse(time) || serverTime(),
     time, // finer than `at`; where to go on after a lost connection
     taskId: idOf("task"),
     nodeId: idOf("node"),
     isError,
-    text: plain.length > LONGEST ? `${plain.slice(0, LONGEST)} … (${plain.length} characters)` : plain,
+    text: shortened(text),
   };
+}
+
+// A line without its line end, and cut if it is very long.
+export function shortened(text) {
+  const plain = text.trimEnd(); // a pattern would look at each of many line ends again
+  return plain.length > LONGEST ? `${plain.slice(0, LONGEST)} … (${plain.length} characters)` : plain;
 }
 
 // Adds lines to those at hand, in the order of time, and drops the oldest.

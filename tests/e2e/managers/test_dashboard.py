@@ -216,6 +216,8 @@ def visit_all(shop: Shop, view: View) -> None:
     link = view.watched.page.get_by_role("link", name="8471→80/tcp").get_attribute("href")
     assert link in [f"http://{group.address(host)}:8471/" for host in MANAGERS]
     view.go(f"{web}?tab=logs", MARKUP)
+    view.watched.page.get_by_label("Time").select_option(label="From … to …")
+    view.go(f"{web}?tab=logs", f"web.2{MARKUP}")
     view.go(f"{web}?tab=settings", "PASSWORD", "shop_pass", "shop_conf", "shop_default")
     view.go(f"{web}?tab=usage", "CPU")
     view.go(f"{web}?tab=history", "root@")
@@ -279,6 +281,34 @@ def test_a_failed_update_shows_its_reason_and_the_way_back(shop: Shop) -> None:
             view.go(shop.service(name), "Recovered from a failure")
     finally:
         shop.group.stack("rm", "blog")
+
+
+def test_the_logs_of_a_removed_stack_are_searched_in_a_range_of_time(shop: Shop, view: View):
+    page = view.watched.page
+    script = f"echo calm; echo 'trouble {MARKUP}'; exit 3"
+    job = {"image": "stackyard/test:1", "command": ["sh", "-c", script], "restart": "no"}
+    file = shop.group.compose_file({"services": {"job": job}})
+    shop.group.stack("deploy", "--detach", "--resolve-image", "never", "-c", file, "past")
+    wait_for(
+        "the failure", lambda: [t for t in shop.group.tasks("past_job") if t.state == "failed"]
+    )
+    shop.group.stack("rm", "past")
+
+    view.go("stacks/past", "There is no such stack")
+    page.get_by_role("link", name="Logs from before its removal").click()
+    view.see("job.1calm", f"job.1trouble {MARKUP}", "exited with code 3", "2 lines")
+
+    page.get_by_label("Find in the log").fill("trouble")
+    page.get_by_role("button", name="Search").click()
+    view.see("1 line")
+    assert "calm" not in page.get_by_role("log").inner_text()
+    assert page.locator("mark").all_inner_texts() == ["trouble"]
+
+    page.get_by_label("Time").select_option(label="From … to …")
+    page.get_by_label("To", exact=True).fill("2020-01-01T00:00")
+    page.get_by_role("button", name="Search").click()
+    view.see("No line in this time has this")
+    view.go("stacks", "Stacks")  # this also fails if the markup has opened a dialog
 
 
 def test_buttons_change_services_and_nodes(shop: Shop, view: View) -> None:

@@ -1,19 +1,28 @@
-// The live log of a service or a stack, merged from all its hosts. `path` is theirs in the API.
+// The log of a service or a stack, merged from all its hosts: live, or searched in a range of time.
+// `path` is theirs in the API, and `subject` names them for a search, as {stack} or {service}.
 
 import { whileVisible } from "../api.js";
 import { html, useEffect, useMemo, useRef, useState } from "../components.js";
-import { clockTime, compareNames, count } from "../format.js";
-import { KEPT, partsOf, readLog, withLines } from "../log_lines.js";
+import { compareNames, count } from "../format.js";
+import { KEPT, readLog, withLines } from "../log_lines.js";
 import { taskName } from "../shape.js";
+import { COLOURS, Lines } from "./log_pane.js";
+import { LIVE, LogSearch, RangeChoice } from "./log_search.js";
 
 const SHOW_EVERY_MS = 250;
 const FIRST_LINES = 600; // of all tasks together
 const AGAIN_MS = 2000;
-const NEAR = 30; // pixels
 
-export function Logs({ path, services, tasks, nodes, chosen }) {
-  const [lines, setLines] = useState([]);
+export function Logs({ subject, ...others }) {
+  const [range, setRange] = useState(LIVE);
   const [text, setText] = useState("");
+  const shared = { text, setText, choice: html`<${RangeChoice} range=${range} setRange=${setRange} hasLive />` };
+  if (range === LIVE) return html`<${LiveLog} ...${others} ...${shared} />`;
+  return html`<${LogSearch} subject=${subject} range=${range} nodes=${others.nodes} ...${shared} />`;
+}
+
+function LiveLog({ path, services, tasks, nodes, chosen, text, setText, choice }) {
+  const [lines, setLines] = useState([]);
   const [taskId, setTaskId] = useState(chosen ?? "");
   const [isPaused, setPaused] = useState(false);
   const [isAtEnd, setAtEnd] = useState(true); // who scrolls up reads: nothing moves then
@@ -29,7 +38,7 @@ export function Logs({ path, services, tasks, nodes, chosen }) {
       const name = taskName(task, named, nodes);
       const isAlone = services.length === 1;
       const number = isAlone ? task.slot || sources.current.size : services.findIndex(({ id }) => id === task.serviceId);
-      const colour = sources.current.get(task.id)?.colour ?? (number % 6) + 1;
+      const colour = sources.current.get(task.id)?.colour ?? (number % COLOURS) + 1;
       sources.current.set(task.id, { name, label: isAlone ? name.slice(services[0].shortName.length + 1) : name, colour });
     }
     return own.sort((one, other) => compareNames(sources.current.get(one.id).name, sources.current.get(other.id).name));
@@ -58,9 +67,11 @@ export function Logs({ path, services, tasks, nodes, chosen }) {
     () => (wanted ? lines.filter((line) => searched(line).toLowerCase().includes(wanted)) : lines),
     [lines, wanted],
   );
+  const empty = wanted ? "No recent line has this. Choose a range of time to search older lines too." : "No output yet";
   return html`<section class="logs" aria-label="Logs">
     <div class="actions">
       <input class="filter" type="search" aria-label="Find in the log" placeholder="Find in the log" value=${text} onInput=${(event) => setText(event.target.value)} />
+      ${choice}
       <select aria-label="Tasks" value=${taskId} onChange=${(event) => setTaskId(event.target.value)}>
         <option value="">All tasks</option>
         ${live.map((task) => html`<option key=${task.id} value=${task.id}>${sources.current.get(task.id).name}${task.isFinished ? ` (${task.state})` : ""}</option>`)}
@@ -70,7 +81,7 @@ export function Logs({ path, services, tasks, nodes, chosen }) {
         ${lost ? lost : wanted ? `${shown.length} of ${count(lines.length, "line")}` : lines.length >= KEPT ? `the last ${count(KEPT, "line")}` : ""}
       </span>
     </div>
-    <${Lines} lines=${shown} sources=${sources.current} nodes=${nodes} wanted=${wanted} isOne=${Boolean(taskId)} isAtEnd=${isAtEnd} setAtEnd=${setAtEnd} />
+    <${Lines} lines=${shown} sources=${sources.current} nodes=${nodes} wanted=${wanted} isOne=${Boolean(taskId)} isAtEnd=${isAtEnd} setAtEnd=${setAtEnd} empty=${empty} />
   </section>`;
 }
 
@@ -105,61 +116,4 @@ async function follow(path, tasks, signal, add, setLost) {
 function whyLost({ status, message }) {
   if (message === "page not found") return "The leader has an older release, with logs of single services only.";
   return status >= 400 && status < 500 ? message : "The log was interrupted: trying again…";
-}
-
-function Lines({ lines, sources, nodes, wanted, isOne, isAtEnd, setAtEnd }) {
-  const frame = useRef();
-  const end = useRef(0); // where the last new line has scrolled to
-  useEffect(() => {
-    if (!isAtEnd) {
-      end.current = 0;
-      return;
-    }
-    const { scrollTop, scrollHeight, clientHeight } = frame.current;
-    // somebody has scrolled up, and the browser has not said so yet
-    if (scrollTop < Math.min(end.current, scrollHeight - clientHeight) - NEAR) setAtEnd(false);
-    else {
-      frame.current.scrollTop = scrollHeight;
-      end.current = frame.current.scrollTop;
-    }
-  }, [lines, isAtEnd]);
-  // the event comes later: more lines may be there by then, or the view may be gone
-  const onScroll = ({ target: { scrollTop, scrollHeight, clientHeight } }) => {
-    const isThere = scrollHeight - scrollTop - clientHeight < NEAR;
-    if (isThere) end.current = scrollTop; // a larger window moves it up
-    if (isThere || scrollTop < end.current - NEAR) setAtEnd(isThere);
-  };
-  const made = useMemo(() => new WeakMap(), [sources, wanted, isOne]);
-  const row = (line) => {
-    // an element that was made once is taken again, which costs nothing
-    if (!made.has(line)) {
-      const { name = "", label = "", colour = 1 } = sources.get(line.taskId) ?? {};
-      made.set(
-        line,
-        html`<div class=${`line ${line.isError ? "stderr" : ""}`}>
-          <time>${clockTime(line.at)}</time>
-          ${!isOne && html`<span class=${`source series-${colour}`} title=${`${name} on ${nodes.byId.get(line.nodeId)?.name ?? "a removed node"}`}>${label}</span>`}
-          <span class="text">${line.isError && html`<span class="unseen">error output: </span>`}${partsOf(line.text).map((part) => marked(part, wanted))}</span>
-        </div>`,
-      );
-    }
-    return made.get(line);
-  };
-  const longest = Math.max(1, ...[...sources.values()].map(({ label }) => label.length));
-  const width = { "--source": `${Math.min(longest, 24)}ch` };
-  return html`<div class="log-frame">
-    <div class=${`lines ${isOne ? "one" : ""}`} style=${width} ref=${frame} onScroll=${onScroll} role="log" aria-live="off" aria-label="Log lines" tabindex="0">
-      ${lines.length ? lines.map(row) : html`<p class="muted">${wanted ? "No line has this" : "No output yet"}</p>`}
-    </div>
-    ${!isAtEnd && html`<button type="button" class="to-end" onClick=${() => setAtEnd(true)}>Newest lines</button>`}
-  </div>`;
-}
-
-function marked({ text, look }, wanted) {
-  const at = wanted ? text.toLowerCase().indexOf(wanted) : -1;
-  const content =
-    at < 0
-      ? text
-      : html`${text.slice(0, at)}<mark>${text.slice(at, at + wanted.length)}</mark>${marked({ text: text.slice(at + wanted.length), look: "" }, wanted)}`;
-  return look ? html`<span class=${look}>${content}</span>` : content;
 }

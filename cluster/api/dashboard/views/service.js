@@ -59,7 +59,7 @@ export default function Service({ params: { id }, query }) {
     ${tab === "tasks" && html`<${Tasks} service=${service} tasks=${tasks} nodes=${live.nodes} />`}
     ${tab === "tasks" && html`<${Domains} services=${[service]} />`}
     ${tab === "tasks" && service.schedule && html`<${Runs} schedule=${service.schedule} />`}
-    ${tab === "logs" && html`<${Logs} path=${`/services/${service.id}`} services=${[service]} tasks=${tasks} nodes=${live.nodes} chosen=${query.task} />`}
+    ${tab === "logs" && html`<${Logs} subject=${{ service: service.name }} path=${`/services/${service.id}`} services=${[service]} tasks=${tasks} nodes=${live.nodes} chosen=${query.task} />`}
     ${tab === "settings" && html`<${Settings} service=${service} />`}
     ${tab === "usage" && html`<${Usage} service=${service} />`}
     ${tab === "history" && html`<${Card} title="Revisions"><${History} stack=${service.stack} revision=${stack?.Revision} hasDrifted=${stack?.HasDrifted} service=${service.name} /></${Card}>`}

@@ -5,6 +5,7 @@ import { withoutTaskId } from "../shape.js";
 import { useLive } from "../store.js";
 import { Domains } from "./domains.js";
 import { History } from "./history.js";
+import { KeptLogs } from "./log_search.js";
 import { Logs } from "./logs.js";
 import { isRolledBack, ServiceTable, StackFacts } from "./stacks.js";
 
@@ -13,11 +14,13 @@ export default function Stack({ params: { name }, query }) {
   if (!live.isReady) return html`<${Waiting} on=${live} />`;
   const stack = live.stacks?.byId.get(name);
   const services = live.services.filter((service) => service.stack === name);
+  const path = `/stacks/${encodeURIComponent(name)}`;
   if (!stack && !services.length) {
-    return html`<${Page} title=${name}><${Empty} title="There is no such stack"><a href="#/stacks">All stacks</a></${Empty}></${Page}>`;
+    if (query.tab === "logs") return html`<${Page} title=${name}><${KeptLogs} subject=${{ stack: name }} nodes=${live.nodes} /></${Page}>`;
+    const links = html`<a href="#/stacks">All stacks</a> · <a href=${`#${path}?tab=logs`}>Logs from before its removal</a>`;
+    return html`<${Page} title=${name}><${Empty} title="There is no such stack">${links}</${Empty}></${Page}>`;
   }
   const failure = stack?.Rollout?.Failure;
-  const path = `/stacks/${encodeURIComponent(name)}`;
   const tab = query.tab === "logs" ? "logs" : "services";
   const tabs = [
     { id: "services", title: "Services", href: `#${path}` },
@@ -27,7 +30,7 @@ export default function Stack({ params: { name }, query }) {
     <${Tabs} label="Parts of the stack" tabs=${tabs} current=${tab} />
     ${
       tab === "logs"
-        ? html`<${Logs} path=${path} services=${services} tasks=${live.tasks} nodes=${live.nodes} />`
+        ? html`<${Logs} subject=${{ stack: name }} path=${path} services=${services} tasks=${live.tasks} nodes=${live.nodes} />`
         : html`
           ${failure && html`<p class=${`notice inside ${isRolledBack(stack) ? "warn" : "bad"}`}><b>The last deployment failed${isRolledBack(stack) && ", and the stack is as it was before"}.</b> ${withoutTaskId(stack.Rollout.Reason || failure)}</p>`}
           <${Card} label="Services"><${ServiceTable} services=${services} tasks=${live.tasks} nodes=${live.nodes} /></${Card}>
