@@ -213,9 +213,8 @@ def upgrade_the_proxy(shop: Shop, directory: Path) -> None:
     assert get(cluster, authority.root, both) == "hello 200" * 2
     assert shop.get(f"staging.{DOMAIN}").startswith("no service has this name")
 
-    own = ("--certificate", str(directory / "site.pem"))
-    with shop.visited():
-        cluster.stack("proxy", "up", *authority.options, *own, *ON_WORKERS, "--stable", "0")
+    with shop.visited():  # the image, the authority and the own certificate are kept
+        cluster.stack("proxy", "up", *ON_WORKERS, "--resolve-image", "never", "--stable", "0")
     assert get(cluster, authority.root, both) == "hello 200" * 2
     assert "needs a password" in shop.get(f"staging.{DOMAIN}")
     assert shop.get(f"ann:secret@staging.{DOMAIN}") == "hello"

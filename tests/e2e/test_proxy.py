@@ -38,7 +38,7 @@ def authority(hosts: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Itera
 def typed(cluster: Cluster, directory: Path, command: str, *more: str) -> tuple[int, str]:
     """Type a command of the manual on the first host."""
     assert command in commands(PAGE)
-    command = command.replace("ADDRESS", cluster.address(3))
+    command = command.replace("ADDRESS", cluster.address(3)).replace("app.example.com", "app.test")
     socket = cluster.lab.host(1).stackd_socket
     script = f"cd {directory}; PATH={ROOT}/.venv/bin:$PATH DOCKER_HOST=unix://{socket} {command} "
     done = cluster.lab.enter(1, "sh", "-c", script + shlex.join(more), check=False)
@@ -156,8 +156,16 @@ def test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_
     ingress = cluster.api("GET", "/networks/ingress")["Id"]
     (vip,) = (one["Addr"].partition("/")[0] for one in vips if one["NetworkID"] == ingress)
     host = 2
-    beside = echo("other", "b.own.test", placement={"constraints": [f"node.hostname==h{host}"]})
-    cluster.deploy("other", {"web": beside})
+    protected = {"name": "b.own.test", "password": "users"}
+    beside = echo("other", protected, placement={"constraints": [f"node.hostname==h{host}"]})
+    (tmp_path / "users").write_text("ann:secret")
+    secrets = {"users": {"file": str(tmp_path / "users")}}
+    project = {"services": {"web": beside | {"secrets": ["users"]}}, "secrets": secrets}
+    cluster.stack(
+        "deploy", "-c", cluster.compose_file(project), "--resolve-image", "never", "other"
+    )
+    for replica in (1, 2):
+        cluster.stack("exec", f"{SERVICE}.{replica}", "ls", "/run/entry/passwords/b.own.test")
     ask = ("wget", "-qO-", f"http://{vip}:8080/")
     assert "api / " in cluster.stack("exec", f"{SERVICE}.1", *ask).stdout
     assert cluster.stack("exec", "other_web", "timeout", "3", *ask, code=None).stdout == ""
@@ -175,9 +183,19 @@ def test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_
         return get(cluster, root, "https://app.test/", "-m", "3", "-w", "%{certs}")
 
     wait_for("a try without the pause", lambda: "away.test" in certified())
+    former = served()
+    code, said = typed(cluster, tmp_path, "stack proxy renew app.example.com")
+    assert (code, served() != former) == (0, True), said
+    assert (
+        '"error":"connection_refused"' in typed(cluster, tmp_path, "stack logs stackyard-entry")[1]
+    )
+    containers = cluster.container_ids(SERVICE)
+    assert typed(cluster, tmp_path, "stack proxy up", "--resolve-image", "never")[0] == 0
+    assert cluster.container_ids(SERVICE) == containers, "the options are kept"
     before, asked = served().partition("Subject:")[2], authority.counts()
     assert "BEGIN CERTIFICATE" in before
-    assert (asked["failed checks"], asked["certificates"]) == (1, 5)
+    assert 1 <= asked["failed checks"] <= 3, "those of away.test, at minutes 0, 1 and 6"
+    assert asked["certificates"] == 6
     [survivor] = (one for one in cluster.containers(SERVICE) if one.host != host)
     with load(cluster, root, 0, 0.25):
         lab.poweroff(host)
