@@ -28,6 +28,7 @@ from stack.console.project_choice import project_here, root_option, stack_here
 from stack.console.service_names import find_service
 from stack.console.stack_or_services import named_services
 from stack.console.terminal import one_line
+from stack.deploy.hidden_values import bytes_without_hidden
 from stack.engine.client import EngineClient
 from stack.engine.log_lines import LogLine, in_order_of_time
 from stack.engine.payloads import Json, Service, node_name
@@ -299,7 +300,7 @@ def _print(
                 is_line_start = line.text.endswith(b"\n")
             unfinished = None if is_line_start else (task_id, is_error)
             out = sys.stderr if is_error else sys.stdout
-            out.buffer.write(b"".join(parts))
+            out.buffer.write(bytes_without_hidden(b"".join(parts)))  # for `stack up`
             out.flush()
 
 

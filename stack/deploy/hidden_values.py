@@ -1,7 +1,7 @@
 """Keeps the secret values of the running command out of all that it prints.
 
 `stack.deploy.known_secrets` chooses the values. `stack.console.terminal` passes each line through
-`without_hidden`, and builds do so with the output of the builder.
+`without_hidden`, and so do builds and ``stack up`` with the output of builders and containers.
 """
 
 import json
@@ -30,6 +30,12 @@ def without_hidden(text: str) -> str:
     for value in _hidden:
         text = text.replace(value, _PLACEHOLDER)
     return text
+
+
+def bytes_without_hidden(content: bytes) -> bytes:
+    """Like `without_hidden`, for a container's output, which need not be valid UTF-8."""
+    text = without_hidden(content.decode(errors="surrogateescape"))
+    return text.encode(errors="surrogateescape")
 
 
 @contextmanager

@@ -90,6 +90,14 @@ def test_events_have_no_secrets_and_stay_json(failing: Cli) -> None:
     assert events["failure"]["log"] == ["***"] * len(SECRETS) + [PUBLIC]
 
 
+def test_up_hides_secrets_in_the_logs_that_it_follows_but_logs_does_not(failing: Cli) -> None:
+    failing.engine.outcome = lambda _: {"State": "running"}
+    shown = failing("up", "--stable", "0", "--no-log-prefix")
+    assert PUBLIC in shown
+    assert "canary" not in shown
+    assert "canary-of-url" in failing("logs", "--no-log-prefix")
+
+
 def test_an_error_in_the_files_quotes_no_secret(failing: Cli) -> None:
     Path("docker-compose.yml").write_text("services: {web: {image: i, restart: $SMTP_PASSWORD}}")
     failing(*DEPLOY, code=2)
