@@ -6,7 +6,7 @@ set -euo pipefail
 # Debian and Ubuntu ship `ensurepip` separately. Without it, a pip that has --python will do.
 is_usable() {
     "$1" -I -c 'import ssl, sys, venv; sys.exit(sys.version_info < (3, 11))' &&
-        { "$1" -I -c 'import ensurepip' || [[ $("$1" -m pip --help) == *--python\ * ]]; }
+        { "$1" -I -c 'from ensurepip import version' || [[ $("$1" -m pip --help) == *--python\ * ]]; }
 }
 
 # `python3` is last, as it may be so new that the locked libraries have no wheels for it.

@@ -31,7 +31,7 @@ library_setting() {
 install_with() {
     local python=$1 pip
     eval "$(library_setting "$python")"
-    if "$python" -I -c 'import ensurepip' 2>/dev/null; then
+    if "$python" -I -c 'from ensurepip import version' 2>/dev/null; then
         "$python" -I -m venv --clear "$client/venv"
         pip=("$client/venv/bin/python" -I -m pip)
     else

@@ -107,3 +107,23 @@ def test_a_newer_python_beside_an_old_default_is_found(tmp_path: Path) -> None:
         [ROOT / "packaging/ci/find-python.sh"], env=variables, text=True
     )
     assert found == f"{tmp_path}/bin/python3.12\n"
+
+
+@pytest.mark.parametrize("has_venv", [True, False])
+def test_a_python_of_the_tool_cache_gets_its_library_path(tmp_path: Path, has_venv: bool) -> None:
+    """The program below stands for a build that finds its shared library only through that path."""
+    copy = tmp_path / "action"
+    shutil.copytree(ROOT / "packaging/ci", copy / "packaging/ci")
+    python = tmp_path / "tool cache/x64/bin/python"
+    python.parent.mkdir(parents=True)
+    python.write_text(f"""#!/bin/bash
+        [[ $LD_LIBRARY_PATH == '{tmp_path}/tool cache/x64/lib'* ]] || exit 127
+        case $* in
+            *ensurepip*) exit {int(not has_venv)} ;;
+            *'-m venv'*) mkdir -p "${{@: -1}}/bin" && cp "$0" "${{@: -1}}/bin/python" ;;
+            '-I -m pip'*) exit {int(not has_venv)} ;;
+        esac""")
+    python.chmod(0o755)
+    variables = {"STACKYARD_PYTHON": str(python), "RUNNER_TOOL_CACHE": f"{tmp_path}/tool cache"}
+    subprocess.run([copy / "packaging/ci/install.sh"], env=variables, check=True)
+    subprocess.run([copy / ".client/stackyard", "ls"], env={}, check=True)
