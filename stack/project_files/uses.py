@@ -1,7 +1,7 @@
 """Finds the mounts of a project's own paths, and tells where their services can run."""
 
 import posixpath
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -99,7 +99,7 @@ def fits_one_node(service: Service) -> bool:
     return not service.deploy.mode.startswith("global") and not is_limited
 
 
-def joined_with(compose: Compose, uses: list[Use], first: list[Use]) -> list[Service]:
+def joined_with(compose: Compose, uses: Sequence[Use], first: list[Use]) -> list[Service]:
     """Return the services of the mounts `first`, and all that must run on the same node.
 
     Services must do so if they share a local volume or a written path, directly or through others.
