@@ -154,8 +154,8 @@ def test_a_node_out_of_reach_stops_only_what_asks_for_it_and_its_volumes_are_set
 
     existing, future = refusal(aside), refusal("far_eu_right-aside-20990101-000000")
     cluster.stack("token", "rm", "eu")
-    assert "it belongs to stack far;" in existing
-    assert "it belongs to stack far;" in future, "a service could wait for it on the node"
+    assert "a recovery has set aside;" in existing
+    assert "a recovery has set aside;" in future, "a service could wait for it on the node"
     assert "far_eu_web" not in cluster.service_names()
 
 
