@@ -11,7 +11,8 @@ import aiohttp
 import pytest
 from aiohttp import web
 
-from cluster.features.proxy import acme
+from cluster.ca.authority import Authority
+from cluster.features.proxy import acme, storage
 from cluster.features.proxy.issuer import Issuer
 from stack.features.proxy import probe
 from tests.integration.test_proxy import CERTIFICATE, HERE, Site, shop, site
@@ -77,23 +78,34 @@ async def test_renew_tries_again_at_once_and_replaces_the_key(
     assert (site.count("failed checks"), site.count("certificates")) == (2, 5)
 
 
-async def test_renew_keeps_to_the_limit_on_failures_and_a_failed_replacement_is_repeated(
+async def test_renew_keeps_to_the_limit_on_failed_validations(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await site.up(*site.start_pebble(site.http))
-    await site.deploy("a.test")
     site.point_at("127.0.0.3")
+    await site.deploy("a.test")
     await lead(site, monkeypatch)
-    for _ in range(5):
+    for _ in range(4):
         assert "has got no new certificate" in await site.shop(*RENEW, code=1)
     assert "5 validations within an hour" in await site.shop(*RENEW, code=1)
     assert site.count("failed checks") == 5
 
-    site.point_at(HERE)
-    monkeypatch.undo()
-    site.clock.advance(3600)
+
+async def test_a_replacement_that_fails_is_repeated_although_the_certificate_is_new(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await site.up("--ca", "local")
+    await site.deploy("a.test")
+    leaked = storage.key_pairs(site.shop.state)
+    with monkeypatch.context() as patch:
+        patch.setattr(Authority, "sign_site", lambda *_: "")
+        await lead(site, patch)
+        assert "has sent no certificate" in await site.shop(*RENEW, code=1)
+    assert storage.key_pairs(site.shop.state) == leaked
+    site.clock.advance(60)
     await site.lead()
-    assert site.count("certificates") == 2
+    assert storage.key_pairs(site.shop.state) != leaked
+    assert not site.findings()
 
 
 async def test_an_order_survives_lost_responses_and_errors_of_the_server(
