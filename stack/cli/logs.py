@@ -48,6 +48,7 @@ class _Format(msgspec.Struct, frozen=True):
     since: str
     until: str
     grep: str
+    first_failure: bool
     index: int
     tail: str
     timestamps: bool
@@ -65,6 +66,11 @@ _options = option_group(
     ),
     text_option("--until TIME", "Show only lines up to then; TIME is as for --since."),
     text_option("--grep TEXT", "Show only lines that contain this text; it is no pattern."),
+    click.option(
+        "--first-failure",
+        is_flag=True,
+        help="Show only containers that failed first, without the repetitions of a crash loop.",
+    ),
     index_option,
     click.option(
         "-n",
@@ -160,6 +166,8 @@ def _show(client: EngineClient, targets: list[_Target], shown: _Format) -> None:
     until = unix_time_of("--until", shown.until, client.now_s)
     shown = msgspec.structs.replace(shown, since=since, until=until)
     _check_text(shown.grep)
+    if shown.first_failure and shown.follow:
+        raise UsageError("--first-failure shows containers that have ended: leave out --follow")
     left_s = float(until) - client.now_s() + _LAST_LINES_S if until else None
     follows = shown.follow and (left_s is None or left_s > 0)
     sources = [source for target in targets for source in target.sources]
@@ -170,6 +178,10 @@ def _show(client: EngineClient, targets: list[_Target], shown: _Format) -> None:
     if searches and not follows:
         _search(client, targets, shown, is_only_removed=False)
         return
+    if shown.first_failure:
+        raise StackError(
+            "--first-failure: the leader keeps no logs: upgrade stackd on the managers"
+        )
     if missing := next((target.missing for target in targets if target.missing), None):
         raise missing
     if shown.index:
@@ -197,6 +209,7 @@ def _search(
         "tail": shown.tail,
         "all": int(bool(shown.since or shown.until or shown.grep)),
         "removed": int(is_only_removed),
+        "first-failure": int(shown.first_failure),
     }
     search = LogSearch(client, query, has_ends=not shown.raw)
 
@@ -206,14 +219,18 @@ def _search(
             yield from search.read(meaning)
             if search.searched > searched_before:
                 return
-        if target.missing:
+        if target.missing and not shown.first_failure:
             raise target.missing
-        if shown.index:
+        if shown.index and target.sources:
             _check_replica(client, target.sources[0], shown.index)
 
     try:
         lines = in_order_of_time(chain.from_iterable(map(read, targets)))
         _print(client, lines, shown, search.names)
+        if shown.first_failure and not search.searched:
+            raise StackError(
+                "no log of a first failure was found: run 'stack logs' without --first-failure"
+            )
     finally:
         print_warnings([search.errors[node] for node in sorted(search.errors)])
 

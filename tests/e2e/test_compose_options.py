@@ -79,12 +79,13 @@ def test_services_are_chosen_scaled_listed_and_removed_as_by_compose(either: She
     up = UP if either.program.name == "stack" else "up -d"
     either.write(f"{SERVICES}  old: {{{LEAN}, {IDLE}}}")
     either(f"--profile tools {up} --scale web=2 --wait --wait-timeout 60", VERSION="1")
+    began = either("exec -T web date -u +%FT%TZ").strip()  # nodes keep the logs of earlier tests
     either("exec -T --index 2 web sh -c 'echo second >/proc/1/fd/1; echo 2 >/mark'")
     either("exec -T --index 1 web cat /mark", 1)
     either("exec -T --index 3 web true", 1)
     either("cp --index 2 web:/mark mark")
     assert (either.directory / "mark").read_text() == "2\n"
-    assert either("logs --index 2 --no-log-prefix --no-color --since 2001-01-01 web") == "second\n"
+    assert either(f"logs --index 2 --no-log-prefix --no-color --since {began} web") == "second\n"
     assert either("logs --index 1 web") == ""
     assert either("logs --until 2001-01-01T19:00:00 web") == ""
 

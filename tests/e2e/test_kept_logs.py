@@ -83,6 +83,7 @@ def test_runs_steps_and_long_lines_are_kept_and_other_drivers_are_left_alone(
     whole = f'{"x":>16380}<a "needle">'
     wait_for("both", lambda: found(cluster, '<a "needle">', "--raw", "kinds") == [whole, whole])
     assert found(cluster, "more", "kinds") == ["kinds_api.1@h3 | more"]
+    assert "without --first" in cluster.stack("logs", "--first-failure", "kinds", code=1).stderr
     assert "migrated" not in cluster.stack("logs", "kinds").stdout
     project = ("-f", cluster.compose_file({"services": services}), "-p", "kinds")
     cluster.stack(*project, "run", "--rm", "web", "sh", "-c", "echo once; exit 4", code=4)

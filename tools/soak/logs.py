@@ -6,6 +6,7 @@ The end-to-end tests run the same two scenarios with smaller numbers.
 from __future__ import annotations
 
 import argparse
+import json
 import sys
 import time
 from functools import partial
@@ -69,6 +70,7 @@ def bad_night(cluster: Cluster, stack: str, crashes: int, deployments: int) -> N
         return all(sum(f"@h{host} " in line for line in lines) >= times for host in WORKERS)
 
     deploy(0, "--detach")
+    _check_advice(cluster, f"{stack}_app{WORKERS[0]}")
     for count in range(_QUICK_CRASHES, crashes, _QUICK_CRASHES):
         wait_for(f"{count} crashes", partial(have_printed, "crash number", count))
         for host in WORKERS:
@@ -85,6 +87,19 @@ def bad_night(cluster: Cluster, stack: str, crashes: int, deployments: int) -> N
     _check_night(cluster, stack, crashes, deployments)
 
 
+def _check_advice(cluster: Cluster, service: str) -> None:
+    """Type the command that the doctor gives for a crash loop."""
+
+    def remedies() -> list[str]:
+        findings = json.loads(cluster.stack("cluster", "doctor", "--json", code=None).stdout)
+        return [one["Remedy"] for one in findings if one["Remedy"].endswith(f" {service}")]
+
+    [remedy] = wait_for("the doctor's advice", remedies)
+    done = cluster.stack(*remedy.split()[1:])
+    crashes = [line for line in done.stderr.splitlines() if "crash number" in line]
+    assert crashes == [f"{service}.1@h{WORKERS[0]} | crash number 1."], (remedy, done.stderr)
+
+
 def _check_night(cluster: Cluster, stack: str, crashes: int, deployments: int) -> None:
     first = sorted(found(cluster, "crash number 1.", stack))
     assert first == [f"{stack}_app{host}.1@h{host} | crash number 1." for host in WORKERS], first
@@ -96,6 +111,9 @@ def _check_night(cluster: Cluster, stack: str, crashes: int, deployments: int) -
         assert lines == [f"version {n} runs." for n in range(1, deployments + 1)], lines
         ends = cluster.stack("logs", "--grep", "crash number 1.", service).stderr
         assert " exited with code 3 at " in ends, ends
+        lines = found(cluster, "crash number", "--first-failure", "--raw", service)
+        assert lines[0] == "crash number 1.", lines
+        assert "crash number 2." not in lines, lines
 
 
 def flood(cluster: Cluster, host: int, runs: int, run_bytes: int = RUN_BYTES) -> int:

@@ -86,6 +86,8 @@ class Search:
             if node.supports(FEATURE) or node.status.state == "down":
                 return Part(searched=await self._search_on(node))
             tasks = self.tasks.get(node.id, ())
+            if self.step.wanted.is_only_first_failure:
+                tasks = [task for task in tasks if not task.restarts]
             for task in tasks:
                 await self._read_through_engine(node, task)
         except Unavailable:

@@ -121,6 +121,7 @@ def _wanted(query: Mapping[str, str]) -> Wanted:
         slot=read_number("slot", query.get("slot") or "0", "the number of a replica"),
         has_all=strict_flag(query, "all"),
         is_only_removed=strict_flag(query, "removed"),
+        is_only_first_failure=strict_flag(query, "first-failure"),
     )
 
 

@@ -19,6 +19,7 @@ from cluster.features.logs.steps import Scope, Wanted
 from cluster.model.log_retention import LogRetention
 from cluster.model.stack import stack_of
 from cluster.model.task import Task
+from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
@@ -63,6 +64,8 @@ def scope_of(state: ClusterState, wanted: Wanted, *, is_administrator: bool) -> 
 
 def is_selected(record: LogRecord, wanted: Wanted, scope: Scope) -> bool:
     """Whether a search includes a container."""
+    if wanted.is_only_first_failure and not record.is_first_failure:
+        return False
     is_of_present_service = record.service_id in scope.services
     began = scope.began.get(record.stack)
     is_of_present_stack = began is not None and record.created_at >= began
@@ -79,6 +82,8 @@ def tasks_on_nodes(state: ClusterState, wanted: Wanted) -> dict[str, list[Task]]
     """Return by the ID of a node those of the wanted tasks that have had a container."""
     found = defaultdict(list)
     for task in state.tasks:
+        if wanted.is_only_first_failure and task.status.state is not TaskState.FAILED:
+            continue
         if task.status.container is not None and _is_asked(state, task, wanted):
             found[str(task.node_id)].append(task)
     return found

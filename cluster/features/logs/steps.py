@@ -20,6 +20,7 @@ class Wanted(ObjectStruct, frozen=True, kw_only=True, gc=False):
     slot: int = 0
     has_all: bool = False  # also the steps that have succeeded
     is_only_removed: bool = False
+    is_only_first_failure: bool = False
 
 
 class Scope(ObjectStruct, frozen=True, kw_only=True, gc=False):

@@ -20,6 +20,7 @@ from cluster.orchestrator.rollout_outcome import service_facts
 from cluster.orchestrator.update_failures import is_in_progress
 from cluster.store.state import ClusterState
 from stack.engine_api import docker_phrases, phrases
+from stack.engine_api.log_search import FEATURE as KEPT_LOGS
 from stack.engine_api.rollout_rules import (
     LOST_WITH_ENGINE,
     MOST_CRASHES,
@@ -101,10 +102,10 @@ def service_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
         elif facts.crashes >= MOST_CRASHES:
             text = f"a task has failed {facts.crashes} times within {MINUTES} minutes"
             text += f": {facts.failed[-1].error or facts.failed[-1].message}"
-            yield _finding(state, facts, "warning", text, _remedy(facts, text), facts.failed)
+            yield _finding(state, facts, "warning", text, _remedy(state, facts, text), facts.failed)
         elif crashes := _crashes_after_update(state, service, facts):
             text = f"a task has failed soon after its update: {crashes[-1].error}"
-            yield _finding(state, facts, "warning", text, _remedy(facts, text), crashes)
+            yield _finding(state, facts, "warning", text, _remedy(state, facts, text), crashes)
 
 
 def limit_findings(
@@ -156,7 +157,7 @@ def _not_running(state: ClusterState, facts: ServiceFacts) -> Finding | None:
     last = culprits[-1]
     text = f"{facts.filled} of {facts.wanted or 0} tasks run: {last.error or last.message}"
     severity: Severity = "note" if _names_held_volume(state, text) else "error"
-    return _finding(state, facts, severity, text, _remedy(facts, text), culprits)
+    return _finding(state, facts, severity, text, _remedy(state, facts, text), culprits)
 
 
 def _lost_node(state: ClusterState, service: Service, down: Mapping[NodeId, Node]) -> Node | None:
@@ -217,7 +218,7 @@ def _is_starting(task: TaskFacts) -> bool:
     return task.is_present and task.is_wanted and task.is_new and has_no_error
 
 
-def _remedy(facts: ServiceFacts, text: str) -> str:
+def _remedy(state: ClusterState, facts: ServiceFacts, text: str) -> str:
     """Return the advice for a finding that quotes a task's error; "" if the error has its own."""
     if docker_phrases.UNHEALTHY in text or phrases.NOT_HEALTHY_YET.is_in(text):
         # The logs would not help, as they lack the check's output.
@@ -227,7 +228,17 @@ def _remedy(facts: ServiceFacts, text: str) -> str:
     if phrases.DISK_NEARLY_FULL.is_in(text):
         return FREE_SPACE
     known = (remedy for phrase, remedy in _REMEDIES.items() if phrase in text)
-    return next(known, f"stack logs {facts.name}")
+    return next(known, _logs_command(state, facts, text))
+
+
+def _logs_command(state: ClusterState, facts: ServiceFacts, text: str) -> str:
+    """Return the command that shows why tasks fail: the first failure, where nodes keep it."""
+    tasks = filter(None, (state.task(TaskId(task.id)) for task in facts.failed))
+    nodes = [state.node(task.node_id) for task in tasks]
+    keep_logs = bool(nodes) and all(node is not None and node.supports(KEPT_LOGS) for node in nodes)
+    if keep_logs and docker_phrases.NON_ZERO_EXIT in text:
+        return f"stack logs --first-failure {facts.name}"
+    return f"stack logs {facts.name}"
 
 
 def _needs_no_advice(text: str) -> bool:

@@ -84,12 +84,13 @@ class LogSearches:
     ) -> dict[str, bool]:
         """Search the containers that exist; return their IDs, and whether they were selected."""
         searched = {}
+        by_name = replace(step.wanted, is_only_first_failure=False)  # a list lacks the exit codes
         for listed in await self._engine.list_containers({"label": [CLUSTER_LABEL]}):
             labels = listed["Labels"]
             if not self._keeper.is_of_task(labels):
                 continue
             named = named_record(listed["Id"], labels, self._keeper.task_of(labels))
-            if not is_selected(named, step.wanted, step.scope):
+            if not is_selected(named, by_name, step.scope):
                 continue
             with contextlib.suppress(NotFound):  # it has been removed, so its log is kept
                 searched[named.container_id] = await self._search_container(
