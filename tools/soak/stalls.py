@@ -178,7 +178,10 @@ def _soak(lab: Lab, managers: Sequence[Manager], options: argparse.Namespace) ->
         for line in holder.stdout:
             stalls = " ".join(manager.longest_stall() for manager in managers)
             peaks = " ".join(str(memory.peak_mib) for memory in memories)
-            print(f"{line.strip()}; {stalls}; {peaks}", flush=True)
+            slowest_s = max(administrator.waits_s, default=0)
+            writes = f"slowest write {slowest_s:.1f} s, {len(administrator.failures)} failed"
+            terms = f"term {managers[0].value('stackyard_raft_term'):g}"
+            print(f"{line.strip()}; {stalls}; {peaks}; {writes}; {terms}", flush=True)
         connections = sum(int(one.communicate()[0] or 0) for one in clients)
     waits_s = administrator.waits_s
     print(f"{connections} unauthenticated connections were open on average")

@@ -29,6 +29,10 @@ _UPGRADE = (
 ) + bytes(BODY_BYTES - 1)
 _UPGRADE_EVERY = 32  # one in so many connections sends `_UPGRADE`
 
+_HEAD_EVERY = 4
+"""One in so many sends `_SLOW_HEAD`, and the rest stays silent. Each connection lasts ten seconds,
+and handshakes for all of them would take one of the lab's cores on the side of the clients alone."""
+
 
 class Clients:
     """The connections from this host."""
@@ -40,7 +44,10 @@ class Clients:
         self.open = 0
 
     async def keep(self, message: bytes, pause_s: float) -> None:
-        """Send a message and wait until the server closes the connection, again and again."""
+        """Send a message and wait until the server closes the connection, again and again.
+
+        An empty message needs no TLS.
+        """
         while True:
             with contextlib.suppress(OSError):
                 await self._send(message)
@@ -49,7 +56,7 @@ class Clients:
     async def _send(self, message: bytes) -> None:
         async with self._handshakes:
             reader, writer = await asyncio.open_connection(
-                self._address, TOKEN_PORT, ssl=self._context
+                self._address, TOKEN_PORT, ssl=self._context if message else None
             )
         self.open += 1
         try:
@@ -66,7 +73,9 @@ async def _run(address: str) -> None:
     async with asyncio.TaskGroup() as group:
         keeping = []
         for number in range(CONNECTIONS):
-            if number % _UPGRADE_EVERY:
+            if number % _HEAD_EVERY:
+                keeping.append(group.create_task(clients.keep(b"", PAUSE_S)))
+            elif number % _UPGRADE_EVERY:
                 keeping.append(group.create_task(clients.keep(_SLOW_HEAD, PAUSE_S)))
             else:
                 keeping.append(group.create_task(clients.keep(_UPGRADE, REFUSED_PAUSE_S)))

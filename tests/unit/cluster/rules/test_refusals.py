@@ -12,6 +12,7 @@ import json
 import re
 import sys
 from collections.abc import AsyncIterator, Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 from types import FrameType
@@ -22,6 +23,7 @@ import pytest
 from aiohttp import web as http
 from msgspec.structs import replace
 
+from cluster import computation
 from cluster.commands.token_quota import MOST_TASKS
 from cluster.model.service import ServiceSpec
 from cluster.model.volume import NodeVolume
@@ -594,7 +596,7 @@ def refusals_in_source() -> Iterator[tuple[str, int, str]]:
 
 @contextmanager
 def traced(files: set[str]) -> Iterator[set[tuple[str, int]]]:
-    """Collect the lines of some files that this thread runs."""
+    """Collect the lines of some files that this thread and the computations of the API run."""
     lines: set[tuple[str, int]] = set()
 
     def trace(frame: FrameType, event: str, _: Any) -> Callable[..., Any] | None:
@@ -605,8 +607,11 @@ def traced(files: set[str]) -> Iterator[set[tuple[str, int]]]:
 
     former = sys.gettrace()
     sys.settrace(trace)
+    threads = ThreadPoolExecutor(initializer=sys.settrace, initargs=(trace,))
     try:
-        yield lines
+        with threads, pytest.MonkeyPatch.context() as patch:
+            patch.setattr(computation, "_threads", threads)
+            yield lines
     finally:
         sys.settrace(former)
 
