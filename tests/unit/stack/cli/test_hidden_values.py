@@ -92,9 +92,8 @@ def test_events_have_no_secrets_and_stay_json(failing: Cli) -> None:
 
 def test_up_hides_secrets_in_the_logs_that_it_follows_but_logs_does_not(failing: Cli) -> None:
     failing.engine.outcome = lambda _: {"State": "running"}
-    shown = failing("up", "--stable", "0", "--no-log-prefix")
-    assert PUBLIC in shown
-    assert "canary" not in shown
+    failing.engine.log = b"2026-01-01T00:00:00Z a=b using canary-of-url\n"
+    assert "using ***\n" in failing("up", "--stable", "0", "--no-log-prefix")
     assert "canary-of-url" in failing("logs", "--no-log-prefix")
 
 
