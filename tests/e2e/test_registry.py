@@ -105,6 +105,28 @@ def test_nodes_pull_with_the_credentials_of_the_service(
     cluster.wait_running("web", 3, without=before)
 
 
+def test_a_token_needs_a_login_for_an_image_that_another_stack_has_pulled(
+    cluster: Cluster, registry: Registry
+) -> None:
+    env = {"DOCKER_CONFIG": cluster.docker_config}
+    web = lean(placement={"constraints": ["node.role == manager"]})
+
+    def deploy(stack: str, name: str, *options: str, code: int = 0) -> str:
+        file = cluster.compose_file({"services": {"web": {**web, "image": name}}})
+        command = ("deploy", "-c", file, "--stable", "0", "--resolve-image", "never")
+        return cluster.stack(*command, *options, stack, env=env, code=code).stderr
+
+    deploy("vault", image(registry), "--with-registry-auth")
+    image_id = cluster.lab.engine(1, "GET", f"/images/{image(registry)}/json")["Id"]
+    rights = ("--stack", "shop", "--allow", "host-namespaces")
+    env["STACK_TOKEN"] = cluster.stack("token", "create", "pulling", *rights).stdout.strip()
+    assert "registry has not confirmed" in deploy("shop", image(registry), code=1)
+    assert "reads as an ID" in deploy("shop", image_id, code=1)
+    deploy("shop", image(registry), "--with-registry-auth")
+    cluster.wait_running("shop_web", 1)
+    cluster.stack("token", "rm", "pulling")
+
+
 def test_nodes_have_a_new_image_before_the_first_task_is_replaced(
     cluster: Cluster, registry: Registry
 ) -> None:
