@@ -159,9 +159,12 @@ class RequestMemory:
         count = sum(map(body.count, (b",", b"{", b"[")))
         size = count * VALUE_BYTES
         if self.taken_bytes + size > MOST_OF_A_REQUEST:
+            excess = f"{count} values, which is too many"
+            if len(body) * JSON_COPIES > size:
+                excess = f"{len(body) / (1 << 20):.1f} MiB, which is too much"
             raise InvalidArgument(
-                f"the request has {count} values, which is too many for deploy token "
-                f"{self._token.name}: send less at once, or ask an administrator to send it"
+                f"the request has {excess} for deploy token {self._token.name}: send less at once,"
+                " or ask an administrator to send it"
             )
         await self.take(size)
 

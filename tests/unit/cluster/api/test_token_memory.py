@@ -101,6 +101,13 @@ async def test_a_request_with_too_many_values_is_refused(
     )
 
 
+async def test_a_large_request_with_few_values_is_refused_for_its_size(api: HeaderClient) -> None:
+    api.token = await deploy_token(api)
+    status, said = await api("POST", "/configs/create", {**CONFIG, "Data": "a" * (12 << 20)})
+    assert status == 400
+    assert "has 12.0 MiB, which is too much for deploy token ci" in said["message"]
+
+
 async def test_the_most_files_of_a_project_fit_into_a_request(api: HeaderClient) -> None:
     api.token = await deploy_token(api)
     data = base64.b64encode(pack([Entry("site", "", "file", bytes(MOST_BYTES - 100))])).decode()
