@@ -182,6 +182,10 @@ def test_a_destroyed_cluster_comes_back_on_other_hosts(
     before = listed("snapshots", "shop_rows")
     outlast_the_client(cluster, "backup", "offsite", "run", "shop_rows")
     wait_for("the snapshot", lambda: listed("snapshots", "shop_rows")[-1] not in before, pause_s=2)
+    stack("backup", "restore", "--offsite", "shop_uploads", "--to", "copy_uploads", "--node", "h2")
+    copied = lab.engine(OLD_WORKER, "GET", "/volumes/copy_uploads")
+    assert lab.path_in(OLD_WORKER, f"{copied['Mountpoint']}/file").read_text() == "photo\n"
+    stack("volume", "rm", "--yes", "copy_uploads")
     inside("db", "echo second > /data/file")
     stack("backup", "offsite", "run")
     good = listed("snapshots", "shop_rows")
@@ -229,9 +233,6 @@ def test_a_destroyed_cluster_comes_back_on_other_hosts(
             cluster.stack("exec", "shop_db", "cat", "/data/file", code=None).stdout == "first\n"
         ),
     )
-    stack("backup", "restore", "--offsite", "shop_uploads", "--to", "copy_uploads", "--node", "h3")
-    copied = lab.engine(NEW_MANAGER, "GET", "/volumes/copy_uploads")
-    assert lab.path_in(NEW_MANAGER, f"{copied['Mountpoint']}/file").read_text() == "photo\n"
     assert "has no volume shop_row" in stack("backup", "restore", "--offsite", "shop_row", code=1)
     stack("backup", "offsite", "set", url, "--keep", "last=1", **SECRETS)
     stack("backup", "offsite", "resume")
