@@ -24,6 +24,7 @@ about a lease names who deploys, which not every token may know.
 """
 
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import NamedTuple, TypeVar
 
@@ -71,6 +72,10 @@ class TokenLimits(NamedTuple):
             self.rates.record(self.token.id, written_bytes(change, before), tx.now / SECOND_NS)
 
 
+class _Rehearsed(ClusterError):
+    """Ends a transaction that has passed all guards and must not be stored."""
+
+
 @dataclass(frozen=True)
 class GuardedStore:
     """A store for one request, which cannot follow the changes of others."""
@@ -95,6 +100,14 @@ class GuardedStore:
             Unavailable: the deploy token has written too much in a short time.
             AlreadyExists: a changed object belongs to a stack that another client is deploying.
         """
+        return await self._update(work, is_rehearsal=False)
+
+    async def rehearse(self, work: Callable[[Transaction], object]) -> None:
+        """Raise what `update` would raise for `work`, and store nothing."""
+        with suppress(_Rehearsed):
+            await self._update(work, is_rehearsal=True)
+
+    async def _update(self, work: Callable[[Transaction], T], *, is_rehearsal: bool) -> T:
         limits = self._limits
 
         def guarded(tx: Transaction) -> T:
@@ -113,6 +126,8 @@ class GuardedStore:
                 limits.charge(tx, before)
             for feature in before.admission:
                 feature.on_write(tx)
+            if is_rehearsal:
+                raise _Rehearsed("the transaction was only rehearsed")
             record(tx, before, self._author, self._action)
             return result
 

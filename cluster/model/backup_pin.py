@@ -10,7 +10,7 @@ from cluster.model.ids import RevisionId
 from cluster.model.spec_struct import ObjectStruct
 from cluster.model.units import Timestamp
 
-PinReason = Literal["manual", "deploy", "retry", "rollback"]
+Occasion = Literal["manual", "deploy", "retry", "rollback"]
 """Why backups were made: a user asked for them, or a change of their stack was about to begin.
 
 A "retry" is a deployment that follows one that has not succeeded.
@@ -25,7 +25,7 @@ class BackupPin(ObjectStruct, frozen=True, kw_only=True, gc=False):
     """
 
     id: str
-    reason: PinReason
+    occasion: Occasion
     made_at: Timestamp
     until: Timestamp
     moments: Mapping[str, Timestamp] = {}  # by volume

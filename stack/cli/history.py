@@ -117,7 +117,7 @@ def _row(revision: Json, former: Json | None, now_s: float) -> Json:
 
 def _backups_text(backups: list[Json], now_s: float) -> str:
     """Say when the data of a revision was backed up, and before what."""
-    return ", ".join(f"{age(one['TakenAt'], now_s)} (before {one['Reason']})" for one in backups)
+    return ", ".join(f"{age(one['TakenAt'], now_s)} (before {one['Occasion']})" for one in backups)
 
 
 def _new_images(revision: Json, former: Json | None) -> str:

@@ -95,7 +95,7 @@ def add_way_back_with_data(error: StackError, client: EngineClient, stack: str) 
     """
     with contextlib.suppress(StackError):  # the error of the deployment matters more
         for number, backup in _since_first_attempt(client.stack_history(stack)):
-            when = "this retry" if backup["Reason"] == "retry" else "the deployment"
+            when = "this retry" if backup["Occasion"] == "retry" else "the deployment"
             error.add_note(
                 f"`{data_rollback_command(stack, number)}` brings back revision {number} with its"
                 f" data from before {when}; no other rollback restores data"
@@ -106,7 +106,7 @@ def _since_first_attempt(history: Iterable[Json]) -> list[tuple[int, Json]]:
     """Return the backup from before the first attempt, and the newest one if that is another."""
     backups = [(one["Number"], backup) for one in history for backup in one.get("Backups", ())]
     backups.sort(key=lambda found: datetime.fromisoformat(found[1]["TakenAt"]), reverse=True)
-    first = [found for found in backups if found[1]["Reason"] == "deploy"][:1]
+    first = [found for found in backups if found[1]["Occasion"] == "deploy"][:1]
     return list(dict((*backups[:1], *first)).items())[::-1]
 
 

@@ -71,7 +71,7 @@ def backups_json(state: ClusterState, revision: StackRevision) -> dict[str, Any]
     """Return the member ``Backups`` of a revision if it has any; `state` must be the whole one."""
     backups = [
         {
-            "Reason": pin.reason,
+            "Occasion": pin.occasion,
             "TakenAt": rfc3339(min(pin.moments.values())),
             "KeptUntil": rfc3339(pin.until),
             "Volumes": sorted(pin.moments),

@@ -176,7 +176,7 @@ def test_one_command_brings_back_the_column_and_the_image(
     assert image_of_web(group) == f"{IMAGE}:2"
     newest, left, *_ = group.rows("history", "undo")
     assert newest["Message"] == f"rollback to {released}"
-    assert [backup["Reason"] for backup in left["Backups"]] == ["rollback"]
+    assert [backup["Occasion"] for backup in left["Backups"]] == ["rollback"]
 
     # Without its database, a dump fails. Then only --no-backup deploys.
     pipeline.run("stop", "dumped")

@@ -23,7 +23,7 @@ from cluster.features.backups.rules.lost_volumes import lost_with
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.leader.transfers import Report
 from cluster.locality.homes import check_free
-from cluster.model.backup_pin import PinReason
+from cluster.model.backup_pin import Occasion
 from cluster.model.ids import NewId
 from cluster.model.node import Node
 from cluster.model.stack import StackRevision
@@ -65,7 +65,7 @@ class BackupControl:
         self,
         revision: StackRevision,
         groups: Sequence[Group],
-        reason: PinReason,
+        occasion: Occasion,
         pin_id: str,
         token: DeployToken | None,
     ) -> str:
@@ -76,9 +76,9 @@ class BackupControl:
         """
         names = tuple(name for group in groups for name in group.names)
         first_names = [group.names[0] for group in groups]
-        work = partial(self._pinned_runs.run_for_revision, revision, first_names, reason, pin_id)
+        work = partial(self._pinned_runs.run_for_revision, revision, first_names, occasion, pin_id)
         purpose = ""
-        if reason != "rollback":  # a rollback must find its backups under its own ID
+        if occasion != "rollback":  # a rollback must find its backups under its own ID
             purpose = f"back up {names} of {revision.id} for {token.id if token else ''}"
         return self._volumes.start(names, work, purpose, token=token)
 

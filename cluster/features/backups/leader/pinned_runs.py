@@ -15,7 +15,7 @@ from cluster.errors import ClusterError
 from cluster.features.backups.leader.runs import BackupRuns
 from cluster.features.backups.rules import pins
 from cluster.features.volumes.leader.transfers import Report
-from cluster.model.backup_pin import BackupPin, PinReason
+from cluster.model.backup_pin import BackupPin, Occasion
 from cluster.model.cron import time_text
 from cluster.model.ids import NewId
 from cluster.model.stack import StackRevision
@@ -69,7 +69,7 @@ class PinnedRuns:
                 report(f"warning: the next backup may replace this one, as {obstacle}")
             return
         until = after(now, (keep_s or DEFAULT_KEEP_S) * SECOND_NS)
-        pin = BackupPin(id=self._new_id(), reason="manual", made_at=now, until=until)
+        pin = BackupPin(id=self._new_id(), occasion="manual", made_at=now, until=until)
         await self._runs.run_now(name, report, partial(self._pin, pin))
         report(f"the backup is kept until {time_text(until)}")
 
@@ -77,7 +77,7 @@ class PinnedRuns:
         self,
         revision: StackRevision,
         names: Sequence[str],
-        reason: PinReason,
+        occasion: Occasion,
         pin_id: str,
         report: Report,
     ) -> None:
@@ -88,7 +88,9 @@ class PinnedRuns:
         """
         now = self._clock.now()
         until = after(now, _UNFINISHED_NS)
-        pin = BackupPin(id=pin_id, reason=reason, made_at=now, until=until, stack=revision.stack)
+        pin = BackupPin(
+            id=pin_id, occasion=occasion, made_at=now, until=until, stack=revision.stack
+        )
         try:
             for name in names:
                 await self._runs.run_now(name, report, partial(self._pin, pin))

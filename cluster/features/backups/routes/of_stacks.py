@@ -20,8 +20,7 @@ from cluster.commands.leases import check_lease
 from cluster.commands.name_owners import OtherStacks
 from cluster.commands.stack_revisions import has_services, record_revision
 from cluster.commands.stacks import find_revision, roll_back_stack
-from cluster.commands.token_scope import anonymous, check_changes, denied, without_others
-from cluster.computation import compute
+from cluster.commands.token_scope import denied
 from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, Unavailable
 from cluster.features.backups.leader.control import BackupControl
 from cluster.features.backups.rules import data_rollbacks, deployments, plans
@@ -29,7 +28,7 @@ from cluster.features.backups.rules.data_rollbacks import Target
 from cluster.features.backups.rules.groups import Group, group_of
 from cluster.features.volumes.routes import job_begun
 from cluster.features.volumes.rules import common_source
-from cluster.model.backup_pin import PinReason
+from cluster.model.backup_pin import Occasion
 from cluster.model.spec_struct import SpecStruct
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
@@ -78,8 +77,8 @@ async def back_up_stack(api: RequestContext, request: ApiRequest) -> web.StreamR
     number = await api.store.update(record_present)
     state = api.node.store().view()
     revision = find_revision(state, stack, number)
-    reason: PinReason = "retry" if deployments.is_retry(state, stack) else "deploy"
-    job_id = control.back_up_revision(revision, groups, reason, api.new_id(), api.caller.token)
+    occasion: Occasion = "retry" if deployments.is_retry(state, stack) else "deploy"
+    job_id = control.back_up_revision(revision, groups, occasion, api.new_id(), api.caller.token)
     return await job_begun(api, job_id, _volumes_of(groups), None)
 
 
@@ -115,7 +114,10 @@ async def begin_data_rollback(api: RequestContext, request: ApiRequest) -> web.S
     if target.pin.id != wanted.backup:
         raise Unavailable(f"stack {stack} was deployed meanwhile", RUN_AGAIN)
     data_rollbacks.parts_of(state, target.pin)
-    await compute(lambda: _try_rollback(api, state, target, wanted.lease))
+    number = target.revision.number
+    await store.rehearse(  # the last step must not be refused when the data is replaced
+        lambda tx: roll_back_stack(tx, stack, number, api.new_id, author="", lease=wanted.lease)
+    )
     undo = data_rollbacks.undo_state(state, stack, target)
     needs_backup = undo == "needed" and not wanted.no_backup
     answer: dict[str, Any] = {"NeedsBackup": needs_backup, "Dumping": []}
@@ -200,28 +202,6 @@ def _check_can_back_up(api: RequestContext, state: ClusterState, target: Target)
             f"the present data cannot be backed up: {error.text}",
             "add --no-backup to roll back without a way to undo that",
         ) from error
-
-
-def _try_rollback(api: RequestContext, state: ClusterState, target: Target, lease: str) -> None:
-    """Raise now what would refuse the last step of a rollback, when the data is replaced."""
-
-    def roll_back(before: ClusterState) -> Transaction:
-        tx = Transaction(before, api.clock.now())
-        stack = target.revision.stack
-        roll_back_stack(tx, stack, target.revision.number, api.new_id, author="", lease=lease)
-        return tx
-
-    token = api.caller.token
-    if token is None:
-        roll_back(state)
-        return
-    roll_back(without_others(state, token))  # these errors name nothing of other stacks
-    try:
-        tx = roll_back(state)
-    except ClusterError as error:
-        error.replace_message(anonymous(error))
-        raise
-    check_changes(tx, state, token)
 
 
 def _volumes_of(groups: Iterable[Group]) -> list[str]:

@@ -94,7 +94,7 @@ def choose_target(state: ClusterState, stack: str, number: int) -> Target:
         if begun is not None and target.pin.id == begun.pin_id:
             return target
     newest = found[0]
-    first = next((target for target in found if target.pin.reason != "retry"), newest)
+    first = next((target for target in found if target.pin.occasion != "retry"), newest)
     if not number:
         _check_is_meant(stack, first, newest)
     return first
@@ -103,7 +103,7 @@ def choose_target(state: ClusterState, stack: str, number: int) -> Target:
 def _check_is_meant(stack: str, first: Target, newest: Target) -> None:
     """Refuse to guess a revision where a wrong guess would lose much, or undo a rollback."""
     command = data_rollback_command(stack, first.revision.number)
-    if first.pin.reason == "rollback":
+    if first.pin.occasion == "rollback":
         raise FailedPrecondition(
             f"stack {stack} was already rolled back with its data: name a revision of"
             f" `stack history {stack}`; `{command}` undoes that rollback"
@@ -136,7 +136,7 @@ def parts_of(state: ClusterState, pin: BackupPin) -> list[Part]:
         ClusterError: one of them cannot be restored now.
     """
     together = defaultdict[tuple[Timestamp, NodeId, NodeId], list[VolumeBackup]](list)
-    nodes = {}
+    nodes: dict[NodeId, Node] = {}
     for name, moment in sorted(pin.moments.items()):
         check_free(state, name)
         check_certain(state, name)

@@ -78,9 +78,11 @@ def is_retry(state: ClusterState, stack: str) -> bool:
 
     That deployment is unfinished, or it was rolled back without its data.
     """
-    first_attempts = (found for found in revision_pins(state, stack) if found[1].reason != "retry")
+    first_attempts = (
+        found for found in revision_pins(state, stack) if found[1].occasion != "retry"
+    )
     revision, pin = next(first_attempts, (None, None))
-    if revision is None or pin is None or pin.reason == "rollback":
+    if revision is None or pin is None or pin.occasion == "rollback":
         return False
     present = state.revisions_of(stack)[-1]
     if present.id != revision.id and present.is_same_as(revision):

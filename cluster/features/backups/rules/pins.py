@@ -11,7 +11,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition
-from cluster.model.backup_pin import BackupPin, PinReason
+from cluster.model.backup_pin import BackupPin, Occasion
 from cluster.model.cron import time_text
 from cluster.model.ids import RevisionId
 from cluster.model.units import SECOND_NS, Timestamp, after
@@ -28,10 +28,10 @@ FORMAT: Final = 4
 REVISION_PIN_NS: Final = 30 * 24 * 3600 * SECOND_NS
 """How long the backups of a revision are kept. Few would give up the writes of a longer time."""
 
-_MOST_OF_STACK: Final[Mapping[PinReason, int]] = {"deploy": 3, "retry": 2, "rollback": 2}
-"""How many pins a stack has for each reason. Retries count apart, so they push out no other pin."""
+_MOST_OF_STACK: Final[Mapping[Occasion, int]] = {"deploy": 3, "retry": 2, "rollback": 2}
+"""How many pins a stack has for each occasion. Retries count apart, to push out no other pin."""
 
-_LABELS: Final[Mapping[PinReason, str]] = {
+_LABELS: Final[Mapping[Occasion, str]] = {
     "manual": "manual",
     "deploy": "before deploy",
     "retry": "before retry",
@@ -46,7 +46,7 @@ def check_manual_pin(state: ClusterState, name: str, now: Timestamp) -> None:
         ClusterError: a manager is too old or away, or the volume has too many such backups.
     """
     use_format(Transaction(state, now), FORMAT, "kept backups")
-    manual = (pin for pin in pins_in(state) if pin.reason == "manual" and name in pin.moments)
+    manual = (pin for pin in pins_in(state) if pin.occasion == "manual" and name in pin.moments)
     if sum(has_backups(state, pin) for pin in manual) >= MOST_MANUAL_BACKUPS:
         raise FailedPrecondition(
             f"volume {name} already has {MOST_MANUAL_BACKUPS} manual backups that are kept: remove"
@@ -70,12 +70,12 @@ def complete_pin(tx: Transaction, pin_id: str, revision_id: RevisionId) -> None:
     alike = [
         other
         for other in pins_in(tx.state)
-        if other.revision_id and other.stack == pin.stack and other.reason == pin.reason
+        if other.revision_id and other.stack == pin.stack and other.occasion == pin.occasion
     ]
     # Two pins of one revision stem from a deployment that was not sent, or that changed no spec.
     superseded = {other.id for other in alike if other.revision_id == revision_id}
     newest_first = [other.id for other in reversed(alike) if other.id not in superseded]
-    superseded.update(newest_first[_MOST_OF_STACK[pin.reason] - 1 :])
+    superseded.update(newest_first[_MOST_OF_STACK[pin.occasion] - 1 :])
     superseded -= set(_in_use(tx.state))
     _write(tx, [*_without(tx.state, {pin_id, *superseded}), pin])
 
@@ -108,8 +108,8 @@ def is_of_revision(state: ClusterState, backup: VolumeBackup) -> bool:
 
 def kept_as(pins: Iterable[BackupPin]) -> list[str]:
     """Return for a listing why and until when these pins keep a backup."""
-    longest = {pin.reason: pin.until for pin in sorted(pins, key=lambda pin: pin.until)}
-    return [f"{_LABELS[reason]} until {time_text(until)}" for reason, until in longest.items()]
+    longest = {pin.occasion: pin.until for pin in sorted(pins, key=lambda pin: pin.until)}
+    return [f"{_LABELS[occasion]} until {time_text(until)}" for occasion, until in longest.items()]
 
 
 def _in_use(state: ClusterState) -> Iterator[str]:

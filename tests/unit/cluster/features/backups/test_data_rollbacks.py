@@ -15,7 +15,7 @@ from cluster.commands.stacks import roll_back_stack
 from cluster.errors import FailedPrecondition, NotFound
 from cluster.features.backups.rules import data_rollbacks, deployments, pins
 from cluster.features.backups.rules.retention import DAY_NS
-from cluster.model.backup_pin import BackupPin, PinReason
+from cluster.model.backup_pin import BackupPin, Occasion
 from cluster.model.stack import KEPT_REVISIONS
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
@@ -59,10 +59,12 @@ class Shop:
 
         self.write(work)
 
-    def back_up(self, reason: PinReason | None = None, pin_id: str = "") -> None:
-        reason = reason or ("retry" if deployments.is_retry(self.state, "shop") else "deploy")
+    def back_up(self, occasion: Occasion | None = None, pin_id: str = "") -> None:
+        occasion = occasion or ("retry" if deployments.is_retry(self.state, "shop") else "deploy")
         pin_id = pin_id or self.new_id()
-        pin = BackupPin(id=pin_id, reason=reason, made_at=self.now, until=self.now, stack="shop")
+        pin = BackupPin(
+            id=pin_id, occasion=occasion, made_at=self.now, until=self.now, stack="shop"
+        )
         revision = self.state.revisions_of("shop")[-1]
         self.write(lambda tx: pins.pin_volumes(tx, pin, ["shop_data"], self.now))
         self.write(lambda tx: pins.complete_pin(tx, pin.id, revision.id))
@@ -119,7 +121,7 @@ def test_attempts_that_are_days_apart_need_a_revision(shop: Shop) -> None:
     shop.deploy("fixed")
     with pytest.raises(FailedPrecondition, match=r"shop 1 --with-data.*shop 2 --with-data"):
         shop.target()
-    assert shop.target(1).pin.reason == "deploy"
+    assert shop.target(1).pin.occasion == "deploy"
 
 
 def test_a_new_stack_of_the_same_name_gets_no_data_of_the_removed_one(shop: Shop) -> None:
