@@ -4,11 +4,13 @@
 restored data.
 """
 
+import contextlib
 from collections.abc import Iterable, Sequence
 
-from stack.engine.client import EngineClient
+import msgspec
+
 from stack.engine.payloads import Json, Service, Task
-from stack.engine_api.phrases import KEPT_AS_RESTORED
+from stack.engine_api.backup_policy import policy_in
 
 
 def failures_before_stops(tasks: Iterable[Task]) -> set[str]:
@@ -29,29 +31,32 @@ def failures_before_stops(tasks: Iterable[Task]) -> set[str]:
 
 
 def changes_reader_of_dump(
-    client: EngineClient, services: Sequence[Service], specs: Sequence[Json]
+    services: Sequence[Service], failed: Sequence[Service], specs: Sequence[Json]
 ) -> bool:
-    """Whether `specs` have another image for a service whose volume was restored from a dump.
+    """Whether `specs` give a service that can read dumps another image than it last ran with.
 
-    The present image has written that volume's files, which an earlier one may not understand.
+    It may have read a dump since, and an earlier image may not understand the files that this has
+    made. A `failed` service last ran with its previous spec.
     """
     images = {spec["Name"]: _container(spec).get("Image") for spec in specs}
-    mounted = set()
+    failed_names = {service["Spec"]["Name"] for service in failed}
     for service in services:
-        container = _container(service["Spec"])
-        image = container.get("Image")
-        if images.get(service["Spec"]["Name"], image) != image:
-            mounted |= {mount.get("Source") for mount in container.get("Mounts") or ()}
-    if not mounted:
-        return False
-    listed = client.volumes().get("Copies", ())
-    return any(backups["Name"] in mounted and _is_from_dump(backups) for backups in listed)
+        spec = service["Spec"]
+        name = spec["Name"]
+        last_run = service.get("PreviousSpec", spec) if name in failed_names else spec
+        image = _container(last_run).get("Image")
+        if images.get(name, image) != image and _reads_dumps(spec):
+            return True
+    return False
 
 
 def _container(spec: Json) -> Json:
     return dict(spec["TaskTemplate"].get("ContainerSpec") or {})
 
 
-def _is_from_dump(backups: Json) -> bool:
-    on_nodes = (*backups["Kept"], *backups.get("Older", ()))
-    return any(kept["IsDump"] and KEPT_AS_RESTORED in kept.get("KeptAs", ()) for kept in on_nodes)
+def _reads_dumps(spec: Json) -> bool:
+    for mount in _container(spec).get("Mounts") or ():
+        with contextlib.suppress(msgspec.DecodeError):  # Docker Swarm stores any label
+            if policy_in((mount.get("VolumeOptions") or {}).get("Labels")).restore:
+                return True
+    return False

@@ -103,7 +103,7 @@ def _commands(client: EngineClient, stack: str, services: Sequence[Service]) -> 
     if not number:
         return []
     earlier = client.stack_revision(stack, number)["Specs"]
-    if changes_reader_of_dump(client, client.services({"label": stack_label(stack)}), earlier):
+    if changes_reader_of_dump(client.services({"label": stack_label(stack)}), services, earlier):
         return _service_rollbacks(services)
     return [f"`stack rollback {stack} {number}` brings back revision {number}"]
 

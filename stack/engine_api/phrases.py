@@ -89,6 +89,5 @@ They cannot import them, so a test compares their copies.
 """
 
 KEPT_AS_NEWEST: Final = "newest"
-KEPT_AS_RESTORED: Final = "restored from"
 KEPT_BEFORE_SHRINKING: Final = "before shrinking"
 """The values of a backup's ``KeptAs`` that programs look for. They are part of the API."""

@@ -34,6 +34,7 @@ class Project:
         db |= {"image": image, "deploy": deploy, "network_mode": "none"}
         db["environment"]["POSTGRES_PASSWORD"] = "for-the-test"
         db["healthcheck"]["interval"] = "1s"
+        project["volumes"]["data"]["x-stack"]["before_deploy"] = True
         project["services"]["web"] = {**lean(), "stop_grace_period": "0s"}
         self._file.write_text(json.dumps({"name": "shop", **project}))
 

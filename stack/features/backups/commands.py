@@ -137,7 +137,7 @@ def verify(client: EngineClient, name: str) -> None:
 @click.option("--dry-run", is_flag=True, help="Only show which backup would be used.")
 @click.option("--offsite", "is_offsite", is_flag=True, help="Restore from an off-site snapshot.")
 @snapshot_option
-@click.option("--to", "target", metavar="VOLUME", help="Restore into this volume instead.")
+@click.option("--to", "target", metavar="VOLUME", help="Fill this volume from the backup instead.")
 @text_option(
     "--node NODE", "With --offsite or --to: the node to restore to, if the volume is new or lost."
 )

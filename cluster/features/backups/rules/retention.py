@@ -33,7 +33,7 @@ from cluster.model.volume import VolumeBackup, VolumeHome
 from cluster.store.backup_pins import pins_in
 from cluster.store.state import ClusterState
 from stack.engine_api.backup_policy import ID_CHARACTERS
-from stack.engine_api.phrases import KEPT_AS_NEWEST, KEPT_AS_RESTORED, KEPT_BEFORE_SHRINKING
+from stack.engine_api.phrases import KEPT_AS_NEWEST, KEPT_BEFORE_SHRINKING
 from stack.engine_api.wording import format_size
 
 DAY_NS: Final = 24 * 3600 * SECOND_NS
@@ -168,7 +168,7 @@ def _moments_of_volume(backups: Sequence[VolumeBackup], home: VolumeHome) -> Ite
         yield Moment(verified_at, "verified")
     if home.origin is not None:
         origin_at = home.origin.taken_at
-        yield Moment(origin_at, KEPT_AS_RESTORED, is_expendable=bool(verified_at))
+        yield Moment(origin_at, "restored from", is_expendable=bool(verified_at))
         for backup in backups:
             if not verified_at and backup.taken_at < origin_at:
                 yield Moment(backup.taken_at, "before restore", is_expendable=True)

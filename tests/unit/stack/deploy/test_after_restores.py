@@ -9,6 +9,7 @@ import pytest
 
 from stack.deploy.after_restores import failures_before_stops
 from stack.deploy.way_back import way_back
+from stack.engine_api.backup_policy import BackupPolicy
 
 
 def test_only_failures_before_a_stop_of_the_same_slot_are_past() -> None:
@@ -20,29 +21,33 @@ def test_only_failures_before_a_stop_of_the_same_slot_are_past() -> None:
     assert failures_before_stops(tasks) == {"t0"}
 
 
-def spec(name: str, version: int) -> dict[str, Any]:
-    container = {"Image": f"{name}:{version}", "Mounts": [{"Source": f"{name}_data"}]}
+def spec(name: str, version: int, *, has_dump: bool = False) -> dict[str, Any]:
+    command = ("cat",) if has_dump else ()
+    options = {"Labels": BackupPolicy(offsite=True, dump=command, restore=command).labels()}
+    container = {"Image": f"{name}:{version}", "Mounts": [{"VolumeOptions": options}]}
     return {"Name": name, "TaskTemplate": {"ContainerSpec": container}}
 
 
 @pytest.mark.parametrize(
-    ("earlier_db", "kept_as", "is_dump", "advice"),
+    ("paused", "earlier_db", "has_dump", "advice"),
     [
-        (15, "restored from", True, "`stack service rollback web`"),
-        (17, "restored from", True, "`stack rollback shop 1`"),
-        (15, "restored from", False, "`stack rollback shop 1`"),
-        (15, "newest", True, "`stack rollback shop 1`"),
+        ("web", 15, True, "`stack service rollback web`"),
+        ("web", 17, True, "`stack rollback shop 1`"),
+        ("web", 15, False, "`stack rollback shop 1`"),
+        ("db", 16, True, "`stack rollback shop 1`"),
+        ("db", 15, True, "`stack service rollback db`"),
     ],
 )
-def test_a_paused_service_does_not_take_a_restored_database_back(
-    earlier_db: int, kept_as: str, advice: str, *, is_dump: bool
+def test_a_database_with_dumps_is_not_taken_back_past_the_image_that_it_ran_with(
+    paused: str, earlier_db: int, advice: str, *, has_dump: bool
 ) -> None:
-    revisions = {1: [spec("db", earlier_db), spec("web", 1)], 2: [spec("db", 17), spec("web", 2)]}
-    paused = {"UpdateStatus": {"State": "paused"}, "PreviousSpec": spec("web", 1)}
+    present = [spec("db", 17, has_dump=has_dump), spec("web", 17)]
+    revisions = {1: [spec("db", earlier_db), spec("web", 16)], 2: present}
+    update = {"UpdateStatus": {"State": "paused"}, "PreviousSpec": spec(paused, 16)}
     client = Mock()
-    client.services.return_value = [{"Spec": spec("db", 17)}, {"Spec": spec("web", 2), **paused}]
+    client.services.return_value = [
+        {"Spec": one, **(update if one["Name"] == paused else {})} for one in present
+    ]
     client.stack_history.return_value = [{"Number": n, "Message": ""} for n in (2, 1)]
     client.stack_revision = lambda _, number: {"Specs": revisions[number]}
-    kept = {"IsDump": is_dump, "KeptAs": [kept_as]}
-    client.volumes.return_value = {"Copies": [{"Name": "db_data", "Kept": [kept]}]}
     assert way_back(client, "shop")[0].startswith(advice)
