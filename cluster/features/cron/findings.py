@@ -29,7 +29,7 @@ def _of_service(state: ClusterState, service: Service) -> tuple[Severity, str, s
         if why := why_not_followed(state, service.spec):
             return "warning", why, ""
         text = "its schedule is from before the upgrade, and no service swarm-cronjob runs it"
-        return "warning", text, f"let the cluster run it: stack service update {name}"
+        return "warning", text, f"let the cluster run it: stack service update --force {name}"
     if table.problem:
         return "error", f"the leader cannot follow its schedule: {table.problem}", ""
     if (run := table.trouble) is None:
