@@ -73,6 +73,8 @@ def _why_unusable(route: HttpRoute, spec: ServiceSpec) -> str:
         return f"a password protects the whole domain: set it for {route.name} without a path"
     if route.public and not route.path:
         return "public exempts a path from its domain's password: write DOMAIN/PATH, or remove it"
+    if route.public and route.redirect:  # the name of the route's file could get too long
+        return "public needs a service to reach and no redirect: remove one of the two"
     if route.strip_prefix and (route.redirect or not route.path):
         return "strip_prefix needs a path and no redirect: write DOMAIN/PATH, or remove it"
     secrets = (one.file.name for one in spec.task_template.container.secrets if one.file)

@@ -52,8 +52,10 @@ async def test_a_public_path_takes_preflights_and_bearer_tokens_and_opens_no_oth
     assert "stackyard-login" not in got
     assert "authorization" not in received(await site.get("https://a.test/api", "-uann:secret"))
     assert received(await site.get("https://a.test/hook/x"))["path"] == "/x"
+    assert received(await site.get("https://a.test/api/.well-known/a%20b?next=%2F..%2F;"))
     others = ("", "apis", "api/admin", "api/../x", "x/../api", "x/%2e%2e/api", "api/..;/x", "/api")
-    for path in (*others, "api/%252e%252e/x", "api/..%5cx"):
+    encoded = ("api/%252e%252e/x", "api/..%5cx", "api%2Fx", "api%2fx/edit", "api/.%09./x")
+    for path in (*others, *encoded, "./api", "%2e/api", "api/admin;x", "api/;/admin"):
         assert "HTTP/2 401" in await site.get(f"https://a.test/{path}", "--path-as-is"), path
     claimed = ("-HStackyard-Login: Basic YW5uOnNlY3JldA==", "-XOPTIONS")
     assert "HTTP/2 401" in await site.get("https://a.test/", *claimed)

@@ -36,6 +36,9 @@ _ROUTE: Final = "{http.vars.route}"
 _LOGIN_HEADER: Final = "Stackyard-Login"
 """It holds the request's login as the name of a file, while the password is checked."""
 
+_AMBIGUOUS_PATH: Final = r"\.\.|/\./|//|[\\%;[:cntrl:]]"
+"""What servers resolve, drop or decode again in different ways, in a path that is decoded once."""
+
 _LOCAL: Final = "127.0.0.1:2020"
 """The address of the server that only Caddy itself and the health check use."""
 
@@ -322,16 +325,20 @@ def _strip_prefix() -> Json:
 def _password_check() -> Json:
     """Return the route that answers 401 for a protected domain, unless the login has a file.
 
-    A public route needs no login. A service may resolve dots and doubled slashes in a path
-    differently than Caddy does, and so reach a protected path. Such a request is never public.
+    A public route needs no login. A service may read some paths differently than Caddy does, and
+    so reach a protected path. Such a request is never public.
     """
     login = _matches(
         f"{{http.request.header.{_LOGIN_HEADER}}}", "login", r"^(?i:basic) ([\w+=]{4,240})$"
     )
     is_known = _exists(f"/passwords/{_SITE}/={{http.regexp.login.1}}")
     admit = {"handler": "vars", "admitted": "yes"}
-    is_ambiguous = _matches("{http.request.uri.path}", "ambiguous", r"\.\.|//|\\|%")
-    is_public = {**_matches(_ROUTE, "public", r"\+public$"), "not": [is_ambiguous]}
+    is_ambiguous = _matches("{http.request.uri.path}", "ambiguous", _AMBIGUOUS_PATH)
+    has_encoded_slash = _matches("{http.request.uri}", "slash", "^[^?]*%2[Ff]")
+    is_public = {
+        **_matches(_ROUTE, "public", r"\+public$"),
+        "not": [is_ambiguous, has_encoded_slash],
+    }
     ask = _response(
         _UNAUTHORIZED,
         "This site needs a password.\n",

@@ -105,6 +105,7 @@ def test_a_route_gets_one_spelling_and_the_only_port(shop: Shop, keys: str, rout
         ("x-stack: {http: {name: a.test, public: true}}", "write DOMAIN/PATH"),
         ("x-stack: {http: {name: a.test, strip_prefix: true}}", "write DOMAIN/PATH"),
         ("x-stack: {http: {name: a.test/x, redirect: b.test, strip_prefix: true}}", "no redirect"),
+        ("x-stack: {http: {name: a.test/x, redirect: b.test, public: true}}", "no redirect"),
         ("x-stack: {http: {name: a.test/x, strip_prefix: /x}}", "must be a boolean"),
         ("x-stack: {http: 'a.test:0'}", "port 0 is not"),
         ("x-stack: {http: {name: a.test, redirect: a.test}}", "leads to another domain"),

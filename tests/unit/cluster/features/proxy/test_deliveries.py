@@ -13,9 +13,11 @@ from cluster.features.proxy.deliveries import OVERDUE_NS
 from cluster.log import log
 from cluster.model.task_state import TaskState
 from cluster.store.transaction import Transaction
+from stack.engine_api.proxy import MAX_PATH_PARTS
+from stack.engine_api.well_known import EXTENSION_LABEL
 from tests.support.manual_clock import ManualClock
-from tests.support.proxy_leader import leading, run_tasks, running
-from tests.unit.cluster.features.proxy.test_admission import UP, add_nodes
+from tests.support.proxy_leader import allocate, leading, run_tasks, running
+from tests.unit.cluster.features.proxy.test_admission import UP, add_nodes, spec
 from tests.unit.cluster.rules.test_refusals import Shop, shop
 
 __all__ = ["shop"]
@@ -24,6 +26,8 @@ pytestmark = pytest.mark.slow
 WAITING = ("deploy", "--resolve-image", "never", "--stable", "0")
 TIMED_OUT = 5
 OUTDATED = "the reverse proxy on added1 still serves the earlier domains"
+LONGEST_DOMAIN = f"{'a' * 61}.{'b' * 61}.test"
+LONGEST_PATH = f"/{'p' * 40}" * MAX_PATH_PARTS
 
 
 def site(http: object) -> str:
@@ -124,6 +128,29 @@ async def test_no_command_succeeds_while_the_files_cannot_be_written(
     obstacle.rmdir()
     await shop(*WAITING, file=PROTECTED)
     assert findings(shop.state, late) == []
+
+
+@pytest.mark.parametrize(
+    ("settings", "status"),
+    [
+        ({"port": 65535, "protocol": "https", "public": True, "strip_prefix": True}, 201),
+        ({"redirect": LONGEST_DOMAIN}, 201),
+        ({"redirect": LONGEST_DOMAIN, "public": True}, 400),
+        ({"redirect": LONGEST_DOMAIN, "strip_prefix": True}, 400),
+    ],
+)
+@pytest.mark.usefixtures("manager")
+async def test_no_route_is_too_long_for_a_file_and_so_keeps_out_another_stacks_password(
+    shop: Shop, tmp_path: Path, settings: dict[str, object], status: int
+) -> None:
+    route = {"name": "b.test", "path": LONGEST_PATH, **settings}
+    body = {**spec("long"), "Labels": {EXTENSION_LABEL: json.dumps({"http": [route]})}}
+    got, _ = await shop.api("POST", "/services/create", body)
+    if shop.state.service_by_name("long"):
+        await shop.node.store().update(lambda tx: allocate(tx, "long"))
+    await shop(*WAITING, "--timeout", "5s", file=PROTECTED)
+    assert (tmp_path / "run/task/0/passwords/a.test").is_dir()
+    assert got == status
 
 
 async def test_a_replica_on_a_node_that_is_down_is_named_instead_of_waited_for(
