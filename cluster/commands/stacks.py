@@ -62,6 +62,7 @@ from cluster.store.backup_pins import data_rollback_of
 from cluster.store.encryption import encryption_warnings
 from cluster.store.state import ClusterState, port_key
 from cluster.store.transaction import Transaction
+from stack.engine_api.backup_policy import data_rollback_command
 from stack.engine_api.rollout_rules import AFTER_FAILURE, AS_ROLLED_BACK, PRUNED, ROLLBACK_TO
 
 
@@ -196,6 +197,7 @@ def deploy_stack(
     former = 0
     message = wanted.message
     if is_change and has_services(tx.state, name):
+        _check_data_is_whole(tx.state, name)
         # other clients may have changed the stack: a rollback returns to its present state
         former = record_revision(tx, name, new_id, message="as it was found", author="")
         if not message and _had_failed_before(tx, name, former, new_id):
@@ -240,6 +242,17 @@ def _end_request(tx: Transaction, name: str, wanted: Deployment) -> None:
         acknowledge_rollbacks(tx, name)
     if wanted.ends_lease:
         release_lease(tx, name, wanted.lease)
+
+
+def _check_data_is_whole(state: ClusterState, name: str) -> None:
+    """Refuse to deploy onto data that an unfinished rollback may have replaced in part."""
+    begun = data_rollback_of(state, name)
+    if begun is not None and begun.restore_version:
+        raise FailedPrecondition(
+            f"an unfinished rollback has begun to replace the data of stack {name}: finish it with"
+            f" `{data_rollback_command(name, 0)}`, or accept the data as it is with"
+            f" `stack rollback {name} {begun.left_revision}`"
+        ).naming_no_others()
 
 
 def _had_failed_before(tx: Transaction, name: str, revision: int, new_id: NewId) -> bool:

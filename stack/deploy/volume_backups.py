@@ -12,7 +12,6 @@ from urllib.parse import quote
 from stack.deploy.events import AnyEvent, BackupEvent
 from stack.deploy.plan import ObservedStack, Step
 from stack.deploy.poller import INTERVAL_S, Poller
-from stack.deploy.stopping import is_stopped
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.backup_policy import BEFORE_DEPLOY_LABEL, data_rollback_command
@@ -36,7 +35,7 @@ def volumes_at_risk(wanted: StackSpec, observed: ObservedStack, steps: Sequence[
         if BEFORE_DEPLOY_LABEL in (mount.get("VolumeOptions") or {}).get("Labels", ())
     }
     changes = [step for step in steps if step.kind == "service" and step.action != "keep"]
-    if any(step.name in wanted.pre_deploy and not _only_starts(step) for step in changes):
+    if any(step.name in wanted.pre_deploy for step in changes):
         return sorted(protected)
     renewed = (step.request for step in changes if _has_new_image(step))
     return sorted(protected & {mount.get("Source") for spec in renewed for mount in _mounts(spec)})
@@ -113,17 +112,6 @@ def _since_first_attempt(history: Iterable[Json]) -> list[tuple[int, Json]]:
 def _has_new_image(step: Step) -> bool:
     """Whether a service is new, or gets another image."""
     return not step.current or _image(step.request) != _image(step.current["Spec"])
-
-
-def _only_starts(step: Step) -> bool:
-    """Whether a job was stopped and starts again with its image, as with ``stack start``."""
-    return not _has_new_image(step) and is_stopped(step.current["Spec"]) and _is_same_task(step)
-
-
-def _is_same_task(step: Step) -> bool:
-    old = step.current["Spec"]["TaskTemplate"]["ContainerSpec"]
-    new = step.request["TaskTemplate"]["ContainerSpec"]
-    return all(old.get(member) == new.get(member) for member in ("Command", "Args", "Env"))
 
 
 def _image(spec: Json) -> str:

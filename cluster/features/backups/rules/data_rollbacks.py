@@ -8,7 +8,7 @@ The client leads such a rollback under the stack's lease (`stack.deploy.data_rol
 4. An ordinary rollback starts the services of the revision, and ends the intention.
 
 No service runs between steps 2 and 4, so none sees the data of another revision. After an
-interruption all steps run again, except a backup that was complete.
+interruption all steps run again, except the backup if a restore has begun.
 
 A *pin* keeps the backups of a revision (`pins`). A volume's *home* is the node with its data.
 """
@@ -96,12 +96,13 @@ def choose_target(state: ClusterState, stack: str, number: int) -> Target:
     newest = found[0]
     first = next((target for target in found if target.pin.occasion != "retry"), newest)
     if not number:
-        _check_is_meant(stack, first, newest)
+        _check_is_meant(state.revisions_of(stack)[-1], first, newest)
     return first
 
 
-def _check_is_meant(stack: str, first: Target, newest: Target) -> None:
+def _check_is_meant(present: StackRevision, first: Target, newest: Target) -> None:
     """Refuse to guess a revision where a wrong guess would lose much, or undo a rollback."""
+    stack = present.stack
     command = data_rollback_command(stack, first.revision.number)
     if first.pin.occasion == "rollback":
         raise FailedPrecondition(
@@ -113,6 +114,12 @@ def _check_is_meant(stack: str, first: Target, newest: Target) -> None:
         raise FailedPrecondition(
             f"name a revision: `{command}` returns to {time_text(first.pin.made_at)}, and"
             f" `{later}` to {time_text(newest.pin.made_at)}"
+        )
+    is_long_ago = present.meta.created_at - first.pin.made_at > _ONE_RELEASE_NS
+    if is_long_ago or first.pin.occasion == "retry":
+        raise FailedPrecondition(
+            f"name a revision, as no backup is known to be from just before the last release:"
+            f" `{command}` returns to {time_text(first.pin.made_at)}"
         )
 
 
@@ -297,7 +304,7 @@ def interrupted_findings(state: ClusterState, now: Timestamp) -> Iterator[Findin
         if begun is None or held_lease(stack, now) is not None:
             continue
         services = services_of_stack(state, stack.name)
-        if any(service.spec.is_stopped for service in services):
+        if begun.restore_version or any(service.spec.is_stopped for service in services):
             text = f"the rollback of stack {stack.name} with its data was interrupted"
             remedy = f"finish it: {data_rollback_command(stack.name, 0)}"
             yield finding("error", "volumes", None, text, remedy, stack.name)

@@ -73,7 +73,10 @@ def complete_pin(tx: Transaction, pin_id: str, revision_id: RevisionId) -> None:
         if other.revision_id and other.stack == pin.stack and other.occasion == pin.occasion
     ]
     # Two pins of one revision stem from a deployment that was not sent, or that changed no spec.
-    superseded = {other.id for other in alike if other.revision_id == revision_id}
+    # Those of rollbacks both stay: only the first has the data from before an interrupted restore.
+    superseded = set()
+    if pin.occasion != "rollback":
+        superseded = {other.id for other in alike if other.revision_id == revision_id}
     newest_first = [other.id for other in reversed(alike) if other.id not in superseded]
     superseded.update(newest_first[_MOST_OF_STACK[pin.occasion] - 1 :])
     superseded -= set(_in_use(tx.state))

@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 
 from stack.deploy.plan import ObservedStack, Step
-from stack.deploy.stopping import stop_spec
 from stack.deploy.volume_backups import volumes_at_risk
 from stack.engine_api.backup_policy import BackupPolicy
 from stack.translate.stack_spec import StackSpec
@@ -33,13 +32,11 @@ DEPLOYED = {
 }
 
 
-def at_risk(name: str, *, was_stopped: bool = False, **changes: Any) -> list[str]:
+def at_risk(name: str, **changes: Any) -> list[str]:
     """Deploy only this service, as `stack up --no-deps` does."""
     current = deepcopy(DEPLOYED[name])
     request = deepcopy(current)
     request["TaskTemplate"]["ContainerSpec"] |= changes
-    if was_stopped:
-        stop_spec(current)
     wanted = StackSpec("shop", (), (), (request,), pre_deploy=("migrate",))
     observed = ObservedStack({key: {"Spec": spec} for key, spec in DEPLOYED.items()}, {})
     return volumes_at_risk(
@@ -61,8 +58,3 @@ def test_a_migration_risks_all_volumes_and_an_image_its_own(
     name: str, changes: dict[str, Any], expected: list[str]
 ) -> None:
     assert at_risk(name, **changes) == expected
-
-
-def test_starting_a_stopped_stack_needs_a_backup_only_for_another_migration() -> None:
-    assert at_risk("migrate", was_stopped=True) == []
-    assert at_risk("migrate", was_stopped=True, Args=["drop"]) == ["index", "rows"]

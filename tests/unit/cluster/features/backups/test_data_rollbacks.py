@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from cluster.commands.services import drop_services
 from cluster.commands.stack_revisions import archive_if_empty, record_revision
-from cluster.commands.stacks import roll_back_stack
+from cluster.commands.stacks import Deployment, deploy_stack, roll_back_stack
 from cluster.errors import FailedPrecondition, NotFound
 from cluster.features.backups.rules import data_rollbacks, deployments, pins
 from cluster.features.backups.rules.retention import DAY_NS
@@ -124,6 +124,20 @@ def test_attempts_that_are_days_apart_need_a_revision(shop: Shop) -> None:
     assert shop.target(1).pin.occasion == "deploy"
 
 
+def test_a_backup_from_long_before_the_last_deployment_needs_its_revision(shop: Shop) -> None:
+    shop.deploy("new")
+    shop.now = Timestamp(shop.now + 25 * DAY_NS)
+    shop.set_image("without a backup", TaskState.FAILED)
+    with pytest.raises(FailedPrecondition, match="name a revision"):
+        shop.target()
+
+
+def test_a_second_attempt_of_a_rollback_keeps_the_backup_of_the_first(shop: Shop) -> None:
+    shop.back_up("rollback", "first")
+    shop.back_up("rollback", "second")
+    assert [pin.id for pin in pins_in(shop.state)] == ["first", "second"]
+
+
 def test_a_new_stack_of_the_same_name_gets_no_data_of_the_removed_one(shop: Shop) -> None:
     def remove(tx: Transaction) -> None:
         drop_services(tx, list(tx.state.services))
@@ -158,6 +172,9 @@ def test_an_unfinished_rollback_keeps_its_backups_and_records_no_stopped_state(s
     shop.write(lambda tx: data_rollbacks.note_restore(tx, "shop"))
     assert shop.target() == target
     assert data_rollbacks.undo_state(shop.state, "shop", target) == "made"
+    removal = Deployment(giving_way=("shop_web",))
+    with pytest.raises(FailedPrecondition, match="an unfinished rollback"):
+        shop.write(lambda tx: deploy_stack(tx, "shop", removal, shop.new_id))
     later = Timestamp(shop.now + 100 * DAY_NS)
     assert not pins.expired_pins(shop.state, later)
     assert list(data_rollbacks.interrupted_findings(shop.state, later))
