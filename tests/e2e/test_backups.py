@@ -42,7 +42,7 @@ def test_backups_begin_with_a_deployment_survive_kills_and_stay_until_they_are_r
     soak.deploy(copies=1, every="1h")  # the older spelling
     before = soak.check()
     asked_at = SystemClock().now()
-    said = cluster.stack("backup", "run", VOLUMES[0])
+    said = cluster.stack("backup", "run", "--keep", "0", VOLUMES[0])
     assert f"backed up {', '.join(VOLUMES)} on h{soak.target}" in said.stdout + said.stderr
     assert {one.volume for one, _ in soak.records() if one.taken_at > asked_at} == set(VOLUMES)
     assert soak.check() > before
@@ -152,7 +152,7 @@ def test_the_highest_slots_are_scaled_away_and_keep_their_volumes_and_backups(
     cluster.stack("node", "update", "--availability", "active", "h3")
     assert scale(3) == [(1, "h2"), (2, "h2"), (3, "h3")]
     wait_for("the volumes to be reported", lambda: len(services_of()) == 6)
-    cluster.stack("backup", "run", "shard-3")
+    cluster.stack("backup", "run", "--keep", "0", "shard-3")
 
     assert scale(2) == [(1, "h2"), (2, "h2")], "spreading would keep the slots 1 and 3"
     cluster.stack("backup", "run", "shard-2")

@@ -12,7 +12,7 @@ from cluster.features.backups.rules.anonymous import anonymous_with
 from cluster.features.backups.rules.groups import desired_backups, group_of, left_backups
 from cluster.features.backups.rules.health import Health, healths, is_untested, offsite_statuses
 from cluster.features.backups.rules.obstacles import obstacles, owner_name
-from cluster.features.backups.rules.pins import is_of_revision, kept_as, pins_of_backup
+from cluster.features.backups.rules.pins import kept_as, pins_of_backup
 from cluster.features.backups.rules.retention import (
     VolumeWarning,
     reasons_of,
@@ -131,8 +131,6 @@ def _add_kept(state: ClusterState, reasons: _Reasons, items: _Items) -> None:
         }
         if pins:
             shown["KeptUntil"] = rfc3339(max(pin.until for pin in pins))
-        if is_of_revision(state, backup):
-            shown["IsOfRevision"] = True
         if not is_stale and _lacks_anonymous(state, node, backup):
             shown["IsComplete"] = False
         home = homes_of(state).get(backup.volume)

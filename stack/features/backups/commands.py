@@ -256,7 +256,7 @@ def remove_backups(
             one for one in backups_of.get(name, ()) if one.get("ID", "").startswith(backup_id)
         ]
         if only_stale:
-            chosen = [one for one in chosen if not (one["IsRenewed"] or one.get("IsOfRevision"))]
+            chosen = [one for one in chosen if not (one["IsRenewed"] or one.get("KeptUntil"))]
         if not chosen:
             raise NotFound(HTTPStatus.NOT_FOUND, f"volume {name} has no {subject}")
         descriptions[name] = f"{name} ({backups_text({'Kept': chosen}, client.now_s())})"

@@ -22,7 +22,7 @@ from cluster.features.backups.rules.anonymous import (
     unadopted_volumes,
 )
 from cluster.features.backups.rules.pins import FORMAT as PINS_FORMAT
-from cluster.features.backups.rules.pins import is_of_revision
+from cluster.features.backups.rules.pins import pins_of_backup
 from cluster.locality.homes import homes_of
 from cluster.locality.renewal import is_renewable
 from cluster.locality.storage import Storage, StorageMap, storage_map, uses_of
@@ -372,8 +372,8 @@ def left_backups(state: ClusterState) -> Iterator[tuple[Node, VolumeBackup]]:
 
 
 def removable_backups(state: ClusterState) -> Iterator[tuple[Node, VolumeBackup]]:
-    """Yield the `left_backups` that are not kept for a rollback with data."""
-    return (left for left in left_backups(state) if not is_of_revision(state, left[1]))
+    """Yield the `left_backups` that no pin keeps."""
+    return (left for left in left_backups(state) if not pins_of_backup(state, left[1]))
 
 
 def with_backups(state: ClusterState, node: Node, reported: Sequence[VolumeBackup]) -> Node:

@@ -104,11 +104,6 @@ def pins_of_backup(state: ClusterState, backup: VolumeBackup) -> list[BackupPin]
     return [pin for pin in pins_in(state) if keeps(pin, backup)]
 
 
-def is_of_revision(state: ClusterState, backup: VolumeBackup) -> bool:
-    """Whether a backup is kept for a rollback with data, to a revision that still exists."""
-    return any(pin.revision_id in state.revisions for pin in pins_of_backup(state, backup))
-
-
 def kept_as(pins: Iterable[BackupPin]) -> list[str]:
     """Return for a listing why and until when these pins keep a backup."""
     longest = {pin.occasion: pin.until for pin in sorted(pins, key=lambda pin: pin.until)}
