@@ -5,7 +5,7 @@ a list in a response, the templates of a task. It must only read what is immutab
 `ClusterState`, and change nothing that others see, because it may be aborted at any line. It cannot
 use the event loop, or objects that live there, such as Raft and the dispatcher.
 
-Python's threads take turns every half a millisecond (`stackd_command`), but not within one call of
+Python's threads take turns many times a millisecond (`stackd_command`), but not within one call of
 a C function. Those calls stay short because the sizes of requests and objects are limited.
 
 A task may have a `Budget`, which then pays for all its computations. `cluster.api.token_time` gives
@@ -29,7 +29,8 @@ from cluster.errors import ClusterError
 T = TypeVar("T")
 
 _IN_PLACE_S: Final = 0.005
-"""The event loop waits this long for a result, which spares most requests two of its iterations."""
+"""The event loop waits this long for a result, which spares most requests two of its iterations.
+It does not wait while other computations are under way, or the waits of many would add up."""
 
 _CHECK_S: Final = 0.02  # how often the CPU time of a computation is read
 
@@ -39,6 +40,8 @@ _MOST_THREADS: Final = 16
 _OWN_MODULES: Final = ("cluster.", "stack.")
 
 _threads = ThreadPoolExecutor(_MOST_THREADS, "computation")
+_threads_for_locks = ThreadPoolExecutor(_MOST_THREADS, "transaction")  # a store needs one
+_unfinished: set[threading.Event] = set()  # the `has_ended` of each job
 
 
 class Budget(Protocol):
@@ -68,7 +71,7 @@ async def compute(work: Callable[[], T]) -> T:
         ClusterError: the task's budget does not allow it.
     """
     async with turn():
-        return await compute_in_turn(work)
+        return await _run(work, _threads)
 
 
 @contextlib.asynccontextmanager
@@ -83,17 +86,24 @@ async def turn() -> AsyncIterator[None]:
 
 
 async def compute_in_turn(work: Callable[[], T]) -> T:
-    """Do as `compute`, for a caller that is inside `turn`."""
+    """Do as `compute` inside `turn` and under a lock; it does not queue behind others' work."""
+    return await _run(work, _threads_for_locks)
+
+
+async def _run(work: Callable[[], T], threads: ThreadPoolExecutor) -> T:
     paying = budget.get()
     job = _Job(work)
-    running = asyncio.get_running_loop().run_in_executor(_threads, job.run)
+    in_place_s = 0 if _unfinished else _IN_PLACE_S
+    running = asyncio.get_running_loop().run_in_executor(threads, job.run)
+    _unfinished.add(job.has_ended)
     try:
-        if not job.has_ended.wait(_IN_PLACE_S):
+        if not job.has_ended.wait(in_place_s):
             await _watch(job, running, math.inf if paying is None else paying.limit_s)
     except asyncio.CancelledError:
         await _watch(job, running, 0)  # or a client could start computations and hang up
         raise
     finally:
+        _unfinished.discard(job.has_ended)
         if paying is not None:
             paying.charge(job.cpu_s)
     try:

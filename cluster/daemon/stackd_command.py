@@ -14,8 +14,9 @@ from cluster.daemon.options import daemon_config, daemon_options
 from cluster.daemon.process_settings import prepare_process, return_large_blocks, run_process
 
 TRIM_INTERVAL_S = 5.0
-SWITCH_INTERVAL_S = 0.0005
-"""A busy thread must not hold up the event loop for Python's default of 5 ms a time."""
+SWITCH_INTERVAL_S = 0.00005
+"""While a thread computes, the event loop waits this long after each system call; Python's default
+is 5 ms."""
 
 
 @click.group(

@@ -104,3 +104,11 @@ async def test_a_cancelled_computation_ends_and_is_paid_for() -> None:
     assert task.cancelled()
     assert work.has_ended
     assert budget.charged_s[0] > 0
+
+
+async def test_work_under_a_lock_does_not_queue_behind_other_computations() -> None:
+    has_run = threading.Event()
+    async with asyncio.TaskGroup() as group:
+        waiting = [group.create_task(compute(lambda: has_run.wait(20))) for _ in range(40)]
+        group.create_task(computation.compute_in_turn(has_run.set))
+    assert all(task.result() for task in waiting)
