@@ -23,7 +23,7 @@ An exception at any step undoes everything. The token is checked before the leas
 about a lease names who deploys, which not every token may know.
 """
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import NamedTuple, TypeVar
@@ -131,24 +131,40 @@ class GuardedStore:
             record(tx, before, self._author, self._action)
             return result
 
-        try:
-            return await self._store.compute_update(guarded)
-        except UnconfirmedImages as error:
-            assert limits is not None
-            await limits.images.confirm(limits.token, error.uses)
-        return await self._store.compute_update(guarded)
+        return await self._with_confirmed_images(lambda: self._store.compute_update(guarded))
 
-    async def trial(self, work: Callable[[ClusterState], Outcome]) -> Outcome:
-        """Run a trial on the whole state, at the same cost to a deploy token as `update`."""
+    async def trial(
+        self, work: Callable[[ClusterState], Outcome], *, checks_images: bool = False
+    ) -> Outcome:
+        """Run a trial on the whole state, at the same cost to a deploy token as `update`.
+
+        Only a trial that has the images and logins of the deployment can be one that
+        `checks_images`. Clients also make trials before they build, pin and store images.
+
+        Raises:
+            PermissionDenied: the deploy token may not run one of the images.
+        """
+        limits = self._limits
 
         def charged() -> Outcome:
             state = self._store.view()
             outcome = work(state)
-            if self._limits is not None and outcome.tx is not None:
-                self._limits.charge(outcome.tx, state)
+            if limits is not None and outcome.tx is not None:
+                if checks_images:
+                    limits.images.check(outcome.tx, state, limits.token)
+                limits.charge(outcome.tx, state)
             return outcome
 
-        return await compute(charged)
+        return await self._with_confirmed_images(lambda: compute(charged))
+
+    async def _with_confirmed_images(self, attempt: Callable[[], Awaitable[T]]) -> T:
+        """Make an attempt, and repeat it once if registries have to confirm images first."""
+        try:
+            return await attempt()
+        except UnconfirmedImages as error:
+            assert self._limits is not None
+            await self._limits.images.confirm(error.doubts)
+        return await attempt()
 
 
 def _as_token(

@@ -10,7 +10,7 @@ from contextlib import suppress
 from http import HTTPStatus
 from typing import Final
 
-from cluster.commands.private_images import ImageUse, check_images, refusal
+from cluster.commands.private_images import Doubt, Pull, check_images
 from cluster.engine.client import EngineClient
 from cluster.errors import ClusterError
 from cluster.model.image_origin import IMAGE
@@ -33,40 +33,47 @@ class TokenImages:
         """Ask registries through `engine`; `records` returns those of all pushed images."""
         self._engine = engine
         self._records = records
-        self._confirmed: set[ImageUse] = set()
+        self._confirmed: set[Pull] = set()
 
     def check(self, tx: Transaction, before: ClusterState, token: DeployToken) -> None:
         """Check the images of a transaction; raises as `check_images` does."""
         check_images(tx, before, token, self._records(), self._confirmed)
 
-    async def confirm(self, token: DeployToken, uses: Sequence[ImageUse]) -> None:
-        """Ask for each image with the login of its service, so that `check` accepts it.
+    async def confirm(self, doubts: Sequence[Doubt]) -> None:
+        """Ask the registries about each doubt, so that `check` accepts its image.
 
         Raises:
             PermissionDenied: a registry refuses an image, or does not respond in time.
         """
-        waiting = iter(uses)
+        waiting = iter(doubts)
 
         async def ask() -> None:
-            for use in waiting:
-                if not await self._can_pull(use):
+            for doubt in waiting:
+                if not await self._settle(doubt):
                     return
-                self._confirmed.add(use)
 
         with suppress(TimeoutError):
             async with asyncio.timeout(_REGISTRIES_TIMEOUT_S), TaskGroup() as group:
                 for _ in range(_PARALLEL_LOOKUPS):
                     group.create_task(ask())
-        for use in uses:
-            if use not in self._confirmed:
-                raise refusal(token, use)
+        for doubt in doubts:
+            if not doubt.is_settled(self._confirmed):
+                raise doubt.refusal
 
-    async def _can_pull(self, use: ImageUse) -> bool:
-        if not IMAGE.fullmatch(use.image):  # it becomes a part of a path
+    async def _settle(self, doubt: Doubt) -> bool:
+        """Record the first pull that a registry confirms; return whether there is one."""
+        for pull in doubt.pulls:
+            if await self._can_pull(pull):
+                self._confirmed.add(pull)
+                return True
+        return False
+
+    async def _can_pull(self, pull: Pull) -> bool:
+        if not IMAGE.fullmatch(pull.image):  # it becomes a part of a path
             return False
-        headers = {REGISTRY_AUTH_HEADER: use.login.encoded} if use.login else {}
+        headers = {REGISTRY_AUTH_HEADER: pull.login.encoded} if pull.login else {}
         try:
-            path = await self._engine.path_for(f"/distribution/{use.image}/json")
+            path = await self._engine.path_for(f"/distribution/{pull.image}/json")
             async with self._engine.stream("GET", path, headers=headers) as answer:
                 return answer.status == HTTPStatus.OK
         except ClusterError:

@@ -6,7 +6,8 @@ pushed images are open to a token, and `cluster.api.token_images` asks registrie
 
 An image is *private* to another stack if it was pushed, built or stored for that stack, if that
 stack pulls it with a registry login, or if it runs there and is named after that stack. Such an
-image may be public all the same. So a token may use it if its registry gives it to that token.
+image may be public all the same. So a token may use it if a registry *confirms* it: if that
+registry gives the image to the service's login, or to a client without a login.
 """
 
 import re
@@ -18,7 +19,7 @@ from cluster.commands.image_scope import is_open_to
 from cluster.commands.token_scope import denied
 from cluster.errors import InvalidArgument, PermissionDenied
 from cluster.model.hooks import images_of
-from cluster.model.image_origin import registry_host, repository
+from cluster.model.image_origin import registry_host, repository, tagged_name
 from cluster.model.pushed_image import PushedImage
 from cluster.model.registry_login import RegistryAuth, decode_registry_auth
 from cluster.model.service import Service, ServiceSpec
@@ -28,6 +29,7 @@ from cluster.model.token import DeployToken
 from cluster.store.change import Created, Deleted
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.built_images import run_name
 
 _IMAGE_ID: Final = re.compile(r"(sha256:)?[0-9a-f]{1,64}")
 """The engine takes any beginning of an image's ID for that image."""
@@ -48,12 +50,30 @@ class ImageUse(NamedTuple):
     login: RegistryAuth | None
 
 
-class UnconfirmedImages(PermissionDenied):
-    """A token may run some images only if their registries give them to it."""
+class Pull(NamedTuple):
+    """What a registry is asked to confirm."""
 
-    def __init__(self, token: DeployToken, uses: Iterable[ImageUse]) -> None:
-        self.uses = tuple(uses)
-        super().__init__(str(refusal(token, self.uses[0])))
+    image: str
+    login: RegistryAuth | None
+
+
+class Doubt(NamedTuple):
+    """A token gets the `refusal` of an image unless a registry confirms one of the `pulls`."""
+
+    pulls: tuple[Pull, ...]
+    refusal: PermissionDenied
+
+    def is_settled(self, confirmed: Collection[Pull]) -> bool:
+        """Whether one of the pulls is confirmed."""
+        return any(pull in confirmed for pull in self.pulls)
+
+
+class UnconfirmedImages(PermissionDenied):
+    """A token may run some images only if registries confirm them."""
+
+    def __init__(self, doubts: Iterable[Doubt]) -> None:
+        self.doubts = tuple(doubts)
+        super().__init__(str(self.doubts[0].refusal))
 
 
 def check_images(
@@ -61,50 +81,33 @@ def check_images(
     before: ClusterState,
     token: DeployToken,
     records: Iterable[PushedImage],
-    confirmed: Collection[ImageUse] = (),
+    confirmed: Collection[Pull] = (),
 ) -> None:
     """Check the images that a token's request has given to services, steps and one-off tasks.
 
-    `records` are those of all pushed images. The registries have `confirmed` some uses.
+    `records` are those of all pushed images. The registries have `confirmed` some pulls.
 
     Raises:
-        UnconfirmedImages: the request is allowed once the registries have confirmed these uses.
+        UnconfirmedImages: the request is allowed once registries have settled these doubts.
         PermissionDenied: an image is named by its ID, or is private to another stack.
     """
     known = KnownImages(before, token, records)
-    doubtful: dict[tuple[str, RegistryAuth | None], ImageUse] = {}
+    doubts: dict[tuple[Pull, ...], Doubt] = {}
     for service in _written_services(tx):
         former = before.service(service.id)
         kept = set(images_of(former.spec.task_template)) if former else set()
         for use in _uses(service.spec, service.registry_auth):
             if use.image in kept or known.is_own(use.image):
                 continue
-            if is_image_id(use.image):
-                what = f"give {use.service} the image {use.image}, which reads as an ID"
-                raise denied(token, what, "name the image by its repository and tag")
-            registries = known.private_in(use.image)
-            if not registries:
-                continue
-            if registry_host(use.image) not in registries | _PUBLIC_REGISTRIES:
-                raise refusal(token, use)
-            doubtful.setdefault((use.image, use.login), use)
-    if unconfirmed := [use for use in doubtful.values() if use not in confirmed]:
-        raise UnconfirmedImages(token, unconfirmed)
+            if doubt := _doubt_about(use, token, known):
+                doubts.setdefault(doubt.pulls, doubt)
+    if unsettled := [doubt for doubt in doubts.values() if not doubt.is_settled(confirmed)]:
+        raise UnconfirmedImages(unsettled)
 
 
 def is_image_id(image: str) -> bool:
     """Whether the engine may take a name for the ID of an image."""
     return _IMAGE_ID.fullmatch(image) is not None
-
-
-def refusal(token: DeployToken, use: ImageUse) -> PermissionDenied:
-    """Return the error for an image that the token has not shown to be its own or public."""
-    return denied(
-        token,
-        f"give {use.service} the image {use.image}",
-        "its registry has not confirmed that the token may pull it; deploy with "
-        "--with-registry-auth or --store-images, or have an administrator deploy the stack once",
-    )
 
 
 class KnownImages:
@@ -125,18 +128,32 @@ class KnownImages:
             return True
         return any(map(self._is_open, self._records_by_key.get(digest, ())))
 
+    def may_be_on_nodes(self, image: str) -> bool:
+        """Whether an image has only a tag, under which another stack's image was built or pushed.
+
+        A node that has built that image keeps the tag, and prefers it to the registry's image.
+        """
+        if _digest(image):
+            return False
+        name = tagged_name(_NODE_REGISTRY.sub("", image))
+        records = self._closed_records(_repository(image))
+        return any(record.name in {name, run_name(name)} for record in records)
+
     def private_in(self, image: str) -> frozenset[str]:
-        """Return the registries under which an image is private to others; none if it is not."""
-        name = _repository(image)
-        keys = (name, _digest(image))
-        named = self._records_by_key.get(name, ())
-        if any(map(self._is_open, named)):
-            named = ()
-        records = (*named, *self._records_by_key.get(_digest(image), ()))
-        images = [record.name for record in records if not self._is_open(record)]
-        for key in keys:
-            images += (use.image for use in self._others.get(key, ()) if _is_private(use))
-        return frozenset(map(registry_host, images))
+        """Return the repositories under which an image is private to others; none if it is not.
+
+        A private digest decides alone, because a token's holder can choose the name beside it.
+        """
+        return self._private_by(_digest(image)) or self._private_by(_repository(image))
+
+    def _private_by(self, key: str) -> frozenset[str]:
+        """Return the repositories of others' private images with this digest or repository."""
+        images = [record.name for record in self._closed_records(key)]
+        images += (use.image for use in self._others.get(key, ()) if _is_private(use))
+        return frozenset(map(_repository, images))
+
+    def _closed_records(self, key: str) -> list[PushedImage]:
+        return [one for one in self._records_by_key.get(key, ()) if not self._is_open(one)]
 
     def _is_open(self, record: PushedImage) -> bool:
         return is_open_to(self._token, self._state, record)
@@ -182,6 +199,41 @@ class KnownImages:
             if not record.is_stored:
                 found.setdefault(_repository(record.name), []).append(record)
         return found
+
+
+def _doubt_about(use: ImageUse, token: DeployToken, known: KnownImages) -> Doubt | None:
+    """Return what registries must confirm of an image that is not the token's; None for nothing.
+
+    Raises:
+        PermissionDenied: no registry's confirmation would say what a node runs under that name.
+    """
+    what = f"give {use.service} the image {use.image}"
+    if is_image_id(use.image):
+        way_out = "name the image by its repository and tag"
+        raise denied(token, f"{what}, which reads as an ID", way_out)
+    if known.may_be_on_nodes(use.image):
+        way_out = (
+            "nodes may have another stack's image under that tag; write the image with its "
+            "digest, or have an administrator deploy the stack once"
+        )
+        raise denied(token, what, way_out)
+    repositories = known.private_in(use.image)
+    if not repositories:
+        return None
+    if registry_host(use.image) in {*map(registry_host, repositories), *_PUBLIC_REGISTRIES}:
+        way_out = (
+            "its registry has not confirmed that the token may pull it; deploy with "
+            "--with-registry-auth or --store-images, or have an administrator deploy the stack once"
+        )
+        return Doubt((Pull(use.image, use.login),), denied(token, what, way_out))
+    # The image's own registry could confirm anything, and its login is for no other registry.
+    digest = _digest(use.image)
+    pulls = tuple(Pull(f"{name}@{digest}", None) for name in sorted(repositories) if digest)
+    way_out = (
+        "the cluster has it from another source, which has not confirmed that it is public; "
+        "deploy with --store-images, or have an administrator deploy the stack once"
+    )
+    return Doubt(pulls, denied(token, what, way_out))
 
 
 def _written_services(tx: Transaction) -> Iterator[Service]:

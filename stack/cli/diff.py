@@ -24,7 +24,7 @@ from stack.deploy.plan import make_plan
 from stack.deploy.plan_file import plan_file
 from stack.deploy.running_compose import running_projects, unexplained
 from stack.deploy.stack_reader import read_stack
-from stack.deploy.trial import foreseen, try_stack
+from stack.deploy.trial import foreseen, try_stack, try_steps
 from stack.engine.client import EngineClient
 from stack.engine.payloads import node_name
 from stack.translate.object_names import stack_label
@@ -97,9 +97,11 @@ def show_differences(
 ) -> int:
     """Print what a deployment would change; returns the exit code.
 
-    The managers are asked what they would refuse, unless the caller has done so (`is_tried`).
+    The managers are asked what they would refuse, unless the caller has done so (`is_tried`). They
+    then check only a deploy token's images, if the deployment would not build or store any.
 
     Raises:
+        EngineError: with `is_tried`, the deploy token may not run one of the images.
         UsageError: `out` cannot be written.
     """
     observed = read_stack(client, wanted, is_preview=not out, beside_compose=True)
@@ -118,6 +120,9 @@ def show_differences(
     if not is_tried:
         steps = make_plan(pinned, observed, prune=prune)
         print_warnings(unexplained(foreseen(client, wanted, steps, prune=prune), projects))
+    elif client.endpoint.token and not (images.stores or wanted.built_images):
+        steps = make_plan(pinned, observed, prune=prune)
+        try_steps(client, wanted, steps, prune=prune, logins=images.logins(wanted.services))
     has_changes = bool(wanted.take_overs) or any(change.is_carried_out for change in changes)
     if form == "json":
         say(json.dumps([msgspec.to_builtins(change) for change in changes], indent=2))

@@ -352,8 +352,10 @@ class Deployment:
     def _check_accepted(self, found: Comparison) -> None:
         """Have the managers try the steps, and raise `StackError` with their refusals."""
         steps = [*found.steps, *found.removals]
-        if refusals := try_steps(self._client, self._described, steps, prune=self._prunes).refusals:
-            raise StackError("\n".join(refusals))
+        logins = self._logins()
+        verdict = try_steps(self._client, self._described, steps, prune=self._prunes, logins=logins)
+        if verdict.refusals:
+            raise StackError("\n".join(verdict.refusals))
 
     def _apply(self, lease: StackLease, found: Comparison) -> tuple[Applied, Comparison]:
         """Send the changes, in one step if the server can."""

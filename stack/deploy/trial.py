@@ -3,7 +3,7 @@
 Only the managers know the other stacks and the limits of a deploy token. Nothing is changed.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -103,15 +103,28 @@ def foreseen(
 
 
 def try_steps(
-    client: EngineClient, wanted: StackSpec, steps: Sequence[Step], *, prune: bool
+    client: EngineClient,
+    wanted: StackSpec,
+    steps: Sequence[Step],
+    *,
+    prune: bool,
+    logins: Mapping[str, str] | None = None,
 ) -> Verdict:
-    """Have the managers try the steps of a plan, with its removals."""
+    """Have the managers try the steps of a plan, with its removals.
+
+    Give the services' registry `logins`, even if there are none, once the images are built, pinned
+    and stored. The managers then check the images too.
+
+    Raises:
+        EngineError: the deploy token may not run one of the images.
+    """
     changes = [step for step in steps if step.action in {"create", "update"}]
     if not changes:
         return Verdict()
     first = services_to_remove_first(changes, (one for one in steps if one.action == "remove"))
-    request = {**deployment_request(changes, {}), "Remove": sorted(first)}
-    answer = client.try_stack(wanted.name, request | named_services(wanted, prune=prune))
+    request = {**deployment_request(changes, logins or {}), "Remove": sorted(first)}
+    request |= named_services(wanted, prune=prune)
+    answer = client.try_stack(wanted.name, request, checks_images=logins is not None)
     if answer is None:
         return Verdict(warnings=(_NOT_ASKED,))
     # The managers name the version of a secret or config, and the files know its plain name.

@@ -261,13 +261,20 @@ class EngineClient(Connection):
         """
         return self.request("POST", f"/stacks/{quote(stack, safe='')}/deploy", body=request)
 
-    def try_stack(self, stack: str, request: Json) -> Json | None:
-        """Return what `deploy_stack` would refuse and warn of; None if the server cannot tell."""
+    def try_stack(self, stack: str, request: Json, *, checks_images: bool = False) -> Json | None:
+        """Return what `deploy_stack` would refuse and warn of; None if the server cannot tell.
+
+        Raises:
+            EngineError: with `checks_images`, the deploy token may not run one of the images.
+        """
+        query = {"nodes": "true"}
+        if checks_images:
+            query["images"] = "true"
         path = f"/stacks/{quote(stack, safe='')}"
         try:
             if not self.request("GET", path, {"try": "true"}).get("CanTry"):
                 return None
-            return self.request("POST", f"{path}/try", {"nodes": "true"}, request)
+            return self.request("POST", f"{path}/try", query, request)
         except NotFound:  # also from an older leader behind this manager
             return None
 

@@ -157,6 +157,8 @@ async def try_revision(api: RequestContext, request: ApiRequest) -> web.StreamRe
     """List what a deployment with this body would be refused for; nothing is changed.
 
     With ``nodes`` it also lists the paths and devices that the nodes lack for its services.
+    With ``images`` the body has the final images and logins, and a deploy token gets the error of
+    the deployment if it may not run them.
     """
     store = api.store
     name = request.parameter("name")
@@ -178,7 +180,7 @@ async def try_revision(api: RequestContext, request: ApiRequest) -> web.StreamRe
         sent = _with_pushed_images(api, found, wanted)
         return try_deployment(found, api.clock.now(), name, sent, api.new_id, token, api.sizes)
 
-    outcome = await store.trial(attempt)
+    outcome = await store.trial(attempt, checks_images=strict_flag(request.query, "images"))
     refusals = {**outcome.refusals, **refusals}
     if denied := next((one for one in refusals.values() if one.is_denied), None):
         await api.record_refusal(denied.text)

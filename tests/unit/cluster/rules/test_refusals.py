@@ -269,6 +269,18 @@ async def test_a_dry_run_tells_a_token_its_limits_and_nothing_of_others(
     await shop(*DEPLOY, code=1)
 
 
+async def test_a_dry_run_knows_which_images_a_token_may_not_run(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    private = "services: {web: {image: vault-app}}\n"
+    await shop(*DEPLOY, "vault", file=private)
+    monkeypatch.setenv("STACK_TOKEN", await shop.token())
+    assert "has not confirmed" in await shop(*DRY_RUN, code=1)
+    await shop(*DRY_RUN, "--store-images", code=10)
+    by_id = private.replace("vault-app", f"'sha256:{'ab' * 32}'")
+    assert "reads as an ID" in await shop(*DRY_RUN, code=1, file=by_id)
+
+
 async def test_a_dry_run_knows_the_quota_of_a_token(
     shop: Shop, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -611,6 +623,7 @@ def traced(files: set[str]) -> Iterator[set[tuple[str, int]]]:
     try:
         with threads, pytest.MonkeyPatch.context() as patch:
             patch.setattr(computation, "_threads", threads)
+            patch.setattr(computation, "_threads_for_locks", threads)
             yield lines
     finally:
         sys.settrace(former)

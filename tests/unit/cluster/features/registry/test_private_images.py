@@ -26,7 +26,8 @@ from tests.unit.cluster.api.api_client import cluster_client
 from tests.unit.cluster.features.registry.images import digest_of, for_platforms, image, named
 from tests.unit.cluster.features.registry.test_routes import BLOBS, DIGEST, Client
 
-REFUSAL = "its registry has not confirmed that the token may pull it"
+REFUSAL = "has not confirmed that"
+NEEDS_DIGEST = "write the image with its digest"
 PRIVATE = "registry.test/team/app"
 
 
@@ -178,6 +179,72 @@ async def test_an_image_that_another_stack_pulls_with_a_login_needs_a_login(api:
 async def test_an_image_that_was_built_on_a_node_is_private_by_its_name(api: Pipelines) -> None:
     await api.deploy("vault", "vault-app:latest")
     assert (await api.of("shop").deploy("shop", "docker.io/library/vault-app"))[0] == 403
+
+
+async def test_a_tag_that_was_pushed_for_all_opens_no_other_tag(api: Pipelines) -> None:
+    await api.push("tools/box:1")
+    digest, blobs = image(b"of vault")
+    await api.send_all(blobs)
+    assert (await api.name("tools/box:2", digest, stack="vault"))[0] == 200
+    api.of("shop")
+    for name in ("tools/box:2", "tools/box:other", f"tools/box@{digest_of(b'on a node')}"):
+        assert (await api.deploy("shop", name))[0] == 403, name
+    assert (await api.deploy("shop", f"tools/box:1@{DIGEST}"))[0] == 200
+
+
+@pytest.mark.parametrize("built_as", ["postgres:latest", "postgres:stack-run-latest"])
+async def test_a_registry_cannot_confirm_a_tag_under_which_another_stack_has_built(
+    api: Pipelines, built_as: str
+) -> None:
+    await api.send_all()
+    assert (await api.name(built_as, stack="vault"))[0] == 200
+    api.of("shop")
+    for name in ("postgres", "docker.io/library/postgres:latest"):
+        status, said = await api.deploy("shop", name)
+        assert (status, NEEDS_DIGEST in said["message"]) == (403, True), name
+    for name in (f"postgres:latest@{digest_of(b'public')}", "postgres:16"):
+        assert (await api.deploy("shop", name))[0] == 200, name
+
+
+async def test_a_second_token_cannot_make_a_registry_trusted_for_a_digest(api: Pipelines) -> None:
+    await api.push(f"{PRIVATE}@{DIGEST}")
+    assert (await api.of("vault").deploy("vault", "liar.test/x:1", login("any")))[0] == 200
+    status, said = await api.of("shop").deploy("shop", f"liar.test/x@{DIGEST}", login("any"))
+    assert (status, REFUSAL in said["message"]) == (403, True)
+
+
+async def test_a_public_image_that_another_stack_has_stored_is_usable_from_a_mirror(
+    api: Pipelines,
+) -> None:
+    await api.of("vault").push(f"postgres@{DIGEST}")
+    assert (await api.of("shop").deploy("shop", f"mirror.test/postgres:16@{DIGEST}"))[0] == 200
+
+
+async def test_a_private_image_from_a_mirror_has_to_be_stored(api: Pipelines) -> None:
+    """The mirror's login would open the other registry, and must not be sent there."""
+    await api.of("vault").push(f"{PRIVATE}@{DIGEST}")
+    mirrored = f"mirror.test/app@{DIGEST}"
+    status, said = await api.of("shop").deploy("shop", mirrored, login("right"))
+    assert status == 403
+    assert "deploy with --store-images," in said["message"]
+    await api.push(mirrored)
+    assert (await api.deploy("shop", mirrored))[0] == 200
+
+
+@pytest.mark.parametrize(
+    ("name", "auth", "expected"),
+    [("abc", "", 403), (f"{PRIVATE}:1", "", 403), (f"{PRIVATE}:1", login("right"), 200)],
+)
+async def test_a_trial_checks_images_as_the_deployment_does_if_they_are_final(
+    api: Pipelines, name: str, auth: str, expected: int
+) -> None:
+    await api.deploy("vault", f"{PRIVATE}:1", login("right"))
+    body = {"Services": [{"Spec": spec("shop", name), "RegistryAuth": auth}]}
+    status, said = await api.of("shop")("POST", "/stacks/shop/try", body)
+    assert (status, said["Refusals"]) == (200, [])
+    assert (await api("POST", "/stacks/shop/try?images=true", body))[0] == expected
+    assert (await api("GET", "/services"))[1] == []
+    assert (await api.deploy("shop", name, auth))[0] == expected
 
 
 async def test_public_images_stay_usable(api: Pipelines) -> None:
