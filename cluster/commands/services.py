@@ -241,7 +241,7 @@ def with_spec(tx: Transaction, service: Service, spec: ServiceSpec) -> Service:
     changed = replace(
         service,
         spec=spec,
-        previous_spec=service.spec,
+        previous_spec=service.lasting_spec,
         previous_registry_auth=service.registry_auth,
         spec_version=tx.revision,
         update_status=None,

@@ -85,11 +85,15 @@ def _first_that_fits(state: ClusterState, stack: Stack, revisions: Sequence[Stac
 def has_drifted(state: ClusterState, name: str) -> bool:
     """Whether a stack differs from its newest revision.
 
-    Another client has changed it, or a failed update was rolled back automatically.
+    Another client has changed it, a failed update was rolled back automatically, or a command has
+    stopped a service and not started it again yet.
     """
     revisions = state.revisions_of(name)
     present = _revision_of_present_state(state, name, 0, RevisionId(""))
-    return bool(revisions) and not revisions[-1].is_same_as(present)
+    has_interim_stop = any(
+        one.lasting_spec is not one.spec for one in services_of_stack(state, name)
+    )
+    return bool(revisions) and (has_interim_stop or not revisions[-1].is_same_as(present))
 
 
 def stack_object(tx: Transaction, name: str, new_id: NewId) -> Stack:
@@ -154,9 +158,9 @@ def has_services(state: ClusterState, name: str) -> bool:
 def _revision_of_present_state(
     state: ClusterState, name: str, number: int, revision_id: RevisionId
 ) -> StackRevision:
-    """Return a revision that describes the stack as it is now."""
+    """Return a revision that describes the stack as it is now, apart from interim stops."""
     services = sorted(services_of_stack(state, name), key=lambda one: one.spec.name)
-    specs = [one.spec for one in services]
+    specs = [one.lasting_spec for one in services]
     networks = [n for n in state.networks if stack_of(n.spec.labels) == name]
     return StackRevision(
         id=revision_id,

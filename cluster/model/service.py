@@ -29,7 +29,7 @@ from stack.engine_api.extensions import (
     PreStartStep,
     PullPolicy,
 )
-from stack.engine_api.well_known import STOPPED_CONSTRAINT, STOPPED_LABEL
+from stack.engine_api.well_known import INTERIM_STOP_LABEL, STOPPED_CONSTRAINT, STOPPED_LABEL
 
 
 class TaskExtensions(ExtensionStruct, frozen=True, kw_only=True, gc=False):
@@ -321,6 +321,13 @@ class Service(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="service", 
     shares_paths: bool = False  # its replicas use one volume for each path of the project
     anonymous_targets: Mapping[int, tuple[str, ...]] = {}  # of the volumes with data, by slot
     nodes_with_paths: tuple[NodeId, ...] = ()  # that had its absolute paths, if not all nodes did
+
+    @property
+    def lasting_spec(self) -> ServiceSpec:
+        """The spec for later rollbacks: the present one, or the one from before an interim stop."""
+        spec = self.spec
+        is_interim = INTERIM_STOP_LABEL in spec.labels and (spec.is_stopped or spec.is_job)
+        return self.previous_spec if is_interim and self.previous_spec is not None else spec
 
     def login_for(self, spec: ServiceSpec, former: RegistryAuth | None) -> RegistryAuth | None:
         """Return the registry login for a rollback to `spec`.

@@ -71,7 +71,7 @@ def discard_anonymous(
     check_reachable(found)
     with_volumes = {one["Labels"][SERVICE_LABEL] for one in found}
     specs = [one["Spec"] for one in client.services() if one["Spec"]["Name"] in with_volumes]
-    stop_services(client, specs, lambda _: None, poller, timeout_s)
+    stop_services(client, specs, lambda _: None, poller, timeout_s, is_interim=True)
     try:
         remove_anonymous(client, _of_services(client, with_volumes), report)
     except StackError as error:

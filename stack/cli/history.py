@@ -40,6 +40,7 @@ from stack.deploy.options import WaitOptions
 from stack.deploy.progress import past_rollback
 from stack.deploy.proxy_delivery import specs_of, wait_for_routes
 from stack.deploy.rollout import follow_rollout
+from stack.deploy.stopping import is_stopped
 from stack.deploy.way_back import add_way_back, harmless_rollbacks
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
@@ -226,6 +227,7 @@ def rollback(
                 response = client.roll_back_stack(stack, request)
         for warning in response["Warnings"]:
             output.show(WarningEvent(message=warning))
+        _warn_of_stopped(client, stack, output)
         if not waiting.is_detached:
             try:
                 ids = response["Services"]
@@ -238,6 +240,14 @@ def rollback(
     if with_login:
         pull_job_images(client, stack, waiting, output.show)
     output.end(is_detached=waiting.is_detached)
+
+
+def _warn_of_stopped(client: EngineClient, stack: str, output: Output) -> None:
+    """Name the services that were stopped in the restored revision, as they count as done."""
+    specs = [service["Spec"] for service in client.services({"label": stack_label(stack)})]
+    for name in sorted(spec["Name"] for spec in specs if is_stopped(spec)):
+        message = f"{name} is stopped, as it was in that revision: `stack start {name}` starts it"
+        output.show(WarningEvent(message=message))
 
 
 def _confirmed_plan(

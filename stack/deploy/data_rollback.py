@@ -132,7 +132,10 @@ class DataRestore:
 
     def _stop(self, specs: list[Json], names: Collection[str]) -> None:
         chosen = [spec for spec in specs if spec["Name"] in names]
-        stop_services(self._client, chosen, self._say_stopped, self._lease.poller, self._timeout_s)
+        poller = self._lease.poller
+        stop_services(
+            self._client, chosen, self._say_stopped, poller, self._timeout_s, is_interim=True
+        )
 
     def _post(self, step: str, request: Json) -> Json:
         body = {**request, "Lease": self._lease.token}

@@ -8,7 +8,7 @@ from copy import deepcopy
 
 from stack.deploy.poller import Poller
 from stack.deploy.progress import has_ended
-from stack.deploy.stopping import stop_spec
+from stack.deploy.stopping import interim_stop_spec, stop_spec
 from stack.engine.client import EngineClient, repeated_if_changed
 from stack.engine.payloads import Json
 from stack.engine_api.extensions import dependencies_of
@@ -22,12 +22,17 @@ def stop_services(
     poller: Poller,
     timeout_s: float,
     warn: Callable[[list[str]], None] = lambda _: None,
+    *,
+    is_interim: bool = False,
 ) -> None:
     """Stop services and wait for their tasks; `report` gets each name, and `warn` the warnings.
+
+    With `is_interim`, the command starts the services again, so no rollback returns to this stop.
 
     Raises:
         TimedOut: a task has not stopped.
     """
+    stop = interim_stop_spec if is_interim else stop_spec
     left = list(specs)
     stopping: dict[str, Json] = {}
     late = TimedOut(f"tasks have not stopped after {timeout_s:g} s: see 'stack ps'")
@@ -38,7 +43,7 @@ def stop_services(
             report(name)
         for spec in _next_to_stop(left):
             if spec["Name"] not in stopping:
-                warn(change_service(client, spec["Name"], stop_spec))
+                warn(change_service(client, spec["Name"], stop))
                 stopping[spec["Name"]] = spec
         return not left
 

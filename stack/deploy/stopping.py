@@ -5,7 +5,7 @@ has a constraint that no node meets. A deployment replaces both with what the fi
 """
 
 from stack.engine.payloads import Json
-from stack.engine_api.well_known import STOPPED_CONSTRAINT, STOPPED_LABEL
+from stack.engine_api.well_known import INTERIM_STOP_LABEL, STOPPED_CONSTRAINT, STOPPED_LABEL
 
 _COUNTS = {"Replicated": "Replicas", "ReplicatedJob": "TotalCompletions"}
 _CRONJOB = "swarm.cronjob.enable"  # such a job runs even without replicas
@@ -15,6 +15,7 @@ def stop_spec(spec: Json) -> None:
     """Take all tasks from a service; one that is stopped stays as it is."""
     ((mode, counts),) = spec["Mode"].items()
     labels = spec.setdefault("Labels", {})
+    labels.pop(INTERIM_STOP_LABEL, None)
     if labels.get(_CRONJOB, "").lower() in ("1", "t", "true"):
         labels[_CRONJOB] = "stopped"
     if mode not in _COUNTS:
@@ -26,12 +27,22 @@ def stop_spec(spec: Json) -> None:
         counts[_COUNTS[mode]] = 0
 
 
+def interim_stop_spec(spec: Json) -> None:
+    """Stop a service as a step of a command that starts it again; the user's own stop stays."""
+    if is_stopped(spec):
+        return
+    stop_spec(spec)
+    if is_stopped(spec):  # a service without replicas has nothing to stop
+        spec["Labels"][INTERIM_STOP_LABEL] = "true"
+
+
 def start_spec(spec: Json) -> None:
     """Undo `stop_spec`; a service that was scaled since keeps its number."""
     ((mode, counts),) = spec["Mode"].items()
     labels = spec.get("Labels") or {}
     if labels.get(_CRONJOB) == "stopped":
         labels[_CRONJOB] = "true"
+    labels.pop(INTERIM_STOP_LABEL, None)
     number = labels.pop(STOPPED_LABEL, "")
     if mode in _COUNTS and number.isdecimal() and not counts.get(_COUNTS[mode]):
         counts[_COUNTS[mode]] = int(number)

@@ -35,6 +35,9 @@ STOPPED_LABEL: Final = "com.stackyard.stopped"
 STOPPED_CONSTRAINT: Final = "node.id==stopped"
 """What ``stack stop`` gives a service; see `stack.deploy.stopping`."""
 
+INTERIM_STOP_LABEL: Final = "com.stackyard.interim-stop"
+"""On a service that a command has stopped only to start it again; no rollback returns to that."""
+
 CONTENT_LABEL: Final = "com.stackyard.content"
 """On a secret or config of a stack: the digest of its content, which identifies the version."""
 
