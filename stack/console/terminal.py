@@ -3,12 +3,13 @@
 The secret values that `stack.deploy.hidden_values` knows are taken out here too.
 """
 
+import json
 import os
 import sys
 from typing import Final, TextIO
 from unicodedata import combining, east_asian_width
 
-from stack.deploy.hidden_values import without_hidden
+from stack.deploy.hidden_values import document_without_hidden, without_hidden
 
 _DEFAULT_COLUMNS: Final = 80
 _DEFAULT_LINES: Final = 24
@@ -74,6 +75,13 @@ def say(message: object = "", *, err: bool = False) -> None:
     stream = sys.stderr if err else sys.stdout
     stream.write(harmless(str(message), err=err) + "\n")
     stream.flush()
+
+
+def say_json(document: object, *, indent: int | None = None, ensure_ascii: bool = True) -> None:
+    """Print a JSON document. Secrets are hidden before it is encoded, so that it stays valid."""
+    text = json.dumps(document_without_hidden(document), indent=indent, ensure_ascii=ensure_ascii)
+    sys.stdout.write(text.translate(_LINE_ESCAPES) + "\n")
+    sys.stdout.flush()
 
 
 def harmless(text: str, *, err: bool = False) -> str:

@@ -16,20 +16,45 @@ _PLACEHOLDER: Final = "***"
 _LAST_OUTPUT_S: Final = 5.0
 """How long to wait for the end of a program's output, as a child of it may keep the pipe open."""
 
-_hidden: list[str] = []  # the longest comes first, as it may contain others
+SHORTEST: Final = 6
+"""Shorter values occur in any output, which hiding them would ruin."""
+
+_hidden: dict[str, list[str]] = {}
+"""The values by their first `SHORTEST` characters, as a large secret has thousands of lines."""
 
 
 def hide_values(values: Iterable[str]) -> None:
     """Hide these values, and no others, in all further output."""
     forms = {form for value in values for form in _printed_forms(value)}
-    _hidden[:] = sorted(forms, key=lambda form: (-len(form), form))
+    _hidden.clear()
+    for form in forms:
+        if len(form) >= SHORTEST:
+            _hidden.setdefault(form[:SHORTEST], []).append(form)
 
 
 def without_hidden(text: str) -> str:
     """Return a text with a placeholder for each hidden value."""
-    for value in _hidden:
+    if not _hidden:
+        return text
+    pieces = (text[start : start + SHORTEST] for start in range(len(text)))
+    candidates = [value for piece in _hidden.keys() & pieces for value in _hidden[piece]]
+    found = [value for value in candidates if value in text]
+    for value in sorted(found, key=lambda one: (-len(one), one)):  # a long one may contain others
         text = text.replace(value, _PLACEHOLDER)
     return text
+
+
+def document_without_hidden(document: object) -> object:
+    """Hide values in the strings of a JSON document, and leave its keys and numbers as they are."""
+    match document:
+        case str():
+            return without_hidden(document)
+        case dict():
+            return {key: document_without_hidden(member) for key, member in document.items()}
+        case list() | tuple():
+            return [document_without_hidden(item) for item in document]
+        case _:
+            return document
 
 
 def bytes_without_hidden(content: bytes) -> bytes:

@@ -12,12 +12,12 @@ from typing import Final
 
 from stack.compose.loader import Loaded
 from stack.compose.source import read_from_disk
+from stack.deploy.hidden_values import SHORTEST
 from stack.engine_api.redaction import is_secret_name, secrets_in
 from stack.errors import ComposeError
 
-_SHORTEST: Final = 6
 _WORD: Final = re.compile("[a-z]{1,9}")
-"""Shorter values and words such as "password" occur in any output, which hiding them would ruin."""
+"""Words such as "password" occur in any output, which hiding them would ruin."""
 
 _KEY_ENDINGS: Final = ("_KEY", "_KEY_BASE", "_SALT")
 """These reveal a secret in the name of a variable, although not in that of a label or option."""
@@ -38,13 +38,10 @@ def project_secrets(loaded: Loaded, outputs: Iterable[bytes] = ()) -> set[str]:
     """
     compose = loaded.compose
     found = list(_of_variables(loaded.environment))
-    public = [f"{compose.name}_{key}" for key in (*compose.secrets, *compose.volumes)]
     for service in compose.services:
         found += _of_variables(service.environment)
         for step in service.pre_start:
             found += _of_variables(step.container.environment)
-        public += (f"{compose.name}_{service.name}", service.image)
-        public += (route.name for route in service.http)
     for build in loaded.builds:
         found += _of_variables({name: value or "" for name, value in build.args.items()})
     for secret in compose.secrets.values():
@@ -52,8 +49,22 @@ def project_secrets(loaded: Loaded, outputs: Iterable[bytes] = ()) -> set[str]:
             found += _of_file(secret.content)
     for content in (*outputs, *_of_builds(loaded)):
         found += _of_file(content)
-    names = "\n".join(public)
+    names = "\n".join(_public_names(loaded))
     return {value for value in _distinctive(found) if value not in names}
+
+
+def _public_names(loaded: Loaded) -> Iterator[str]:
+    """Yield the names that output and printed commands must have as they are."""
+    compose = loaded.compose
+    for declared in (compose.networks, compose.volumes, compose.configs, compose.secrets):
+        yield from (one.name or f"{compose.name}_{key}" for key, one in declared.items())
+        yield from declared
+    yield from (f"{compose.name}_{name}" for name in compose.disabled)
+    for service in compose.services:
+        yield from (f"{compose.name}_{service.name}", service.image)
+        yield from (route.name for route in service.http)
+    for build in loaded.builds:
+        yield from (build.image, *build.tags)
 
 
 def _of_variables(variables: Mapping[str, str]) -> Iterator[str]:
@@ -92,4 +103,4 @@ def _of_file(content: bytes) -> Iterator[str]:
 
 def _distinctive(values: Iterable[str]) -> set[str]:
     stripped = (value.strip() for value in values)
-    return {one for one in stripped if len(one) >= _SHORTEST and not _WORD.fullmatch(one)}
+    return {one for one in stripped if len(one) >= SHORTEST and not _WORD.fullmatch(one)}

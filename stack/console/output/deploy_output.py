@@ -1,6 +1,5 @@
 """Shows the progress of a deployment: as lines, as a live view on a terminal, or as JSON."""
 
-import json
 import math
 import sys
 import time
@@ -16,7 +15,7 @@ from stack.console import terminal
 from stack.console.command_context import now_s, print_warnings
 from stack.console.output.terminal_table import shortened
 from stack.console.project_choice import root_option
-from stack.console.terminal import GREEN, RED, YELLOW, say
+from stack.console.terminal import GREEN, RED, YELLOW, say, say_json
 from stack.deploy.events import (
     AddressEvent,
     AnyEvent,
@@ -218,7 +217,7 @@ class JsonLines(Output):
             return
         moment = datetime.fromtimestamp(now_s(), UTC).isoformat(timespec="milliseconds")
         document = {"time": moment, **msgspec.to_builtins(event)}
-        say(json.dumps(document, ensure_ascii=False))
+        say_json(document, ensure_ascii=False)
 
 
 def output_of(form: str = "auto") -> Output:

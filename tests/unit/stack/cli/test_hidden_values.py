@@ -6,9 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from stack.console.output.deploy_output import LiveView
+from stack.console.output.deploy_output import JsonLines, LiveView
 from stack.deploy.events import ServiceEvent
-from stack.deploy.hidden_values import hide_values
+from stack.deploy.hidden_values import hide_values, without_hidden
+from tests.support.growth import lines_of
 from tests.unit.stack.cli.command_line import DEPLOY, Cli
 
 PROJECT = r"""
@@ -141,3 +142,50 @@ def test_the_output_of_a_build_has_no_secrets(
     cli("build", "--no-push", code=1)
     assert "--build-arg=NPM_TOKEN=*** " in cli.err
     assert "\n***\nerror: " in cli.err
+
+
+@pytest.mark.parametrize("secret", ["123456", '"running": 123456,', "nothing-1"])
+def test_a_secret_does_not_change_the_syntax_of_json(
+    capsys: pytest.CaptureFixture[str], secret: str
+) -> None:
+    reason = f"{secret} is\nothing-1"
+    event = ServiceEvent(name="web", phase="failed", running=123456, wanted=1, reason=reason)
+    hide_values([secret])
+    try:
+        JsonLines().show(event)
+    finally:
+        hide_values(())
+    printed = json.loads(capsys.readouterr().out)
+    assert (printed["running"], printed["reason"]) == (123456, "*** is\nothing-1")
+
+
+def test_a_password_that_is_also_a_name_of_the_project_is_not_hidden(cli: Cli) -> None:
+    names = ("back-end", "site-conf", "shop-data", "admin-tool")
+    web = {
+        "image": "i",
+        "environment": {f"N{index}_PASSWORD": name for index, name in enumerate(names)},
+        "networks": ["back-end"],
+        "configs": ["site-conf"],
+        "volumes": ["data:/data"],
+    }
+    project = {
+        "services": {"web": web, "admin-tool": {"image": "i", "profiles": ["tools"]}},
+        "networks": {"back-end": {}},
+        "configs": {"site-conf": {"content": "text"}},
+        "volumes": {"data": {"name": "shop-data"}},
+    }
+    Path("docker-compose.yml").write_text(json.dumps(project))
+    assert "***" not in cli(*DEPLOY)
+    assert without_hidden(" ".join(names)) == " ".join(names)
+
+
+def test_the_work_for_a_line_does_not_grow_with_the_number_of_secrets() -> None:
+    def work(count: int) -> int:
+        hide_values(f"{number:06}-of-a-long-key" for number in range(count))
+        assert without_hidden("it is 000007-of-a-long-key") == "it is ***"
+        return lines_of(lambda: without_hidden("it is 000007-of-a-long-key"))
+
+    try:
+        assert work(5000) == work(10)
+    finally:
+        hide_values(())
