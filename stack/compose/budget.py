@@ -8,7 +8,7 @@ step has a limit of its own, so the work ends at most one step after the budget.
 from collections.abc import Mapping as AbstractMapping
 from typing import Final, NamedTuple
 
-from stack.compose.tree import Mapping, Mark, Node, Sequence
+from stack.compose.tree import Mapping, Mark, Node, Scalar
 from stack.errors import ProjectTooLarge
 
 MAX_VALUES: Final = 400_000
@@ -20,6 +20,9 @@ MAX_MERGED_VALUES: Final = 2_000_000
 
 _VALUES_PER_DOCUMENT: Final = 20
 """What a document costs besides its values, so that very many empty ones are refused too."""
+
+_VALUES_PER_MERGE: Final = 50
+"""What a merge costs besides its values, so that long chains of small ``extends`` count too."""
 
 _EXPANDED: Final = "with aliases, variables, includes, extends and environment files expanded"
 _WAY_OUT: Final = "repeat less, or split it into several stacks"
@@ -69,25 +72,24 @@ class Budget:
         """Count the result of a merge, which must not be larger than a whole project either."""
         size = size_of(merged)
         Budget().spend(size, mark)
-        self.spend_on_merge(size.values, mark)
+        self.spend_on_merge(size.values + _VALUES_PER_MERGE, mark)
 
 
 def size_of(root: Node) -> Size:
     """Measure a tree."""
-    values = 0
     characters = 0
-    waiting = [root]
-    while waiting:
-        node = waiting.pop()
-        values += 1
-        if isinstance(node, Mapping):
-            characters += sum(map(len, node.entries))
-            waiting += [entry.value for entry in node.entries.values()]
-        elif isinstance(node, Sequence):
-            waiting += node.items
-        elif isinstance(node.value, str):
-            characters += len(node.value)
-    return Size(values, characters)
+    nodes = [root]
+    for node in nodes:  # the list grows by the children of each node
+        if isinstance(node, Scalar):
+            if isinstance(node.value, str):
+                characters += len(node.value)
+        elif isinstance(node, Mapping):
+            for name, entry in node.entries.items():
+                characters += len(name)
+                nodes.append(entry.value)
+        else:
+            nodes += node.items
+    return Size(len(nodes), characters)
 
 
 def _too_large(mark: Mark, problem: str) -> ProjectTooLarge:

@@ -10,6 +10,7 @@ from collections.abc import Iterable
 
 from stack.compose.keys import ALL_GPUS, MAX_ITEMS, STEP, Key, Unique
 from stack.compose.tree import (
+    EMPTY,
     OVERRIDE,
     RESET,
     Entry,
@@ -132,8 +133,14 @@ def without_ineffective_nulls(node: Node, base: Node | None, key: Key) -> Node:
     return Mapping(entries, node.mark, node.tag)
 
 
-def finish(node: Node, key: Key) -> Node:
-    """Remove keys with ``!reset``, and duplicates from lists that must not have any."""
+def finish(node: Node, key: Key, finished: Node | None = None) -> Node:
+    """Remove keys with ``!reset``, and duplicates from lists that must not have any.
+
+    `finished` is an earlier result for the same place. The parts that it shares with `node` are
+    skipped, so a small document costs little, however large the project is that it overrides.
+    """
+    if node is finished:
+        return node
     if isinstance(node, Scalar):
         return Scalar(node.value, node.mark) if node.tag == OVERRIDE else node
     if isinstance(node, Sequence):
@@ -142,7 +149,10 @@ def finish(node: Node, key: Key) -> Node:
     has_reset = len(kept) < len(node.entries)
     if key.children is None and key.each is None and not has_reset and not node.tag:
         return node
-    return Mapping(kept, node.mark).map_values(lambda name, one: finish(one, key.child(name)))
+    earlier = finished or EMPTY
+    return Mapping(kept, node.mark).map_values(
+        lambda name, one: finish(one, key.child(name), earlier.get(name))
+    )
 
 
 def _finish_list(node: Sequence, key: Key) -> Sequence:

@@ -240,7 +240,7 @@ class _ProjectLoader:
                 problem = "version: obsolete, ignored"
                 self.warn(Notice(mark, problem, harmless=True, in_deploy=False))
                 tree = tree.without("version")
-            root = finish(merge_values(root, tree, ROOT, ""), ROOT)
+            root = finish(merge_values(root, tree, ROOT, ""), ROOT, finished=root)
             self._used.spend_on_merged(root, document.mark)
         assert isinstance(root, Mapping)
         check_required(root)

@@ -182,6 +182,21 @@ def test_check_reports_a_project_that_is_too_large_and_goes_no_further() -> None
     assert "the project has more than" in finding.message
 
 
+@pytest.mark.usefixtures("small_limits")
+def test_each_step_of_a_chain_of_small_extends_counts() -> None:
+    chain = lines("  b#: {extends: b@}", 30)
+    with pytest.raises(ProjectTooLarge, match="merges more than"):
+        load(source_of({MAIN: f"services:\n{chain}  b30: {{image: i}}\n"}))
+
+
+def test_a_document_costs_little_for_the_services_that_it_leaves_alone() -> None:
+    def work(count: int) -> int:
+        return lines_of(lambda: resolve(source_of(overrides(count, 200))))
+
+    lines_per_service = (work(11) - work(1)) / 10 / 200
+    assert lines_per_service < 25
+
+
 def test_aliases_count_for_the_depth() -> None:
     with pytest.raises(ComposeError, match=r"compose\.yaml:101: nested more than 100 deep"):
         load(source_of(nested_anchors(300, 0)))
