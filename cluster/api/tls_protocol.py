@@ -130,9 +130,11 @@ class TlsProtocol(asyncio.BufferedProtocol):
             self.unauthenticated.release()
         if self._inner is not None:
             self._inner.connection_lost(exc)
-            self._inner = None  # breaks the reference cycle, so the buffers are freed at once
-        elif hasattr(self, "_tls"):
-            del self._tls  # the transport, and so this protocol, may wait for the garbage collector
+            self._inner = None
+        # The transports and protocols may wait long for the garbage collector, which does not know
+        # how much memory OpenSSL has for them.
+        if hasattr(self, "_tls"):
+            del self._tls
 
     # -- for the inner transport --------------------------------------------------------------
 
@@ -164,7 +166,7 @@ class TlsProtocol(asyncio.BufferedProtocol):
         Thousands of other clients may be read before the event loop calls `connection_lost`.
         """
         self._transport.abort()
-        if self._inner is None:
+        if self._inner is None and hasattr(self, "_tls"):
             del self._tls
 
     def _continue_handshake(self, data: memoryview) -> None:
@@ -251,6 +253,16 @@ class TlsProtocol(asyncio.BufferedProtocol):
         return str(peer[0]) if peer else ""
 
 
+@dataclass(frozen=True)
+class _Session:
+    """Stands for the `ssl.SSLObject`, also after that is freed.
+
+    `authentication` trusts a connection that has none, so it must outlast the connection.
+    """
+
+    context: ssl.SSLContext
+
+
 class TlsTransport(asyncio.Transport):
     """The connection as the inner protocol sees it."""
 
@@ -260,7 +272,8 @@ class TlsTransport(asyncio.Transport):
         super().__init__()
         self._protocol = protocol
         self._below = transport
-        self._tls = tls
+        self._certificate = tls.getpeercert()
+        self._session = _Session(tls.context)
         self._has_ended = False
 
     def write(self, data: Any) -> None:
@@ -296,9 +309,9 @@ class TlsTransport(asyncio.Transport):
     def get_extra_info(self, name: str, default: Any = None) -> Any:
         """Return what is known of the connection, also under `UNAUTHENTICATED_CLIENT`."""
         if name == "peercert":
-            return self._tls.getpeercert()
+            return self._certificate
         if name == "ssl_object":
-            return self._tls
+            return self._session
         if name == UNAUTHENTICATED_CLIENT:
             return self._protocol.unauthenticated
         return self._below.get_extra_info(name, default)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import json
 import re
 import ssl
@@ -25,6 +26,7 @@ from stack.engine_api.well_known import NAMESPACE_LABEL
 from tests.compat.memory_node import MemoryNode, counting_ids
 from tests.support.all_routes import ROUTES
 from tests.support.certificates import TestAuthority
+from tests.support.growth import no_garbage_collection
 from tests.support.identities import cluster_object
 from tests.support.manual_clock import ManualClock
 from tests.support.memory_store import MemoryStore
@@ -229,3 +231,25 @@ def test_only_authenticated_clients_may_be_idle_for_long(tmp_path: Path) -> None
             writer.close()
 
     run_virtual(run())
+
+
+@pytest.mark.parametrize("sent", [b"GET /services HTTP/1.1\r\n", b"GET /_ping HTTP/1.1\r\n\r\n"])
+async def test_a_closed_connection_frees_its_tls_state_without_a_garbage_collection(
+    url: str, tmp_path: Path, sent: bytes
+) -> None:
+    """A large heap is rarely collected, and the collector does not see OpenSSL's memory."""
+
+    def of_server() -> int:
+        return sum(type(one) is ssl.SSLObject and one.server_side for one in gc.get_objects())
+
+    with no_garbage_collection():
+        before = of_server()
+        reader, writer = await opened(url, tmp_path)
+        writer.write(sent)
+        if sent.endswith(b"\r\n\r\n"):
+            await reader.readline()
+        writer.close()
+        async with asyncio.timeout(10):
+            await asyncio.sleep(0.05)
+            while of_server() > before:
+                await asyncio.sleep(0.05)
