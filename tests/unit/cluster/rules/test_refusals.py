@@ -30,6 +30,7 @@ from cluster.model.volume import NodeVolume
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.check.refusals import refusal_of, refusals
+from stack.cli.anonymous_data import Renewal
 from stack.cli.main import run
 from stack.compose.loader import load
 from stack.compose.source import Source, SourceFile, read_source
@@ -279,6 +280,19 @@ async def test_a_dry_run_knows_which_images_a_token_may_not_run(
     await shop(*DRY_RUN, "--store-images", code=10)
     by_id = private.replace("vault-app", f"'sha256:{'ab' * 32}'")
     assert "reads as an ID" in await shop(*DRY_RUN, code=1, file=by_id)
+
+
+async def test_no_data_is_discarded_for_an_image_that_a_token_may_not_run(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    discarded: list[object] = []
+    monkeypatch.setattr(Renewal, "discard", lambda _, poller: discarded.append(poller))
+    await shop(*DEPLOY, "vault", file="services: {web: {image: vault-app}}\n")
+    monkeypatch.setenv("STACK_TOKEN", await shop.token())
+    assert "has not confirmed" in await shop(*DEPLOY, "-V", code=1)
+    assert not discarded
+    await shop(*DEPLOY, "-V", file=FINE)
+    assert discarded
 
 
 async def test_a_dry_run_knows_the_quota_of_a_token(
