@@ -1,7 +1,6 @@
 """``stack diff`` and ``stack deploy --dry-run``: show what a deployment would change."""
 
 import functools
-import json
 import os
 from typing import Final
 
@@ -17,7 +16,7 @@ from stack.console.image_options import ImageOptions, StackPinning, image_option
 from stack.console.option_groups import choice_option, text_option
 from stack.console.project import ProjectOptions, load_project, project_options
 from stack.console.stack_or_services import check_new_stack
-from stack.console.terminal import one_line, say
+from stack.console.terminal import one_line, say, say_json
 from stack.deploy.differences import changes_of, text_lines
 from stack.deploy.path_table import check_take_overs
 from stack.deploy.plan import make_plan
@@ -125,7 +124,7 @@ def show_differences(
         try_steps(client, wanted, steps, prune=prune, logins=images.logins(wanted.services))
     has_changes = bool(wanted.take_overs) or any(change.is_carried_out for change in changes)
     if form == "json":
-        say(json.dumps([msgspec.to_builtins(change) for change in changes], indent=2))
+        say_json([msgspec.to_builtins(change) for change in changes], indent=2)
     else:
         for change in changes:
             for line in text_lines(change):

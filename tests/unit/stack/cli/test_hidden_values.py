@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from stack.cli.diff import CHANGES_EXIT_CODE
 from stack.console.output.deploy_output import JsonLines, LiveView
 from stack.deploy.events import ServiceEvent
 from stack.deploy.hidden_values import hide_values, without_hidden
@@ -189,3 +190,12 @@ def test_the_work_for_a_line_does_not_grow_with_the_number_of_secrets() -> None:
         assert work(5000) == work(10)
     finally:
         hide_values(())
+
+
+def test_the_json_of_diff_hides_a_secret_that_it_would_escape(cli: Cli) -> None:
+    Path(".env").write_text("SMTP_PASSWORD=canary-für-diff\n")
+    cli(*DEPLOY)
+    Path("docker-compose.yml").write_text("services: {web: {image: i, command: $SMTP_PASSWORD}}")
+    changes = str(json.loads(cli("diff", "--format", "json", code=CHANGES_EXIT_CODE)))
+    assert "***" in changes
+    assert "canary" not in changes
