@@ -1,7 +1,7 @@
 """Selects the lines of a log from Docker's routes, which lack --index, --until and --grep."""
 
 import functools
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from datetime import datetime
 
 from stack.engine.client import EngineClient
@@ -28,6 +28,13 @@ def of_replica(client: EngineClient, log: Batches, index: int) -> Iterator[list[
 def before(log: Batches, until_s: float) -> Iterator[list[LogLine]]:
     """Keep the lines up to a Unix time; they must have been read with timestamps."""
     return _kept(log, lambda line: datetime.fromisoformat(line.timestamp).timestamp() <= until_s)
+
+
+def after(log: Batches, times: Mapping[str, str]) -> Iterator[list[LogLine]]:
+    """Keep the lines that are newer than the timestamp that is given for their task, if any."""
+    return _kept(
+        log, lambda line: line.task_id not in times or line.timestamp > times[line.task_id]
+    )
 
 
 def containing(log: Batches, text: str) -> Iterator[list[LogLine]]:

@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 import click
 import msgspec
 
-from stack.cli.log_selection import before, containing, of_replica
+from stack.cli.log_selection import after, before, containing, of_replica
 from stack.console.command_context import pass_client, print_warnings
 from stack.console.compose_options import index_option, no_color_option
 from stack.console.option_groups import option_group, text_option
@@ -174,9 +174,13 @@ def _show(client: EngineClient, targets: list[_Target], shown: _Format) -> None:
     if shown.index and sources and (len(sources) > 1 or sources[0].place.startswith("tasks/")):
         raise UsageError("--index: name exactly one service")
     wants_kept = not follows or bool(since or shown.grep)
-    searches = wants_kept and can_search(client)
-    if searches and not follows:
-        _search(client, targets, shown, is_only_removed=False)
+    if wants_kept and can_search(client):
+        printed = _search(client, targets, shown)
+        if follows and sources:
+            # A tail would skip lines of a task that has printed more than that since the search.
+            is_only_new = shown.tail.isdecimal() and not int(shown.tail)
+            rest = msgspec.structs.replace(shown, tail="0" if is_only_new else "all")
+            _read_sources(client, sources, rest, printed, follows=True, left_s=left_s)
         return
     if shown.first_failure:
         raise StackError(
@@ -186,9 +190,7 @@ def _show(client: EngineClient, targets: list[_Target], shown: _Format) -> None:
         raise missing
     if shown.index:
         _check_replica(client, sources[0], shown.index)
-    if searches:
-        _search(client, targets, shown, is_only_removed=True)
-    _read_sources(client, sources, shown, follows=follows, left_s=left_s)
+    _read_sources(client, sources, shown, {}, follows=follows, left_s=left_s)
 
 
 def _check_text(text: str) -> None:
@@ -197,10 +199,12 @@ def _check_text(text: str) -> None:
         raise UsageError(f"--grep: write one line of UTF-8 with at most {MOST_TEXT_BYTES} bytes")
 
 
-def _search(
-    client: EngineClient, targets: list[_Target], shown: _Format, *, is_only_removed: bool
-) -> None:
-    """Print what the nodes find, sorted by time, and then name the nodes that could not answer."""
+def _search(client: EngineClient, targets: list[_Target], shown: _Format) -> Mapping[str, str]:
+    """Print what the nodes find, sorted by time, and then name the nodes that could not answer.
+
+    Returns:
+        The time of the newest line that was printed, by the ID of the task.
+    """
     query = {
         "since": shown.since or None,
         "until": shown.until or None,
@@ -208,7 +212,6 @@ def _search(
         "slot": shown.index or None,
         "tail": shown.tail,
         "all": int(bool(shown.since or shown.until or shown.grep)),
-        "removed": int(is_only_removed),
         "first-failure": int(shown.first_failure),
     }
     search = LogSearch(client, query, has_ends=not shown.raw)
@@ -233,20 +236,25 @@ def _search(
             )
     finally:
         print_warnings([search.errors[node] for node in sorted(search.errors)])
+    return search.newest
 
 
 def _read_sources(
     client: EngineClient,
     sources: list[_Source],
     shown: _Format,
+    printed: Mapping[str, str],
     *,
     follows: bool,
     left_s: float | None,
 ) -> None:
-    """Print the logs from Docker's routes; following ends after `left_s`, if that is given."""
+    """Print the logs from Docker's routes; following ends after `left_s`, if that is given.
+
+    `printed` has the times up to which a search has printed the lines of tasks.
+    """
 
     def read(source: _Source) -> Iterator[list[LogLine]]:
-        has_times = shown.timestamps or bool(shown.until) or not follows
+        has_times = shown.timestamps or bool(shown.until or printed) or not follows
         query = {
             "stdout": 1,
             "stderr": 1,
@@ -259,6 +267,8 @@ def _read_sources(
         with client.another() as own_client:
             framed = not source.has_terminal
             log = own_client.logs(source.place, query, framed=framed, timestamps=has_times)
+            if printed:
+                log = after(log, printed)
             if shown.index:
                 log = of_replica(client, log, shown.index)
             if shown.grep:

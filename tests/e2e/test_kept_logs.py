@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import stat
 import subprocess
+import time
 from collections.abc import Iterator
 
 import pytest
@@ -124,6 +125,9 @@ def test_a_token_reads_only_its_present_stack_and_a_deletion_reaches_an_absent_n
     deploy("mine", "present")
     assert words("mine") == ["earlier", "stopped", "present"]
     assert cluster.stack("logs", "--raw", "mine").stdout == "word stopped\nword present\n"
+    follow = ("--follow", "--grep", "word", "--until", str(time.time() + 3))  # noqa: TID251
+    followed = cluster.stack("logs", "--raw", *follow, "mine").stdout
+    assert followed == "word earlier\nword stopped\nword present\n"
     assert words("mine", token) == words("mine_web", token) == ["stopped", "present"]
     for name in ("other", "other_web", *old_tasks):
         assert words(name, token, code=1) == []

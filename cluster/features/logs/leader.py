@@ -123,8 +123,6 @@ class Search:
 
     async def _read_through_engine(self, node: Node, task: Task) -> None:
         """Pass on the wanted lines of a task's container. The engine applies the tail first."""
-        if self.step.wanted.is_only_removed:
-            return
         query = self.step.query
         until = LATEST if query.until is None else query.until
         source = source_of(record_of_task(task, stack_of(task.service_labels)))

@@ -65,7 +65,9 @@ async def search_logs(api: RequestContext, request: ApiRequest) -> web.StreamRes
     search = Search(
         requests=requests,
         broker=broker,
-        step=SearchLogs(wanted=wanted, scope=scope, query=query),
+        step=SearchLogs(
+            wanted=wanted, scope=scope, query=query, token_id=token.id if token else ""
+        ),
         tasks=await compute(lambda: rules.tasks_on_nodes(state, wanted)),
         write=write,
     )
@@ -120,7 +122,6 @@ def _wanted(query: Mapping[str, str]) -> Wanted:
         name=query.get("name", ""),
         slot=read_number("slot", query.get("slot") or "0", "the number of a replica"),
         has_all=strict_flag(query, "all"),
-        is_only_removed=strict_flag(query, "removed"),
         is_only_first_failure=strict_flag(query, "first-failure"),
     )
 

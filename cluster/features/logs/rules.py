@@ -30,6 +30,10 @@ SHORT_ID_CHARACTERS: Final = 12
 MOST_LOGS: Final = 20_000
 """Each log counts as at least this fraction of the budget, since a search reads all records."""
 
+SPARED_BYTES: Final = 4 << 20
+"""So much stays on a full disk. Removing it would not help the disk, and would let any stack that
+fills the disk erase the first failures of all others."""
+
 KEPT_DELETIONS: Final = 200
 """The cluster remembers so many stacks whose logs were deleted; every node is sent all of them."""
 
@@ -143,13 +147,17 @@ def beyond_budget(logs: Sequence[StoredLog], max_bytes: int) -> list[StoredLog]:
 
 
 def beyond_room(logs: Sequence[StoredLog], room_bytes: int) -> list[StoredLog]:
-    """Return the logs to remove so that the others take no more than the room that they leave.
+    """Return the logs to remove so that the others fit the disk, as `excess_bytes` defines it."""
+    return _to_free(logs, excess_bytes(sum(one.size_bytes for one in logs), room_bytes))
+
+
+def excess_bytes(used_bytes: int, room_bytes: int) -> int:
+    """Return how much must go so that logs take no more than they leave, or than `SPARED_BYTES`.
 
     `room_bytes` is the free space above the disk's reserve, and may be negative. On a small disk,
     logs that filled all of it would leave nothing for the next burst of a running service.
     """
-    used_bytes = sum(one.size_bytes for one in logs)
-    return _to_free(logs, used_bytes - (used_bytes + room_bytes) // 2)
+    return max(0, used_bytes - max(SPARED_BYTES, (used_bytes + room_bytes) // 2))
 
 
 def _to_free(logs: Iterable[StoredLog], needed_bytes: int) -> list[StoredLog]:
@@ -193,9 +201,13 @@ def _most_valuable_first(logs: Iterable[StoredLog]) -> list[StoredLog]:
 
 
 def _began_at(state: ClusterState, stack: str) -> Timestamp:
-    """Return since when a stack is known to exist; its revisions are archived when it ends."""
+    """Return since when a stack is known to exist; its revisions are archived when it ends.
+
+    A rollback brings archived revisions back, and updates them. So the time of their creation may
+    be that of an earlier stack, but the time of their last update is not.
+    """
     times = [service.meta.created_at for service in services_of_stack(state, stack)]
-    times += [revision.meta.created_at for revision in state.revisions_of(stack)]
+    times += [revision.meta.updated_at for revision in state.revisions_of(stack)]
     return min(times)
 
 

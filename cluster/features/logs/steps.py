@@ -19,7 +19,6 @@ class Wanted(ObjectStruct, frozen=True, kw_only=True, gc=False):
     name: str = ""
     slot: int = 0
     has_all: bool = False  # also the steps that have succeeded
-    is_only_removed: bool = False
     is_only_first_failure: bool = False
 
 
@@ -54,6 +53,7 @@ class SearchLogs(NodeStep, frozen=True, kw_only=True, gc=False, tag="search logs
     wanted: Wanted = Wanted()
     scope: Scope = Scope()
     query: LineQuery = LineQuery()
+    token_id: str = ""  # of the caller; "" for an administrator
 
 
 class PruneLogs(NodeStep, frozen=True, kw_only=True, gc=False, tag="prune logs"):

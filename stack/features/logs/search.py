@@ -34,6 +34,7 @@ class LogSearch:
 
     Attributes:
         names: the names of task and node, such as "web.1@h2", by the `task_id` of the lines.
+        newest: the time of the newest line so far, by the ID of the task.
         errors: why logs are missing, by node.
         searched: the number of containers so far, whether lines have matched or not.
     """
@@ -47,6 +48,7 @@ class LogSearch:
         self._has_ends = has_ends
         self._unfinished: set[str] = set()  # containers whose standard error ends within a line
         self.names: dict[str, str] = {}
+        self.newest: dict[str, str] = {}
         self.errors: dict[str, str] = {}
         self.searched = 0
 
@@ -62,6 +64,8 @@ class LogSearch:
     def _lines(self, part: Part, source: Source) -> list[LogLine]:
         key = f"{source.task_id}.{source.step}" if source.step else source.task_id
         self.names[key] = f"{source.name}@{part.node}"
+        times = [self.newest.get(source.task_id, ""), *(line.time for line in part.lines)]
+        self.newest[source.task_id] = max(times)
         ids = part.node_id, source.service_id, key
         lines = [
             LogLine(*ids, line.time, line.data or line.text.encode(), line.stream == STDERR)

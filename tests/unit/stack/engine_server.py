@@ -36,6 +36,7 @@ class EngineServer:
         self.clock: Callable[[], float] | None = None  # the Unix time there, None for the real one
         self.log = b""
         self.logs: dict[str, bytes] = {}  # of services that have another one
+        self.search: bytes | None = None  # the response to a search of logs, if it has that route
         self.quiet: dict[str, threading.Event] = {}  # services whose log is empty until then
         self.audit: list[Json] | None = None  # None for a server that has no such log
         self.log_queries: list[dict[str, str]] = []
@@ -188,6 +189,9 @@ class EngineServer:
                 if name in self.quiet:
                     self.quiet[name].wait()
                 return self.logs.get(name, self.log)
+            case "GET", ["stackyard", "logs"] if self.search is not None:
+                self.log_queries.append(query)
+                return self.search
             case "GET", ["tasks", name]:
                 for task in self.tasks:
                     if task["ID"] == name:

@@ -74,7 +74,8 @@ def full_record(inspected: Json, task: Task | None) -> LogRecord:
         elif not reason and _was_stopped(task):
             reason = "it was stopped"
             has_failed = False
-    is_first = task is None or not task.restarts or ended_at - started_at >= STABLE_NS
+    # A leftover may be any repetition of a crash loop, or may have been ended by a reboot.
+    is_first = task is not None and (not task.restarts or ended_at - started_at >= STABLE_NS)
     return replace(
         record,
         started_at=started_at,

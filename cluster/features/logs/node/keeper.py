@@ -180,8 +180,10 @@ class LogKeeper:
             name = record.container_id
             if directory.is_compressed(name):
                 continue
-            if self._lacks_room(directory):
+            if directory.room_bytes() < self._used_bytes:
                 self._prune(directory)
+            if directory.room_bytes() < 0:
+                return
             with (
                 log.warning_on(OSError, event="cannot compress a log", container=name),
                 contextlib.suppress(FileNotFoundError, InterruptedError),  # it is no longer wanted
@@ -212,8 +214,10 @@ class LogKeeper:
         self._used_bytes = sum(one.size_bytes for one in logs.values())
 
     def _lacks_room(self, directory: LogDirectory) -> bool:
-        has_logs = bool(self._used_bytes) or self._has_news
-        return has_logs and directory.room_bytes() < self._used_bytes
+        """Whether the logs may exceed their room; new ones have not been measured yet."""
+        if self._has_news:
+            return directory.room_bytes() < self._used_bytes
+        return bool(rules.excess_bytes(self._used_bytes, directory.room_bytes()))
 
     def _is_running(self) -> bool:
         return not self._stopped.is_set()

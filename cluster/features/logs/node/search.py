@@ -42,8 +42,11 @@ Send = Callable[[bytes], Awaitable[None]]
 MOST_SEARCHES: Final = 16
 """So many searches have files open at a time; further ones wait."""
 
-MOST_SEARCHES_OF_STACK: Final = 4
-"""Clients that do not read their responses must not hold up the searches of other stacks."""
+MOST_SEARCHES_OF_TOKEN: Final = 4
+"""A client that does not read its responses must not hold up the searches of other tokens."""
+
+MOST_SEARCHES_OF_ALL_TOKENS: Final = 12
+"""The other places are left for administrators."""
 
 MOST_THREADS: Final = 2
 """So many searches use the CPU at a time."""
@@ -61,7 +64,7 @@ class LogSearches:
     def __init__(self, engine: Engine, keeper: LogKeeper) -> None:
         self._engine = engine
         self._keeper = keeper
-        self._running: Counter[str] = Counter()
+        self._running: Counter[str] = Counter()  # by the ID of the token, "" for administrators
         self._ended = asyncio.Event()
         self._threads = asyncio.Semaphore(MOST_THREADS)
 
@@ -71,7 +74,7 @@ class LogSearches:
         Raises:
             Unavailable: the engine cannot be reached, or the disk fails.
         """
-        async with self._place(min(step.scope.began, default="")):
+        async with self._place(step.token_id):
             with Unavailable.wraps("cannot read a log", OSError):
                 directory = await self._keeper.directory()
                 # A log is kept before its container goes, so in this order none is missed.
@@ -111,7 +114,7 @@ class LogSearches:
         if not is_selected(record, step.wanted, step.scope):
             return False
         if not has_json_log(inspected):
-            if not step.wanted.is_only_removed and (not record.step or record.has_failed):
+            if not record.step or record.has_failed:
                 end = None if step.query.text else end_of(record, step.query)
                 part = NodePart(source=source_of(record), end=end, has_other_driver=True)
                 await send(msgspec.json.encode(part))
@@ -122,8 +125,7 @@ class LogSearches:
             kept = await self._turn(lambda: directory.record(container_id))
             if kept is not None and kept.started_at == record.started_at:
                 raise NotFound("the container is being removed")
-            if not step.wanted.is_only_removed:
-                await self._send_log(record, files, step.query, send)
+            await self._send_log(record, files, step.query, send)
         return True
 
     async def _search_kept(
@@ -181,18 +183,28 @@ class LogSearches:
                         await asyncio.wait([running])
 
     @contextlib.asynccontextmanager
-    async def _place(self, stack: str) -> AsyncIterator[None]:
-        """Wait until another search may run; one for several stacks counts for the first."""
-        running = self._running
-        while running.total() >= MOST_SEARCHES or running[stack] >= MOST_SEARCHES_OF_STACK:
+    async def _place(self, token_id: str) -> AsyncIterator[None]:
+        """Wait until another search of a caller may run."""
+        while not _has_place(self._running, token_id):
             self._ended.clear()
             await self._ended.wait()
-        running[stack] += 1
+        self._running[token_id] += 1
         try:
             yield
         finally:
-            running -= Counter([stack])
+            self._running -= Counter([token_id])
             self._ended.set()
+
+
+def _has_place(running: Counter[str], token_id: str) -> bool:
+    if running.total() >= MOST_SEARCHES:
+        return False
+    if not token_id:
+        return True
+    of_all_tokens = running.total() - running[""]
+    return (
+        running[token_id] < MOST_SEARCHES_OF_TOKEN and of_all_tokens < MOST_SEARCHES_OF_ALL_TOKENS
+    )
 
 
 def _next_lines(blocks: Iterator[bytes]) -> tuple[list[Line], bool]:

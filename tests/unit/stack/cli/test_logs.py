@@ -6,9 +6,11 @@ import sys
 import threading
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from stack.engine.log_lines import _RUN_BYTES
+from stack.engine_api.log_search import FEATURE, Line, Part, Source
 from tests.unit.stack.cli.command_line import DEPLOY, Cli
 
 
@@ -138,3 +140,39 @@ def test_the_name_in_the_compose_file_is_enough_if_one_stack_or_the_project_has_
     monkeypatch.chdir("..")
     cli("logs", "web", code=1)
     assert cli.err.endswith("write one of other_web, shop_web\n")
+
+
+def _time(second: int) -> str:
+    return f"2026-01-31T02:00:{second:02}.000000000Z"
+
+
+def _let_nodes_find(cli: Cli, **seconds_by_task: list[int]) -> None:
+    parts = [Part(searched=len(seconds_by_task))]
+    for task, seconds in seconds_by_task.items():
+        source = Source(task_id=task, name=task, service="shop_web", service_id="s")
+        lines = [Line(_time(second), 1, f"{task} {second}\n") for second in seconds]
+        parts.append(Part(source=source, lines=lines))
+    cli.engine.nodes[0]["Description"]["Features"] = [FEATURE]
+    cli.engine.search = msgspec.json.Encoder().encode_lines(parts)
+
+
+@pytest.mark.parametrize(("tail", "followed_tail"), [("all", "all"), ("2", "all"), ("0", "0")])
+def test_following_continues_each_task_where_the_search_ended(cli, tail, followed_tail) -> None:
+    cli(*DEPLOY)
+    _let_nodes_find(cli, gone=[1], live=[2, 5])
+    words = "com.docker.swarm.node.id=n,com.docker.swarm.task.id="
+    followed = [("live", 2), ("live", 5), ("live", 6), ("new", 4)]
+    cli.engine.log = b"".join(
+        _frame(1, f"{_time(second)} {words}{task} {task} {second}\n") for task, second in followed
+    )
+    shown = cli("logs", "--raw", "-f", "--since", "1", "--tail", tail, "shop_web")
+    assert shown.splitlines() == ["gone 1", "live 2", "live 5", "live 6", "new 4"]
+    assert [query["tail"] for query in cli.engine.log_queries] == [tail, followed_tail]
+
+
+def test_following_a_removed_service_shows_its_kept_logs_and_ends(cli: Cli) -> None:
+    _let_nodes_find(cli, gone=[1])
+    assert cli("logs", "--raw", "-f", "--since", "1h", "old_web") == "gone 1\n"
+    _let_nodes_find(cli)
+    cli("logs", "-f", "--since", "1h", "old_web", code=1)
+    assert "old_web" in cli.err

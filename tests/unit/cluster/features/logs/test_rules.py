@@ -2,12 +2,15 @@
 
 from msgspec.structs import replace
 
+from cluster.commands.services import remove_service
 from cluster.features.logs import rules
-from cluster.features.logs.node.containers import named_record
+from cluster.features.logs.node.containers import full_record, named_record
 from cluster.features.logs.record import LogRecord
 from cluster.features.logs.rules import StoredLog
 from cluster.features.logs.steps import Scope, Wanted
 from cluster.model.log_retention import LogRetention
+from tests.support.builders import seconds
+from tests.unit.cluster.commands.stack_steps import Cluster, new
 
 
 def stored(name: str, size_bytes: int = 10, **members) -> StoredLog:
@@ -40,9 +43,18 @@ def test_the_first_failure_of_a_crash_loop_goes_last() -> None:
     assert names(rules.beyond_budget(logs, 0)) == [f"shop {n}" for n in (2, 3, 5, 4, 1)]
 
 
-def test_logs_leave_as_much_room_as_they_take_and_none_stays_within_the_reserve() -> None:
-    logs = [stored(f"shop {n}") for n in range(4)]
-    assert [len(rules.beyond_room(logs, room)) for room in (40, 39, 0, -21, -99)] == [0, 1, 2, 4, 4]
+def test_logs_leave_as_much_room_as_they_take_and_no_large_one_stays_within_the_reserve() -> None:
+    logs = [stored(f"shop {n}", 10 << 20) for n in range(4)]
+    rooms = [mib << 20 for mib in (40, 39, 0, -21, -99)]
+    assert [len(rules.beyond_room(logs, room)) for room in rooms] == [0, 1, 2, 4, 4]
+
+
+def test_a_full_disk_leaves_the_first_failure_of_each_stack() -> None:
+    first = {"has_failed": True, "is_first_failure": True}
+    firsts = [stored(f"{stack} 0", 1 << 20, **first) for stack in ("shop", "bank")]
+    repetitions = [stored(f"shop {n}", 1 << 20, has_failed=True) for n in range(1, 9)]
+    gone = rules.beyond_room([*firsts, *repetitions], -(1 << 30))
+    assert gone == repetitions[:6]
 
 
 def test_the_number_of_logs_is_limited(monkeypatch) -> None:
@@ -85,3 +97,41 @@ def test_a_leftover_is_described_by_its_labels_and_cannot_claim_another_stack() 
     assert (record.task_id, record.name, record.slot, record.step) == ("t1", "shop_web.3", 3, 2)
     assert record.stack == "shop"
     assert not named_record("c", {**labels, "com.docker.stack.namespace": "bank"}, None).stack
+
+
+def test_a_leftover_that_has_failed_is_not_taken_for_a_first_failure() -> None:
+    times = {"StartedAt": "2026-01-31T02:00:00Z", "FinishedAt": "2026-01-31T03:00:00Z"}
+    inspected = {
+        "Id": "c",
+        "Config": {"Labels": {"com.docker.swarm.task.id": "t1"}},
+        "State": {"Status": "exited", "ExitCode": 255, **times},
+    }
+    record = full_record(inspected, None)
+    assert (record.has_failed, record.is_first_failure) == (True, False)
+
+
+def test_the_rollback_of_a_removed_stack_gives_a_token_none_of_its_earlier_logs() -> None:
+    cluster = Cluster()
+    wanted = Wanted(stack="shop", has_all=True)
+
+    def deploy_and_log(name: str) -> LogRecord:
+        cluster.deploy(new(name))
+        members = {"service_id": cluster.service(name).id, "created_at": seconds(cluster.now)}
+        cluster.now += 10
+        return stored("shop 1", **members).record
+
+    def is_readable(record: LogRecord, *, is_administrator: bool = False) -> bool:
+        scope = rules.scope_of(cluster.state, wanted, is_administrator=is_administrator)
+        return rules.is_selected(record, wanted, scope)
+
+    of_old = deploy_and_log("shop_old")
+    of_web = deploy_and_log("shop_web")
+    cluster(remove_service, cluster.service("shop_old").id)
+    assert is_readable(of_old)
+    cluster(remove_service, cluster.service("shop_web").id)
+    cluster.now += 10
+    cluster.roll_back()
+    assert not is_readable(of_old)
+    assert not is_readable(of_web)
+    assert is_readable(of_web, is_administrator=True)
+    assert is_readable(replace(of_web, created_at=seconds(cluster.now)))
