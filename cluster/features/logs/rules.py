@@ -30,10 +30,6 @@ SHORT_ID_CHARACTERS: Final = 12
 MOST_LOGS: Final = 20_000
 """Each log counts as at least this fraction of the budget, since a search reads all records."""
 
-SPARED_BYTES: Final = 4 << 20
-"""So much stays on a full disk. Removing it would not help the disk, and would let any stack that
-fills the disk erase the first failures of all others."""
-
 KEPT_DELETIONS: Final = 200
 """The cluster remembers so many stacks whose logs were deleted; every node is sent all of them."""
 
@@ -152,12 +148,12 @@ def beyond_room(logs: Sequence[StoredLog], room_bytes: int) -> list[StoredLog]:
 
 
 def excess_bytes(used_bytes: int, room_bytes: int) -> int:
-    """Return how much must go so that logs take no more than they leave, or than `SPARED_BYTES`.
+    """Return how much must go so that logs take no more than the room that they leave.
 
     `room_bytes` is the free space above the disk's reserve, and may be negative. On a small disk,
     logs that filled all of it would leave nothing for the next burst of a running service.
     """
-    return max(0, used_bytes - max(SPARED_BYTES, (used_bytes + room_bytes) // 2))
+    return max(0, used_bytes - max(0, used_bytes + room_bytes) // 2)
 
 
 def _to_free(logs: Iterable[StoredLog], needed_bytes: int) -> list[StoredLog]:

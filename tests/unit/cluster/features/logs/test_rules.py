@@ -43,17 +43,17 @@ def test_the_first_failure_of_a_crash_loop_goes_last() -> None:
     assert names(rules.beyond_budget(logs, 0)) == [f"shop {n}" for n in (2, 3, 5, 4, 1)]
 
 
-def test_logs_leave_as_much_room_as_they_take_and_no_large_one_stays_within_the_reserve() -> None:
+def test_logs_leave_as_much_room_as_they_take_and_none_stays_within_the_reserve() -> None:
     logs = [stored(f"shop {n}", 10 << 20) for n in range(4)]
     rooms = [mib << 20 for mib in (40, 39, 0, -21, -99)]
     assert [len(rules.beyond_room(logs, room)) for room in rooms] == [0, 1, 2, 4, 4]
 
 
-def test_a_full_disk_leaves_the_first_failure_of_each_stack() -> None:
+def test_a_disk_that_is_nearly_full_leaves_the_first_failure_of_each_stack() -> None:
     first = {"has_failed": True, "is_first_failure": True}
     firsts = [stored(f"{stack} 0", 1 << 20, **first) for stack in ("shop", "bank")]
     repetitions = [stored(f"shop {n}", 1 << 20, has_failed=True) for n in range(1, 9)]
-    gone = rules.beyond_room([*firsts, *repetitions], -(1 << 30))
+    gone = rules.beyond_room([*firsts, *repetitions], -2 << 20)
     assert gone == repetitions[:6]
 
 

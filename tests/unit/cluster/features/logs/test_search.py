@@ -14,7 +14,6 @@ from cluster.features.logs.node.directory import LogDirectory
 from cluster.features.logs.node.keeper import LogKeeper
 from cluster.features.logs.node.search import MOST_SEARCHES, MOST_SEARCHES_OF_TOKEN, LogSearches
 from cluster.features.logs.record import LogRecord
-from cluster.features.logs.rules import SPARED_BYTES
 from cluster.features.logs.steps import Scope, SearchLogs, Wanted
 from cluster.model.log_retention import LogRetention
 from tests.unit.cluster.features.logs.test_files import numbered
@@ -152,10 +151,10 @@ async def test_all_tokens_together_leave_places_for_administrators(node: Node) -
     assert node.open_logs() == search.MOST_SEARCHES_OF_ALL_TOKENS + 1
 
 
-async def test_a_disk_that_another_stack_has_filled_leaves_small_logs(node, monkeypatch) -> None:
-    await node.keep("large", b"\n" * SPARED_BYTES)
+async def test_no_log_stays_within_the_reserve_of_the_disk(node, monkeypatch) -> None:
+    assert list((await node.keeper.directory()).records())
     monkeypatch.setattr(LogDirectory, "room_bytes", lambda _: -(1 << 30))
     directory = await node.keeper.directory()
     await node.keeper._tidy(directory)
-    assert [record.stack for record in directory.records()] == ["shop"]
+    assert not list(directory.records())
     assert not node.keeper._lacks_room(directory), "the node would prune without a rest"
