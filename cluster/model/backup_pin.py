@@ -22,6 +22,7 @@ class BackupPin(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     With `revision_id`, they have the data with which that revision of `stack` last ran. The ID is
     set once all backups are made. Unlike a number, it is not used again by a new stack of the name.
+    The leader sets `has_succeeded` once the deployment that followed the backups has run steadily.
     """
 
     id: str
@@ -31,6 +32,7 @@ class BackupPin(ObjectStruct, frozen=True, kw_only=True, gc=False):
     moments: Mapping[str, Timestamp] = {}  # by volume
     stack: str = ""
     revision_id: RevisionId = RevisionId("")
+    has_succeeded: bool = False
 
 
 class DataRollback(ObjectStruct, frozen=True, kw_only=True, gc=False):

@@ -41,6 +41,7 @@ from stack.deploy.progress import past_rollback
 from stack.deploy.proxy_delivery import specs_of, wait_for_routes
 from stack.deploy.rollout import follow_rollout
 from stack.deploy.stopping import is_stopped
+from stack.deploy.volume_backups import noting_way_back_with_data
 from stack.deploy.way_back import add_way_back, harmless_rollbacks
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
@@ -296,7 +297,7 @@ def wait(
 
 
 def _wait_for_stack(client: EngineClient, stack: str, waiting: WaitOptions, output: Output) -> None:
-    with output.showing_errors(client):
+    with output.showing_errors(client), noting_way_back_with_data(client, stack):
         rollout = last_rollout(client, stack)
         if rollout.get("State", "held") != "held":
             revision = rollout["Revision"]

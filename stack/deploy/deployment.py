@@ -60,7 +60,7 @@ from stack.deploy.removal import Removal
 from stack.deploy.rollout import follow_rollout
 from stack.deploy.stack_reader import adopt, read_stack, superseded_files
 from stack.deploy.trial import try_steps
-from stack.deploy.volume_backups import add_way_back_with_data, back_up, volumes_at_risk
+from stack.deploy.volume_backups import back_up, noting_way_back_with_data, volumes_at_risk
 from stack.deploy.way_back import add_way_back
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
@@ -287,7 +287,8 @@ class Deployment:
         if self._waiting is None:
             return
         revision = pending_rollout(self._client, self._wanted.name)
-        self._wait(applied, self._list_ended(), revision=revision, is_new=False)
+        with noting_way_back_with_data(self._client, self._wanted.name):
+            self._wait(applied, self._list_ended(), revision=revision, is_new=False)
 
     def _accept_rollback(self, lease_token: str, *, may_save: bool) -> None:
         """Tell the managers that the user knows of a rollback, so that the doctor does not warn.
@@ -318,12 +319,11 @@ class Deployment:
                 for step in found.steps
             )
             revision = applied.revision if applied.is_watched else 0
-            self._wait(applied, seen, revision=revision, is_new=is_new)
+            with noting_way_back_with_data(self._client, self._wanted.name):
+                self._wait(applied, seen, revision=revision, is_new=is_new)
         except StackError as error:
             self._add_all_refusals(found, error)
             self._add_removal_advice(found.observed, error)
-            if self._has_backup and isinstance(error, NotConverged):
-                add_way_back_with_data(error, self._client, self._wanted.name)
             knows_message = lease.can_hand_over  # earlier leaders would roll back to the failure
             if isinstance(error, NotConverged) and knows_message:
                 was_undone = isinstance(error, RolledBack) and not self._options.stack.atomic

@@ -5,7 +5,7 @@ returns to both.
 """
 
 import contextlib
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime
 from urllib.parse import quote
 
@@ -15,7 +15,8 @@ from stack.deploy.poller import INTERVAL_S, Poller
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.backup_policy import BEFORE_DEPLOY_LABEL, data_rollback_command
-from stack.errors import StackError
+from stack.engine_api.rollout_rules import AS_ROLLED_BACK, BACK_AFTER_FAILURE, PRUNED
+from stack.errors import NotConverged, StackError
 from stack.translate.stack_spec import StackSpec
 
 _NOT_DEPLOYED = "nothing was deployed for lack of a backup; --no-backup deploys without one"
@@ -87,26 +88,51 @@ def follow_backup_job(
         poller.sleep(INTERVAL_S)
 
 
-def add_way_back_with_data(error: StackError, client: EngineClient, stack: str) -> None:
-    """Add to the error of a deployment that began with a backup the commands that restore it.
+@contextlib.contextmanager
+def noting_way_back_with_data(client: EngineClient, stack: str) -> Iterator[None]:
+    """Add to the error of a wait the commands that restore the backup from before the deployment.
 
-    After a retry, the backup from before the first attempt is named too.
+    Any command may have sent that deployment. After a retry, the backup from before the first
+    attempt is named too.
     """
-    with contextlib.suppress(StackError):  # the error of the deployment matters more
-        for number, backup in _since_first_attempt(client.stack_history(stack)):
-            when = "this retry" if backup["Occasion"] == "retry" else "the deployment"
-            error.add_note(
-                f"`{data_rollback_command(stack, number)}` brings back revision {number} with its"
-                f" data from before {when}; no other rollback restores data"
-            )
+    try:
+        yield
+    except NotConverged as error:
+        with contextlib.suppress(StackError):  # the error of the deployment matters more
+            for number, backup in _since_first_attempt(client.stack_history(stack)):
+                when = "this retry" if backup["Occasion"] == "retry" else "the deployment"
+                error.add_note(
+                    f"`{data_rollback_command(stack, number)}` brings back revision {number} with"
+                    f" its data from before {when}; no other rollback restores data"
+                )
+        raise
 
 
-def _since_first_attempt(history: Iterable[Json]) -> list[tuple[int, Json]]:
-    """Return the backup from before the first attempt, and the newest one if that is another."""
+def _since_first_attempt(history: Sequence[Json]) -> list[tuple[int, Json]]:
+    """Return the backup from before the first attempt, and the newest one if that is another.
+
+    There are none if the last deployment began without a backup, or has succeeded since.
+    """
     backups = [(one["Number"], backup) for one in history for backup in one.get("Backups", ())]
+    if not backups:
+        return []
     backups.sort(key=lambda found: datetime.fromisoformat(found[1]["TakenAt"]), reverse=True)
+    number, newest = backups[0]
+    is_over = newest["Occasion"] == "rollback" or newest.get("HasSucceeded")
+    if is_over or _deployments_after(history, number) > 1:
+        return []
     first = [found for found in backups if found[1]["Occasion"] == "deploy"][:1]
     return list(dict((*backups[:1], *first)).items())[::-1]
+
+
+def _deployments_after(history: Iterable[Json], number: int) -> int:
+    """Count the revisions after one, except those that only record how a deployment has ended.
+
+    A revision without an author records what a deployment has found, and does not count either.
+    """
+    later = (one for one in history if one["Number"] > number and one["Author"])
+    endings = (AS_ROLLED_BACK, PRUNED, BACK_AFTER_FAILURE.partition("{}")[0])
+    return sum(not revision["Message"].startswith(endings) for revision in later)
 
 
 def _has_new_image(step: Step) -> bool:

@@ -75,6 +75,7 @@ def backups_json(state: ClusterState, revision: StackRevision) -> dict[str, Any]
             "TakenAt": rfc3339(min(pin.moments.values())),
             "KeptUntil": rfc3339(pin.until),
             "Volumes": sorted(pin.moments),
+            "HasSucceeded": pin.has_succeeded,
         }
         for pin in pins_of_revision(state, revision)
     ]

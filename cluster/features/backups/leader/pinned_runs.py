@@ -1,4 +1,4 @@
-"""Makes the backups that are pinned, and drops expired pins; runs on the leader.
+"""Makes the backups that are pinned, and keeps the pins up to date; runs on the leader.
 
 A *pin* keeps backups from being replaced (`rules.pins`). It is stored within the backup run of
 `runs`, so that no later run can come between the backup and its pin.
@@ -13,7 +13,7 @@ from typing import Final
 from cluster.clock import Clock
 from cluster.errors import ClusterError
 from cluster.features.backups.leader.runs import BackupRuns
-from cluster.features.backups.rules import pins
+from cluster.features.backups.rules import deployments, pins
 from cluster.features.volumes.leader.transfers import Report
 from cluster.model.backup_pin import BackupPin, Occasion
 from cluster.model.cron import time_text
@@ -23,7 +23,7 @@ from cluster.model.units import SECOND_NS, Timestamp, after
 from cluster.store.transaction import ClusterStore
 from stack.engine_api.backup_policy import DEFAULT_KEEP_S
 
-_EXPIRE_EVERY_S: Final = 5.0  # an expired pin costs only disk space meanwhile
+_LOOK_EVERY_S: Final = 5.0  # an expired pin costs only disk space meanwhile
 
 _UNFINISHED_NS: Final = 2 * 24 * 3600 * SECOND_NS
 """How long a pin lasts whose leader has not finished its backups; a dump may take a day."""
@@ -39,12 +39,16 @@ class PinnedRuns:
         self._new_id = new_id
 
     async def run(self) -> None:
-        """Drop the pins whose time is over, until cancelled."""
+        """Record which deployments have succeeded, and drop expired pins, until cancelled."""
         while True:
-            if expired := pins.expired_pins(self._store.view(), self._clock.now()):
-                with contextlib.suppress(ClusterError):  # the next round tries again
+            state = self._store.view()
+            now = self._clock.now()
+            with contextlib.suppress(ClusterError):  # the next round tries again
+                if expired := pins.expired_pins(state, now):
                     await self._store.update(partial(pins.drop_pins, pin_ids=expired))
-            await asyncio.sleep(_EXPIRE_EVERY_S)
+                for pin in deployments.newly_succeeded(state, now):
+                    await self._store.update(partial(pins.note_success, pin_id=pin.id))
+            await asyncio.sleep(_LOOK_EVERY_S)
 
     async def run_manual(self, name: str, keep_s: int | None, report: Report) -> None:
         """Back up a volume for a user, and keep the backup for `keep_s`.

@@ -30,6 +30,7 @@ from cluster.features.volumes.routes import job_begun
 from cluster.features.volumes.rules import common_source
 from cluster.model.backup_pin import Occasion
 from cluster.model.spec_struct import SpecStruct
+from cluster.store.backup_pins import data_rollback_of
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 
@@ -154,7 +155,7 @@ async def restore_revision_data(api: RequestContext, request: ApiRequest) -> web
     wanted = await request.decoded(decode_body, _RollbackRequest)
     state = _leased_state(api, stack, wanted.lease)
     _, target = data_rollbacks.begun_target(state, stack)
-    _check_own(api, state, target.pin.moments)
+    _check_may_restore(api, state, target)
     await api.store.update(lambda tx: data_rollbacks.note_restore(tx, stack))
     job_id = control.restore_revision(target, api.caller.token)
     return await job_begun(api, job_id, target.pin.moments, None)
@@ -169,8 +170,15 @@ def _leased_state(api: RequestContext, stack: str, lease: str) -> ClusterState:
 
 def _own_target(api: RequestContext, state: ClusterState, stack: str, number: int) -> Target:
     target = data_rollbacks.choose_target(state, stack, number)
-    _check_own(api, state, target.pin.moments)
+    _check_may_restore(api, state, target)
     return target
+
+
+def _check_may_restore(api: RequestContext, state: ClusterState, target: Target) -> None:
+    """Check that a deploy token owns the volumes of a rollback, and may leave stale backups."""
+    _check_own(api, state, target.pin.moments)
+    if api.is_limited:
+        data_rollbacks.check_stale_backups(state, target.revision.stack, target)
 
 
 def _check_own(api: RequestContext, state: ClusterState, names: Iterable[str]) -> None:
@@ -198,10 +206,11 @@ def _check_can_back_up(api: RequestContext, state: ClusterState, target: Target)
             for name in group.dumps:
                 plans.dumping_task(state, group, name, source)
     except ClusterError as error:
-        raise FailedPrecondition(
-            f"the present data cannot be backed up: {error.text}",
-            "add --no-backup to roll back without a way to undo that",
-        ) from error
+        hint = "add --no-backup to roll back without a way to undo that"
+        if data_rollback_of(state, target.revision.stack) is not None:
+            hint = f"start the databases with `stack start` and run this again, or {hint}"
+        text = f"the present data cannot be backed up: {error.text}"
+        raise FailedPrecondition(text, hint) from error
 
 
 def _volumes_of(groups: Iterable[Group]) -> list[str]:

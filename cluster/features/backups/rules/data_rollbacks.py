@@ -8,7 +8,7 @@ The client leads such a rollback under the stack's lease (`stack.deploy.data_rol
 4. An ordinary rollback starts the services of the revision, and ends the intention.
 
 No service runs between steps 2 and 4, so none sees the data of another revision. After an
-interruption all steps run again, except the backup if a restore has begun.
+interruption all steps run again, except a backup that cannot be repeated (`undo_state`).
 
 A *pin* keeps the backups of a revision (`pins`). A volume's *home* is the node with its data.
 """
@@ -24,7 +24,7 @@ from cluster.commands.stack_revisions import record_revision, services_of_stack,
 from cluster.commands.stacks import find_revision, was_removed
 from cluster.errors import RUN_AGAIN, FailedPrecondition, NotFound, Unavailable
 from cluster.features.backups.rules.deployments import groups_to_back_up, revision_pins
-from cluster.features.backups.rules.groups import BackupSet, below_dumps
+from cluster.features.backups.rules.groups import BackupSet, below_dumps, removable_backups
 from cluster.features.backups.rules.pins import find_pin
 from cluster.locality.homes import check_free, home_node, homes_of
 from cluster.locality.renewal import is_renewable
@@ -39,14 +39,19 @@ from cluster.model.stack import StackRevision
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import VolumeBackup
 from cluster.model.volume_mounts import volumes_of_service
-from cluster.store.backup_pins import data_rollback_of, pinned_backups
+from cluster.store.backup_pins import data_rollback_of, has_backups, pinned_backups
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.anonymous_volumes import is_anonymous
 from stack.engine_api.backup_policy import data_rollback_command
+from stack.engine_api.well_known import INTERIM_STOP_LABEL
 
 _ONE_RELEASE_NS: Final = 24 * 3600 * SECOND_NS
 """A retry within this time belongs to its first attempt. A later one may be another release."""
+
+MOST_STALE_GENERATIONS: Final = 5
+"""A deploy token begins no rollback of a volume that has unpinned stale backups of this many
+generations of its data. Each restore adds a generation, and only a user may delete its backups."""
 
 UndoState = Literal["needed", "made", "impossible"]
 """The state of the backup with which a rollback can be undone."""
@@ -221,17 +226,70 @@ def undo_state(state: ClusterState, stack: str, target: Target) -> UndoState:
     """Return whether the data that a rollback replaces still has to be backed up.
 
     Once an interrupted rollback has begun to restore, a backup would be of partly restored data.
-    That holds until a service is started or changed.
+    That holds until a service is started or changed. Before the restore, a backup of files is
+    repeated. One with dumps is not once the rollback has stopped the databases.
     """
     begun = data_rollback_of(state, stack)
-    services = services_of_stack(state, stack)
-    if begun is None or any(one.spec_version > begun.restore_version for one in services):
+    if begun is None:
         return "needed"
+    services = services_of_stack(state, stack)
+    undo = _complete_undo(state, begun, target)
+    if begun.restore_version:
+        if any(one.spec_version > begun.restore_version for one in services):
+            return "needed"
+        return "impossible" if undo is None else "made"
+    if undo is None or not _has_dumps(state, undo):
+        return "needed"
+    return "made" if all(_has_stayed_down(state, one, undo) for one in services) else "needed"
+
+
+def _complete_undo(state: ClusterState, begun: DataRollback, target: Target) -> BackupPin | None:
+    """Return the pin that undoes a rollback, if it covers all data that the rollback replaces."""
     undo = find_pin(state, begun.undo_pin_id)
     if undo is None or not undo.revision_id:
-        return "impossible"
-    is_complete = undo.moments.keys() >= set(volumes_to_back_up(state, target))
-    return "made" if is_complete else "impossible"
+        return None
+    return undo if undo.moments.keys() >= set(volumes_to_back_up(state, target)) else None
+
+
+def _has_dumps(state: ClusterState, pin: BackupPin) -> bool:
+    """Whether the nodes have all backups of a pin, and one of them is a dump."""
+    copies = (copy for name in pin.moments for copy in pinned_backups(state, pin, name))
+    return has_backups(state, pin) and any(backup.is_dump for _, backup in copies)
+
+
+def _has_stayed_down(state: ClusterState, service: Service, undo: BackupPin) -> bool:
+    """Whether a service was down before a backup, or the rollback's stop is its last change.
+
+    A user may have started and stopped any other service, and the backup lacks what it then wrote.
+    """
+    if service.meta.updated_at <= undo.made_at:
+        return service.spec.is_stopped or _has_ended(state, service)
+    before_stop = service.lasting_spec
+    return before_stop is not service.spec and INTERIM_STOP_LABEL not in before_stop.labels
+
+
+def check_stale_backups(state: ClusterState, stack: str, target: Target) -> None:
+    """Refuse a rollback of a deploy token that could fill a disk with stale backups.
+
+    They are not deleted instead, as they may have the only copy of the writes that a rollback has
+    given up. A rollback that has begun gets twice the limit, so that it can be finished.
+
+    Raises:
+        FailedPrecondition: a volume has too many.
+    """
+    most = MOST_STALE_GENERATIONS
+    if data_rollback_of(state, stack) is not None:
+        most *= 2
+    generations = defaultdict[str, set[int]](set)
+    for _, backup in removable_backups(state):
+        generations[backup.volume].add(backup.generation)
+    for name in sorted(target.pin.moments):
+        if len(generations[name]) >= most:
+            raise FailedPrecondition(
+                f"volume {name} has stale backups from {len(generations[name])} earlier restores,"
+                " and a deploy token may not add more: an administrator can roll back, or delete"
+                f" them with `stack backup rm --stale {name}`"
+            )
 
 
 def volumes_to_back_up(state: ClusterState, target: Target) -> list[str]:

@@ -5,6 +5,7 @@ A *pin* keeps them for the revision that the deployment leaves (`pins`).
 """
 
 from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
 
 from cluster.commands.stack_revisions import services_of_stack
 from cluster.errors import FailedPrecondition
@@ -16,11 +17,17 @@ from cluster.locality.storage import storage_map, uses_of
 from cluster.model.backup_pin import BackupPin
 from cluster.model.service import Service
 from cluster.model.stack import Rollout, StackRevision
-from cluster.model.units import Timestamp
+from cluster.model.units import SECOND_NS, Timestamp
+from cluster.orchestrator.outdated_tasks import present_tasks
 from cluster.orchestrator.rollout_outcome import service_facts
+from cluster.orchestrator.scheduled_services import is_scheduled
 from cluster.orchestrator.update_failures import is_rollback
 from cluster.store.backup_pins import pins_in
 from cluster.store.state import ClusterState
+
+STEADY_NS: Final = 10 * 60 * SECOND_NS
+"""A deployment has succeeded once its services have run for this long without a new task. A failure
+after that time is not blamed on it."""
 
 
 def volumes_named(state: ClusterState, stack: str, sources: Sequence[str]) -> list[str]:
@@ -76,19 +83,48 @@ def revision_pins(state: ClusterState, stack: str) -> Iterator[tuple[StackRevisi
 def is_retry(state: ClusterState, stack: str) -> bool:
     """Whether the last deployment that began with a backup has not succeeded since.
 
-    That deployment is unfinished, or it was rolled back without its data.
+    That deployment is unfinished, or it was rolled back without its data. Once it has succeeded,
+    the health of its services no longer matters.
     """
-    first_attempts = (
-        found for found in revision_pins(state, stack) if found[1].occasion != "retry"
-    )
+    pinned = list(revision_pins(state, stack))
+    first_attempts = (found for found in pinned if found[1].occasion != "retry")
     revision, pin = next(first_attempts, (None, None))
     if revision is None or pin is None or pin.occasion == "rollback":
         return False
     present = state.revisions_of(stack)[-1]
     if present.id != revision.id and present.is_same_as(revision):
         return True
-    changed = (one for one in services_of_stack(state, stack) if one.meta.updated_at > pin.made_at)
-    return any(_is_unfinished(state, service) for service in changed)
+    _, last_attempt = pinned[0]
+    if last_attempt.has_succeeded:
+        return False
+    return any(_is_unfinished(state, service) for service in _changed_since(state, pin))
+
+
+def newly_succeeded(state: ClusterState, now: Timestamp) -> Iterator[BackupPin]:
+    """Yield the pins whose deployment has succeeded, and that do not record this yet."""
+    newest = {pin.stack: pin for pin in pins_in(state) if pin.revision_id}
+    for stack, pin in newest.items():
+        if pin.has_succeeded or pin.occasion == "rollback":
+            continue
+        changed = _changed_since(state, pin)
+        is_steady = all(_is_steady(state, service, now) for service in changed)
+        if changed and is_steady and not is_retry(state, stack):
+            yield pin
+
+
+def _changed_since(state: ClusterState, pin: BackupPin) -> list[Service]:
+    services = services_of_stack(state, pin.stack)
+    return [service for service in services if service.meta.updated_at > pin.made_at]
+
+
+def _is_steady(state: ClusterState, service: Service, now: Timestamp) -> bool:
+    """Whether a service has not changed and has started no task for `STEADY_NS`."""
+    if is_scheduled(state, service):
+        return True
+    if service.spec.is_stopped:  # perhaps because it has failed
+        return False
+    starts = [task.running_since for task in present_tasks(state, service)]
+    return now - max([service.meta.updated_at, *starts]) >= STEADY_NS
 
 
 def _is_unfinished(state: ClusterState, service: Service) -> bool:

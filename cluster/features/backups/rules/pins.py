@@ -83,6 +83,12 @@ def complete_pin(tx: Transaction, pin_id: str, revision_id: RevisionId) -> None:
     _write(tx, [*_without(tx.state, {pin_id, *superseded}), pin])
 
 
+def note_success(tx: Transaction, pin_id: str) -> None:
+    """Record that the deployment which began with the backups of a pin has succeeded."""
+    pins = pins_in(tx.state)
+    _write(tx, (replace(pin, has_succeeded=True) if pin.id == pin_id else pin for pin in pins))
+
+
 def drop_pins(tx: Transaction, pin_ids: Iterable[str]) -> None:
     """Drop pins, so that the next backup run may replace their backups."""
     _write(tx, _without(tx.state, set(pin_ids)))

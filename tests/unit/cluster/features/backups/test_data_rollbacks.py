@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -16,12 +17,14 @@ from cluster.errors import FailedPrecondition, NotFound
 from cluster.features.backups.rules import data_rollbacks, deployments, pins
 from cluster.features.backups.rules.retention import DAY_NS
 from cluster.model.backup_pin import BackupPin, Occasion
+from cluster.model.ids import NodeId
 from cluster.model.stack import KEPT_REVISIONS
 from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.volume import VolumeBackup
 from cluster.store.backup_pins import pins_in
 from cluster.store.transaction import Transaction
-from stack.engine_api.well_known import NAMESPACE_LABEL
+from stack.engine_api.well_known import INTERIM_STOP_LABEL, NAMESPACE_LABEL
 from tests.compat.memory_node import MemoryNode
 from tests.support.builders import counting_ids, make_cluster, make_node, make_service, make_state
 from tests.support.builders import make_task as task_of
@@ -76,6 +79,35 @@ class Shop:
     def roll_back(self, number: int) -> None:
         self.write(lambda tx: roll_back_stack(tx, "shop", number, self.new_id, author="", lease=""))
 
+    def set_task(self, outcome: TaskState) -> None:
+        """Replace the task of the service by one that reaches a state now."""
+
+        def work(tx: Transaction) -> None:
+            [service] = tx.state.services
+            [task] = tx.state.tasks
+            tx.delete(task)
+            at = tx.now / SECOND_NS
+            tx.create(task_of(self.new_id(), service, node="a", state=outcome, at=at))
+
+        self.write(work)
+
+    def scale(self, replicas: int, *labels: str) -> None:
+        def work(tx: Transaction) -> None:
+            [service] = tx.state.services
+            all_labels = {NAMESPACE_LABEL: "shop", **dict.fromkeys(labels, "true")}
+            mode = make_service("shop_web", replicas=replicas).spec.mode
+            spec = replace(service.spec, mode=mode, labels=all_labels)
+            changed = replace(service, spec=spec, previous_spec=service.spec)
+            tx.update(replace(changed, spec_version=tx.revision))
+
+        self.write(work)
+
+    def pass_time(self, duration_ns: int) -> None:
+        """Let time pass, and record what the leader then finds."""
+        self.now = Timestamp(self.now + duration_ns)
+        for pin in deployments.newly_succeeded(self.state, self.now):
+            self.write(partial(pins.note_success, pin_id=pin.id))
+
     def target(self, number: int = 0) -> data_rollbacks.Target:
         return data_rollbacks.choose_target(self.state, "shop", number)
 
@@ -107,6 +139,67 @@ def test_the_last_three_releases_keep_their_backups(shop: Shop) -> None:
     assert [shop.target(number).revision.number for number in (0, 3, 4)] == [5, 3, 4]
     with pytest.raises(NotFound, match="revision 2 of stack shop has no backup"):
         shop.target(2)
+
+
+@pytest.mark.parametrize("failed_attempts", [0, 1])
+def test_a_later_failure_of_a_service_makes_the_next_release_no_retry(
+    shop: Shop, failed_attempts: int
+) -> None:
+    for _ in range(failed_attempts):
+        shop.deploy("bad", TaskState.FAILED)
+    shop.deploy("morning")
+    morning = shop.state.revisions_of("shop")[-1]
+    shop.pass_time(deployments.STEADY_NS)
+    shop.set_task(TaskState.FAILED)
+    shop.deploy("evening", TaskState.FAILED)
+    shop.deploy("fixed")
+    assert shop.target().revision == morning
+
+
+@pytest.mark.parametrize("course", ["fails", "restarts", "is stopped", "runs briefly"])
+def test_a_release_that_has_not_run_steadily_is_retried(shop: Shop, course: str) -> None:
+    shop.deploy("bad", TaskState.FAILED if course == "fails" else TaskState.RUNNING)
+    if course == "restarts":
+        shop.now = Timestamp(shop.now + deployments.STEADY_NS)
+        shop.set_task(TaskState.RUNNING)
+    if course == "is stopped":
+        shop.scale(0)
+    shop.pass_time(deployments.STEADY_NS if course in ("fails", "is stopped") else SECOND_NS)
+    shop.scale(1)
+    shop.set_task(TaskState.FAILED)
+    shop.deploy("fixed")
+    assert shop.target().revision.number == 1
+
+
+@pytest.mark.parametrize(
+    ("is_dump", "changes", "expected"),
+    [
+        (True, [(0, INTERIM_STOP_LABEL)], "made"),
+        (False, [(0, INTERIM_STOP_LABEL)], "needed"),
+        (True, [], "needed"),
+        (True, [(0, INTERIM_STOP_LABEL), (1,), (0,)], "needed"),
+        (True, [(replicas, INTERIM_STOP_LABEL) for replicas in (0, 1, 0)], "needed"),
+    ],
+    ids=["stopped", "files", "still running", "started and stopped", "scaled up and down"],
+)
+def test_a_dump_is_not_repeated_if_its_database_has_stayed_stopped(
+    shop: Shop, is_dump: bool, changes: list[tuple[Any, ...]], expected: str
+) -> None:
+    shop.deploy("new")
+    target = shop.target()
+    shop.write(lambda tx: data_rollbacks.begin(tx, "shop", target, "", shop.new_id))
+    begun, _ = data_rollbacks.begun_target(shop.state, "shop")
+    shop.back_up("rollback", begun.undo_pin_id)
+    backup = VolumeBackup(
+        volume="shop_data", id="undo", generation=1, taken_at=shop.now, is_dump=is_dump
+    )
+    shop.write(lambda tx: tx.update(replace(tx.state.node(NodeId("a")), backups=(backup,))))
+    for change in changes:
+        shop.scale(*change)
+    assert data_rollbacks.undo_state(shop.state, "shop", target) == expected
+    shop.write(lambda tx: data_rollbacks.begin(tx, "shop", target, "", shop.new_id))
+    again, _ = data_rollbacks.begun_target(shop.state, "shop")
+    assert (again.undo_pin_id == begun.undo_pin_id) == (expected == "made")
 
 
 def test_the_backup_of_a_deployment_that_was_never_sent_gives_way(shop: Shop) -> None:

@@ -1,0 +1,110 @@
+"""When commands advise a rollback with data, and when a deploy token is refused one.
+
+The command talks to a real API server, whose cluster is in memory. Each test plays the nodes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+
+import pytest
+from msgspec.structs import replace
+
+from cluster.features.backups.leader.pinned_runs import PinnedRuns
+from cluster.features.backups.rules import data_rollbacks, pins
+from cluster.features.backups.rules.deployments import STEADY_NS
+from cluster.model.backup_pin import BackupPin, Occasion
+from cluster.model.task_state import TaskState
+from cluster.model.units import Timestamp
+from cluster.model.volume import VolumeBackup
+from cluster.store.backup_pins import pins_in
+from tests.support.builders import counting_ids, make_node
+from tests.support.manual_clock import START, ManualClock
+from tests.unit.stack.cli.test_release_outcomes import DEPLOY, Shop, shop
+
+__all__ = ["shop"]
+
+ADVICE = "`stack rollback shop 1 --with-data` brings back revision 1"
+TAKEN_AT = Timestamp(START - 1)
+
+
+def report_backups(shop: Shop, stale_generations: int = 0) -> None:
+    """Let a node report the pinned backup, and stale ones of earlier restores."""
+    backups = [VolumeBackup(volume="shop_data", id="pinned", generation=99, taken_at=TAKEN_AT)]
+    backups += (
+        VolumeBackup(volume="shop_data", id=f"stale{number}", generation=number + 1)
+        for number in range(stale_generations)
+    )
+    shop.node.memory.put(replace(make_node("keeper"), backups=tuple(backups)))
+
+
+async def release(shop: Shop, occasion: Occasion = "deploy") -> None:
+    """Deploy revision 1, pin a backup for it, and deploy revision 2 without waiting."""
+    await shop.start(web={"image": "i"})
+    store = shop.node.store()
+    [revision] = store.view().revisions_of("shop")
+    pin = BackupPin(id="pin", occasion=occasion, made_at=TAKEN_AT, until=START, stack="shop")
+    await store.update(lambda tx: pins.pin_volumes(tx, pin, ["shop_data"], TAKEN_AT))
+    await store.update(lambda tx: pins.complete_pin(tx, pin.id, revision.id))
+    report_backups(shop)
+    await shop.start(web={"image": "i:2"})
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("command", [DEPLOY, ("wait", "--stable", "0")])
+@pytest.mark.parametrize("since", ["nothing", "success", "a deployment", "a rollback with data"])
+async def test_each_wait_for_a_failed_release_names_the_rollback_with_its_data(
+    shop: Shop, command: tuple[str, ...], since: str
+) -> None:
+    await release(shop, "rollback" if since == "a rollback with data" else "deploy")
+    if since == "success":
+        await shop.node.store().update(partial(pins.note_success, pin_id="pin"))
+    if since == "a deployment":
+        await shop.start(web={"image": "i:3"})
+    shop.put_task("web", "web", state=TaskState.STARTING)
+    said = await shop.stack(*command, "--timeout", "0.1", code=5)
+    assert said.count(ADVICE) == (since == "nothing")
+
+
+async def test_the_leader_records_that_a_release_has_succeeded(shop: Shop) -> None:
+    await release(shop)
+    store = shop.node.store()
+    web = store.view().service_by_name("shop_web")
+    shop.node.memory.put(replace(web, meta=replace(web.meta, updated_at=START), update_status=None))
+    clock = ManualClock()
+    clock.advance(2 * STEADY_NS / 1e9)
+    looking = asyncio.ensure_future(PinnedRuns(store, None, clock, counting_ids()).run())
+    try:
+        async with asyncio.timeout(30):
+            while not pins_in(store.view())[0].has_succeeded:
+                await asyncio.sleep(0.01)
+    finally:
+        looking.cancel()
+
+
+@pytest.mark.with_features
+async def test_a_token_cannot_pile_up_stale_backups(shop: Shop) -> None:
+    async def is_refused(method: str, step: str = "") -> bool:
+        body = {"Backup": "pin"} if method == "POST" else None
+        _, said = await shop.api(method, f"/stacks/shop/data-rollback{step}", body)
+        return "`stack backup rm --stale shop_data`" in said.get("message", "")
+
+    most = data_rollbacks.MOST_STALE_GENERATIONS
+    await release(shop)
+    report_backups(shop, most)
+    assert not await is_refused("GET"), "an administrator has no limit"
+    _, made = await shop.api("POST", "/stackyard/tokens/create", {"Name": "ci", "Stacks": ["shop"]})
+    shop.api.token = made["Token"]
+    assert await is_refused("GET")
+    assert await is_refused("POST")
+    report_backups(shop, most - 1)
+    assert not await is_refused("GET")
+
+    store = shop.node.store()
+    target = data_rollbacks.choose_target(store.view(), "shop", 0)
+    await store.update(lambda tx: data_rollbacks.begin(tx, "shop", target, "", counting_ids()))
+    report_backups(shop, most)
+    assert not await is_refused("GET"), "a rollback that has begun can be finished"
+    report_backups(shop, 2 * most)
+    assert await is_refused("POST", "/restore")
