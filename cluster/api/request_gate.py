@@ -34,6 +34,7 @@ _FREE_LINES: Final = 32
 _LINE_BYTES: Final = 512  # what the objects of one parsed line take
 _COPIES: Final = 5  # of a head or a response, in the HTTP library, TLS and the transport
 _HEAD_END: Final = b"\r\n\r\n"
+_TLS_HANDSHAKE: Final = b"\x16"
 
 _arrived: Final = memoryview(bytearray(64 * KIB_BYTES))
 """The receive buffer that all plain connections share."""
@@ -133,6 +134,10 @@ class RequestGate(asyncio.Protocol):
 
     def _pass_head(self, client: UnauthenticatedClient) -> None:
         """Pass the head on if it is complete, and refuse one that is too long."""
+        if self._held.startswith(_TLS_HANDSHAKE):
+            # The Docker Engine tries TLS first, and needs the library's plain refusal to go on.
+            self._body_left = FREE_BYTES
+            return
         blank_bytes = len(self._held) - len(self._held.lstrip(b"\r\n"))
         end = self._held.find(_HEAD_END, blank_bytes, _MAX_HEAD_BYTES)
         if end < 0:
