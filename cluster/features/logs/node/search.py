@@ -177,10 +177,13 @@ class LogSearches:
             running = asyncio.get_running_loop().run_in_executor(None, work)
             try:
                 return await asyncio.shield(running)
-            finally:
+            except asyncio.CancelledError:
                 while not running.done():
-                    with contextlib.suppress(asyncio.CancelledError):  # the first one is raised
+                    try:
                         await asyncio.wait([running])
+                    except asyncio.CancelledError:
+                        continue  # the first cancellation is raised below
+                raise
 
     @contextlib.asynccontextmanager
     async def _place(self, token_id: str) -> AsyncIterator[None]:
