@@ -26,8 +26,6 @@ from cluster.rpc.tls_context import unverified_client_context
 from tests.support.open_ports import HOST, SHARED_BYTES
 from tools.lab.cluster import wait_for
 
-pytestmark = pytest.mark.slow
-
 KIB = 1024
 CONNECTIONS = 100
 PLAIN_KIB = 24

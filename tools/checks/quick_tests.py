@@ -28,6 +28,9 @@ OF_FEATURES = {
         "tests/e2e/network/test_doctor.py::test_a_healthy_cluster_lacks_only_managers_and_the_diagnosis_leaves_nothing_behind",
         "tests/e2e/network/test_doctor.py::test_closed_ports_are_found_between_the_affected_nodes",
     ),
+    "logs": (
+        "tests/e2e/test_kept_logs.py::test_the_first_crash_is_found_once_after_deployments_a_stop_and_a_power_cut",
+    ),
     "proxy": (
         "tests/e2e/test_proxy.py::test_domains_are_served_and_keep_their_certificates_when_the_proxys_node_is_lost",
     ),

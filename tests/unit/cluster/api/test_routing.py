@@ -53,6 +53,7 @@ def test_some_requests_have_an_effect_although_their_method_reads() -> None:
         "GET /stackyard/elsewhere/generations",  # runs restic against the destination
         "GET /stackyard/volumes",  # with sizes, for which all nodes count their files
         "GET /stackyard/volumes/{name}/archive",
+        "GET /stackyard/volumes/{name}/restore-to/{target}",  # may run restic
         "GET /swarm",  # an entry in the audit log
         "GET /swarm/unlockkey",
     }

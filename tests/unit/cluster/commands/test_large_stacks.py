@@ -22,12 +22,14 @@ from cluster.commands.stacks import Deployment, WantedService, deploy_stack, rol
 from cluster.commands.token_quota import Sizes
 from cluster.daemon.feature_list import FEATURES
 from cluster.features.proxy.rules import proxy_files
+from cluster.model.container import ContainerSpec
 from cluster.model.meta import Meta
 from cluster.model.network import NetworkSpec
 from cluster.model.secrets_configs import SecretSpec
-from cluster.model.service import ServiceSpec
+from cluster.model.service import ServiceSpec, TaskSpec
 from cluster.model.stack import Stack
 from cluster.store.transaction import Transaction
+from stack.engine_api.proxy import FILES_LABEL, FILES_VERSION
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
 from tests.compat.memory_node import counting_ids
 from tests.support.growth import no_garbage_collection
@@ -41,6 +43,7 @@ pytestmark = pytest.mark.with_features
 Json = dict[str, Any]
 SHOP = {NAMESPACE_LABEL: "shop"}
 STEP = 5
+PROXY = TaskSpec(container_spec=ContainerSpec(labels={FILES_LABEL: FILES_VERSION}))
 
 
 def extended(**document: Any) -> Json:
@@ -112,7 +115,7 @@ def live_through(shape: Callable[[int], Json], count: int) -> None:
                 one.on_write(tx)
 
         store.commit(work)
-        proxy_files(store.view(), is_older=False)
+        proxy_files(store.view(), PROXY)
 
     def all_services() -> tuple[str, ...]:
         return tuple(one.id for one in store.view().services)

@@ -596,6 +596,7 @@ NOT_FROM_FILES = {
         "_of_archive:", "project_problems:",  # see test_project_archives.py
     ),
     "of a cluster with the reverse proxy, as in test_hand_over": ("_check_free: raise error.at(member)",),
+    "of an unfinished rollback, as in test_data_rollbacks": ("_check_data_is_whole:",),
     "of a manager of an earlier release": ("_check_guards:",),
     "of a rollback, which has no file": ("is from the middle of a rename",),
     "the client has looked the object up before": ("{noun} not found", "{kind} {name} not found"),

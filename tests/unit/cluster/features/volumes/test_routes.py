@@ -44,7 +44,7 @@ async def test_volumes_are_listed_filtered_and_forgotten(
     assert await manager("GET", "/stackyard/volumes") == (
         200,
         {"Volumes": [shown], "Copies": [], "KeepDays": 3, "Unreported": ["worker"]}
-        | {"ProjectPaths": {}, "ArchiveFormat": 1},
+        | {"ProjectPaths": {}, "ArchiveFormat": 1, "CanKeep": True},
     )
     status, content = await manager("POST", "/stackyard/volumes/data/use?node=worker")
     assert (status, content) == (200, {"NodeID": WORKER_ID})
