@@ -40,6 +40,9 @@ from stack.translate.object_names import stack_label
 _LAST_LINES_S: Final = 1
 """How long --follow waits after the time of --until for lines that are still on their way."""
 
+_CLOCK_SKEW_S: Final = 3600
+"""The clocks of nodes may differ by so much, so --follow begins this long before its search."""
+
 
 class _Format(msgspec.Struct, frozen=True):
     """The options of both commands."""
@@ -175,16 +178,19 @@ def _show(client: EngineClient, targets: list[_Target], shown: _Format) -> None:
         raise UsageError("--index: name exactly one service")
     wants_kept = not follows or bool(since or shown.grep)
     if wants_kept and can_search(client):
+        searched_s = client.now_s() if follows else 0
         printed = _search(client, targets, shown)
         if follows and sources:
             # A tail would skip lines of a task that has printed more than that since the search.
             is_only_new = shown.tail.isdecimal() and not int(shown.tail)
             rest = msgspec.structs.replace(shown, tail="0" if is_only_new else "all")
+            if float(since or 0) < searched_s - _CLOCK_SKEW_S:
+                rest = msgspec.structs.replace(rest, since=f"{searched_s - _CLOCK_SKEW_S:.0f}")
             _read_sources(client, sources, rest, printed, follows=True, left_s=left_s)
         return
     if shown.first_failure:
         raise StackError(
-            "--first-failure: the leader keeps no logs: upgrade stackd on the managers"
+            "--first-failure: a manager has an older release: upgrade stackd on the managers"
         )
     if missing := next((target.missing for target in targets if target.missing), None):
         raise missing

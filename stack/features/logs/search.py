@@ -18,15 +18,15 @@ _decoder = msgspec.json.Decoder(Part)
 
 
 def can_search(client: EngineClient) -> bool:
-    """Whether the leader searches logs; an older one would record a token's attempt as refused.
+    """Whether all managers that are up know the search.
 
-    A deploy token is not told who leads. But the leader answers it, and an older one shows it no
-    features at all.
+    An older follower would not forward it, and an older leader would record a token's attempt as
+    refused.
     """
     managers = client.nodes({"role": "manager"})
-    leaders = [node for node in managers if (node.get("ManagerStatus") or {}).get("Leader")]
-    descriptions = (node.get("Description") or {} for node in leaders or managers)
-    return any(FEATURE in (one.get("Features") or ()) for one in descriptions)
+    up = [node for node in managers if (node.get("Status") or {}).get("State") != "down"]
+    descriptions = [node.get("Description") or {} for node in up or managers]
+    return bool(managers) and all(FEATURE in (one.get("Features") or ()) for one in descriptions)
 
 
 class LogSearch:

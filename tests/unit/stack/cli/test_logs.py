@@ -168,6 +168,19 @@ def test_following_continues_each_task_where_the_search_ended(cli, tail, followe
     shown = cli("logs", "--raw", "-f", "--since", "1", "--tail", tail, "shop_web")
     assert shown.splitlines() == ["gone 1", "live 2", "live 5", "live 6", "new 4"]
     assert [query["tail"] for query in cli.engine.log_queries] == [tail, followed_tail]
+    searched, followed_since = (float(query["since"]) for query in cli.engine.log_queries)
+    assert searched == 1
+    assert followed_since > 1, "what the search has covered is not downloaded again"
+
+
+@pytest.mark.parametrize(("state", "shown"), [("ready", "from docker\n"), ("down", "gone 1\n")])
+def test_logs_are_not_searched_while_an_older_manager_is_up(cli: Cli, state, shown) -> None:
+    cli(*DEPLOY)
+    _let_nodes_find(cli, gone=[1])
+    cli.engine.nodes[0]["ManagerStatus"] = {"Leader": True}
+    cli.engine.nodes.append({"ID": "old", "Description": {}, "Status": {"State": state}})
+    cli.engine.log = _frame(1, f"{_time(1)} com.docker.swarm.task.id=t from docker\n")
+    assert cli("logs", "--raw", "shop_web") == shown
 
 
 def test_following_a_removed_service_shows_its_kept_logs_and_ends(cli: Cli) -> None:
