@@ -6,7 +6,7 @@ returns to both.
 
 import contextlib
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from datetime import datetime
+from datetime import UTC, datetime
 from urllib.parse import quote
 
 from stack.deploy.events import AnyEvent, BackupEvent
@@ -99,8 +99,9 @@ def noting_way_back_with_data(client: EngineClient, stack: str) -> Iterator[None
         yield
     except NotConverged as error:
         with contextlib.suppress(StackError):  # the error of the deployment matters more
-            for number, backup in _since_first_attempt(client.stack_history(stack)):
-                when = "this retry" if backup["Occasion"] == "retry" else "the deployment"
+            history = client.stack_history(stack)
+            for number, backup in _since_first_attempt(history):
+                when = _deployment_text(history, number, backup)
                 error.add_note(
                     f"`{data_rollback_command(stack, number)}` brings back revision {number} with"
                     f" its data from before {when}; no other rollback restores data"
@@ -111,18 +112,25 @@ def noting_way_back_with_data(client: EngineClient, stack: str) -> Iterator[None
 def _since_first_attempt(history: Sequence[Json]) -> list[tuple[int, Json]]:
     """Return the backup from before the first attempt, and the newest one if that is another.
 
-    There are none if the last deployment began without a backup, or has succeeded since.
+    There are none if the last deployment that began with a backup has succeeded since.
     """
     backups = [(one["Number"], backup) for one in history for backup in one.get("Backups", ())]
     if not backups:
         return []
     backups.sort(key=lambda found: datetime.fromisoformat(found[1]["TakenAt"]), reverse=True)
-    number, newest = backups[0]
-    is_over = newest["Occasion"] == "rollback" or newest.get("HasSucceeded")
-    if is_over or _deployments_after(history, number) > 1:
+    _, newest = backups[0]
+    if newest["Occasion"] == "rollback" or newest.get("HasSucceeded"):
         return []
     first = [found for found in backups if found[1]["Occasion"] == "deploy"][:1]
     return list(dict((*backups[:1], *first)).items())[::-1]
+
+
+def _deployment_text(history: Sequence[Json], number: int, backup: Json) -> str:
+    """Name the deployment that began with the backup of a revision, by its time if it is older."""
+    if _deployments_after(history, number) > 1:
+        taken_at = datetime.fromisoformat(backup["TakenAt"]).astimezone(UTC)
+        return f"the earlier deployment of {taken_at:%Y-%m-%d %H:%M} UTC"
+    return "this retry" if backup["Occasion"] == "retry" else "the deployment"
 
 
 def _deployments_after(history: Iterable[Json], number: int) -> int:

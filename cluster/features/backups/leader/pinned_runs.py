@@ -13,7 +13,7 @@ from typing import Final
 from cluster.clock import Clock
 from cluster.errors import ClusterError
 from cluster.features.backups.leader.runs import BackupRuns
-from cluster.features.backups.rules import deployments, pins
+from cluster.features.backups.rules import data_rollbacks, deployments, pins
 from cluster.features.volumes.leader.transfers import Report
 from cluster.model.backup_pin import BackupPin, Occasion
 from cluster.model.cron import time_text
@@ -39,7 +39,7 @@ class PinnedRuns:
         self._new_id = new_id
 
     async def run(self) -> None:
-        """Record which deployments have succeeded, and drop expired pins, until cancelled."""
+        """Drop expired pins, and record successes and abandoned rollbacks, until cancelled."""
         while True:
             state = self._store.view()
             now = self._clock.now()
@@ -48,6 +48,10 @@ class PinnedRuns:
                     await self._store.update(partial(pins.drop_pins, pin_ids=expired))
                 for pin in deployments.newly_succeeded(state, now):
                     await self._store.update(partial(pins.note_success, pin_id=pin.id))
+                for stack in state.stacks:
+                    if data_rollbacks.is_abandoned(state, stack, now):
+                        end = partial(data_rollbacks.end_if_abandoned, name=stack.name)
+                        await self._store.update(end)
             await asyncio.sleep(_LOOK_EVERY_S)
 
     async def run_manual(self, name: str, keep_s: int | None, report: Report) -> None:

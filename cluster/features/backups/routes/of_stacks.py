@@ -169,7 +169,7 @@ def _leased_state(api: RequestContext, stack: str, lease: str) -> ClusterState:
 
 
 def _own_target(api: RequestContext, state: ClusterState, stack: str, number: int) -> Target:
-    target = data_rollbacks.choose_target(state, stack, number)
+    target = data_rollbacks.choose_target(state, stack, number, api.clock.now())
     _check_may_restore(api, state, target)
     return target
 

@@ -8,7 +8,8 @@ The client leads such a rollback under the stack's lease (`stack.deploy.data_rol
 4. An ordinary rollback starts the services of the revision, and ends the intention.
 
 No service runs between steps 2 and 4, so none sees the data of another revision. After an
-interruption all steps run again, except a backup that cannot be repeated (`undo_state`).
+interruption all steps run again, except a backup that cannot be repeated (`undo_state`). If the
+user starts the services instead, and step 3 has not begun, the leader ends the intention.
 
 A *pin* keeps the backups of a revision (`pins`). A volume's *home* is the node with its data.
 """
@@ -25,7 +26,7 @@ from cluster.commands.stacks import find_revision, was_removed
 from cluster.errors import RUN_AGAIN, FailedPrecondition, NotFound, Unavailable
 from cluster.features.backups.rules.deployments import groups_to_back_up, revision_pins
 from cluster.features.backups.rules.groups import BackupSet, below_dumps, removable_backups
-from cluster.features.backups.rules.pins import find_pin
+from cluster.features.backups.rules.pins import drop_pins, find_pin
 from cluster.locality.homes import check_free, home_node, homes_of
 from cluster.locality.renewal import is_renewable
 from cluster.locality.restored import check_certain
@@ -35,7 +36,7 @@ from cluster.model.diagnosis import Finding, finding
 from cluster.model.ids import NewId, NodeId
 from cluster.model.node import Node
 from cluster.model.service import Service
-from cluster.model.stack import StackRevision
+from cluster.model.stack import Stack, StackRevision
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import VolumeBackup
 from cluster.model.volume_mounts import volumes_of_service
@@ -48,6 +49,9 @@ from stack.engine_api.well_known import INTERIM_STOP_LABEL
 
 _ONE_RELEASE_NS: Final = 24 * 3600 * SECOND_NS
 """A retry within this time belongs to its first attempt. A later one may be another release."""
+
+_MOST_LOST_UNNAMED_NS: Final = 24 * 3600 * SECOND_NS
+"""A rollback gives up the writes of a longer time only if the user names its revision."""
 
 MOST_STALE_GENERATIONS: Final = 5
 """A deploy token begins no rollback of a volume that has unpinned stale backups of this many
@@ -71,7 +75,7 @@ class Part(NamedTuple):
     home: Node
 
 
-def choose_target(state: ClusterState, stack: str, number: int) -> Target:
+def choose_target(state: ClusterState, stack: str, number: int, now: Timestamp) -> Target:
     """Return the revision with this number and its backups.
 
     The number 0 stands for the revision of an unfinished rollback, or else for the one from before
@@ -95,19 +99,20 @@ def choose_target(state: ClusterState, stack: str, number: int) -> Target:
             " backups, and a volume gets them with x-stack: {backups: 1, before_deploy: true}"
         )
     begun = data_rollback_of(state, stack)
-    for target in found:
-        if begun is not None and target.pin.id == begun.pin_id:
-            return target
-    newest = found[0]
-    first = next((target for target in found if target.pin.occasion != "retry"), newest)
+    target = next((one for one in found if begun is not None and one.pin.id == begun.pin_id), None)
+    if target is None:
+        newest = found[0]
+        target = next((one for one in found if one.pin.occasion != "retry"), newest)
+        if not number:
+            _check_is_meant(target, newest)
     if not number:
-        _check_is_meant(state.revisions_of(stack)[-1], first, newest)
-    return first
+        _check_is_recent(target, now)
+    return target
 
 
-def _check_is_meant(present: StackRevision, first: Target, newest: Target) -> None:
+def _check_is_meant(first: Target, newest: Target) -> None:
     """Refuse to guess a revision where a wrong guess would lose much, or undo a rollback."""
-    stack = present.stack
+    stack = first.revision.stack
     command = data_rollback_command(stack, first.revision.number)
     if first.pin.occasion == "rollback":
         raise FailedPrecondition(
@@ -120,11 +125,20 @@ def _check_is_meant(present: StackRevision, first: Target, newest: Target) -> No
             f"name a revision: `{command}` returns to {time_text(first.pin.made_at)}, and"
             f" `{later}` to {time_text(newest.pin.made_at)}"
         )
-    is_long_ago = present.meta.created_at - first.pin.made_at > _ONE_RELEASE_NS
-    if is_long_ago or first.pin.occasion == "retry":
+    if first.pin.occasion == "retry":
         raise FailedPrecondition(
             f"name a revision, as no backup is known to be from just before the last release:"
             f" `{command}` returns to {time_text(first.pin.made_at)}"
+        )
+
+
+def _check_is_recent(target: Target, now: Timestamp) -> None:
+    """Refuse to choose an old backup for the user, even to finish an interrupted rollback."""
+    if now - target.pin.made_at > _MOST_LOST_UNNAMED_NS:
+        command = data_rollback_command(target.revision.stack, target.revision.number)
+        raise FailedPrecondition(
+            f"name a revision, as the backup is more than a day old: `{command}` gives up all that"
+            f" was written since {time_text(target.pin.made_at)}"
         )
 
 
@@ -333,10 +347,12 @@ def begin(tx: Transaction, stack: str, target: Target, lease: str, new_id: NewId
     if earlier is None:
         record_revision(tx, stack, new_id, message="as it was found", author="")
     found = stack_object(tx, stack, new_id)
-    if earlier is None or undo_state(tx.state, stack, target) == "needed":
+    if earlier is None:
         begun = DataRollback(
             left_revision=found.revision, pin_id=target.pin.id, undo_pin_id=new_id()
         )
+    elif undo_state(tx.state, stack, target) == "needed":
+        begun = replace(earlier, pin_id=target.pin.id, undo_pin_id=new_id())
     else:
         begun = replace(earlier, pin_id=target.pin.id)
     tx.update(replace(found, rollout=None, data_rollback=begun))
@@ -355,14 +371,40 @@ def note_restore(tx: Transaction, stack: str) -> None:
     tx.update(replace(found, data_rollback=replace(begun, restore_version=tx.revision)))
 
 
+def is_abandoned(state: ClusterState, stack: Stack, now: Timestamp) -> bool:
+    """Whether a stack has a rollback that has replaced no data, and that the user has given up.
+
+    No client works on it, and the services that it had stopped were started or deployed again.
+    """
+    begun = stack.data_rollback
+    if begun is None or begun.restore_version or held_lease(stack, now) is not None:
+        return False
+    services = services_of_stack(state, stack.name)
+    return all(service.lasting_spec is service.spec for service in services)
+
+
+def end_if_abandoned(tx: Transaction, name: str) -> None:
+    """End an abandoned rollback, and drop the pin for its undo, as there is nothing to undo."""
+    stack = tx.state.stack_by_name(name)
+    if stack is None or stack.data_rollback is None or not is_abandoned(tx.state, stack, tx.now):
+        return
+    tx.update(replace(stack, data_rollback=None))
+    undo = find_pin(tx.state, stack.data_rollback.undo_pin_id)
+    if undo is not None and undo.revision_id:  # a backup that is still running needs its pin
+        drop_pins(tx, [undo.id])
+
+
 def interrupted_findings(state: ClusterState, now: Timestamp) -> Iterator[Finding]:
-    """Yield the stacks that a rollback with data has stopped, and that no client works on."""
+    """Yield the stacks that an interrupted rollback has left stopped, or with uncertain data."""
     for stack in state.stacks:
         begun = data_rollback_of(state, stack.name)
-        if begun is None or held_lease(stack, now) is not None:
+        if begun is None or held_lease(stack, now) is not None or is_abandoned(state, stack, now):
             continue
-        services = services_of_stack(state, stack.name)
-        if begun.restore_version or any(service.spec.is_stopped for service in services):
-            text = f"the rollback of stack {stack.name} with its data was interrupted"
-            remedy = f"finish it: {data_rollback_command(stack.name, 0)}"
-            yield finding("error", "volumes", None, text, remedy, stack.name)
+        text = f"the rollback of stack {stack.name} with its data was interrupted"
+        if begun.restore_version:
+            text += ", and the data may be partly restored"
+        remedy = (
+            f"finish it with `{data_rollback_command(stack.name, 0)}`, or keep the data as it is"
+            f" with `stack rollback {stack.name} {begun.left_revision}`"
+        )
+        yield finding("error", "volumes", None, text, remedy, stack.name)

@@ -102,13 +102,19 @@ def is_retry(state: ClusterState, stack: str) -> bool:
 
 def newly_succeeded(state: ClusterState, now: Timestamp) -> Iterator[BackupPin]:
     """Yield the pins whose deployment has succeeded, and that do not record this yet."""
-    newest = {pin.stack: pin for pin in pins_in(state) if pin.revision_id}
-    for stack, pin in newest.items():
-        if pin.has_succeeded or pin.occasion == "rollback":
+    for stack in sorted({pin.stack for pin in pins_in(state) if pin.revision_id}):
+        left, pin = next(revision_pins(state, stack), (None, None))
+        if left is None or pin is None or pin.has_succeeded or pin.occasion == "rollback":
             continue
-        changed = _changed_since(state, pin)
+        # Only a revision shows that the deployment was sent: a cron run updates its service too.
+        deployed = [one for one in state.revisions_of(stack) if one.number > left.number]
+        if not deployed or now - deployed[-1].meta.created_at < STEADY_NS:
+            continue
+        specs = (spec for revision in deployed for spec in revision.services)
+        meant_to_run = {spec.name for spec in specs if not spec.is_stopped}
+        changed = (one for one in _changed_since(state, pin) if one.spec.name in meant_to_run)
         is_steady = all(_is_steady(state, service, now) for service in changed)
-        if changed and is_steady and not is_retry(state, stack):
+        if is_steady and not is_retry(state, stack):
             yield pin
 
 

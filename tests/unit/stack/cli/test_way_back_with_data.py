@@ -6,6 +6,7 @@ The command talks to a real API server, whose cluster is in memory. Each test pl
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from functools import partial
 
 import pytest
@@ -18,7 +19,7 @@ from cluster.model.backup_pin import BackupPin, Occasion
 from cluster.model.task_state import TaskState
 from cluster.model.units import Timestamp
 from cluster.model.volume import VolumeBackup
-from cluster.store.backup_pins import pins_in
+from cluster.store.backup_pins import data_rollback_of, pins_in
 from tests.support.builders import counting_ids, make_node
 from tests.support.manual_clock import START, ManualClock
 from tests.unit.stack.cli.test_release_outcomes import DEPLOY, Shop, shop
@@ -51,6 +52,21 @@ async def release(shop: Shop, occasion: Occasion = "deploy") -> None:
     await shop.start(web={"image": "i:2"})
 
 
+async def lead_until(shop: Shop, is_reached: Callable[[], bool]) -> None:
+    """Let the leader look after the pins, some time after the newest revision."""
+    store = shop.node.store()
+    newest = store.view().revisions_of("shop")[-1]
+    clock = ManualClock()
+    clock.advance((max(newest.meta.created_at - START, 0) + 2 * STEADY_NS) / 1e9)
+    looking = asyncio.ensure_future(PinnedRuns(store, None, clock, counting_ids()).run())
+    try:
+        async with asyncio.timeout(30):
+            while not is_reached():
+                await asyncio.sleep(0.01)
+    finally:
+        looking.cancel()
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("command", [DEPLOY, ("wait", "--stable", "0")])
 @pytest.mark.parametrize("since", ["nothing", "success", "a deployment", "a rollback with data"])
@@ -64,7 +80,8 @@ async def test_each_wait_for_a_failed_release_names_the_rollback_with_its_data(
         await shop.start(web={"image": "i:3"})
     shop.put_task("web", "web", state=TaskState.STARTING)
     said = await shop.stack(*command, "--timeout", "0.1", code=5)
-    assert said.count(ADVICE) == (since == "nothing")
+    assert said.count(ADVICE) == (since in ("nothing", "a deployment"))
+    assert ("before the earlier deployment of" in said) == (since == "a deployment")
 
 
 async def test_the_leader_records_that_a_release_has_succeeded(shop: Shop) -> None:
@@ -72,15 +89,15 @@ async def test_the_leader_records_that_a_release_has_succeeded(shop: Shop) -> No
     store = shop.node.store()
     web = store.view().service_by_name("shop_web")
     shop.node.memory.put(replace(web, meta=replace(web.meta, updated_at=START), update_status=None))
-    clock = ManualClock()
-    clock.advance(2 * STEADY_NS / 1e9)
-    looking = asyncio.ensure_future(PinnedRuns(store, None, clock, counting_ids()).run())
-    try:
-        async with asyncio.timeout(30):
-            while not pins_in(store.view())[0].has_succeeded:
-                await asyncio.sleep(0.01)
-    finally:
-        looking.cancel()
+    await lead_until(shop, lambda: pins_in(store.view())[0].has_succeeded)
+
+
+async def test_the_leader_ends_an_abandoned_rollback(shop: Shop) -> None:
+    await release(shop)
+    store = shop.node.store()
+    target = data_rollbacks.choose_target(store.view(), "shop", 0, START)
+    await store.update(lambda tx: data_rollbacks.begin(tx, "shop", target, "", counting_ids()))
+    await lead_until(shop, lambda: data_rollback_of(store.view(), "shop") is None)
 
 
 @pytest.mark.with_features
@@ -102,7 +119,7 @@ async def test_a_token_cannot_pile_up_stale_backups(shop: Shop) -> None:
     assert not await is_refused("GET")
 
     store = shop.node.store()
-    target = data_rollbacks.choose_target(store.view(), "shop", 0)
+    target = data_rollbacks.choose_target(store.view(), "shop", 0, START)
     await store.update(lambda tx: data_rollbacks.begin(tx, "shop", target, "", counting_ids()))
     report_backups(shop, most)
     assert not await is_refused("GET"), "a rollback that has begun can be finished"

@@ -10,9 +10,10 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from cluster.commands.leases import take_lease
 from cluster.commands.services import drop_services
 from cluster.commands.stack_revisions import archive_if_empty, record_revision
-from cluster.commands.stacks import Deployment, deploy_stack, roll_back_stack
+from cluster.commands.stacks import Deployment, WantedService, deploy_stack, roll_back_stack
 from cluster.errors import FailedPrecondition, NotFound
 from cluster.features.backups.rules import data_rollbacks, deployments, pins
 from cluster.features.backups.rules.retention import DAY_NS
@@ -20,9 +21,10 @@ from cluster.model.backup_pin import BackupPin, Occasion
 from cluster.model.ids import NodeId
 from cluster.model.stack import KEPT_REVISIONS
 from cluster.model.task_state import TaskState
+from cluster.model.timetable import Timetable
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import VolumeBackup
-from cluster.store.backup_pins import pins_in
+from cluster.store.backup_pins import data_rollback_of, pins_in
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import INTERIM_STOP_LABEL, NAMESPACE_LABEL
 from tests.compat.memory_node import MemoryNode
@@ -107,9 +109,36 @@ class Shop:
         self.now = Timestamp(self.now + duration_ns)
         for pin in deployments.newly_succeeded(self.state, self.now):
             self.write(partial(pins.note_success, pin_id=pin.id))
+        self.write(partial(data_rollbacks.end_if_abandoned, name="shop"))
+
+    def put_other(self, image: str, replicas: int = 1, timetable: Timetable | None = None) -> None:
+        """Deploy a second service, which has no task."""
+        labels = {NAMESPACE_LABEL: "shop"}
+        other = make_service("shop_other", image=image, replicas=replicas, labels=labels)
+
+        def work(tx: Transaction) -> None:
+            store = tx.update if tx.state.service(other.id) else tx.create
+            store(replace(other, timetable=timetable))
+            record_revision(tx, "shop", self.new_id, message="", author="")
+
+        self.write(work)
+
+    def interrupt_rollback(self) -> None:
+        """Deploy a release, and roll it back until its data is backed up and it is stopped."""
+        self.deploy("new")
+        self.write(lambda tx: data_rollbacks.begin(tx, "shop", self.target(), "", self.new_id))
+        begun, _ = data_rollbacks.begun_target(self.state, "shop")
+        self.scale(0, INTERIM_STOP_LABEL)
+        self.back_up("rollback", begun.undo_pin_id)
+
+    def findings(self) -> list[str]:
+        return [one.text for one in data_rollbacks.interrupted_findings(self.state, self.now)]
+
+    def has_succeeded(self) -> bool:
+        return pins_in(self.state)[-1].has_succeeded
 
     def target(self, number: int = 0) -> data_rollbacks.Target:
-        return data_rollbacks.choose_target(self.state, "shop", number)
+        return data_rollbacks.choose_target(self.state, "shop", number, self.now)
 
 
 @pytest.fixture
@@ -200,6 +229,92 @@ def test_a_dump_is_not_repeated_if_its_database_has_stayed_stopped(
     shop.write(lambda tx: data_rollbacks.begin(tx, "shop", target, "", shop.new_id))
     again, _ = data_rollbacks.begun_target(shop.state, "shop")
     assert (again.undo_pin_id == begun.undo_pin_id) == (expected == "made")
+
+
+def test_a_cron_run_during_the_backup_is_no_successful_release(shop: Shop) -> None:
+    shop.put_other("cron", timetable=Timetable())
+    good = shop.state.revisions_of("shop")[-1]
+    shop.back_up()
+    shop.put_other("cron", timetable=Timetable(handled_until=shop.now))
+    shop.pass_time(deployments.STEADY_NS)
+    assert not shop.has_succeeded()
+    shop.set_image("bad", TaskState.FAILED)
+    shop.deploy("still bad", TaskState.FAILED)
+    assert shop.target().revision == good
+
+
+def test_a_release_of_only_a_cron_service_does_not_succeed_at_once(shop: Shop) -> None:
+    shop.put_other("cron", timetable=Timetable())
+    shop.back_up()
+    shop.put_other("cron:2", timetable=Timetable())
+    shop.pass_time(SECOND_NS)
+    assert not shop.has_succeeded()
+    shop.pass_time(deployments.STEADY_NS)
+    assert shop.has_succeeded()
+
+
+def test_a_service_that_is_deployed_without_replicas_prevents_no_success(shop: Shop) -> None:
+    shop.put_other("good", replicas=0)
+    shop.back_up()
+    shop.put_other("morning", replicas=0)
+    shop.set_image("morning", TaskState.RUNNING)
+    shop.pass_time(deployments.STEADY_NS)
+    assert shop.has_succeeded()
+
+
+@pytest.mark.parametrize("way", ["start", "the same files", "other files"])
+def test_a_rollback_ends_if_the_user_goes_on_before_its_restore(shop: Shop, way: str) -> None:
+    shop.interrupt_rollback()
+    shop.pass_time(SECOND_NS)
+    assert shop.findings(), "the service is still stopped"
+    if way == "start":
+        shop.scale(1)
+    elif way == "other files":
+        shop.set_image("fixed", TaskState.RUNNING)
+    else:
+        [web] = shop.state.services
+        same = WantedService(service_id=web.id, version=web.meta.version, spec=web.lasting_spec)
+        shop.write(lambda tx: deploy_stack(tx, "shop", Deployment(services=(same,)), shop.new_id))
+    assert not shop.findings()
+    shop.pass_time(SECOND_NS)
+    assert data_rollback_of(shop.state, "shop") is None
+    assert [pin.occasion for pin in pins_in(shop.state)] == ["deploy"], "nothing was rolled back"
+    shop.pass_time(40 * DAY_NS)
+    assert pins.expired_pins(shop.state, shop.now)
+    shop.scale(0)
+    assert not shop.findings()
+    with pytest.raises(FailedPrecondition, match="name a revision"):
+        shop.target()
+
+
+def test_a_rollback_does_not_end_while_its_client_holds_the_lease(shop: Shop) -> None:
+    shop.deploy("new")
+    shop.write(lambda tx: data_rollbacks.begin(tx, "shop", shop.target(), "", shop.new_id))
+    lock = partial(take_lease, name="shop", holder="", token="", seconds=60, new_id=shop.new_id)
+    shop.write(lock)
+    shop.pass_time(SECOND_NS)
+    assert data_rollback_of(shop.state, "shop") is not None
+    shop.pass_time(60 * SECOND_NS)
+    assert data_rollback_of(shop.state, "shop") is None
+
+
+@pytest.mark.parametrize("is_begun_again", [False, True])
+def test_a_start_on_partly_restored_data_leaves_the_decision_to_the_user(
+    shop: Shop, is_begun_again: bool
+) -> None:
+    shop.interrupt_rollback()
+    shop.write(lambda tx: data_rollbacks.note_restore(tx, "shop"))
+    shop.scale(1)
+    if is_begun_again:
+        shop.write(lambda tx: data_rollbacks.begin(tx, "shop", shop.target(), "", shop.new_id))
+    shop.pass_time(20 * DAY_NS)
+    [finding] = shop.findings()
+    assert "partly restored" in finding
+    with pytest.raises(FailedPrecondition, match="`stack rollback shop 1 --with-data` gives up"):
+        shop.target()
+    assert shop.target(1).pin.occasion == "deploy"
+    shop.roll_back(2)
+    assert not shop.findings()
 
 
 def test_the_backup_of_a_deployment_that_was_never_sent_gives_way(shop: Shop) -> None:
