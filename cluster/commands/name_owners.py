@@ -10,11 +10,11 @@ A volume is "set aside" when a recovery replaces it and keeps its data under a n
 import re
 from collections import defaultdict
 from collections.abc import Mapping
-from functools import cached_property
 from typing import Final
 
 from msgspec.structs import replace
 
+from cluster.lazy_property import lazy_property
 from cluster.model.hooks import runs_of
 from cluster.model.service import Service
 from cluster.model.stack import plain_name, stack_of
@@ -91,7 +91,7 @@ class OtherStacks:
             return self._token.covers(stack_of(service.spec.labels))
         return self._token.covers_name(name) and not self.owner_of_name(name)
 
-    @cached_property
+    @lazy_property
     def _services(self) -> Mapping[str, list[Service]]:
         """The services of each stack that the token does not cover."""
         found: dict[str, list[Service]] = {plain_name(one.name): [] for one in self._state.stacks}
@@ -99,7 +99,7 @@ class OtherStacks:
             found.setdefault(stack_of(service.spec.labels), []).append(service)
         return {name: found[name] for name in found if name and not self._token.covers(name)}
 
-    @cached_property
+    @lazy_property
     def _volumes(self) -> Mapping[str, set[str]]:
         """For each volume, the other stacks that its labels name; these stacks may be gone."""
         found: defaultdict[str, set[str]] = defaultdict(set)

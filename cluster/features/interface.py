@@ -65,7 +65,7 @@ class Feature:
         routes: its part of the API. Handlers find their objects with `LocalNode.part`.
         admission: its checks of services.
         reconcilers: make its reconcilers, anew for each term of a leader.
-        findings: the problems that the doctor shows.
+        findings: the problems that the doctor shows. It runs in a thread, and reads only the state.
         metrics: adds those that follow from the state.
         service_members: returns further members of a service's JSON.
         offer: says how a lost volume can come back, for the tasks that wait for it.

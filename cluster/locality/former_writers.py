@@ -7,10 +7,10 @@ the agent guards the start with `common_storage`.
 """
 
 from collections.abc import Iterator
-from functools import cached_property
 
 from msgspec.structs import replace
 
+from cluster.lazy_property import lazy_property
 from cluster.locality.runs import tasks_at_work, written_alone
 from cluster.locality.storage import PathIndex, Storage, mounted_by, storage_map, uses_of
 from cluster.model.service import Service
@@ -62,7 +62,7 @@ class FormerWriters:
         written = ((*_written_by(one), *self._directories_of(one)) for one in live)
         return any(storage in some for some in written)
 
-    @cached_property
+    @lazy_property
     def _by_storage(self) -> PathIndex[Task]:
         """The former writers by their storage; of a service's tasks that are to end, only one."""
         found: dict[tuple[Storage, str], Task] = {}

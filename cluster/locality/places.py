@@ -15,10 +15,11 @@ its data is transferred. A volume's content is "given" if it has only files of t
 
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
-from functools import cached_property, lru_cache
+from functools import lru_cache
 from typing import NamedTuple
 
 from cluster.errors import InvalidArgument
+from cluster.lazy_property import lazy_property
 from cluster.locality.place import Place, common_place, condition_of
 from cluster.locality.restored import doubt_about
 from cluster.locality.storage import elsewhere_in, uses_of
@@ -287,16 +288,16 @@ class VolumePlaces:
     def _nodes_with(self, name: str) -> list[Node]:
         return _nodes_by_volume(self._state.nodes).get(name, [])
 
-    @cached_property
+    @lazy_property
     def _holds(self) -> Mapping[str, VolumeHold]:
         return {name: home.hold for name, home in self._homes.items() if home.hold}
 
-    @cached_property
+    @lazy_property
     def _unreported(self) -> list[Node]:
         """The nodes that have yet to report their volumes, without those too old to report any."""
         return [one for one in self._state.nodes if one.volumes is None and one.supports(FEATURE)]
 
-    @cached_property
+    @lazy_property
     def _services_by_volume(self) -> Mapping[str, list[ServiceId]]:
         found: defaultdict[str, list[ServiceId]] = defaultdict(list)
         for service in self._state.services:

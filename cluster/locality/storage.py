@@ -28,6 +28,7 @@ from typing import Generic, Literal, NamedTuple, TypeVar
 
 import msgspec
 
+from cluster.lazy_property import lazy_property
 from cluster.model.anonymous_volumes import anonymous_mounts, anonymous_mounts_of
 from cluster.model.container import Mount
 from cluster.model.ids import ServiceId
@@ -265,11 +266,11 @@ class StorageMap:
     def _binding(self, uses: Iterable[Use]) -> list[Use]:
         return [use for use in uses if use.is_binding and not self._elsewhere.has(use.storage)]
 
-    @functools.cached_property
+    @lazy_property
     def _services(self) -> Mapping[ServiceId, Service]:
         return {one.id: one for one in self._all if may_have_storage(one)}
 
-    @functools.cached_property
+    @lazy_property
     def _uses(self) -> Mapping[tuple[ServiceId, int], list[Use]]:
         return {
             (service.id, slot): self._binding(uses_of(service, slot))
@@ -277,7 +278,7 @@ class StorageMap:
             for slot in self.slots_of(service)
         }
 
-    @functools.cached_property
+    @lazy_property
     def _services_with(self) -> Counter[Storage]:
         """How many services mount each storage."""
         mounted = {
@@ -287,12 +288,12 @@ class StorageMap:
         }
         return Counter(storage for _, storage in mounted)
 
-    @functools.cached_property
+    @lazy_property
     def _written_paths(self) -> PathIndex[Storage]:
         written = {use.storage for uses in self._uses.values() for use in uses if use.is_written}
         return PathIndex((one, one) for one in written if one.kind == "path")
 
-    @functools.cached_property
+    @lazy_property
     def _groups(self) -> Mapping[Storage, StorageGroup]:
         """The group of each storage: all that slots need together, directly or through others."""
         needs = {key: self._needs(uses) for key, uses in self._uses.items()}

@@ -10,12 +10,12 @@ anew do not count.
 """
 
 from collections import defaultdict
-from functools import cached_property
 from itertools import islice
 from shlex import quote
 
 from msgspec.structs import replace
 
+from cluster.lazy_property import lazy_property
 from cluster.locality.paths import (
     binds,
     homes_of_path,
@@ -56,7 +56,7 @@ class TaskPlaces:
         self._suited: dict[frozenset[Storage], list[Node]] = {}  # by group
         self._renewals: dict[frozenset[Storage], Renewal] = {}  # by group
 
-    @cached_property
+    @lazy_property
     def storages(self) -> StorageMap:
         """The storage of all services."""
         return storage_map(self._state)

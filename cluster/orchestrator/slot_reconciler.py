@@ -23,9 +23,9 @@ A task that is lost with its node is shut down and replaced at once; `node_retur
 if the node returns first. `rolling_update` decides when an outdated task that runs is replaced.
 """
 
-import functools
 from collections.abc import Iterable
 
+from cluster.lazy_property import lazy_property
 from cluster.locality.anonymous import has_written
 from cluster.locality.task_places import TaskPlaces
 from cluster.model.hooks import PRE_STOP_TIMEOUT_NS, extensions_of
@@ -285,7 +285,7 @@ class SlotReconciler:
         if waits:
             self.wake_times.append(decision.start_after)
 
-    @functools.cached_property
+    @lazy_property
     def _steps(self) -> tuple[int, ...]:
         return steps_of_next_task(self.state, self.service)
 

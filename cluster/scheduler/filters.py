@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable
-from functools import cached_property
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from cluster.lazy_property import lazy_property
 from cluster.model.generic_resources import NO_GENERIC, GenericPool, amounts_of
 from cluster.model.hooks import FEATURE
 from cluster.model.ids import NodeId
@@ -249,7 +249,7 @@ class Pipeline:
         self._filters = [f for f in FILTERS if f.applies(requirements)]
         self._dynamic = [f.accepts for f in self._filters if not f.is_static]
 
-    @cached_property
+    @lazy_property
     def at_home(self) -> Pipeline:
         """The filters for a task that belongs on a node, even if its disk is nearly full.
 

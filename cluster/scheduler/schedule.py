@@ -35,13 +35,13 @@ whole or not at all. Running tasks are never moved here; `rebalancer` does that 
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from functools import cached_property
 from itertools import chain
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from cluster.errors import InvalidArgument
+from cluster.lazy_property import lazy_property
 from cluster.locality.anonymous import has_anonymous, node_of_unwritten
 from cluster.locality.claims import with_claims
 from cluster.locality.former_writers import FormerWriters
@@ -260,7 +260,7 @@ class _Pass:
             return True
         return has_anonymous(self._state, task.service_name)
 
-    @cached_property
+    @lazy_property
     def _failures(self) -> RecentFailures:
         return RecentFailures(self._state, self._now)
 
@@ -290,7 +290,7 @@ class _Pass:
             self._refuse([task], f"waiting: {why}")
         return bool(why)
 
-    @cached_property
+    @lazy_property
     def _runs(self) -> list[Task]:
         """The one-off tasks at work, with those that this pass has placed."""
         return [task for task in tasks_at_work(self._state) if task.one_off is not None]

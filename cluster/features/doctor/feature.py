@@ -16,9 +16,16 @@ from cluster.rpc import methods
 def _on_manager(manager: ManagerContext) -> None:
     findings = manager.findings  # later features add to it
     logins = LoginChecks(manager)
-    findings += [logins.findings, *(feature.findings for feature in manager.features)]
+    findings.append(logins.findings)
+    of_state = [feature.findings for feature in manager.features]
     doctor = Doctor(
-        manager.store, manager.dispatcher, manager.clock, manager.new_id, findings, logins.run
+        manager.store,
+        manager.dispatcher,
+        manager.clock,
+        manager.new_id,
+        findings,
+        logins.run,
+        of_state,
     )
     manager.add(doctor)
     manager.new_monitor.provide(doctor.monitor)

@@ -6,7 +6,7 @@ A volume's *home* is the node that has its current data. A *fill* creates a volu
 archive before a deployment. A *mirror* is a local snapshot that a transfer reads.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from http import HTTPStatus
 from typing import Any
 
@@ -23,6 +23,7 @@ from cluster.commands.lookup import find_node
 from cluster.commands.name_owners import OtherStacks
 from cluster.commands.stack_trial import Outcome, try_deployment
 from cluster.commands.token_scope import denied
+from cluster.computation import compute
 from cluster.errors import (
     ClusterError,
     FailedPrecondition,
@@ -33,7 +34,7 @@ from cluster.errors import (
 )
 from cluster.features.volumes.convert import Sizes, paths_json, volumes_json
 from cluster.features.volumes.first_fills import FirstFill
-from cluster.features.volumes.leader.control import VolumeControl
+from cluster.features.volumes.leader.control import Listing, VolumeControl
 from cluster.features.volumes.path_table import table_of
 from cluster.features.volumes.paths import forget_path, use_path
 from cluster.features.volumes.take_overs import SHOWN_PATH_LETTERS
@@ -43,6 +44,7 @@ from cluster.model.node import Node
 from cluster.model.spec_struct import Labels
 from cluster.model.stack import stack_of
 from cluster.model.token import DeployToken
+from cluster.model.units import Timestamp
 from cluster.model.volume import SaveOptions
 from cluster.store.audit_log import record_volume
 from cluster.store.state import ClusterState
@@ -67,13 +69,15 @@ async def list_volumes(api: RequestContext, request: ApiRequest) -> web.StreamRe
     A deploy token gets those of its stacks, without sizes, which are expensive to measure.
     """
     token = api.caller.token
+    sizes: Sizes = {}
+    if not api.is_limited and lenient_flag(request.query, "sizes"):
+        sizes = await api.node.leading_part(VolumeControl).sizes(request.query.get("name", ""))
+    state = api.node.replica().view() if api.is_limited else api.state
+    now = api.clock.now()
+    listings = tuple(api.node.part(VolumeControl).listings)
     if token is not None and api.is_limited:
-        state = api.node.replica().view()
-        return json_response(_answer_for_token(api, state, token))
-    if not lenient_flag(request.query, "sizes"):
-        return json_response(_answer(api, api.state, {}))
-    sizes = await api.node.leading_part(VolumeControl).sizes(request.query.get("name", ""))
-    return json_response(_answer(api, api.state, sizes))
+        return json_response(await compute(lambda: _answer_for_token(state, now, listings, token)))
+    return json_response(await compute(lambda: _answer(state, now, listings, sizes)))
 
 
 @ROUTES.add("DELETE", "/stackyard/volumes/{name}", audit="volume rm", tokens="stack")
@@ -343,7 +347,7 @@ def named_node(state: ClusterState, request: ApiRequest) -> Node | None:
 
 
 def _answer_for_token(
-    api: RequestContext, state: ClusterState, token: DeployToken
+    state: ClusterState, now: Timestamp, listings: Sequence[Listing], token: DeployToken
 ) -> dict[str, Any]:
     """Return what a deploy token may see of an answer, without the services of others."""
     own_services = {s.spec.name for s in state.services if token.covers(stack_of(s.spec.labels))}
@@ -352,7 +356,7 @@ def _answer_for_token(
     def is_own(entry: dict[str, Any]) -> bool:
         return others.is_own_volume(entry["Name"])
 
-    answer = _answer(api, state, {}, is_own)
+    answer = _answer(state, now, listings, {}, is_own)
     answer["Volumes"] = [
         _entry_for_token(entry, token, own_services) for entry in answer["Volumes"] if is_own(entry)
     ]
@@ -379,18 +383,18 @@ def _entry_for_token(
 
 
 def _answer(
-    api: RequestContext,
     state: ClusterState,
+    now: Timestamp,
+    listings: Sequence[Listing],
     sizes: Sizes,
     is_own: Callable[[dict[str, Any]], bool] | None = None,
 ) -> dict[str, Any]:
-    now = api.clock.now()
     answer: dict[str, Any] = {"Volumes": volumes_json(state, now, sizes)}
     answer["ProjectPaths"] = table_of(state)
     answer["ArchiveFormat"] = _archive_format(state)
     if paths := list(paths_json(state)):
         answer["Paths"] = paths
-    for listing in api.node.part(VolumeControl).listings:
+    for listing in listings:
         answer |= listing(state, now, is_own)
     return answer | {"Unreported": sorted(n.shown_name for n in state.nodes if n.volumes is None)}
 

@@ -7,6 +7,7 @@ A volume's *home* is the node that has its current data, and its *companions* ar
 of its group. A *mirror* is a local snapshot that a transfer reads instead of the volume.
 """
 
+import functools
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate
 from shlex import quote
@@ -35,6 +36,7 @@ from cluster.scheduler.filters import Pipeline
 from cluster.scheduler.node_load import NodeLoad
 from cluster.scheduler.requirements import requirements_of_replacement
 from cluster.store.state import ClusterState, carried_key
+from cluster.store.table import Table
 from stack.engine_api.anonymous_volumes import SERVICE_LABEL, UNADOPTED_LABEL
 from stack.engine_api.host_paths import is_within
 from stack.engine_api.wording import format_size
@@ -426,7 +428,7 @@ def _services_of(state: ClusterState, names: Sequence[str]) -> list[Service]:
 
     The other services are left out if no node meets the constraints of all.
     """
-    own = [one for one in state.services if not volumes_of_service(one).isdisjoint(names)]
+    own = [one for one, volumes in _with_volumes(state.services) if not volumes.isdisjoint(names)]
     groups = (storage_map(state).group_of(Storage("volume", name)) for name in names)
     joined = {service.id: service for service in own}
     for group in groups:
@@ -434,6 +436,12 @@ def _services_of(state: ClusterState, names: Sequence[str]) -> list[Service]:
     specs = [service.spec.task_template for service in joined.values()]
     can_run_together = any(all(suits(spec, node) for spec in specs) for node in state.nodes)
     return list(joined.values()) if can_run_together else own
+
+
+@functools.lru_cache(maxsize=1)  # the doctor and the list of volumes ask once for each group
+def _with_volumes(services: Table[Service]) -> Sequence[tuple[Service, frozenset[str]]]:
+    """Return each service with the names of its volumes."""
+    return [(service, volumes_of_service(service)) for service in services]
 
 
 def _tasks_of_group(

@@ -17,6 +17,7 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.clock import Clock
+from cluster.computation import compute
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import ClusterError, FailedPrecondition, Unavailable
 from cluster.features.backups import steps
@@ -98,7 +99,8 @@ class RestoreTests:
                 await asyncio.sleep(LOOK_EVERY_S)
                 now = self._clock.now()
                 now_s = self._clock.monotonic_s()
-                for name in due_restore_tests(self._store.view(), ended_s, now, now_s):
+                find_due = partial(due_restore_tests, self._store.view(), dict(ended_s), now, now_s)
+                for name in await compute(find_due):
                     ended_s[name] = math.inf
                     tasks.create_task(test(name), name="restore test")
 

@@ -22,6 +22,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from cluster.clock import Clock
+from cluster.computation import compute
 from cluster.dispatcher.node_requests import NodeRequests
 from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, NotFound, Unavailable
 from cluster.features.backups import steps
@@ -115,13 +116,9 @@ class BackupRuns:
         self._last.clear()  # of an earlier term
         async with TaskGroup() as tasks:
             while True:
-                state = self._store.view()
-                now = self._clock.now()
-                now_s = self._clock.monotonic_s()
-                busy = {name for name, lock in self._locks.items() if lock.locked()}
-                for group in plans.due_groups(state, self._last, busy, now, now_s):
+                for group in await self._due_groups():
                     tasks.create_task(self._run_due(group), name="backup run")
-                for name in plans.unused_mirrors(state, self._mirrored):
+                for name in await self._unused_mirrors():
                     tasks.create_task(self._remove_mirror(name, self._mirrored.pop(name)))
                 await asyncio.sleep(LOOK_EVERY_S)
 
@@ -258,6 +255,28 @@ class BackupRuns:
         for node, backup in sorted(found, key=lambda kept: kept[0].status.state != "ready"):
             await self._drop(node, backup)
         return list({node.id: node for node, _ in found}.values())
+
+    async def _due_groups(self) -> list[Group]:
+        """Return the groups whose run is to begin, unless one has begun during the computation."""
+        state = self._store.view()
+        now = self._clock.now()
+        now_s = self._clock.monotonic_s()
+        last_runs = dict(self._last)
+        busy = self._busy_volumes()
+        due = await compute(lambda: list(plans.due_groups(state, last_runs, busy, now, now_s)))
+        busy_by_now = self._busy_volumes()
+        return [group for group in due if busy_by_now.isdisjoint(group.names)]
+
+    def _busy_volumes(self) -> set[str]:
+        return {name for name, lock in self._locks.items() if lock.locked()}
+
+    async def _unused_mirrors(self) -> list[str]:
+        """Return the volumes whose lasting mirror is to be removed."""
+        mirrored = dict(self._mirrored)
+        if not mirrored:
+            return []
+        unused = await compute(partial(plans.unused_mirrors, self._store.view(), mirrored))
+        return [name for name in unused if self._mirrored.get(name) == mirrored[name]]
 
     async def _run_due(self, group: Group) -> None:
         async with self.suspended(group.names, silent), self.turns.runs.turn(group.names):

@@ -6,6 +6,7 @@ that before an error could name a volume's node or another service.
 """
 
 from collections.abc import Iterable
+from functools import partial
 from typing import Any
 
 from aiohttp import web
@@ -21,6 +22,7 @@ from cluster.commands.name_owners import OtherStacks
 from cluster.commands.stack_revisions import has_services, record_revision
 from cluster.commands.stacks import find_revision, roll_back_stack
 from cluster.commands.token_scope import denied
+from cluster.computation import compute
 from cluster.errors import RUN_AGAIN, ClusterError, FailedPrecondition, Unavailable
 from cluster.features.backups.leader.control import BackupControl
 from cluster.features.backups.rules import data_rollbacks, deployments, plans
@@ -60,16 +62,14 @@ async def back_up_stack(api: RequestContext, request: ApiRequest) -> web.StreamR
     stack = request.parameter("name")
     wanted = await request.decoded(decode_body, _BackupRequest)
     state = _leased_state(api, stack, wanted.lease)
-    named = deployments.volumes_named(state, stack, wanted.volumes)
-    _check_own(api, state, named)
-    names = [name for name in named if deployments.has_data(state, name)]
+    names = await compute(partial(_own_volumes_with_data, api, state, stack, wanted.volumes))
     if not names:
         return json_response({"ID": ""})
     if not has_services(state, stack):
         raise FailedPrecondition(
             f"volume {names[0]} has data, and cannot be backed up while stack {stack} is removed"
         )
-    groups = deployments.groups_to_back_up(state, names)
+    groups = await compute(partial(deployments.groups_to_back_up, state, names))
 
     def record_present(tx: Transaction) -> int:
         check_lease(tx, stack, wanted.lease)
@@ -166,6 +166,15 @@ def _leased_state(api: RequestContext, stack: str, lease: str) -> ClusterState:
     state = api.node.store().view()
     check_lease(Transaction(state, api.clock.now()), stack, lease)
     return state
+
+
+def _own_volumes_with_data(
+    api: RequestContext, state: ClusterState, stack: str, sources: tuple[str, ...]
+) -> list[str]:
+    """Return the volumes behind the sources of some mounts that have data to back up."""
+    named = deployments.volumes_named(state, stack, sources)
+    _check_own(api, state, named)
+    return [name for name in named if deployments.has_data(state, name)]
 
 
 def _own_target(api: RequestContext, state: ClusterState, stack: str, number: int) -> Target:

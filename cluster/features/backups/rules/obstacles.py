@@ -25,7 +25,7 @@ from cluster.features.backups.rules.groups import (
     groups_of,
 )
 from cluster.features.backups.rules.health import good_sets, with_data
-from cluster.features.volumes.paths import kept_paths
+from cluster.features.volumes.paths import KeptPath, kept_paths
 from cluster.features.volumes.rules import why_not_on
 from cluster.locality.homes import homes_of
 from cluster.locality.paths import is_on_network
@@ -85,6 +85,8 @@ def stranded(
     """
     places = VolumePlaces(state, Timestamp(0))
     covered = {*restored, *below_dumps(state, dumps)}
+    has_paths = any(storage.kind == "path" for storage in group.storage)
+    kept = kept_paths(state, group.services) if has_paths else []
 
     def is_awaited(name: str) -> bool:
         return not (name in covered or is_renewable(state, name) or is_dispensable(state, name))
@@ -92,7 +94,7 @@ def stranded(
     for storage in sorted(group.storage):
         nodes: frozenset[NodeId] = frozenset()
         if storage.kind == "path":
-            nodes = _nodes_of_path(state, group, storage)
+            nodes = _nodes_of_path(state, group, storage, kept)
         elif storage.kind == "volume" and is_awaited(storage.name):
             nodes = places.nodes_with_data(storage.name)
         if nodes:
@@ -158,9 +160,11 @@ def backup_key(state: ClusterState) -> str:
 # -- storage ---------------------------------------------------------------------------------
 
 
-def _nodes_of_path(state: ClusterState, group: StorageGroup, path: Storage) -> frozenset[NodeId]:
+def _nodes_of_path(
+    state: ClusterState, group: StorageGroup, path: Storage, kept: Sequence[KeptPath]
+) -> frozenset[NodeId]:
     """Return the nodes with the data of a bind mount, unless it is on a network file system."""
-    nodes = {kept.node_id for kept in kept_paths(state, group.services) if kept.path == path}
+    nodes = {one.node_id for one in kept if one.path == path}
     if not nodes:  # services of earlier releases have no record
         tasks = (task for service in group.services for task in state.tasks_of_service(service.id))
         nodes = {task.node_id for task in tasks if task.is_wanted and task.node_id}

@@ -5,6 +5,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from cluster.clock import Clock
+from cluster.computation import compute
 from cluster.dispatcher.dispatcher import Dispatcher
 from cluster.dispatcher.host_check import responding_hosts
 from cluster.errors import NotFound, Unavailable
@@ -25,6 +26,7 @@ class Doctor:
     """The doctor's queries; each raises `NotLeader` unless this manager leads.
 
     `of_features` find the problems of features, and `try_logins` runs beside each query of nodes.
+    `of_state` find further problems in the state alone, so they run outside the event loop.
     """
 
     def __init__(
@@ -35,6 +37,7 @@ class Doctor:
         new_id: NewId,
         of_features: Sequence[Findings] = (),
         try_logins: Loop = lambda: asyncio.sleep(0),
+        of_state: Sequence[Findings] = (),
     ) -> None:
         self._store = store
         self._dispatcher = dispatcher
@@ -42,6 +45,7 @@ class Doctor:
         self._new_id = new_id
         self._of_features = of_features
         self._try_logins = try_logins
+        self._of_state = of_state
         self._asking = asyncio.Lock()  # nodes run one diagnosis at a time
         self._diagnosing = asyncio.Lock()  # held for a user
 
@@ -69,7 +73,7 @@ class Doctor:
             nonlocal of_nodes, ask_at_s
             is_due = self._clock.monotonic_s() >= ask_at_s
             asked = await self._ask_nodes() if is_due else ()
-            in_state = {problem.subject: problem for problem in self._findings(None, {})}
+            in_state = {problem.subject: problem for problem in await self._findings(None, {})}
             if is_due:
                 latest = {
                     problem.subject: problem for problem in asked if problem.subject not in in_state
@@ -89,15 +93,21 @@ class Doctor:
             hosts = group.create_task(responding_hosts(self._store.view().nodes))
             orders = diagnosis.orders_for(self._store.view(), self._new_id())
             responses = await queries.run(orders, NodeDiagnosis, timeout_s=diagnosis.TIMEOUT_S)
-        return self._findings(responses, hosts.result())
+        return await self._findings(responses, hosts.result())
 
-    def _findings(
+    async def _findings(
         self, responses: diagnosis.Responses | None, hosts: Mapping[NodeId, bool]
     ) -> tuple[Finding, ...]:
         state = self._store.view()
         now = self._clock.now()
         further = [problem for find in self._of_features for problem in find(state, now)]
-        return diagnosis.findings(state, responses, now, self._dispatcher.lagging(), hosts, further)
+        lagging = self._dispatcher.lagging()
+
+        def examine() -> tuple[Finding, ...]:
+            in_state = [problem for find in self._of_state for problem in find(state, now)]
+            return diagnosis.findings(state, responses, now, lagging, hosts, further + in_state)
+
+        return await compute(examine)
 
     async def count(self, network_id: NetworkId) -> dict[str, Any]:
         """Query the nodes in a network for its statistics.
