@@ -67,6 +67,8 @@ async def remove_kept_logs(engine: Engine, cluster_id: ClusterId) -> None:
         if root := (await engine.info()).get("DockerRootDir"):
             directory = kept_logs_directory(root, cluster_id)
             await asyncio.to_thread(shutil.rmtree, directory, ignore_errors=True)
+            with contextlib.suppress(OSError):  # it may be missing, or have another cluster's logs
+                directory.parent.rmdir()
 
 
 def _engine_command(processes: Path) -> list[str]:

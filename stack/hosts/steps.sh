@@ -243,9 +243,13 @@ remove_volumes() {
     docker volume rm -f "$@" >/dev/null
 }
 
-backups_directory() {
+engine_directory() {
     root=$(docker info --format '{{.DockerRootDir}}' 2>/dev/null) || root=
-    echo "${root:-$ENGINE_DATA}/stackyard-copies"
+    echo "${root:-$ENGINE_DATA}"
+}
+
+backups_directory() {
+    echo "$(engine_directory)/stackyard-copies"
 }
 
 # Prints the volumes of other nodes of which the host has a complete backup.
@@ -277,6 +281,7 @@ uninstall() {
     close_firewall
     [ ! -e $RECORD/close-wait ] || cat $RECORD/close-wait >$CLOSE_WAIT || true
     rm -rf $SUDOERS $SUDOERS.demoted /opt/.stackyard-new.*
+    rm -rf --one-file-system "$(engine_directory)/stackyard-logs"
     for directory in /opt/stackyard-*; do [ ! -e "$directory/release.json" ] || rm -rf "$directory"; done
     find /run/netns /run/wireguard /run/stackyard -xdev -type d -empty -delete 2>/dev/null || true
     # Files are looked at too, as the engine may not answer.
