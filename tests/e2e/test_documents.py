@@ -561,12 +561,15 @@ def test_staging_runs_beside_production_and_gets_its_data(desk: Desk) -> None:
     for name, text in zip(("staging", "production"), blocks(page, "ini"), strict=True):
         (desk.directory / f"{name}.env").write_text(text)
     deploying, copying = blocks(page, "sh")
+    volumes = {"shop_data", "shop-staging_data"}
     try:
         desk.run(script(deploying))
         assert [len(cluster.rows("services", name)) for name in ("shop", "shop-staging")] == [3, 2]
         desk.run("stack exec shop_db touch /data/order")
         assert desk.run("stack exec shop-staging_db ls /data") == ""
-        wait_for("the volumes", lambda: len(cluster.rows("volume", "ls")) == 2)
+        wait_for(
+            "the volumes", lambda: volumes <= {v["Name"] for v in cluster.rows("volume", "ls")}
+        )
         desk.run("stack backup run shop_data")
         desk.run(script(copying))
         desk.run("stack wait shop-staging")
@@ -574,5 +577,5 @@ def test_staging_runs_beside_production_and_gets_its_data(desk: Desk) -> None:
     finally:
         for name in ("staging", "production"):
             desk.run(f"stack --env-file {name}.env down --volumes --yes")
-        for name in ("shop_data", "shop-staging_data"):
+        for name in volumes:
             cluster.stack("backup", "rm", name, code=None)
