@@ -246,6 +246,8 @@ def filled(route: Route) -> str:
         "nodes": "h3",
         "secrets": "shop_eu_pass",
     }
+    if route.pattern == "/stackyard/logs":
+        return f"{route.pattern}?stack=shop_eu"
     path = route.pattern.removesuffix("/?").replace("{number}", "1")
     return re.sub(r"{\w+}", names.get(path.split("/")[1], "shop_eu_web"), path)
 
