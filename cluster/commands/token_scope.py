@@ -22,6 +22,7 @@ from cluster.model.hooks import Run, runs_of
 from cluster.model.ids import NetworkId
 from cluster.model.image_origin import registry_host
 from cluster.model.network import Network
+from cluster.model.node import Node
 from cluster.model.secrets_configs import Config, Secret
 from cluster.model.service import Service, ServiceSpec
 from cluster.model.spec_struct import Labels
@@ -76,7 +77,24 @@ def without_others(state: ClusterState, token: DeployToken) -> ClusterState:
 
     An error that the work raises there says nothing of others, not even whether they exist.
     """
-    return replace(visible(state, token), clusters=state.clusters)
+    objects = (
+        _without_owners(item, token) if isinstance(item, Node) else item
+        for item in visible_objects(state, token)
+    )
+    own = ClusterState(admission=state.admission).preview(map(Created, objects), state.revision)
+    return replace(own, clusters=state.clusters)
+
+
+def _without_owners(node: Node, token: DeployToken) -> Node:
+    """Return a node whose volumes do not say which other stacks they were made for."""
+    if node.volumes is None:
+        return node
+    volumes = []
+    for volume in node.volumes:
+        stack = stack_of(volume.labels)
+        is_of_other = bool(stack) and not token.covers(stack)
+        volumes.append(replace(volume, labels={}) if is_of_other else volume)
+    return replace(node, volumes=tuple(volumes))
 
 
 def anonymous(error: ClusterError) -> str:

@@ -22,7 +22,8 @@ from cluster.commands.services import (
     update_service,
 )
 from cluster.commands.stacks import Deployment, WantedService, deploy_stack, roll_back_stack
-from cluster.commands.token_scope import check_changes, visible
+from cluster.commands.name_owners import OtherStacks
+from cluster.commands.token_scope import check_changes, visible, without_others
 from cluster.errors import PermissionDenied
 from cluster.model.container import FileTarget, Mount, SecretReference
 from cluster.model.ids import NetworkId, NodeId, SecretId, TokenId
@@ -43,7 +44,7 @@ from cluster.model.volume import NodeVolume, PathHome
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.well_known import EXTENSION_LABEL, NAMESPACE_LABEL
-from tests.support.builders import counting_ids, make_node, make_task, seconds
+from tests.support.builders import counting_ids, make_node, make_state, make_task, seconds
 from tests.support.identities import cluster_object
 from tests.unit.cluster.commands.transactions import spec
 
@@ -258,6 +259,14 @@ def test_finding_the_owner_of_a_long_volume_name_needs_little_memory(cluster: Cl
         assert tracemalloc.get_traced_memory()[1] < 1 << 20
     finally:
         tracemalloc.stop()
+
+
+def test_a_state_without_other_stacks_does_not_name_the_owner_of_a_volume() -> None:
+    token = replace(TOKEN, stacks=("other_x",))
+    made = NodeVolume(name="other_x_old", labels=labels("other"))
+    state = make_state(replace(make_node("n1"), volumes=(made,)))
+    assert OtherStacks(state, token).owner_of_volume(made.name) == "other"
+    assert not OtherStacks(without_others(state, token), token).owner_of_volume(made.name)
 
 
 def test_the_longest_matching_stack_name_owns_a_volume_unless_another_stack_uses_it(
