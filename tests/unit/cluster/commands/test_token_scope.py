@@ -22,7 +22,6 @@ from cluster.commands.services import (
     update_service,
 )
 from cluster.commands.stacks import Deployment, WantedService, deploy_stack, roll_back_stack
-from cluster.commands.name_owners import OtherStacks
 from cluster.commands.token_scope import check_changes, visible, without_others
 from cluster.errors import PermissionDenied
 from cluster.model.container import FileTarget, Mount, SecretReference
