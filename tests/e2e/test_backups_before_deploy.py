@@ -19,16 +19,19 @@ def cluster(cluster: Cluster) -> Iterator[Cluster]:
     """Leaves no backups."""
     yield cluster
     cluster.restore()
-    cluster.stack("backup", "rm", "--yes", "risky_rows", code=None)
+    for volume in ("risky_rows", "risky_pages"):
+        cluster.stack("backup", "rm", "--yes", volume, code=None)
 
 
-def release(cluster: Cluster, migration: str, constraint: str = "node.role==worker") -> list[str]:
+def release(
+    cluster: Cluster, migration: str, constraint: str = "node.role==worker", volume: str = "rows"
+) -> list[str]:
     """Return the options for a file whose job runs a script in the service's volume."""
     placement = {"constraints": [constraint]}
-    app = {**lean(placement=placement), "volumes": ["rows:/rows"], "stop_grace_period": "0s"}
+    app = {**lean(placement=placement), "volumes": [f"{volume}:/rows"], "stop_grace_period": "0s"}
     job = {**app, "deploy": {"placement": placement}, "x-stack": {"pre_deploy": True}}
     job["entrypoint"] = ["sh", "-c", f"cd /rows; {migration}"]
-    volumes = {"rows": {"x-stack": {"backups": 1, "before_deploy": True, "verify": False}}}
+    volumes = {volume: {"x-stack": {"backups": 1, "before_deploy": True, "verify": False}}}
     services = {"app": app, "migrate": job}
     return ["-c", cluster.compose_file({"name": "risky", "services": services, "volumes": volumes})]
 
@@ -62,11 +65,14 @@ def test_an_atomic_release_is_undone_after_its_node_is_lost(cluster: Cluster) ->
 def test_up_and_a_plan_back_up_on_the_only_node_that_fits(cluster: Cluster, tmp_path: Path) -> None:
     cluster.stack("node", "update", "--label-add", "risky=yes", f"h{WORKERS[0]}")
     only = "node.labels.risky==yes"
-    cluster.stack("deploy", *release(cluster, "touch first", only), *QUICK)
-    said = cluster.stack("up", "-d", *release(cluster, "mv first second", only), *QUICK).stdout
+    volume = "pages"  # the node that the other test has lost may still have that test's volume
+    cluster.stack("deploy", *release(cluster, "touch first", only, volume), *QUICK)
+    said = cluster.stack(
+        "up", "-d", *release(cluster, "mv first second", only, volume), *QUICK
+    ).stdout
     assert "does not survive the loss of" in said
 
-    third = release(cluster, "mv second third", only)
+    third = release(cluster, "mv second third", only, volume)
     plan = str(tmp_path / "plan.json")
     cluster.stack("diff", *third, "--resolve-image", "never", "-o", plan, code=None)
     lines = cluster.stack("deploy", *third, *QUICK, "--plan", plan, "--output", "json").stdout
@@ -83,5 +89,5 @@ def test_up_and_a_plan_back_up_on_the_only_node_that_fits(cluster: Cluster, tmp_
     cluster.stack("rm", "risky")
     assert "--no-backup deploys" in cluster.stack("deploy", *third, *QUICK, code=1).stderr
     assert not cluster.service_names()
-    cluster.stack("deploy", *release(cluster, "true", only), *QUICK, "--no-backup")
+    cluster.stack("deploy", *release(cluster, "true", only, volume), *QUICK, "--no-backup")
     assert "has no backup" in cluster.stack(*ROLLBACK, "1", code=1).stderr
