@@ -57,14 +57,16 @@ def _remove_abandoned(tx: Transaction) -> None:
     for stack in list(tx.state.stacks):
         lease = stack.lease
         is_over = lease is not None and after(lease.until, LONGEST_LEASE_S * SECOND_NS) <= tx.now
-        if is_over and not (stack.revision or stack.rollout or has_services(tx.state, stack.name)):
+        is_needed = stack.revision or stack.rollout or stack.preview
+        if is_over and not (is_needed or has_services(tx.state, stack.name)):
             tx.delete(stack)
 
 
 def release_lease(tx: Transaction, name: str, token: str) -> None:
     """Release a lease, unless the stack's lease has another token.
 
-    A stack that has neither revisions nor services is deleted with its lease.
+    A stack that has neither revisions nor services is deleted with its lease, unless it is a
+    preview.
 
     Raises:
         AlreadyExists: the lease was broken, so that other clients may have changed the stack.
@@ -73,7 +75,7 @@ def release_lease(tx: Transaction, name: str, token: str) -> None:
     if stack is None or stack.lease is None or stack.lease.token != token:
         return
     _check_not_broken(stack, token)
-    if stack.revision or has_services(tx.state, name):
+    if stack.revision or stack.preview or has_services(tx.state, name):
         tx.update(replace(stack, lease=None))
     else:
         tx.delete(stack)

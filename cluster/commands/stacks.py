@@ -15,6 +15,7 @@ from cluster.commands.files import FileKind, FileSpec, files_of_kind, kind_of, w
 from cluster.commands.leases import check_lease, release_lease
 from cluster.commands.lookup import find_each, find_network, find_service
 from cluster.commands.networks import create_network
+from cluster.commands.previews import WantedPreview, follow_deployment
 from cluster.commands.removed_stacks import restore_archive
 from cluster.commands.second_writers import (
     SecondWriter,
@@ -98,7 +99,7 @@ class Deployment(ObjectStruct, frozen=True, kw_only=True, gc=False):
 
     `named` lists all services in the compose files, also unchanged ones. Earlier clients do not
     send it. With `prunes`, a service that is not listed is removed first if another service takes
-    over its storage.
+    over its storage. With `preview`, a new stack is a preview (`previews`).
     """
 
     networks: tuple[NetworkSpec, ...] = ()
@@ -114,6 +115,7 @@ class Deployment(ObjectStruct, frozen=True, kw_only=True, gc=False):
     lease: str = ""
     ends_lease: bool = False
     atomic: Watch | None = None
+    preview: WantedPreview | None = None
 
 
 class _Created(ObjectStruct, frozen=True, kw_only=True, gc=False):
@@ -176,6 +178,7 @@ def deploy_stack(
         Unimplemented: a setting that is not supported.
     """
     check_lease(tx, name, wanted.lease)
+    follow_deployment(tx, name, wanted.preview, new_id, lease=wanted.lease)
     before = tx.state
     surplus = _surplus(tx.state, name, wanted)
     giving_way = _services_to_remove(tx.state, name, wanted, wanted.giving_way, "Remove")

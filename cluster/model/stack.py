@@ -11,7 +11,16 @@ from collections.abc import Mapping
 from typing import Final
 
 from cluster.model.backup_pin import DataRollback
-from cluster.model.ids import ConfigId, NetworkId, RevisionId, SecretId, ServiceId, StackId, TaskId
+from cluster.model.ids import (
+    ConfigId,
+    NetworkId,
+    NodeId,
+    RevisionId,
+    SecretId,
+    ServiceId,
+    StackId,
+    TaskId,
+)
 from cluster.model.meta import Meta
 from cluster.model.network import Network
 from cluster.model.registry_login import RegistryAuth
@@ -87,6 +96,29 @@ class Rollout(ObjectStruct, frozen=True, kw_only=True, gc=False):
         return self.state in UNDECIDED
 
 
+class Preview(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """Marks a stack that the cluster removes with all its data; times are the leader's.
+
+    The members from `ended_at` on record the progress of that removal, so that any leader can
+    continue it (`cluster.features.previews`).
+    """
+
+    began_at: Timestamp
+    lifetime_ns: DurationNs  # from each deployment
+    expires_at: Timestamp
+    ended_at: Timestamp = Timestamp(0)  # when it expired, or a user removed it
+    known_until: Timestamp = Timestamp(0)  # after a restore: newer things may be another stack's
+    images: tuple[str, ...] = ()  # to remove from the nodes, as NAME@DIGEST
+    is_only_on_nodes: bool = False  # its tasks have stopped, and the managers have nothing else
+    cleaned_nodes: tuple[NodeId, ...] = ()
+    error: str = ""  # why the last attempt to remove something has failed
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether it is being removed."""
+        return bool(self.ended_at)
+
+
 class Stack(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="stack", tag_field="kind"):
     """The present state of a stack; `revision` is the number of the newest one, 0 for none.
 
@@ -100,6 +132,7 @@ class Stack(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="stack", tag_
     lease: Lease | None = None
     rollout: Rollout | None = None  # the last atomic deployment
     data_rollback: DataRollback | None = None
+    preview: Preview | None = None
 
 
 class ServiceLogin(ObjectStruct, frozen=True, kw_only=True, gc=False):

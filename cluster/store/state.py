@@ -196,7 +196,12 @@ class ClusterState(ObjectStruct, frozen=True, kw_only=True, gc=False, eq=False):
     )
     secrets: Table[Secret] = Table({"name": _name_keys})
     configs: Table[Config] = Table({"name": _name_keys})
-    stacks: Table[Stack] = Table({"name": lambda stack: (stack.name,)})
+    stacks: Table[Stack] = Table(
+        {
+            "name": lambda stack: (stack.name,),
+            "preview": lambda stack: ("",) if stack.preview else (),
+        }
+    )
     revisions: Table[StackRevision] = Table(
         {
             "stack": lambda revision: (revision.stack,),

@@ -280,11 +280,26 @@ class EngineClient(Connection):
 
     def has_project_files(self, stack: str) -> bool:
         """Whether all managers take files of a project; Docker Swarm does not."""
+        return self._has_ability(stack, "CanTakeFiles")
+
+    def has_previews(self, stack: str) -> bool:
+        """Whether all managers know previews; others would deploy an ordinary stack."""
+        return self._has_ability(stack, "CanPreview")
+
+    def _has_ability(self, stack: str, member: str) -> bool:
         try:
             found = self.request("GET", f"/stacks/{quote(stack, safe='')}", {"try": "true"})
         except NotFound:
             return False
-        return bool(found.get("CanTakeFiles"))
+        return bool(found.get(member))
+
+    def keep_preview(self, stack: str, request: Json) -> Json:
+        """Begin a preview, or move its expiry; returns the stack's member ``Preview``."""
+        return self.request("POST", f"/stacks/{quote(stack, safe='')}/preview", body=request)
+
+    def remove_preview(self, stack: str) -> None:
+        """Have the cluster begin to remove a preview with all its data."""
+        self.request("DELETE", f"/stacks/{quote(stack, safe='')}/preview")
 
     def roll_back_stack(self, stack: str, request: Json) -> Json:
         """Roll back a stack to a revision; returns and raises the same as `deploy_stack`."""

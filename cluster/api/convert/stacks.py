@@ -6,12 +6,14 @@ from typing import Any
 from cluster.api.convert.objects import rfc3339
 from cluster.api.convert.services import service_spec_json
 from cluster.commands.leases import held_lease
+from cluster.commands.previews import nodes_to_clean
 from cluster.commands.stack_revisions import has_drifted, services_of_stack
 from cluster.commands.unreported_rollbacks import has_unreported_rollback
 from cluster.model.service import ServiceSpec
 from cluster.model.stack import Rollout, StackRevision
 from cluster.model.units import Timestamp, after
 from cluster.store.backup_pins import pins_of_revision
+from cluster.store.previews import preview_of
 from cluster.store.state import ClusterState
 from stack.engine_api.project_files import path_versions
 from stack.engine_api.redaction import without_values
@@ -37,11 +39,39 @@ def stack_json(
         shown["HasUnreportedRollback"] = True
     if stack is not None and stack.rollout is not None:
         shown["Rollout"] = _rollout_json(stack.rollout)
+    if preview := preview_json(state, name):
+        shown["Preview"] = preview
     if lease := held_lease(stack, now):
         shown["Lease"] = {  # without its token
             "Holder": lease.holder,
             "Since": rfc3339(lease.since),
             "Until": rfc3339(lease.until),
+        }
+    return shown
+
+
+def preview_json(state: ClusterState, name: str) -> dict[str, Any] | None:
+    """Return the member ``Preview`` of a stack, None for an ordinary stack.
+
+    One that is being removed has `EndedAt`, and in `AbsentNodes` the nodes that it waits for.
+    `IsRemoved` says that nothing else is left to do, and `Error` why the removal does not go on.
+    """
+    preview = preview_of(state, name)
+    if preview is None:
+        return None
+    shown: dict[str, Any] = {
+        "CreatedAt": rfc3339(preview.began_at),
+        "Lifetime": preview.lifetime_ns,
+        "ExpiresAt": rfc3339(preview.expires_at),
+    }
+    if preview.has_ended:
+        nodes = nodes_to_clean(state, preview)
+        absent = sorted(node.shown_name for node in nodes if node.status.state != "ready")
+        shown |= {
+            "EndedAt": rfc3339(preview.ended_at),
+            "AbsentNodes": absent,
+            "IsRemoved": preview.is_only_on_nodes and len(absent) == len(nodes),
+            "Error": preview.error,
         }
     return shown
 

@@ -8,6 +8,7 @@ from cluster.api.payloads.decoding import convert_tree, parse_body
 from cluster.api.payloads.networks import decode_network_request, decode_network_spec
 from cluster.api.payloads.secrets_configs import file_spec_of
 from cluster.api.payloads.services import decode_login, service_spec_of
+from cluster.commands.previews import WantedPreview
 from cluster.commands.stacks import Deployment, WantedService, Watch
 from cluster.engine.api_version import ApiVersion
 from cluster.errors import InvalidArgument
@@ -40,6 +41,7 @@ class _Deployment(SpecStruct, frozen=True, kw_only=True, gc=False):
     lease: str = ""
     end_lease: bool = False
     atomic: Watch | None = None
+    preview: WantedPreview | None = None
 
 
 class LeaseRequest(SpecStruct, frozen=True, kw_only=True, gc=False):
@@ -101,6 +103,7 @@ def decode_deployment(body: bytes, version: ApiVersion) -> Deployment:
         lease=wanted.lease,
         ends_lease=wanted.end_lease,
         atomic=wanted.atomic,
+        preview=wanted.preview,
     )
 
 

@@ -23,6 +23,7 @@ from cluster.commands.image_scope import pinned
 from cluster.commands.leases import break_lease, release_lease, take_lease
 from cluster.commands.lookup import find_each, find_network, find_service
 from cluster.commands.node_needs import Lack, NodeNeeds, paths_to_find, record_paths
+from cluster.commands.previews import older_managers
 from cluster.commands.stack_removal import Removal, remove_from_stack
 from cluster.commands.stack_revisions import has_services, services_of_stack
 from cluster.commands.stack_trial import Outcome, Refusal, try_deployment
@@ -43,6 +44,7 @@ from cluster.model.network import NetworkSpec
 from cluster.model.node_paths import PathsOrder
 from cluster.model.service import TaskSpec
 from cluster.model.stack import stack_of
+from cluster.store.previews import previews_in
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.project_files import FEATURE as PROJECT_FILES
@@ -54,10 +56,10 @@ ROUTES = Routes()
 @ROUTES.add("GET", "/stacks", tokens="stack", dashboard="look")
 @computed
 def list_stacks(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """List all stacks, also those that other clients deployed."""
+    """List all stacks, also those that other clients deployed, and previews without services."""
     state = api.state
     now = api.clock.now()
-    services: dict[str, list[str]] = {}
+    services: dict[str, list[str]] = {stack.name: [] for stack, _ in previews_in(state)}
     for service in state.services:
         if name := stack_of(service.spec.labels):
             services.setdefault(name, []).append(service.spec.name)
@@ -66,7 +68,7 @@ def list_stacks(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
 
 @ROUTES.add("GET", "/stacks/{name}", tokens="stack", dashboard="look")
 async def inspect_stack(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
-    """Show one stack, or with ``try`` only whether `try_revision` and project files work.
+    """Show one stack, or with ``try`` only whether trials, project files and previews work.
 
     A client asks first because an older leader would record an unknown request of a deploy token as
     a refusal in the audit log.
@@ -76,7 +78,8 @@ async def inspect_stack(api: RequestContext, request: ApiRequest) -> web.StreamR
     if strict_flag(request.query, "try"):
         managers = (node for node in state.nodes if node.role == "manager")
         takes_files = all(node.supports(PROJECT_FILES) for node in managers if node.description)
-        return json_response({"CanTry": api.caller.sees_values, "CanTakeFiles": takes_files})
+        abilities = {"CanTry": api.caller.sees_values, "CanTakeFiles": takes_files}
+        return json_response(abilities | {"CanPreview": not older_managers(state)})
     services = [service.spec.name for service in services_of_stack(state, name)]
     if not services and state.stack_by_name(name) is None:
         raise NotFound(f"stack {name} not found")

@@ -1,0 +1,1 @@
+"""Previews: stacks that share nothing with others, and go away by themselves."""
