@@ -15,11 +15,13 @@ from stack.check.refusals import misnamed_images
 from stack.cli.build_options import BuildOptions, build_options, former_build_options
 from stack.cli.built_images import Pushable, push_for_run, pushable_images, renamed_for_run
 from stack.cli.deployable import deployable
+from stack.cli.existing_preview import as_deployed
 from stack.compose.builds import Build, dependency_images, read_builds
 from stack.compose.loader import Loaded
 from stack.console.build_node import build_on_option, building_engine
 from stack.console.command_context import api_client, print_warnings
 from stack.console.image_options import ImageOptions, StackPinning
+from stack.console.preview_options import PreviewChoice, built_preview_options, check_named
 from stack.console.project import ProjectOptions, load_project, project_options
 from stack.console.stack_or_services import named_services
 from stack.console.terminal import say, show_progress
@@ -28,6 +30,7 @@ from stack.deploy.build_order import with_bases
 from stack.deploy.build_platforms import for_nodes
 from stack.deploy.image_digests import Distribution, Unbuilt, image_of
 from stack.deploy.plan_file import PlanFile, check_plan
+from stack.deploy.previews import check_kind, keep_preview
 from stack.deploy.stack_reader import read_stack
 from stack.deploy.trial import try_stack
 from stack.engine.client import EngineClient
@@ -41,6 +44,7 @@ from stack.translate.stack_spec import StackSpec
 @click.command()
 @click.argument("arguments", metavar="[STACK | SERVICE...]", nargs=-1)
 @project_options
+@built_preview_options
 @build_options
 @former_build_options
 @build_on_option
@@ -56,6 +60,7 @@ def build(
     arguments: tuple[str, ...],
     *,
     project: ProjectOptions,
+    preview: PreviewChoice | None,
     options: BuildOptions,
     dry_run: bool,
     push: bool | None,
@@ -69,7 +74,7 @@ def build(
     them, unless you pass --build-on or name another engine in $STACK_BUILD_HOST.
     """
     connect = cache(lambda: api_client(ctx))
-    loaded = _load_named(project, arguments, connect)
+    loaded = _load_named(replace(project, preview=preview), arguments, connect)
     images = _images_of_named(loaded, with_dependencies=options.with_dependencies)
     builds = with_bases(options.applied_to(loaded.builds), images)
     names = [one.image for one in builds]
@@ -77,6 +82,9 @@ def build(
         for name in names:
             say(f"would build {name}")
         return
+    if preview is not None and push is not False:  # or the pushed images would never expire
+        check_kind(loaded.compose, connect)
+        keep_preview(connect(), loaded.compose.name, preview.lifetime_s)
     pushable = Pushable(names if push else [], [])
     if push is None:
         pushable = pushable_images(connect, loaded, names)
@@ -107,6 +115,8 @@ def _load_named(
             f"{arguments[0]!r} is a stack or unknown: name one stack, or services of the project"
         )
     stack = arguments[0] if arguments and not services else ""
+    check_named(project.preview, stack)
+    project = as_deployed(project, stack, connect)
     loaded = load_project(replace(project, services=services), stack, builds=True)
     if misnamed := "\n".join(misnamed_images(loaded.root)):
         raise ComposeError(misnamed)

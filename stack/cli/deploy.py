@@ -21,6 +21,7 @@ from stack.console.command_context import api_client
 from stack.console.image_options import ImageOptions, StackPinning, image_options
 from stack.console.option_groups import option_group, repeated_option, text_option
 from stack.console.output.deploy_output import JsonLines, Output, output_option
+from stack.console.preview_options import PreviewChoice, check_named, preview_options
 from stack.console.project import ProjectOptions, load_project, project_options, report
 from stack.console.stack_or_services import check_new_stack
 from stack.console.terminal import show_progress
@@ -30,7 +31,8 @@ from stack.deploy.events import AddressEvent, WarningEvent
 from stack.deploy.image_digests import Distribution, Unbuilt
 from stack.deploy.options import StackOptions, WaitOptions
 from stack.deploy.plan import Step
-from stack.deploy.plan_file import PlanFile, read_plan
+from stack.deploy.plan_file import PlanFile, check_plan_kind, read_plan
+from stack.deploy.previews import keep_preview
 from stack.deploy.pull_policy import Pull
 from stack.engine.client import EngineClient
 from stack.engine_api.extensions import routes_of
@@ -99,6 +101,7 @@ _path_options = option_group(
     "Apply a plan from stack diff -o; fails if the stack or the files have changed since.",
     "plan_path",
 )
+@preview_options
 @lock_options
 @_path_options
 @renew_option
@@ -125,7 +128,7 @@ _path_options = option_group(
 )
 @repeated_option("--ignore RULE", "Silence a rule of stack check. Repeatable.", "ignored")
 @click.pass_context
-def deploy(  # noqa: PLR0913 (one for each group of options)
+def deploy(  # noqa: PLR0913, PLR0915 (one for each group of options)
     ctx: click.Context,
     stack: str,
     *,
@@ -134,6 +137,7 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
     output: Output,
     dry_run: bool,
     plan_path: str,
+    preview: PreviewChoice | None,
     stack_options: StackOptions,
     path_choices: PathChoices,
     renew: bool,
@@ -159,15 +163,17 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
         no_deps=no_deps,
         require_variables=require_variables,
         choices=path_choices,
+        preview=preview,
     )
     with output.showing_errors():
         if stack_options.atomic:
             _check_times(waiting)
         _check_exclusions(builds=builds, no_build=no_build, renew=renew, has_plan=bool(plan_path))
-        plan = _read_plan(plan_path) if plan_path else None
+        plan = _read_plan(plan_path, is_preview=preview is not None) if plan_path else None
         if stack and not plan:
             check_new_stack(stack, lambda: api_client(ctx), project, is_preview=dry_run)
         stack = stack or (plan.stack if plan else "")
+        check_named(preview, stack)
         images = replace(
             images, may_build=not (builds or no_build or plan), stores=stores, pull=pull
         )
@@ -175,7 +181,8 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
         preflight = Preflight(
             output.show, prune, is_detached=waiting.is_detached, is_dry=dry_run, ignored=ignored
         )
-        connect = functools.partial(api_client, ctx)
+        connect = functools.cache(lambda: api_client(ctx))
+        before_build = functools.partial(_before_build, preflight)
         judge = None  # set if the managers' rules are applied only once something changes
         if builds:
             from stack.cli.build import built_stack  # other deployments do not need it
@@ -187,9 +194,9 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
                 images,
                 is_dry=dry_run,
                 plan=plan,
-                judge=preflight.before_build,
+                judge=before_build,
             )
-        elif dry_run or project.strict:
+        elif dry_run or project.strict or preview is not None:  # a mistake begins no preview
             loaded = load_project(project, stack)
             wanted = deployable(loaded, connect, strict=project.strict)
         else:  # the rules take time to load, and a stack that does not change needs none
@@ -200,7 +207,7 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
             if any(misnamed_images(loaded.root)):  # the comparison asks about images
                 judge()
         wanted = adapt(wanted)
-        client = api_client(ctx)
+        client = connect()
         renewal = Renewal(client, wanted, names, output.show, waiting.timeout_s) if renew else None
         if dry_run:
             preflight.before_build(client, wanted)
@@ -218,7 +225,7 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
 
             if judge is not None:
                 judge()
-            check = functools.partial(preflight.before_build, client, wanted)
+            check = functools.partial(before_build, client, wanted)
             return supply_images(client, loaded, lacking, check)
 
         choices = DeployOptions(
@@ -237,10 +244,30 @@ def deploy(  # noqa: PLR0913 (one for each group of options)
             from stack.features.registry.store import store_images  # slow to import
 
             choices = replace(choices, store=functools.partial(store_images, client))
+        _begin_preview(client, wanted)
         Deployment(client, wanted, preflight.show, choices, output.poller()).run()
         _show_addresses(client, wanted, output)
+        _show_expiry(client, wanted, output)
     output.end(is_detached=waiting.is_detached)
     return wanted
+
+
+def _before_build(preflight: Preflight, client: EngineClient, wanted: StackSpec) -> None:
+    preflight.before_build(client, wanted)
+    if not preflight.is_dry:
+        _begin_preview(client, wanted)
+
+
+def _begin_preview(client: EngineClient, wanted: StackSpec) -> None:
+    """Make the stack a preview if it is to be one, so that what is pushed and filled expires."""
+    if wanted.preview_lifetime_s:
+        keep_preview(client, wanted.name, wanted.preview_lifetime_s)
+
+
+def _show_expiry(client: EngineClient, wanted: StackSpec, output: Output) -> None:
+    """Let a preview's time count from the end of its deployment, and say when it is over."""
+    if wanted.preview_lifetime_s:
+        output.show(keep_preview(client, wanted.name, wanted.preview_lifetime_s))
 
 
 def _show_dry_run(
@@ -293,9 +320,11 @@ def _check_times(waiting: WaitOptions) -> None:
             raise UsageError(f"{option}: with --atomic it is at most {days} days ({days}d)")
 
 
-def _read_plan(path: str) -> PlanFile:
+def _read_plan(path: str, *, is_preview: bool) -> PlanFile:
     try:
         with open_file(path) as file:
-            return read_plan(file.read(), path)
+            plan = read_plan(file.read(), path)
     except OSError as error:
         raise UsageError(f"{path}: {error.strerror}") from None
+    check_plan_kind(plan, is_preview=is_preview)
+    return plan

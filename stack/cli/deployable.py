@@ -16,6 +16,7 @@ from stack.compose.path_choices import PathChoices
 from stack.console.project import report
 from stack.console.terminal import show_progress
 from stack.deploy.plan import in_order
+from stack.deploy.previews import check_kind
 from stack.deploy.secret_values import with_secret_values
 from stack.engine.client import EngineClient
 from stack.errors import ComposeError, EngineUnreachable, StackError
@@ -61,7 +62,9 @@ def stack_of(loaded: Loaded, connect: Callable[[], EngineClient], *, strict: boo
 
     Raises:
         ComposeError: the API cannot express a setting, or a mounted path cannot be deployed.
+        StackError: the stack is a preview and the project is not, or the server has no previews.
     """
+    check_kind(loaded.compose, connect)
     _refuse_newer_names(loaded, connect)
     if not loaded.compose.mounts_own_paths and loaded.choices == PathChoices():
         return _selected(translated(loaded), loaded)

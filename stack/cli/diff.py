@@ -14,6 +14,7 @@ from stack.console.command_context import api_client, print_warnings
 from stack.console.files import write_private
 from stack.console.image_options import ImageOptions, StackPinning, image_options
 from stack.console.option_groups import choice_option, text_option
+from stack.console.preview_options import PreviewChoice, check_named, compared_preview_options
 from stack.console.project import ProjectOptions, load_project, project_options
 from stack.console.stack_or_services import check_new_stack
 from stack.console.terminal import one_line, say, say_json
@@ -46,6 +47,7 @@ Exit codes:
 @click.command(epilog=_EPILOG)
 @click.argument("stack", required=False, default="")
 @project_options
+@compared_preview_options
 @click.option("--prune", is_flag=True, help="Include removals, as with stack deploy --prune.")
 @text_option("-o, --out FILE", "Write a plan for deploy --plan.")
 @choice_option("--format", ("text", "json"), "Output format; json is an array of changes.", "form")
@@ -58,11 +60,12 @@ Exit codes:
 )
 @build_on_option
 @click.pass_context
-def diff(
+def diff(  # noqa: PLR0913 (one for each group of options)
     ctx: click.Context,
     stack: str,
     *,
     project: ProjectOptions,
+    preview: PreviewChoice | None,
     prune: bool,
     out: str,
     form: str,
@@ -74,14 +77,17 @@ def diff(
     Contents of secrets, configs and environment variables are not shown, nor options and labels
     that are called password, token or the like.
     """
-    check_new_stack(stack, lambda: api_client(ctx), project, is_preview=True)
+    check_named(preview, stack)
+    project = msgspec.structs.replace(project, preview=preview)
+    connect = functools.cache(lambda: api_client(ctx))
+    check_new_stack(stack, connect, project, is_preview=True)
     if builds:
         judge = functools.partial(try_stack, beside_compose=True)
-        wanted = built_stack(api_client(ctx), project, stack, images, is_dry=True, judge=judge)
+        wanted = built_stack(connect(), project, stack, images, is_dry=True, judge=judge)
     else:
         loaded = load_project(project, stack)
-        wanted = deployable(loaded, lambda: api_client(ctx), strict=project.strict)
-    return show_differences(api_client(ctx), wanted, images, prune=prune, out=out, form=form)
+        wanted = deployable(loaded, connect, strict=project.strict)
+    return show_differences(connect(), wanted, images, prune=prune, out=out, form=form)
 
 
 def show_differences(

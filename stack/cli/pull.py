@@ -3,6 +3,7 @@
 import click
 
 from stack.cli.deployable import stack_of
+from stack.cli.existing_preview import as_deployed
 from stack.cli.lifecycle import services_argument
 from stack.console.command_context import pass_client, print_warnings
 from stack.console.image_options import ImageOptions, StackPinning
@@ -37,7 +38,8 @@ def pull(
     quiet: bool,
 ) -> None:
     """Look up the project's newest images, and fail if one is missing. Nothing is changed."""
-    loaded = load_project(ProjectOptions(services=names, no_deps=not include_deps), "")
+    project = ProjectOptions(services=names, no_deps=not include_deps)
+    loaded = load_project(as_deployed(project, "", lambda: client), "")
     wanted = stack_of(loaded, lambda: client, strict=False)
     pinning = StackPinning(ImageOptions(_POLICIES[policy], with_login, is_preview=True), client)
     try:

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from stack.cli.build import built_stack, supply_images
 from stack.cli.deployable import deployable
+from stack.cli.existing_preview import as_deployed
 from stack.cli.project_paths import create_paths
 from stack.console.image_options import ImageOptions, StackPinning
 from stack.console.project import ProjectOptions, load_project
@@ -22,7 +23,7 @@ from stack.translate.stack_spec import StackSpec
 
 def request_from_files(client: EngineClient, service: ServiceOfFiles) -> Json:
     """Return the request that would deploy only this service, and deploy what it depends on."""
-    project = _project_of_only(service)
+    project = as_deployed(_project_of_only(service), "", lambda: client)
     images = ImageOptions("always", service.sends_login, is_for_run=True, pull=service.pull)
     loaded = load_project(project, "")
     if service.builds_image:
@@ -60,6 +61,11 @@ def _deploy_dependencies(service: ServiceOfFiles, wanted: StackSpec) -> None:
     missing = sorted(needed.keys() - service.deployed)
     if not missing:
         return
+    if wanted.preview_lifetime_s:  # only its own command line knows a preview's domain
+        raise StackError(
+            f"{service.name} depends on {', '.join(missing)}, which the preview lacks: deploy the"
+            " preview again first, or add --no-deps"
+        )
     invoke_command(
         "up",
         names=tuple(name.removeprefix(f"{wanted.name}_") for name in missing),

@@ -344,6 +344,12 @@ class Compose(_Part, frozen=True, kw_only=True):
     disabled: tuple[str, ...] = ()  # the services whose profiles are not enabled
     of_other_profiles: tuple[Service, ...] = ()  # those services, with nothing but their mounts
     former: FormerReading | None = None
+    preview_lifetime_s: float = 0  # after each deployment; 0 unless it is rewritten as a preview
+
+    @property
+    def is_preview(self) -> bool:
+        """Whether `stack.translate.preview` has rewritten the project."""
+        return self.preview_lifetime_s > 0
 
     @property
     def mounts_own_paths(self) -> bool:

@@ -16,6 +16,7 @@ from stack.compose.source import Source, SourceFile
 from stack.compose.tree import Notice
 from stack.console.command_context import print_warnings
 from stack.console.option_groups import option_group, repeated_option, text_option
+from stack.console.preview_options import PreviewChoice
 from stack.console.project_choice import chosen_source
 from stack.deploy.hidden_values import hide_values
 from stack.errors import ComposeError
@@ -66,6 +67,7 @@ class ProjectOptions(msgspec.Struct, frozen=True):
     require_variables: bool = False
     mounts: str = ""  # the text of a last file, for `stack run -v`
     choices: PathChoices = PathChoices()
+    preview: PreviewChoice | None = None
 
     def source(self, further_files: tuple[str, ...] = ()) -> Source:
         """Read the files, then `further_files`, which are merged over them."""
@@ -102,7 +104,12 @@ def load_project(project: ProjectOptions, stack: str, *, builds: bool = False) -
     source = project.source()
     hide_values(variable_secrets(source.environment))  # an error in the files may quote one
     resolved = resolve(source, Options(stack, project.profiles, services=project.services))
-    loaded = load(source, stack, builds=builds, resolved=resolved)
+    if project.preview is None:
+        loaded = load(source, stack, builds=builds, resolved=resolved)
+    else:
+        from stack.console.preview import load_preview
+
+        loaded = load_preview(source, resolved, project.preview, builds=builds)
     hide_values(project_secrets(loaded))
     unset = [one for one in loaded.notices if one.unset_variable]
     if unset and project.require_variables:

@@ -8,6 +8,7 @@ import msgspec
 from stack.deploy.events import ObjectEvent, ScaleEvent
 from stack.deploy.file_versions import rename_credential_spec
 from stack.deploy.plan import ObservedStack, Step, updated_spec
+from stack.deploy.previews import preview_request
 from stack.engine.client import EngineClient
 from stack.engine.payloads import FileKind, Json
 from stack.engine_api.extensions import dependencies_of
@@ -163,14 +164,17 @@ def apply_at_once(
 
 
 def named_services(wanted: StackSpec, *, prune: bool) -> Json:
-    """Return the members of a request that say which services stay.
+    """Return the members of a request that say which services stay, and whether as a preview.
 
     Services of disabled profiles stay too, unless the deployment prunes them.
     """
     names = [spec["Name"] for spec in wanted.services]
     if wanted.keeps_disabled or not prune:
         names += wanted.disabled
-    return {"Named": names, "Prune": prune}
+    members: Json = {"Named": names, "Prune": prune}
+    if wanted.preview_lifetime_s:
+        members["Preview"] = preview_request(wanted.preview_lifetime_s)
+    return members
 
 
 def deployment_request(steps: Iterable[Step], logins: Mapping[str, str]) -> Json:

@@ -108,6 +108,13 @@ class AddressEvent(Event, frozen=True, kw_only=True, tag="address"):
     target: str
 
 
+class PreviewEvent(Event, frozen=True, kw_only=True, tag="preview"):
+    """The stack is a preview, and is removed at that time unless it is deployed again."""
+
+    stack: str
+    expires_at: str
+
+
 class FailureEvent(Event, frozen=True, kw_only=True, tag="failure"):
     """A task that made the deployment fail, with the last lines of its log."""
 
@@ -135,6 +142,7 @@ AnyEvent = (
     | ServiceEvent
     | WarningEvent
     | AddressEvent
+    | PreviewEvent
     | FailureEvent
     | EndEvent
 )
@@ -142,7 +150,7 @@ AnyEvent = (
 _VERBS = {"create": "Creating", "update": "Updating", "remove": "Removing"}
 
 
-def line_of(event: ObjectEvent | FillEvent | ScaleEvent | ServiceEvent) -> str:
+def line_of(event: ObjectEvent | FillEvent | ScaleEvent | ServiceEvent | PreviewEvent) -> str:
     """Return an event as one line of text."""
     match event:
         case FillEvent():
@@ -165,6 +173,9 @@ def line_of(event: ObjectEvent | FillEvent | ScaleEvent | ServiceEvent) -> str:
             return f"{event.name}: {change}, as in the compose file"
         case ServiceEvent():
             return service_line(event)
+        case PreviewEvent():
+            moment = event.expires_at.partition(".")[0].removesuffix("Z").replace("T", " ")
+            return f"Preview {event.stack} expires at {moment} UTC, with its data"
 
 
 def service_line(event: ServiceEvent) -> str:

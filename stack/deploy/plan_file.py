@@ -49,6 +49,7 @@ class PlanFile(msgspec.Struct, frozen=True, kw_only=True):
     salt: str
     target: str  # digest of what the compose files describe
     changes: tuple[ObjectChange, ...]
+    preview: bool | msgspec.UnsetType = msgspec.UNSET  # true if it was made with --preview
 
 
 def plan_file(
@@ -67,6 +68,7 @@ def plan_file(
         salt=salt,
         target=_digest(wanted, salt),
         changes=changes,
+        preview=True if wanted.preview_lifetime_s else msgspec.UNSET,
     )
 
 
@@ -83,6 +85,14 @@ def read_plan(data: bytes, place: str) -> PlanFile:
     if plan.format != _FORMAT:
         raise UsageError(f"{place}: format {plan.format} is of another version: create a new plan")
     return plan
+
+
+def check_plan_kind(plan: PlanFile, *, is_preview: bool) -> None:
+    """Raise `UsageError` unless a plan and the command agree on whether the stack is a preview."""
+    if (plan.preview is True) != is_preview:
+        advice = "leave out --preview" if is_preview else "add --preview"
+        kind = "an ordinary stack" if is_preview else "a preview"
+        raise UsageError(f"the plan is for {kind}: {advice}, or create a new plan")
 
 
 def check_plan(plan: PlanFile, wanted: StackSpec, observed: ObservedStack) -> None:
@@ -139,6 +149,8 @@ def _digest(wanted: StackSpec, salt: str) -> str:
     # machine, and plans travel; the data of a first fill is no part of a plan.
     described = {name: msgspec.to_builtins(getattr(wanted, name)) for name in _DESCRIBING}
     described["notes"] = [note.text for note in wanted.notes]  # without file and line
+    if wanted.preview_lifetime_s:  # so an earlier client, which has no previews, refuses the plan
+        described["preview"] = True
     text = json.dumps(described, sort_keys=True).encode()
     digest = hashlib.scrypt(
         text, salt=salt.encode(), n=_SCRYPT_COST, r=_SCRYPT_BLOCK_SIZE, p=1, dklen=_DIGEST_BYTES

@@ -36,7 +36,7 @@ from stack.project_files.layout import (
 )
 from stack.project_files.line_ends import say_broken_scripts
 from stack.project_files.names import archive_key
-from stack.project_files.own_node import holds_data
+from stack.project_files.own_node import has_others_data, holds_data
 from stack.project_files.two_places import FOR_EVER, passed_over_until
 from stack.project_files.uses import Use
 from stack.translate.stack_spec import FirstFill
@@ -101,7 +101,10 @@ class _Plan:
             self._plan_first_fill()
         elif self._is_data_file():
             return ()  # the node would take an equal file for the project's, and replace it later
-        content = self._only_source() if self._is_beside_data else self._deliverable()
+        if has_others_data(layout, self._local):
+            content = self._as_committed()
+        else:
+            content = self._only_source() if self._is_beside_data else self._deliverable()
         entries = layout.with_mount_points(self._local, content.entries)
         if layout.facts.archive_format < 2:
             return tuple(in_format_1(one) for one in entries)
@@ -204,6 +207,22 @@ class _Plan:
         if content.is_database:
             return Content()
         return replace(content, entries=_with_doubted_neighbours(content.entries))
+
+    def _as_committed(self) -> Content:
+        """Read the files that are as git has them, for a preview beside another stack's data."""
+        layout = self._layout
+        text = (
+            f"{layout.shown(self._local)} may have another stack's data on this node, so the"
+            " preview gets only its committed files"
+        )
+        instead = "if it has only files of the project, add :ro, or x-stack: {host_path: false}"
+        layout.say("note", self._use, text, instead)
+        if self._held.is_file:
+            return Content(entries=(Entry(self._path, "", "file"),))
+        small = replace(WRITABLE, only_tracked=True, doubts_changes=True)
+        large = replace(LARGE, only_tracked=True, doubts_changes=True)
+        entries = self._read_with(small, large).entries
+        return Content(entries=tuple(one for one in entries if one.origin != "untracked"))
 
     def _read_with(self, small: Limits, large: Limits) -> Content:
         """Read the path within the `small` limits, and again within the `large` ones if needed."""

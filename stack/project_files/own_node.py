@@ -26,9 +26,10 @@ def node_with_data(layout: Layout, local: str, without: Collection[str]) -> Node
     """Return the node on which ``stack`` runs, if a path may hold containers' data there.
 
     Files do not count if the cluster's record of the path accounts for them already. With
-    ``host_path: false``, all files are the project's, as on any other machine.
+    ``host_path: false``, all files are the project's, as on any other machine. A preview never
+    gets such data; see `has_others_data`.
     """
-    if layout.disk.kind(local) == "missing":
+    if layout.compose.is_preview or layout.disk.kind(local) == "missing":
         return None
     if any(one.path.is_on_hosts is False for one in layout.uses_of(local)):
         return None
@@ -41,6 +42,23 @@ def node_with_data(layout: Layout, local: str, without: Collection[str]) -> Node
     return node if layout.disk.has_untracked(local, without, since_ns) else None
 
 
+def has_others_data(layout: Layout, local: str) -> bool:
+    """Whether a preview's writable path may hold the data of another stack's containers here.
+
+    That is so on a node, also if the node does not confirm the path, as for a deploy token.
+    """
+    uses = layout.uses_of(local)
+    if not layout.compose.is_preview or not any(one.is_written for one in uses):
+        return False
+    if layout.disk.kind(local) == "missing" or any(one.path.is_on_hosts is False for one in uses):
+        return False
+    if not layout.cluster.own_node(local):
+        return False
+    if layout.disk.kind(local) == "file":
+        return holds_data(layout, local)
+    return layout.disk.has_untracked(local, layout.below(local))
+
+
 def place_new_volume(layout: Layout, local: str, held: InVolume) -> InVolume:
     """Return the volume of a path that has no data in the cluster yet.
 
@@ -49,7 +67,8 @@ def place_new_volume(layout: Layout, local: str, held: InVolume) -> InVolume:
     """
     node = node_with_data(layout, local, layout.below(local))
     if node is None:
-        _say_if_refused(layout, local, held)
+        if not layout.compose.is_preview:
+            _say_if_refused(layout, local, held)
         return held
     choices = layout.choices
     is_chosen = two_places.is_named(layout, local, (*choices.use_directory, *choices.use_volume))
@@ -115,8 +134,10 @@ def keep_as_bind(layout: Layout, local: str) -> bool:
     """Make a bind mount of a path that no volume can stand for, such as a socket.
 
     Returns False and changes nothing unless ``stack`` runs on a node that can run the path's
-    services.
+    services. A preview gets no bind mount.
     """
+    if layout.compose.is_preview:
+        return False
     node = layout.cluster.own_node(local)
     if isinstance(node, str) or _why_not_here(layout, local, None, node):
         return False

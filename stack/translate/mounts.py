@@ -1,9 +1,10 @@
 """Translates the mounts of a service, with the options of their volumes."""
 
-from collections.abc import Mapping
+import msgspec
 
 from stack.compose.types import Compose, Mount, Service, Volume
 from stack.engine.payloads import Json
+from stack.engine_api.backup_policy import BACKUPS_LABEL
 from stack.engine_api.well_known import SHARED, VOLUME_LABEL
 from stack.translate.json_members import filled
 from stack.translate.object_names import full_name, labelled
@@ -20,7 +21,7 @@ RECURSIVE = {
 
 def mount_payloads(compose: Compose, service: Service) -> list[Json]:
     """``ContainerSpec.Mounts``: those of the file, and one for the size of shared memory."""
-    mounts = [_mount(compose.name, one, compose.volumes) for one in service.mounts]
+    mounts = [_mount(compose, one) for one in service.mounts]
     if is_shared_memory_mounted(service):
         size = {"SizeBytes": service.container.shm_size}
         mounts.append({"Type": "tmpfs", "Target": SHARED_MEMORY, "TmpfsOptions": size})
@@ -46,8 +47,10 @@ def is_shared_memory_mounted(service: Service) -> bool:
     )
 
 
-def _mount(stack: str, mount: Mount, volumes: Mapping[str, Volume]) -> Json:
+def _mount(compose: Compose, mount: Mount) -> Json:
     """One mount; volumes are made on each node when first used."""
+    stack = compose.name
+    volumes = compose.volumes
     payload = {
         "Type": mount.type,
         "Target": mount.target,
@@ -68,7 +71,7 @@ def _mount(stack: str, mount: Mount, volumes: Mapping[str, Volume]) -> Json:
         case "volume" if mount.source:
             volume = volumes[mount.source]
             payload["Source"] = full_name(stack, volume)
-            payload["VolumeOptions"] = _volume_options(stack, mount, volume)
+            payload["VolumeOptions"] = _volume_options(compose, mount, volume)
         case "cluster":
             payload["ClusterOptions"] = {}
             if mount.source in volumes:  # otherwise a group of volumes
@@ -87,12 +90,14 @@ def _tmpfs_options(mount: Mount) -> Json:
     )
 
 
-def _volume_options(stack: str, mount: Mount, volume: Volume) -> Json:
+def _volume_options(compose: Compose, mount: Mount, volume: Volume) -> Json:
     options = filled({"NoCopy": mount.nocopy, "Subpath": mount.subpath})
     own = volume.policy.labels() | filled({VOLUME_LABEL: volume.role})
+    if compose.is_preview and volume.policy.restore:  # to read a dump of another stack
+        own[BACKUPS_LABEL] = msgspec.json.encode(volume.policy).decode()
     if volume.external:
         return options | filled({"Labels": own})
-    options["Labels"] = labelled(stack, {**volume.labels, **mount.labels, **own})
+    options["Labels"] = labelled(compose.name, {**volume.labels, **mount.labels, **own})
     if volume.driver or volume.driver_opts is not None:
         options["DriverConfig"] = filled({"Name": volume.driver, "Options": volume.driver_opts})
     return options

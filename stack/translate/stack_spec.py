@@ -82,6 +82,7 @@ class StackSpec(msgspec.Struct, frozen=True):
     created_paths: frozenset[str] = frozenset()  # sources of bind mounts to create on this node
     seen_storage: frozenset[str] | None = None  # what was mounted when its paths were decided
     former: FormerReading | None = None
+    preview_lifetime_s: float = 0  # as in `Compose`
     tree: Tree | None = None  # the merged files, where errors are to name lines
 
 
@@ -114,6 +115,7 @@ def stack_spec(compose: Compose, tree: Tree | None = None) -> StackSpec:
             scoped(compose.name, one.name) for one in compose.services if one.pre_deploy
         ),
         former=compose.former,
+        preview_lifetime_s=compose.preview_lifetime_s,
         tree=tree,
     )
 

@@ -24,6 +24,7 @@ from stack.deploy.events import (
     FailureEvent,
     FillEvent,
     ObjectEvent,
+    PreviewEvent,
     Result,
     ScaleEvent,
     ServiceEvent,
@@ -92,7 +93,7 @@ class Output:
                 if self._printed.get(event.name) != line:
                     self._printed[event.name] = line
                     say(line)
-            case ObjectEvent() | ScaleEvent():
+            case ObjectEvent() | ScaleEvent() | PreviewEvent():
                 say(line_of(event))
             case FillEvent():
                 if event.is_milestone:
@@ -141,7 +142,7 @@ class LiveView(Output):
                 say(shortened(terminal.one_line(line_of(event)), _line_width(columns)))
                 self._drawn_lines = 1
                 self._drawn_at = math.inf  # so that `tick` leaves the line alone
-            case AddressEvent() | FailureEvent() | EndEvent():
+            case AddressEvent() | PreviewEvent() | FailureEvent() | EndEvent():
                 self._draw(is_last=True)
                 self._drawn_lines = 0  # so that it is not erased
                 self._services.clear()
