@@ -17,6 +17,7 @@ from cluster.model.secrets_configs import Config, Secret
 from cluster.model.service import Service
 from cluster.model.stack import Lease, Stack, stack_of
 from cluster.model.units import SECOND_NS, Timestamp, after
+from cluster.store.previews import being_removed
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 
@@ -33,6 +34,7 @@ def take_lease(
 
     Raises:
         AlreadyExists: another client holds the lease, or the lease to renew was broken.
+        FailedPrecondition: the stack is a preview that is being removed.
         InvalidArgument: an invalid duration or stack name.
     """
     if not 1 <= seconds <= LONGEST_LEASE_S:
@@ -42,6 +44,8 @@ def take_lease(
     stack = stack_object(tx, name, new_id)
     before = stack.lease
     is_renewed = before is not None and before.token == token
+    if stack.preview is not None and stack.preview.has_ended and not is_renewed:
+        raise being_removed(name)
     lease = Lease(
         holder=holder,
         token=token or new_id(),

@@ -17,7 +17,7 @@ from cluster.model.spec_struct import SpecStruct
 from cluster.model.stack import Preview, Stack, archived_name, plain_name, stack_of
 from cluster.model.units import SECOND_NS, DurationNs, after
 from cluster.model.volume_mounts import all_mounts
-from cluster.store.previews import preview_of, preview_owning
+from cluster.store.previews import being_removed, preview_of, preview_owning
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 from stack.engine_api.previews import FEATURE, LONGEST_LIFETIME_S
@@ -70,14 +70,6 @@ def follow_deployment(
         wanted = WantedPreview(lifetime=present.lifetime_ns)
     if wanted is not None:
         keep_preview(tx, name, wanted, new_id, lease=lease)
-
-
-def being_removed(name: str, reason: str = "") -> FailedPrecondition:
-    """Return the error for a use of a name while its preview is being removed."""
-    return FailedPrecondition(
-        f"preview {name} has ended and is still being removed{reason}",
-        hint="choose another name, or wait until `stack ls` no longer shows it",
-    ).naming_no_others()
 
 
 def older_managers(state: ClusterState) -> list[Node]:

@@ -124,22 +124,26 @@ def archive_if_empty(tx: Transaction, name: str) -> None:
     """Archive a stack whose last service was removed, so that its secrets and configs can go too.
 
     A first deployment that failed and is being rolled back has nothing worth archiving. Its stack
-    object stays, as clients wait for the outcome.
+    object stays, as clients wait for the outcome. A preview is never archived, and its object stays
+    until it is removed with its data.
     """
     if not name or has_services(tx.state, name):
         return
     stack = tx.state.stack_by_name(name)
     rollout = stack.rollout if stack is not None else None
     goes_back = rollout is not None and rollout.state == "going back"
-    if goes_back:
+    is_preview = stack is not None and stack.preview is not None
+    stays = goes_back or is_preview
+    if stays:
         for revision in tx.state.revisions_of(name):
             tx.delete(revision)
     else:
         archive_stack(tx, name)
-    reserve_name(tx, name)
+    if not is_preview:
+        reserve_name(tx, name)
     if stack is None:
         return
-    if not goes_back and (stack.lease is None or stack.lease.until <= tx.now):
+    if not stays and (stack.lease is None or stack.lease.until <= tx.now):
         tx.delete(stack)
     else:
         tx.update(replace(stack, revision=0, rollout=rollout if goes_back else None))

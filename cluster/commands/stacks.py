@@ -177,8 +177,7 @@ def deploy_stack(
         OutOfSequence: a service has changed since.
         Unimplemented: a setting that is not supported.
     """
-    check_lease(tx, name, wanted.lease)
-    follow_deployment(tx, name, wanted.preview, new_id, lease=wanted.lease)
+    _begin_request(tx, name, wanted, new_id)
     before = tx.state
     surplus = _surplus(tx.state, name, wanted)
     giving_way = _services_to_remove(tx.state, name, wanted, wanted.giving_way, "Remove")
@@ -237,6 +236,12 @@ def deploy_stack(
         is_watched=watched is not None,
         warnings=tuple(dict.fromkeys(warnings)),
     )
+
+
+def _begin_request(tx: Transaction, name: str, wanted: Deployment, new_id: NewId) -> None:
+    """Check the lease, and move the expiry of a preview."""
+    check_lease(tx, name, wanted.lease)
+    follow_deployment(tx, name, wanted.preview, new_id, lease=wanted.lease)
 
 
 def _end_request(tx: Transaction, name: str, wanted: Deployment) -> None:

@@ -13,6 +13,9 @@ from cluster.model.spec_struct import ObjectStruct
 MAX_ENTRIES: Final = 3000
 """Number of entries kept; the oldest are deleted in batches."""
 
+MAX_ENTRIES_OF_PREVIEWS: Final = 1000
+"""Number of entries about previews that are kept beside the others."""
+
 MAX_ENTRIES_OF_TOKEN: Final = 500
 """Number of entries kept for one deploy token, so that its holder cannot push out other entries."""
 
@@ -73,3 +76,4 @@ class AuditEntry(
     changes: tuple[AuditedChange, ...] = ()
     left_out: int = 0  # number of changes beyond `MAX_CHANGES`
     refusal: str = ""  # why the request was denied
+    is_of_preview: bool = False  # such entries have limits of their own

@@ -106,6 +106,7 @@ class Preview(ObjectStruct, frozen=True, kw_only=True, gc=False):
     began_at: Timestamp
     lifetime_ns: DurationNs  # from each deployment
     expires_at: Timestamp
+    domains: tuple[str, ...] = ()  # that it has had
     ended_at: Timestamp = Timestamp(0)  # when it expired, or a user removed it
     known_until: Timestamp = Timestamp(0)  # after a restore: newer things may be another stack's
     images: tuple[str, ...] = ()  # to remove from the nodes, as NAME@DIGEST
@@ -117,6 +118,10 @@ class Preview(ObjectStruct, frozen=True, kw_only=True, gc=False):
     def has_ended(self) -> bool:
         """Whether it is being removed."""
         return bool(self.ended_at)
+
+    def is_known(self, made_at: Timestamp) -> bool:
+        """Whether something with its name that was made at this time cannot be another stack's."""
+        return not self.known_until or made_at <= self.known_until
 
 
 class Stack(ObjectStruct, frozen=True, kw_only=True, gc=False, tag="stack", tag_field="kind"):

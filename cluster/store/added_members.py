@@ -70,6 +70,7 @@ A member needs its format once it differs from its default. The members inside i
 
 PASSED_OVER: Final = frozenset(
     {
+        "AuditEntry.is_of_preview",  # without it, the entry counts like any other
         "Cluster.anonymous_volumes",
         "Cluster.token_debts",  # without it, a new leader lets each token begin without debt
         "Node.backups",

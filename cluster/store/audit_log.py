@@ -13,6 +13,7 @@ from cluster.model.audit import (
     ENTERING,
     MAX_CHANGES,
     MAX_ENTRIES,
+    MAX_ENTRIES_OF_PREVIEWS,
     MAX_ENTRIES_OF_TOKEN,
     MAX_REFUSALS_OF_TOKEN,
     AuditedChange,
@@ -34,6 +35,7 @@ from cluster.model.timetable import Run, Timetable
 from cluster.model.token import DeployToken
 from cluster.model.units import SECOND_NS, DurationNs, Timestamp
 from cluster.store.change import Change, Created, Deleted, Updated
+from cluster.store.previews import is_preview
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
 
@@ -198,21 +200,30 @@ def _add(
         changes=tuple(changes[:MAX_CHANGES]),
         left_out=max(0, len(changes) - MAX_CHANGES),
         refusal=refusal,
+        is_of_preview=is_preview(tx.state, stack),
     )
     tx.create(entry)
     _drop_oldest(tx, author.token_id)
 
 
 def _drop_oldest(tx: Transaction, token_id: TokenId) -> None:
-    """Remove the oldest entries beyond the limits for one token and for all."""
+    """Remove the oldest entries beyond the limits for one token and for all.
+
+    Entries about previews are counted apart, so that they push out no others.
+    """
     audit = tx.state.audit
     too_many: list[str] = []
     if token_id:
         for index, kept in (("token", MAX_ENTRIES_OF_TOKEN), ("refused", MAX_REFUSALS_OF_TOKEN)):
             if audit.count(index, token_id) > kept:
-                too_many += audit.ids(index, token_id)[:-kept]
-    if len(audit) >= MAX_ENTRIES + _DROP_BATCH:
-        too_many += [entry.id for entry in audit][:-MAX_ENTRIES]
+                entries = audit.find(index, token_id)
+                too_many += [one.id for one in entries if one.is_of_preview][:-kept]
+                too_many += [one.id for one in entries if not one.is_of_preview][:-kept]
+    of_previews = audit.count("preview", "")
+    if of_previews >= MAX_ENTRIES_OF_PREVIEWS + _DROP_BATCH:
+        too_many += audit.ids("preview", "")[:-MAX_ENTRIES_OF_PREVIEWS]
+    if len(audit) - of_previews >= MAX_ENTRIES + _DROP_BATCH:
+        too_many += [entry.id for entry in audit if not entry.is_of_preview][:-MAX_ENTRIES]
     for entry_id in dict.fromkeys(too_many):
         entry = audit.get(entry_id)
         assert entry is not None, "it was listed"
@@ -258,16 +269,25 @@ def _changes_of(change: Change, before: ClusterState) -> Iterator[AuditedChange]
         case Cluster():
             yield from _of_cluster(deed, item, former)
         case Stack():
-            lease = item.lease
-            was_broken = former and former.lease and former.lease.broken_by
-            if deed == "updated" and lease is not None and lease.broken_by and not was_broken:
-                note = printable(f"of {lease.holder}")
-                yield AuditedChange(deed="removed", kind="lease", name=item.name, note=note)
+            yield from _of_stack(deed, item, former)
         case DeployToken():
             scope = f"for {', '.join(item.stacks)}" if item.stacks else "read-only"
             note = "" if deed == "removed" else scope
             done: Deed = "rotated" if deed == "updated" else deed
             yield AuditedChange(deed=done, kind="token", name=item.name, note=printable(note))
+
+
+def _of_stack(deed: Deed, stack: Stack, former: Stack | None) -> Iterator[AuditedChange]:
+    lease = stack.lease
+    was_broken = former and former.lease and former.lease.broken_by
+    if deed == "updated" and lease is not None and lease.broken_by and not was_broken:
+        note = printable(f"of {lease.holder}")
+        yield AuditedChange(deed="removed", kind="lease", name=stack.name, note=note)
+    is_live = stack.preview is not None and not stack.preview.has_ended
+    was_live = former is not None and former.preview is not None and not former.preview.has_ended
+    if is_live != was_live:
+        done: Deed = "created" if is_live else "removed"
+        yield AuditedChange(deed=done, kind="preview", name=stack.name)
 
 
 def _of_service(deed: Deed, service: Service, former: Service | None) -> AuditedChange:

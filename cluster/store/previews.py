@@ -6,6 +6,7 @@ has expired or a user has removed it, and stays in the state until all nodes are
 
 from collections.abc import Iterator
 
+from cluster.errors import FailedPrecondition
 from cluster.model.stack import Preview, Stack
 from cluster.store.state import ClusterState
 
@@ -32,3 +33,11 @@ def preview_owning(state: ClusterState, name: str) -> str:
     """Return the preview that owns the name of a volume or another object, "" for none."""
     owners = (stack.name for stack, _ in previews_in(state) if name.startswith(f"{stack.name}_"))
     return next(owners, "")
+
+
+def being_removed(name: str, reason: str = "") -> FailedPrecondition:
+    """Return the error for a use of a name while its preview is being removed."""
+    return FailedPrecondition(
+        f"preview {name} has ended and is still being removed{reason}",
+        hint="choose another name, or wait until `stack ls` no longer shows it",
+    ).naming_no_others()

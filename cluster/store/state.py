@@ -222,6 +222,7 @@ class ClusterState(ObjectStruct, frozen=True, kw_only=True, gc=False, eq=False):
                 (entry.author.token_id,) if entry.author.token_id and not entry.refusal else ()
             ),
             "refused": lambda entry: (entry.author.token_id,) if entry.refusal else (),
+            "preview": lambda entry: ("",) if entry.is_of_preview else (),
         }
     )
 

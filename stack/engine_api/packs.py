@@ -9,6 +9,7 @@ name, so an unchanged project gives the same bytes, and no key ever encrypts two
 manifest names all blobs, and managers keep it while a secret has its digest in `PACKS_LABEL`.
 """
 
+import re
 from collections.abc import Iterable
 from typing import Annotated, Final
 
@@ -53,3 +54,8 @@ class Listing(msgspec.Struct, frozen=True):
 def size_of(packs: Iterable[Pack]) -> int:
     """Return how many bytes some packs hold."""
     return sum(one.size_bytes for one in packs)
+
+
+def repository_of(stack: str) -> str:
+    """Return the repository in which the manifests of a stack's paths are registered."""
+    return REPOSITORIES + "-".join(re.findall(r"[a-z0-9]+", stack.lower()))

@@ -71,6 +71,7 @@ SHARED: Final = "shared"
 
 NODE_ID_LABEL: Final = "com.docker.swarm.node.id"
 SERVICE_ID_LABEL: Final = "com.docker.swarm.service.id"
+SERVICE_NAME_LABEL: Final = "com.docker.swarm.service.name"
 TASK_ID_LABEL: Final = "com.docker.swarm.task.id"
 """On a task's container, as are the two above; details of log lines have the same names."""
 

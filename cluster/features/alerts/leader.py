@@ -17,7 +17,7 @@ import aiohttp
 from cluster.clock import Clock
 from cluster.errors import ClusterError
 from cluster.features.alerts import rules
-from cluster.features.alerts.problem_stacks import stacks_by_name
+from cluster.features.alerts.problem_stacks import stacks_by_name, without_previews
 from cluster.features.interface import Monitor
 from cluster.log import log
 from cluster.model.cluster import AlertReceiver
@@ -56,6 +56,7 @@ class Alerter:
             except Exception:
                 log.exception("cannot check the cluster for alerts")
                 continue
+            found = without_previews(self._store.view(), found)
             async with TaskGroup() as group:
                 for name, receiver in receivers.items():
                     group.create_task(self._serve(name, receiver, found))

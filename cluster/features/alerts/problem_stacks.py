@@ -5,12 +5,13 @@ the first service, volume, network, domain or stack that it names.
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from cluster.model.diagnosis import Finding, headline
 from cluster.model.stack import stack_of
 from cluster.model.volume_mounts import all_mounts
+from cluster.store.previews import is_preview, preview_owning
 from cluster.store.state import ClusterState
 from stack.engine_api.extensions import routes_of
 
@@ -35,3 +36,17 @@ def stack_of_problem(problem: Finding, stacks: Mapping[str, str]) -> str:
     """Return the stack of a problem, "" for none; `stacks` is the result of `stacks_by_name`."""
     names = _NAME.findall(headline(problem.text))
     return next((stacks[name] for name in names if name in stacks), "")
+
+
+def without_previews(state: ClusterState, found: Sequence[Finding]) -> Sequence[Finding]:
+    """Return the problems that concern more than previews: a branch may fail, and wake nobody."""
+    if not state.stacks.count("preview", ""):
+        return found
+    stacks = stacks_by_name(state)
+
+    def is_only_of_previews(problem: Finding) -> bool:
+        names = _NAME.findall(headline(problem.text))
+        named = {stacks.get(name) or preview_owning(state, name) for name in names} - {""}
+        return bool(named) and all(is_preview(state, stack) for stack in named)
+
+    return [one for one in found if one.check == "nodes" or not is_only_of_previews(one)]

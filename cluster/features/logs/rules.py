@@ -6,7 +6,7 @@ had services without a break until now. An *earlier* one had lost all its servic
 
 import heapq
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -135,16 +135,20 @@ def is_due(record: LogRecord, retention: LogRetention, now: Timestamp) -> bool:
     return is_deleted or now - record.kept_at >= retention.max_age_ns
 
 
-def beyond_budget(logs: Sequence[StoredLog], max_bytes: int) -> list[StoredLog]:
+def beyond_budget(
+    logs: Sequence[StoredLog], max_bytes: int, previews: Collection[str] = ()
+) -> list[StoredLog]:
     """Return the logs to remove so that the others fit into the budget."""
     least_bytes = max_bytes // MOST_LOGS
     charged = [one._replace(size_bytes=max(one.size_bytes, least_bytes)) for one in logs]
-    return _to_free(charged, sum(one.size_bytes for one in charged) - max_bytes)
+    return _to_free(charged, sum(one.size_bytes for one in charged) - max_bytes, previews)
 
 
-def beyond_room(logs: Sequence[StoredLog], room_bytes: int) -> list[StoredLog]:
+def beyond_room(
+    logs: Sequence[StoredLog], room_bytes: int, previews: Collection[str] = ()
+) -> list[StoredLog]:
     """Return the logs to remove so that the others fit the disk, as `excess_bytes` defines it."""
-    return _to_free(logs, excess_bytes(sum(one.size_bytes for one in logs), room_bytes))
+    return _to_free(logs, excess_bytes(sum(one.size_bytes for one in logs), room_bytes), previews)
 
 
 def excess_bytes(used_bytes: int, room_bytes: int) -> int:
@@ -156,7 +160,17 @@ def excess_bytes(used_bytes: int, room_bytes: int) -> int:
     return max(0, used_bytes - max(0, used_bytes + room_bytes) // 2)
 
 
-def _to_free(logs: Iterable[StoredLog], needed_bytes: int) -> list[StoredLog]:
+def _to_free(
+    logs: Sequence[StoredLog], needed_bytes: int, previews: Collection[str]
+) -> list[StoredLog]:
+    """Return the logs to remove for so much space; those of the `previews` go first."""
+    first = _of_largest((one for one in logs if one.record.stack in previews), needed_bytes)
+    needed_bytes -= sum(one.size_bytes for one in first)
+    others = (one for one in logs if one.record.stack not in previews)
+    return first + _of_largest(others, needed_bytes)
+
+
+def _of_largest(logs: Iterable[StoredLog], needed_bytes: int) -> list[StoredLog]:
     """Return the logs to remove for so much space, each from the stack that then uses most."""
     of_stack = defaultdict(list)
     for one in logs:

@@ -1,17 +1,29 @@
 """Handles requests for previews, an extension of the API."""
 
+import asyncio
+from http import HTTPStatus
+from typing import Final
+
 from aiohttp import web
 
 from cluster.api.context import RequestContext
 from cluster.api.convert.stacks import preview_json
-from cluster.api.error_response import json_response
+from cluster.api.error_response import empty_response, json_response
 from cluster.api.payloads.decoding import decode_body
 from cluster.api.request import ApiRequest
 from cluster.api.routing import Routes
+from cluster.commands.leases import check_lease
 from cluster.commands.previews import WantedPreview, keep_preview
+from cluster.errors import NotFound
+from cluster.features.previews.rules import end_preview
+from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from cluster.task_group import wait_at_most
 
 ROUTES = Routes()
+
+_REMOVAL_WAIT_S: Final = 30.0  # for a preview of the same name that has just ended
+_POLL_S: Final = 0.25
 
 
 @ROUTES.add("POST", "/stacks/{name}/preview", audit="preview begin", tokens="stack")
@@ -21,8 +33,36 @@ async def begin_preview(api: RequestContext, request: ApiRequest) -> web.StreamR
     name = request.parameter("name")
     wanted = await request.decoded(decode_body, WantedPreview)
 
+    async def wait_for_predecessor() -> None:
+        while _is_about_to_go(api.node.store().view(), name):  # noqa: ASYNC110
+            await asyncio.sleep(_POLL_S)
+
+    await wait_at_most(_REMOVAL_WAIT_S, wait_for_predecessor())
+
     def begin(tx: Transaction) -> object:
         keep_preview(tx, name, wanted, api.new_id, lease=request.lease)
         return preview_json(tx.state, name)
 
     return json_response(await store.update(begin))
+
+
+@ROUTES.add("DELETE", "/stacks/{name}/preview", audit="stack rm", tokens="stack")
+async def remove_preview(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
+    """End a preview; the leader then removes it with all its data."""
+    store = api.store
+    name = request.parameter("name")
+
+    def end(tx: Transaction) -> None:
+        if api.caller.token is not None and not api.caller.token.covers(name):
+            raise NotFound(f"preview {name} not found").naming_no_others()
+        check_lease(tx, name, request.lease)
+        end_preview(tx, name)
+
+    await store.update(end)
+    return empty_response(HTTPStatus.NO_CONTENT)
+
+
+def _is_about_to_go(state: ClusterState, name: str) -> bool:
+    """Whether a preview is being removed, and nothing stands in the way of that."""
+    shown = preview_json(state, name) or {}
+    return "EndedAt" in shown and not (shown["IsRemoved"] or shown["Error"])

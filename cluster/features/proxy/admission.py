@@ -9,11 +9,14 @@ from typing import Final
 
 from cluster.allocator.proxy_ports import STANDBY_FORMAT, ports_of_sites
 from cluster.errors import AlreadyExists, FailedPrecondition
+from cluster.features.proxy import previews
 from cluster.features.proxy.rules import MAX_LOGIN_BYTES, MAX_LOGINS, credentials
 from cluster.model.ids import NetworkId
 from cluster.model.service import ServiceSpec
+from cluster.model.stack import stack_of
 from cluster.rules.extensions import PLACE
 from cluster.store.formats import use_format
+from cluster.store.previews import is_preview
 from cluster.store.proxy import (
     can_serve,
     is_older,
@@ -58,12 +61,8 @@ def check_domains(tx: Writer, spec: ServiceSpec, leaving: Leaving) -> None:
     routes = routes_of(spec.labels)
     if not routes:
         return
-    domains = state.services.index("domain")
+    _check_number(state, spec, routes)
     secrets = mounted_secrets(state, spec)
-    new = {route.name for route in routes if route.name not in domains}
-    if new and len(domains) + len(new) > MAX_DOMAINS:
-        text = f"the limit is {MAX_DOMAINS} domains in a cluster: remove some, or use paths"
-        raise FailedPrecondition(text).at(f"{PLACE}.http").naming_no_others()
     covered = _covered_domains(state, routes)
     for number, route in enumerate(routes):
         place = f"{PLACE}.http[{number}]"
@@ -108,6 +107,25 @@ def domain_warnings(state: ClusterState, spec: ServiceSpec) -> Iterator[str]:
         )
     if routes and _has_only_internal_networks(state, spec):  # routes add the ingress network
         yield f"service {spec.name}: http gives it outbound access despite its internal networks"
+
+
+def _check_number(state: ClusterState, spec: ServiceSpec, routes: Sequence[HttpRoute]) -> None:
+    """Refuse new domains beyond the limit; previews have a limit of their own."""
+    domains = state.services.index("domain")
+    new = {route.name for route in routes if route.name not in domains}
+    if not new:
+        return
+    of_previews = len(previews.domains_of_previews(state))
+    if is_preview(state, stack_of(spec.labels)):
+        room = previews.MOST_DOMAINS - of_previews
+        text = (
+            f"the limit is {previews.MOST_DOMAINS} domains for all previews: remove some previews"
+        )
+    else:
+        room = MAX_DOMAINS - (len(domains) - of_previews)
+        text = f"the limit is {MAX_DOMAINS} domains in a cluster: remove some, or use paths"
+    if len(new) > room:
+        raise FailedPrecondition(text).at(f"{PLACE}.http").naming_no_others()
 
 
 def _check_known_settings(state: ClusterState, spec: ServiceSpec) -> None:

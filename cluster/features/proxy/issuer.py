@@ -6,7 +6,7 @@ certificates, the account and the last attempt for each domain in the cluster's 
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import partial
 from typing import Final
 
@@ -19,7 +19,7 @@ from cluster.ca.authority import Authority, new_key_and_request, new_placeholder
 from cluster.ca.identity import read_site_certificate
 from cluster.errors import Unavailable
 from cluster.features.interface import ManagerContext
-from cluster.features.proxy import attempts, storage
+from cluster.features.proxy import attempts, previews, storage
 from cluster.features.proxy.acme import AcmeClient
 from cluster.features.proxy.attempts import Attempt
 from cluster.features.proxy.certificates import own_certificate
@@ -52,6 +52,7 @@ class Issuer:
         self._delivered = delivered
         self._ordering = asyncio.Lock()
         self._probing = asyncio.Lock()
+        self._previewing = asyncio.Lock()  # so other domains wait for one preview at most
 
     async def make_placeholder(self) -> None:
         """Store the self-signed certificate, unless the cluster has one."""
@@ -61,6 +62,11 @@ class Issuer:
 
     async def renew(self, name: str) -> None:
         """Order a certificate for a domain if it needs one, unless its last attempt is recent."""
+        is_of_preview = previews.is_of_preview(self._store.view(), name)
+        async with self._previewing if is_of_preview else nullcontext():
+            await self._renew(name, is_of_preview=is_of_preview)
+
+    async def _renew(self, name: str, *, is_of_preview: bool) -> None:
         state = self._store.view()
         now_s = self._clock.now() // SECOND_NS
         ca = storage.authority_of(state)
@@ -75,8 +81,16 @@ class Issuer:
         if not ca.key:  # the proxy names no authority
             return
         attempt = attempts.next_attempt(last, now_s, is_here=is_here)
-        if attempt is not None:
-            await self._make_attempt(ca, name, attempt, now_s)
+        if attempt is None:
+            return
+        is_counted = is_of_preview and bool(ca.url)
+        if is_counted and (reason := previews.why_not_ordered(state, name, now_s)):
+            attempt.error = reason
+            await self._save_attempt(ca, name, attempt, {}, ends_request=True)
+        elif await self._make_attempt(ca, name, attempt, now_s) and is_counted:
+            await self._store.update(
+                lambda tx: previews.count_certificate(tx, name, now_s, self._new_id)
+            )
 
     async def _points_here(self, name: str) -> bool:
         """Return whether a request to the domain is answered with this cluster's ID."""
@@ -91,8 +105,11 @@ class Issuer:
                     return await response.content.read(_MAX_PROBE_BYTES) == cluster.id.encode()
         return False
 
-    async def _make_attempt(self, ca: storage.Ca, name: str, attempt: Attempt, now_s: int) -> None:
-        """Order a certificate, and store it with its key, or else store the error."""
+    async def _make_attempt(self, ca: storage.Ca, name: str, attempt: Attempt, now_s: int) -> bool:
+        """Order a certificate, store it with its key or else the error, and return which it was.
+
+        The result is true for a certificate.
+        """
         files = {}
         too_slow = f"{ca.url} took over two minutes"
         try:
@@ -111,6 +128,7 @@ class Issuer:
             log.warning("cannot obtain a certificate", domain=name, error=attempt.error)
         is_answered = attempt.is_requested or bool(files)
         await self._save_attempt(ca, name, attempt, files, ends_request=is_answered)
+        return bool(files)
 
     async def _order(self, ca: storage.Ca, name: str, csr: str, attempt: Attempt) -> bytes:
         """Return the chain for a signing request; the pause of `attempt` may grow meanwhile."""

@@ -6,6 +6,7 @@ maps the paths of its files to their contents in MessagePack.
 
 import hashlib
 import re
+from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final, NamedTuple
 
@@ -142,25 +143,27 @@ def write(directory: str, files: dict[str, bytes], new_id: NewId, tx: Transactio
         tx.create(Secret(id=SecretId(new_id()), meta=Meta(), spec=spec))
 
 
+def unused_certificates(state: ClusterState) -> Iterator[tuple[str, Secret]]:
+    """Yield the domains that no service has with their directories, unless a service mounts one."""
+    services = state.services
+    for secret in proxy.stored_directories(state).values():
+        first_path = min(proxy.files_in(secret.spec.data), default="")
+        match = re.match("certificates/.+/(?P<domain>.+)/", first_path)
+        if match is None:  # an account, or the local authority
+            continue
+        domain = match["domain"]
+        if not services.count("domain", domain) and not services.count("secret", secret.id):
+            yield domain, secret
+
+
 def _directory_name(text: str) -> str:
     """Return the name that Caddy gives the directory for a URL or an email address."""
     return re.sub(r"\.\.|[^\w@.-]", "", text.lower().translate(_SAFE))
 
 
 def _remove_unused_if_crowded(tx: Transaction) -> None:
-    """Remove the certificates of domains that no service has, unless a service mounts them."""
-    stored = proxy.stored_directories(tx.state)
-    if len(stored) < _CROWDED:
-        return
-    services = tx.state.services
-    for secret in stored.values():
-        first_path = min(proxy.files_in(secret.spec.data), default="")
-        match = re.match("certificates/.+/(?P<domain>.+)/", first_path)
-        if match is None:  # an account, or the local authority
-            continue
-        if not services.count("domain", match["domain"]) and not services.count(
-            "secret", secret.id
-        ):
+    if len(proxy.stored_directories(tx.state)) >= _CROWDED:
+        for _, secret in unused_certificates(tx.state):
             tx.delete(secret)
 
 

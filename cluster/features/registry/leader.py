@@ -1,14 +1,16 @@
 """Asks all nodes to count the images of their engines, and to remove the unused ones."""
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from cluster.dispatcher.dispatcher import Dispatcher
 from cluster.dispatcher.node_queries import why_missing
+from cluster.errors import Unavailable
 from cluster.features.registry.removal import ImageRemoval
 from cluster.model.ids import NewId
+from cluster.model.node import Node
 from cluster.model.node_images import REMOVES_IMAGES, ImagesOnNode, ImagesOrder, ImagesReport
 from cluster.store.transaction import ClusterStore
 
@@ -54,6 +56,23 @@ class NodeImages(NamedTuple):
         )
         answers = await self._ask_all(order, PRUNE_TIMEOUT_S)
         return [replace(one, answer=ignored) if one.node_id in older else one for one in answers]
+
+    async def remove_from(self, node: Node, images: Collection[str], used: Iterable[str]) -> None:
+        """Have a node remove pushed images, also if it has built them; an older node keeps them.
+
+        Raises:
+            Unavailable: it has not responded, or could not remove one.
+        """
+        names = tuple(sorted({image.partition("@")[0] for image in images}))
+        order = ImagesOrder(
+            id=self.new_id(), used=tuple(sorted(used)), remove=(*images, *names), buildable=names
+        )
+        queries = self.dispatcher.queries
+        responses = await queries.run({node.id: order}, ImagesReport, timeout_s=PRUNE_TIMEOUT_S)
+        if node.id not in responses:
+            raise Unavailable(why_missing(node, PRUNE_TIMEOUT_S))
+        if error := responses[node.id].content.error:
+            raise Unavailable(error)
 
     async def _ask_all(self, order: ImagesOrder, timeout_s: float) -> tuple[ImagesOnNode, ...]:
         nodes = tuple(self.store.view().nodes)

@@ -30,6 +30,7 @@ from cluster.model.volume import VolumeHome
 from cluster.model.volume_mounts import volumes_of
 from cluster.orchestrator.slots import with_desired_state
 from cluster.store.formats import use_format
+from cluster.store.previews import preview_owning
 from cluster.store.state import ClusterState, carried_key
 from cluster.store.transaction import Transaction
 from stack.engine_api.host_paths import PATH_LABEL, may_hold_data, normal_path
@@ -105,6 +106,11 @@ def checked_node(state: ClusterState, wanted: TakeOver, now: Timestamp) -> Node:
     if node is None:
         raise NotFound(f"node {wanted.node_id} not found")
     cannot = f"node {node.shown_name} cannot take over {wanted.directory}"
+    if preview := preview_owning(state, wanted.volume):
+        raise FailedPrecondition(
+            f"{cannot}, as preview {preview} would share it with other stacks",
+            "deploy with --preview, which uploads a copy of the files",
+        )
     if not node.supports(steps.COMPARES):
         raise FailedPrecondition(
             f"{cannot}, as it has an older release of stackd",

@@ -4,7 +4,6 @@ Packs hold the content of such a path. The built-in registry stores them like an
 are its blobs, and a manifest lists them.
 """
 
-import re
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
@@ -14,7 +13,7 @@ from typing import Final
 
 from stack.console.terminal import show_progress
 from stack.engine.client import EngineClient
-from stack.engine_api.packs import PACKS_LABEL, REPOSITORIES
+from stack.engine_api.packs import PACKS_LABEL, repository_of
 from stack.engine_api.wording import format_size
 from stack.errors import EngineError
 from stack.features.registry.push import BlobSender, name_image
@@ -87,5 +86,4 @@ def _register_manifest(
 ) -> None:
     """Register a manifest under its digest instead of a tag, so that it replaces no other."""
     digest = packed.labels[PACKS_LABEL]
-    repository = REPOSITORIES + "-".join(re.findall(r"[a-z0-9]+", stack.lower()))
-    name_image(client, f"{repository}@{digest}", digest, notify, shown=packed.shown)
+    name_image(client, f"{repository_of(stack)}@{digest}", digest, notify, shown=packed.shown)

@@ -20,9 +20,8 @@ from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.orchestrator.restart_policy import STABLE_NS
 from stack.engine_api.docker_phrases import UNHEALTHY
-from stack.engine_api.well_known import SERVICE_ID_LABEL, TASK_ID_LABEL
+from stack.engine_api.well_known import SERVICE_ID_LABEL, SERVICE_NAME_LABEL, TASK_ID_LABEL
 
-_SERVICE_NAME_LABEL: Final = "com.docker.swarm.service.name"
 _TASK_NAME_LABEL: Final = "com.docker.swarm.task.name"
 _FRACTION: Final = re.compile(r"\.([0-9]{1,9})")
 _ROTATED: Final = re.compile(r"\.([0-9]+)(\.gz)?")
@@ -41,7 +40,7 @@ def named_record(container_id: str, labels: Labels, task: Task | None) -> LogRec
     if task is not None:
         record = record_of_task(task, stack_of(task.service_labels))
         return replace(record, container_id=container_id, step=step)
-    service = labels.get(_SERVICE_NAME_LABEL, "")
+    service = labels.get(SERVICE_NAME_LABEL, "")
     name = labels.get(_TASK_NAME_LABEL, "").removesuffix(f".{own_id}")
     slot = name.rpartition(".")[2]
     return LogRecord(

@@ -113,7 +113,7 @@ class LogKeeper:
         """
         self.follow(retention)
         with Unavailable.wraps("cannot remove logs", OSError):
-            await asyncio.to_thread(self._prune, await self.directory())
+            await asyncio.to_thread(self._prune, await self.directory(), retention)
 
     async def run(self) -> None:
         """Compress and prune logs until cancelled."""
@@ -168,7 +168,7 @@ class LogKeeper:
             await asyncio.to_thread(self._compress, directory)
         began_s = clock.monotonic_s()
         with log.warning_on(OSError, event="cannot prune the kept logs"):
-            await asyncio.to_thread(self._prune, directory)
+            await asyncio.to_thread(self._prune, directory, self._retention)
         return min(PRUNE_INTERVAL_S, (clock.monotonic_s() - began_s) * REST_FACTOR)
 
     def _compress(self, directory: LogDirectory) -> None:
@@ -181,7 +181,7 @@ class LogKeeper:
             if directory.is_compressed(name):
                 continue
             if directory.room_bytes() < self._used_bytes:
-                self._prune(directory)
+                self._prune(directory, self._retention)
             if directory.room_bytes() < 0:
                 return
             with (
@@ -193,9 +193,9 @@ class LogKeeper:
                 elif self._node.clock.now() - record.kept_at < REMOVAL_NS:
                     self._has_news = True
 
-    def _prune(self, directory: LogDirectory) -> None:
+    def _prune(self, directory: LogDirectory, retention: LogRetention | None) -> None:
         """Remove the logs beyond the limits; without the settings only the disk counts."""
-        retention = self._retention
+        previews = frozenset(retention.previews if retention is not None else ())
         now = self._node.clock.now()
         logs = {one.record.container_id: one for one in directory.stored()}
         directory.remove_unreadable(set(logs), now)
@@ -209,8 +209,8 @@ class LogKeeper:
             remove([one for one in logs.values() if rules.is_due(one.record, retention, now)])
             # A log that is about to shrink must not push others out.
             final = [one for name, one in logs.items() if directory.is_compressed(name)]
-            remove(rules.beyond_budget(final, retention.max_bytes))
-        remove(rules.beyond_room(list(logs.values()), directory.room_bytes()))
+            remove(rules.beyond_budget(final, retention.max_bytes, previews))
+        remove(rules.beyond_room(list(logs.values()), directory.room_bytes(), previews))
         self._used_bytes = sum(one.size_bytes for one in logs.values())
 
     def _lacks_room(self, directory: LogDirectory) -> bool:

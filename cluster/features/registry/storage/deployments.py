@@ -11,22 +11,29 @@ from cluster.errors import FailedPrecondition
 from cluster.features.registry.storage.image_store import ImageStore
 from cluster.log import log
 from cluster.model.service import Service
+from cluster.model.stack import stack_of
+from cluster.store.previews import is_preview
+from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore
 
 
 async def follow_deployments(store: ClusterStore, files: ImageStore) -> None:
     """Record the images of all services, and then of each changed one, until cancelled."""
     async with store.subscribe() as feed:
-        await _record(files, feed.start.services)
+        await _record(files, feed.start, feed.start.services)
         async for committed in feed:
             items = (change.item for change in committed.changes)
-            await _record(files, [item for item in items if isinstance(item, Service)])
+            services = [item for item in items if isinstance(item, Service)]
+            await _record(files, committed.state, services)
 
 
-async def _record(files: ImageStore, services: Iterable[Service]) -> None:
+async def _record(files: ImageStore, state: ClusterState, services: Iterable[Service]) -> None:
     has_changes = False
     for service in services:  # one after the other, as a service may have changed twice
-        stamped = with_deployments(files.named, service)
+        stamped = list(with_deployments(files.named, service))
+        stack = stack_of(service.spec.labels)
+        if is_preview(state, stack):  # a record keeps few stamps, which are for the other stacks
+            stamped = [record for record in stamped if record.last_built_for == stack]
         if changed := [record for record in stamped if not (record.token and files.is_full)]:
             files.merge_unsaved(changed)
             has_changes = True
