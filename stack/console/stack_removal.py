@@ -3,13 +3,14 @@
 from contextlib import suppress
 
 from stack.console.confirmation import confirm
+from stack.console.preview_removal import find_preview, remove_preview
 from stack.console.terminal import say, show_progress
 from stack.deploy.lease import StackLease, author
 from stack.deploy.poller import Poller
 from stack.deploy.removal import remove_stack
 from stack.engine.client import EngineClient
 from stack.engine_api.wording import counted
-from stack.errors import EngineError
+from stack.errors import EngineError, StackError
 from stack.translate.object_names import stack_label
 
 
@@ -25,15 +26,21 @@ def remove_stacks(
     """Remove stacks one after another, each under its deployment lock.
 
     Without `keeps_data` the caller removes their volumes next. The lock is a `StackLease`, whose
-    `is_kept` says whether the server records stacks and their revisions.
+    `is_kept` says whether the server records stacks and their revisions. A preview goes with all
+    its data.
     """
     poller = Poller()
+    previews = {stack: found for stack in stacks if (found := find_preview(client, stack))}
     services = {stack: len(client.services({"label": stack_label(stack)})) for stack in stacks}
     listed = ", ".join(
         f"{stack} ({counted(number, 'service')})" for stack, number in services.items()
     )
-    confirm(f"Remove {listed} with all secrets, configs and networks?", yes=yes)
+    data = f", and for good the data of {', '.join(previews)}" if previews else ""
+    confirm(f"Remove {listed} with all secrets, configs and networks{data}?", yes=yes)
     for stack in stacks:
+        if stack in previews:
+            remove_preview(client, stack, previews[stack], timeout_s=timeout_s, wait_s=wait_s)
+            continue
         with StackLease.acquire(
             client, stack, author(), wait_s=wait_s, poller=poller, report=show_progress
         ) as lease:
@@ -52,6 +59,25 @@ def remove_stacks(
         with suppress(EngineError):  # older servers keep no removed stacks
             if found and lease.is_kept and client.stack_history(stack):
                 say(_way_back(stack, keeps_data=keeps_data), err=True)
+
+
+def remove_only_previews(
+    client: EngineClient, stacks: tuple[str, ...], *, timeout_s: float, wait_s: float
+) -> None:
+    """Remove previews without a question; one that has expired already is no error.
+
+    Raises:
+        StackError: one of the stacks is an ordinary one; nothing was removed.
+    """
+    previews = {stack: find_preview(client, stack) for stack in stacks}
+    for stack, preview in previews.items():
+        if preview is None and client.services({"label": stack_label(stack)}):
+            raise StackError(f"stack {stack} is no preview: 'stack rm {stack}' removes it")
+    for stack, preview in previews.items():
+        if preview is None:
+            say(f"There is no preview {stack}", err=True)
+        else:
+            remove_preview(client, stack, preview, timeout_s=timeout_s, wait_s=wait_s)
 
 
 def _way_back(stack: str, *, keeps_data: bool) -> str:

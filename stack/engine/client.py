@@ -233,6 +233,14 @@ class EngineClient(Connection):
 
     # stacks
 
+    def previews(self) -> dict[str, Json]:
+        """Return the member ``Preview`` of each stack that has one; Docker Swarm has none."""
+        try:
+            stacks = self._list("/stacks")
+        except NotFound:
+            return {}
+        return {one["Name"]: one["Preview"] for one in stacks if "Preview" in one}
+
     def stack(self, stack: str) -> Json:
         """Return a stack: its revision, services, lease and last rollout."""
         return self.request("GET", f"/stacks/{quote(stack, safe='')}")

@@ -13,6 +13,7 @@
 //                                       rows have `id`, or give rowId; href: (row) => "#/…"; empty;
 //                                       more: (row) => what stands below a row, such as its error
 //   <Ago time>                          "5 min ago", kept up to date, the full time as a hint
+//   <Until time>                        "in 5 min", the same for a time to come
 //   <Meter part whole label text>       a bar from 0 to full; above 75 % it warns, unless isPlain
 //   <Plot times series unit label>      uPlot: series [{name, values}], times in s; format(value)
 //   <Empty title>what to do</Empty>     nothing there
@@ -33,6 +34,7 @@
 
 import { session } from "./api.js";
 import { makeCell, useCell } from "./cell.js";
+import { serverTime } from "./clock.js";
 import { clockTime, compareNames, fullTime, since } from "./format.js";
 import { Fragment, h } from "./vendor/preact.js";
 import { useEffect, useMemo, useRef, useState } from "./vendor/hooks.js";
@@ -190,6 +192,12 @@ export function Ago({ time, suffix = " ago" }) {
   if (!time) return "–";
   const date = new Date(time);
   return html`<time datetime=${date.toISOString()} title=${fullTime(date)}>${since(time)}${suffix}</time>`;
+}
+
+export function Until({ time }) {
+  useCell(minute);
+  const date = new Date(time);
+  return html`<time datetime=${date.toISOString()} title=${fullTime(date)}>in ${since(serverTime(), time)}</time>`;
 }
 
 export function Meter({ part, whole, label, text, isPlain }) {

@@ -11,6 +11,7 @@ import {
   Page,
   StateDot,
   Table,
+  Until,
   useMemo,
   useState,
   Waiting,
@@ -28,7 +29,7 @@ export default function Stacks() {
   const [text, setText] = useState("");
   if (!live.isReady) return html`<${Waiting} on=${live} />`;
   const groups = groupServices(live, text);
-  if (!live.services.length) {
+  if (!live.services.length && !text && !groups.length) {
     return html`<${Page} title="Stacks">
       <${Empty} title="Nothing is deployed yet">Deploy a compose file with <code>stack deploy -c docker-compose.yml NAME</code></${Empty}>
     </${Page}>`;
@@ -46,7 +47,7 @@ export default function Stacks() {
           label=${name || "Services without a stack"}
           aside=${stack && html`<${StackFacts} stack=${stack} />`}
         >
-          <${ServiceTable} services=${services} tasks=${live.tasks} nodes=${live.nodes} isPlain />
+          ${services.length > 0 && html`<${ServiceTable} services=${services} tasks=${live.tasks} nodes=${live.nodes} isPlain />`}
         </${Card}>`,
     )}
     ${!groups.length && html`<${Empty} title="No service or image has this in its name" />`}
@@ -57,6 +58,10 @@ function groupServices({ services, stacks }, text) {
   const wanted = text.toLowerCase();
   const fits = (service) => `${service.name} ${service.image}`.toLowerCase().includes(wanted);
   const byStack = Map.groupBy(services.filter(fits), ({ stack }) => stack);
+  for (const { Name, Preview } of stacks?.byId.values() ?? []) {
+    // A preview still has data before its first service and after its last one.
+    if (Preview && !byStack.has(Name) && Name.toLowerCase().includes(wanted)) byStack.set(Name, []);
+  }
   return [...byStack]
     .map(([name, found]) => ({ name, stack: stacks?.byId.get(name), services: found }))
     .sort((one, other) => !one.name - !other.name || compareNames(one.name, other.name));
@@ -67,11 +72,18 @@ export const isRolledBack = (stack) => stack.Rollout?.State === "back";
 export function StackFacts({ stack }) {
   const rollout = stack.Rollout;
   return html`
+    ${stack.Preview && html`<${PreviewFacts} preview=${stack.Preview} />`}
     ${stack.Lease && html`<${Badge} kind="busy" title=${`Since ${stack.Lease.Since}`}>${userName(stack.Lease.Holder)} deploys</${Badge}>`}
     ${stack.HasDrifted && html`<${Badge} kind="warn" title="Somebody has changed services since the last deployment">differs from its revision</${Badge}>`}
     ${rollout?.Failure && html`<${Badge} kind=${isRolledBack(stack) ? "off" : "bad"} title=${rollout.Reason}>${isRolledBack(stack) ? "last deployment rolled back" : "deployment failed"}</${Badge}>`}
     ${stack.Revision > 0 && html`<span class="muted small">revision ${stack.Revision}</span>`}
   `;
+}
+
+function PreviewFacts({ preview }) {
+  if (!preview.EndedAt) return html`<${Badge}>preview, expires <${Until} time=${Date.parse(preview.ExpiresAt)} /></${Badge}>`;
+  const waits = preview.AbsentNodes.length ? `Waits for ${preview.AbsentNodes.join(", ")}` : undefined;
+  return html`<${Badge} kind=${preview.Error ? "warn" : "busy"} title=${preview.Error || waits}>preview, being removed</${Badge}>`;
 }
 
 export function ServiceTable({ services, tasks, nodes, isPlain }) {
