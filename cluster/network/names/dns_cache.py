@@ -11,7 +11,11 @@ from typing import Final, NamedTuple
 import msgspec
 
 from cluster.network.names import dns_message
-from cluster.network.names.dns_message import QUESTION_FIELDS_BYTES, RECORD_FIELDS_BYTES
+from cluster.network.names.dns_message import (
+    IDENTIFIER_BYTES,
+    QUESTION_FIELDS_BYTES,
+    RECORD_FIELDS_BYTES,
+)
 
 MAX_BYTES: Final = 1 << 20
 MAX_RESPONSE_BYTES: Final = 4096
@@ -23,7 +27,6 @@ MAX_NEGATIVE_TTL_S: Final = 3600
 
 _LARGEST_VALID_TTL_S: Final = 2**31 - 1  # a larger one counts as 0 (RFC 2181, section 8)
 _POINTER: Final = 0xC0  # a length from here on begins a pointer of two bytes, which ends a name
-_IDENTIFIER_BYTES: Final = 2
 _TTL_OFFSET: Final = 4  # behind the type and the class of a record
 _MINIMUM_BYTES: Final = 4  # the last field of an SOA record, its TTL for negative responses
 
@@ -122,7 +125,7 @@ def record_ttls(response: bytes) -> Ttls | None:
             kind, _, ttl_s, size = struct.unpack_from("!HHIH", response, position)
             if kind != dns_message.OPT:
                 ttl_s = ttl_s if ttl_s <= _LARGEST_VALID_TTL_S else 0
-                ttls.append((position + _TTL_OFFSET - _IDENTIFIER_BYTES, ttl_s))
+                ttls.append((position + _TTL_OFFSET - IDENTIFIER_BYTES, ttl_s))
             position += RECORD_FIELDS_BYTES + size
             if position > len(response):
                 return None

@@ -23,6 +23,7 @@ SERVFAIL = 2
 NXDOMAIN = 3
 NOTIMP = 4
 
+IDENTIFIER_BYTES: Final = 2
 HEADER_BYTES: Final = 12
 QUESTION_FIELDS_BYTES: Final = 4  # type and class, behind the name of a question
 RECORD_FIELDS_BYTES: Final = 10  # type, class, TTL and length, behind the name of a record
@@ -135,6 +136,12 @@ def negative_response(query: Query, code: int, serial: int) -> bytes:
 def error_response(query: Query, code: int) -> bytes:
     """Return a response with an error code."""
     return _message(query, code, ())
+
+
+def is_single(response: bytes) -> bool:
+    """Whether a response is complete, reports no error and has at most one answer."""
+    _, flags, _, answers = struct.unpack_from("!4H", response)
+    return not flags & (CODE_MASK | TRUNCATED) and answers <= 1
 
 
 def can_be_encoded(name: bytes) -> bool:

@@ -4,6 +4,9 @@
 `dns_forwarder` resolves external ones. Containers use the engine's own resolver, which forwards
 unknown names from the container's namespace. So queries come from the address of the container in
 this network, over UDP, and over TCP for long responses.
+
+A container repeats its queries, as it may cache nothing. So a response over UDP is kept until the
+next view, unless it has several addresses, which take turns.
 """
 
 import asyncio
@@ -23,6 +26,7 @@ from cluster.network import namespaces
 from cluster.network.device_names import namespace_name
 from cluster.network.names import dns_message
 from cluster.network.names.dns_forwarder import MAX_DATAGRAM_BYTES, Forwarder
+from cluster.network.names.dns_message import IDENTIFIER_BYTES
 from cluster.network.names.dns_records import Directory, build_directory, look_up
 from cluster.network.shares import Shares
 from cluster.open_files import is_reserved
@@ -38,6 +42,12 @@ MAX_TCP_PER_CLIENT: Final = 32
 MAX_TCP_QUERY_BYTES: Final = 4096
 """A query has one name of at most 255 bytes and some options, so this is far more than enough."""
 
+QUERIES_PER_TURN: Final = 16
+"""A turn of the event loop costs more than a response. Other networks wait for this many."""
+
+MAX_KEPT_RESPONSES: Final = 1024
+"""Only those to queries of at most 512 bytes are kept, so all of them take less than 2 MiB."""
+
 _Place = tuple[str, str, tuple[int, int]]
 """A network's ID, one of its gateway addresses, and the identity of its namespace."""
 
@@ -52,6 +62,8 @@ class DnsServer:
         self._connections = Shares()
         self._of_clients: WeakValueDictionary[tuple[str, str], Shares] = WeakValueDictionary()
         self._directory = Directory()
+        self._kept: dict[tuple[str, str, bytes], bytes] = {}
+        """Responses from the directory by network ID, client and query, without identifiers."""
         self._listeners: dict[_Place, contextlib.ExitStack] = {}
         self._offset = rng.getrandbits(16)
         self._counters: defaultdict[str, Counter[str]] = defaultdict(Counter)
@@ -64,6 +76,7 @@ class DnsServer:
             The reason for each network in which it cannot listen, by network ID.
         """
         self._directory = build_directory(view, self._directory)
+        self._kept.clear()
         problems: dict[str, str] = {}
         gateways = {(network.id, network.gateway) for network in view.networks}
         for network in view.networks:
@@ -125,10 +138,11 @@ class DnsServer:
                 listener.sendto(response, socket.MSG_DONTWAIT, address)
 
         def receive() -> None:
-            with contextlib.suppress(OSError):
-                data, sender = listener.recvfrom(MAX_DATAGRAM_BYTES, socket.MSG_DONTWAIT)
-                reply = functools.partial(send, sender)
-                self.respond_over_udp(network_id, client or sender[0], data, reply)
+            with contextlib.suppress(OSError):  # no more queries wait
+                for _ in range(QUERIES_PER_TURN):
+                    data, sender = listener.recvfrom(MAX_DATAGRAM_BYTES, socket.MSG_DONTWAIT)
+                    reply = functools.partial(send, sender)
+                    self.respond_over_udp(network_id, client or sender[0], data, reply)
 
         loop = asyncio.get_running_loop()
         loop.add_reader(listener, receive)
@@ -159,11 +173,20 @@ class DnsServer:
         self, network_id: str, client: str, data: bytes, send: Callable[[bytes], None]
     ) -> None:
         """Send the response to a query over UDP, now or when an external resolver has responded."""
+        key = (network_id, client, data[IDENTIFIER_BYTES:])
+        if kept := self._kept.get(key):
+            send(data[:IDENTIFIER_BYTES] + kept)
+            self._counters[network_id]["questions"] += 1
+            return
         query = dns_message.parse_query(data)
         if query is None:
             return
         if response := self.respond(network_id, client, query, query.limit):
             send(response)
+            if len(data) <= dns_message.PLAIN_LIMIT_BYTES and dns_message.is_single(response):
+                if len(self._kept) >= MAX_KEPT_RESPONSES:
+                    self._kept.clear()
+                self._kept[key] = response[IDENTIFIER_BYTES:]
             return
 
         async def forward() -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
+import itertools
 import random
 import socket
 import tracemalloc
@@ -17,13 +18,14 @@ from msgspec.structs import replace
 from cluster.model.ids import ServiceId, TaskId
 from cluster.model.network_counters import NameCounts
 from cluster.model.network_view import ServiceEndpoint, TaskEndpoint
-from cluster.network.names import dns_forwarder, dns_server
+from cluster.network.names import dns_forwarder, dns_message, dns_server
 from cluster.network.names.dns_forwarder import MAX_PENDING, Forwarder
 from cluster.network.names.dns_message import Query, parse_query
 from cluster.network.names.dns_server import MAX_TCP, MAX_TCP_PER_CLIENT, TCP_IDLE_S, DnsServer
+from cluster.task_group import TaskGroup
 from tests.support.open_file_limit import open_file_limit
 from tests.support.virtual_time import in_virtual_time
-from tests.unit.cluster.network.views import view
+from tests.unit.cluster.network.views import back, front, task, view
 
 NETWORK = "front000"
 MODEST, *GREEDY = (f"127.0.0.{number}" for number in range(2, 42))
@@ -156,3 +158,69 @@ async def test_queries_are_counted_by_network() -> None:
         dns.respond("front000", "10.0.1.11", query("nobody"), 512)
         assert dns.respond("front000", "10.0.1.11", query("www.example.org"), 512) is None
         assert dns.counted == {"front000": NameCounts(questions=3, unknown=1, forwarded=1)}
+
+
+class Asking:
+    """A resolver that is asked as over UDP, and the number of queries that it has parsed."""
+
+    def __init__(self, dns: DnsServer) -> None:
+        self.dns = dns
+        self.parses = 0
+        self._identifiers = itertools.count()
+
+    def parse(self, data: bytes) -> Query | None:
+        self.parses += 1
+        return parse_query(data)
+
+    def addresses(self, name: str, client: str = "10.0.1.11", padding: bytes = b"") -> list[str]:
+        question = DNSRecord.question(name)
+        question.header.id = next(self._identifiers)
+        sent: list[bytes] = []
+        self.dns.respond_over_udp(NETWORK, client, bytes(question.pack()) + padding, sent.append)
+        (response,) = map(DNSRecord.parse, sent)
+        assert response.header.id == question.header.id
+        return [str(record.rdata) for record in response.rr]
+
+
+@pytest.fixture
+async def asking(monkeypatch: pytest.MonkeyPatch) -> Asking:
+    made = Asking(DnsServer(TaskGroup(), random.Random(1)))
+    monkeypatch.setattr(dns_message, "parse_query", made.parse)
+    await made.dns.update(view(front(), back()))
+    return made
+
+
+async def test_a_repeated_query_is_parsed_once_and_counted_each_time(asking: Asking) -> None:
+    assert [asking.addresses("web") for _ in range(5)] == [["10.0.1.2"]] * 5
+    assert asking.parses == 1
+    assert [asking.addresses("nobody") for _ in range(2)] == [[], []]
+    assert asking.dns.counted == {NETWORK: NameCounts(questions=7, unknown=2)}
+
+
+async def test_addresses_take_turns_in_repeated_queries(asking: Asking) -> None:
+    assert {asking.addresses("rr")[0] for _ in range(2)} == {"10.0.1.21", "10.0.1.22"}
+
+
+async def test_a_container_never_gets_the_response_that_was_kept_for_another(
+    asking: Asking,
+) -> None:
+    assert asking.addresses("db", client="10.0.1.31") == ["10.0.2.2"]
+    assert asking.addresses("db", client="10.0.1.11") == []
+
+
+async def test_a_new_view_replaces_the_kept_responses(asking: Asking) -> None:
+    assert asking.addresses("rr.1") == ["10.0.1.21"]
+    await asking.dns.update(view(front(task("rr.1", "10.0.1.25", 2, "rr"))))
+    assert asking.addresses("rr.1") == ["10.0.1.25"]
+
+
+async def test_the_number_and_the_size_of_kept_queries_are_limited(
+    asking: Asking, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(dns_server, "MAX_KEPT_RESPONSES", 2)
+    for name in ("web", "Web", "WEB", "web"):
+        asking.addresses(name)
+    assert asking.parses == 4
+    for _ in range(2):
+        asking.addresses("web", padding=bytes(dns_message.PLAIN_LIMIT_BYTES))
+    assert asking.parses == 6
