@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from cluster.errors import ClusterError, Unavailable
-from cluster.features.backups.rules.lost_volumes import limits_of
+from cluster.features.backups.rules.lease_limits import limits_of
 from cluster.log import log
 from cluster.model.ids import TaskId
 from cluster.model.observed_container import ObservedContainer

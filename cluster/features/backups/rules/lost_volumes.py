@@ -14,10 +14,10 @@ from typing import Final, NamedTuple
 from cluster.errors import FailedPrecondition, NotFound
 from cluster.features.backups.rules import groups
 from cluster.features.backups.rules.health import max_age_ns
+from cluster.features.backups.rules.lease_limits import limits_of
 from cluster.features.backups.rules.obstacles import shown_name, stranded
 from cluster.features.volumes.rules import why_not_on
 from cluster.locality.homes import check_free, home_node, homes_of
-from cluster.locality.policies import policies_of
 from cluster.locality.storage import Storage, storage_map
 from cluster.model.node import Node
 from cluster.model.task import Task
@@ -38,15 +38,6 @@ class Offer(NamedTuple):
 
     text: str
     until: Timestamp
-
-
-def limits_of(task: Task) -> dict[str, int]:
-    """Return for how many seconds a task may go on without a manager, by volume."""
-    return {
-        name: policy.failover_after_s
-        for name, policy in policies_of(task)
-        if policy.failover_after_s
-    }
 
 
 def lost_with(state: ClusterState, name: str) -> tuple[str, ...]:
