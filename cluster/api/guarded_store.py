@@ -30,6 +30,7 @@ from typing import NamedTuple, TypeVar
 
 from cluster.api.token_images import TokenImages
 from cluster.commands.leases import check_leased_changes
+from cluster.commands.preview_tokens import narrowed
 from cluster.commands.private_images import UnconfirmedImages
 from cluster.commands.stack_trial import Outcome
 from cluster.commands.token_quota import Sizes, check_quota, limit_mounts, written_bytes
@@ -204,4 +205,4 @@ def _current_token(state: ClusterState, token: DeployToken, now: Timestamp) -> D
         raise Unauthenticated(f"deploy token {token.name} was revoked during the request")
     if current.until and current.until <= now:
         raise Unauthenticated(f"deploy token {current.name} expired during the request")
-    return current
+    return narrowed(current, state)

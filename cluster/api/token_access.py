@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from cluster.api.context import RequestContext
+from cluster.api.query import lenient_flag
 from cluster.api.request import ApiRequest
 from cluster.commands.lookup import find_file, find_network, find_service, find_task
 from cluster.commands.name_owners import OtherStacks
@@ -44,7 +45,10 @@ def check_target(token: DeployToken, api: RequestContext, request: ApiRequest) -
     kind = request.path.removeprefix("/stackyard").split("/")[1]
     if "name" in request.parameters and kind == "volumes":
         volume = request.parameter("name")
-        if not OtherStacks(api.node.replica().view(), token).is_own_volume(volume):
+        others = OtherStacks(api.node.replica().view(), token)
+        # A dry run tries the fills of a preview that does not exist yet.
+        is_trial = request.path.endswith("/fill") and lenient_flag(request.query, "try")
+        if not (others.may_become_own(volume) if is_trial else others.is_own_volume(volume)):
             raise denied(token, f"use volume {volume}")
     elif "name" in request.parameters:
         stack = request.parameter("name")

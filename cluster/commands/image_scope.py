@@ -23,6 +23,7 @@ from cluster.model.pushed_image import Named, PushedImage
 from cluster.model.service import ServiceSpec
 from cluster.model.stack import plain_name, stack_of
 from cluster.model.token import DeployToken
+from cluster.store.previews import is_preview, previews_in
 from cluster.store.state import ClusterState
 from stack.engine_api.built_images import run_name
 from stack.engine_api.packs import REPOSITORIES
@@ -141,6 +142,9 @@ def check_push(
     """
     check_image_name(token, state, image)
     name = repository(image)
+    if token.previews is not None and not _previews_in_name(token, state, name):
+        way_out = "its name has to begin with that of a preview that exists"
+        raise denied(token, f"{USE_PUSHED_IMAGE} {name}", way_out)
     own = {
         one.digest
         for one in images
@@ -155,6 +159,17 @@ def check_push(
         for running in images_of(service.spec.task_template):
             if repository(running.lower()) == name and running.partition("@")[2] not in own:
                 raise _other_stack_error(token, name)
+
+
+def stacks_for_push(token: DeployToken, state: ClusterState, image: str) -> tuple[str, ...]:
+    """Return the stacks that may use an image which a token pushes under a name of its own.
+
+    The patterns of a token for previews may match ordinary stacks, so it pushes only for the
+    previews that the image is named after.
+    """
+    if token.previews is None:
+        return token.stacks
+    return _previews_in_name(token, state, repository(image))
 
 
 def owner_of_image(state: ClusterState, image: str) -> str:
@@ -181,6 +196,10 @@ def stacks_of_image(state: ClusterState, image: PushedImage) -> tuple[str, ...]:
 def _is_of_own_stacks(token: DeployToken, state: ClusterState, image: PushedImage) -> bool:
     """Whether an image was pushed for a token's stacks, has run there, or is named after one."""
     stacks = {one.stack for one in image.builds} | {one.stack for one in image.deployments}
+    if token.previews is not None:  # an image for the same pattern may be an ordinary stack's
+        stacks.update(image.stacks)
+        is_of_preview = any(token.covers(stack) and is_preview(state, stack) for stack in stacks)
+        return is_of_preview or image.token == token.name
     if image.token:
         stacks.update(stacks_of_image(state, image))
     if any(map(token.covers, stacks - {""})):
@@ -222,6 +241,12 @@ def _own_stack_prefix(token: DeployToken, name: str) -> str:
             if any(fnmatchcase(part, pattern) for pattern in patterns):
                 return part
     return ""
+
+
+def _previews_in_name(token: DeployToken, state: ClusterState, name: str) -> tuple[str, ...]:
+    """Return the token's previews with whose names that of an image begins."""
+    own = (stack.name for stack, _ in previews_in(state) if token.covers(stack.name))
+    return tuple(stack for stack in own if _begins_with_stack(name, stack.lower()))
 
 
 def _begins_with_stack(name: str, stack: str) -> bool:

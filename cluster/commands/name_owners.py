@@ -14,12 +14,14 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from cluster.commands.preview_tokens import narrowed
 from cluster.lazy_property import lazy_property
 from cluster.model.hooks import runs_of
 from cluster.model.service import Service
 from cluster.model.stack import plain_name, stack_of
 from cluster.model.token import DeployToken
 from cluster.model.volume_mounts import volumes_of_service
+from cluster.store.previews import preview_owning
 from cluster.store.state import ClusterState
 
 _SEARCHED_CHARACTERS: Final = 256  # of a name; this bounds the work for one with many underscores
@@ -33,7 +35,7 @@ class OtherStacks:
     def __init__(self, state: ClusterState, token: DeployToken) -> None:
         """Keep `state`, which is read when the first question needs it."""
         self._state = state
-        self._token = token
+        self._token = narrowed(token, state)
 
     def owner_of_name(self, name: str) -> str:
         """Return the other stack that a name begins with; "" if it is no stack's or the token's.
@@ -57,6 +59,12 @@ class OtherStacks:
 
     def is_own_volume(self, volume: str) -> bool:
         """Whether a volume belongs to a stack of the token, and to no other one."""
+        if self._token.previews is not None:
+            return self._token.covers(preview_owning(self._state, volume))
+        return self.may_become_own(volume)
+
+    def may_become_own(self, volume: str) -> bool:
+        """Whether a volume is named after a stack of the token, which need not exist yet."""
         return self._token.covers_name(volume) and not self.owner_of_volume(volume)
 
     def why_not_given(self, volume: str) -> str:

@@ -18,6 +18,7 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.commands.name_owners import OtherStacks
+from cluster.commands.preview_tokens import check_lifetimes, memory_of_task, preview_count
 from cluster.errors import InvalidArgument, PermissionDenied
 from cluster.model.cluster import DEFAULT_TASK_HISTORY
 from cluster.model.container import Mount
@@ -134,6 +135,7 @@ def check_quota(tx: Transaction, before: ClusterState, token: DeployToken, sizes
     """
     if all(isinstance(change, Deleted) for change in tx.changes):
         return
+    check_lifetimes(tx, before, token)
     quotas = _measure_quotas(tx.state, token, sizes)
     if all(quota.used <= quota.limit for quota in quotas):
         return
@@ -181,6 +183,7 @@ def _measure_quotas(state: ClusterState, token: DeployToken, sizes: Sizes) -> li
             run_bytes += count * _bytes_of_run(state, service)
     path_bytes = _bytes_of_paths(state, token)
     return [
+        *_quotas_of_previews(state, token),
         _Quota(len(own), MOST_OBJECTS, "objects"),
         _Quota(sum(map(_wanted_tasks, services)), MOST_TASKS, "tasks"),
         _Quota(_rounded_up(size, MIB_BYTES), MOST_MIB, "MiB of the managers' memory"),
@@ -203,6 +206,28 @@ def _measure_quotas(state: ClusterState, token: DeployToken, sizes: Sizes) -> li
             _rounded_up(run_bytes, MIB_BYTES),
             MOST_MIB_OF_RUNS,
             "MiB of cron jobs' settings written a minute",
+        ),
+    ]
+
+
+def _quotas_of_previews(state: ClusterState, token: DeployToken) -> list[_Quota]:
+    """Measure the number of a token's previews, and the memory that their tasks may take."""
+    if token.previews is None:
+        return []
+    counted = [(service, _task_count(state, service)) for service in state.services]
+    runs = (task for task in state.tasks.find("one-off", "") if not task.status.state.is_terminal)
+    counted += ((run, 1) for run in filter(None, map(state.service_of, runs)))
+    memory_bytes = sum(
+        count * memory_of_task(service.spec)
+        for service, count in counted
+        if token.covers(stack_of(service.spec.labels))
+    )
+    return [
+        _Quota(preview_count(token, state), token.previews.most_previews, "previews"),
+        _Quota(
+            _rounded_up(memory_bytes, MIB_BYTES),
+            token.previews.most_memory_bytes // MIB_BYTES,
+            "MiB as the memory limits of its tasks",
         ),
     ]
 

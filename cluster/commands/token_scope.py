@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from cluster.commands.files import FILE_KINDS, files_of_kind, references_to
 from cluster.commands.name_owners import OtherStacks
+from cluster.commands.preview_tokens import check_memory_limit, for_changes, narrowed
 from cluster.commands.token_policy import check_permissions
 from cluster.commands.tokens import remote_key
 from cluster.errors import ClusterError, Obstacle, PermissionDenied
@@ -60,6 +61,7 @@ def visible(state: ClusterState, token: DeployToken) -> ClusterState:
 
 def visible_objects(state: ClusterState, token: DeployToken) -> list[StoredObject]:
     """Return the objects that a deploy token may see."""
+    token = narrowed(token, state)
     covers = functools.cache(token.covers)
     found: list[StoredObject] = list(state.nodes)
     found += [n for n in state.networks if _may_use(n, token)]
@@ -132,6 +134,7 @@ def check_change(
     others: OtherStacks,
 ) -> None:
     """Check one of the changes that have led from `before` to `state`, as `check_changes` does."""
+    token = for_changes(token, before, state)
     former: StoredObject | None = before.table_of(change.item).get(change.item.id)
     for item in (former, change.item):
         if item is not None:
@@ -162,6 +165,7 @@ def check_service(
     for number, run in enumerate(runs_of(spec)):
         try:
             check_permissions(token, run)
+            check_memory_limit(token, run)
             _check_uses_only_own(state, run, token, others)
             _check_reserved_ports(state, run, token)
         except PermissionDenied as error:
@@ -208,6 +212,9 @@ def denied(token: DeployToken, what: str, way_out: str = "") -> PermissionDenied
         )
     stacks = ", ".join(token.stacks)
     hint = way_out or "use a token that names it, or ask an administrator"
+    if token.previews is not None:
+        stacks = f"previews named {stacks}"
+        hint = way_out or "use --preview with such a name that no other stack has"
     return PermissionDenied(
         f"deploy token {token.name} may only deploy {stacks}, and may not {what}: {hint}"
     )

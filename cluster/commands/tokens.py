@@ -14,21 +14,33 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from cluster.commands.preview_tokens import narrowed
 from cluster.errors import AlreadyExists, InvalidArgument, NotFound, Unauthenticated
 from cluster.model.ids import NewId, TokenId
 from cluster.model.meta import Meta
-from cluster.model.token import GRANTABLE, HTTP, READ_ONLY, WORKERS_ONLY, DeployToken, RemoteKey
-from cluster.model.units import Timestamp
+from cluster.model.token import (
+    GRANTABLE,
+    HTTP,
+    READ_ONLY,
+    WORKERS_ONLY,
+    DeployToken,
+    PreviewLimits,
+    RemoteKey,
+)
+from cluster.model.units import SECOND_NS, Timestamp
 from cluster.store.state import ClusterState
 from cluster.store.transaction import Transaction
+from stack.engine_api.previews import DATA_FROM, LONGEST_LIFETIME_S, PREVIEWS_ONLY
 from stack.engine_api.well_known import TOKEN_PORT
 
 _TEXT: Final = re.compile(r"stk_([0-9a-z]{25})_([0-9a-z]{25})")
 _NAME: Final = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,62}")
 _PATTERN: Final = re.compile(r"[a-zA-Z0-9*][a-zA-Z0-9_.*-]{0,62}")
 _DOMAIN: Final = re.compile(rf"{HTTP}(?:\*\.)?[a-z0-9][a-z0-9.-]{{,126}}[a-z0-9]")
+_SOURCE: Final = re.compile(DATA_FROM + _NAME.pattern)
 _HOST: Final = re.compile(r"(?ai)[\w-]{1,63}(\.[\w-]{1,63}){,9}|([\da-f]{,4}:){2,7}[\da-f]{,4}")
 _NO_DIGEST: Final = hashlib.sha256(b"").hexdigest()
+_LEAST_MEMORY_BYTES: Final = 6 << 20  # the engine refuses a lower limit
 
 
 class Credential(NamedTuple):
@@ -82,8 +94,10 @@ def create_token(
                 f"Stacks: {pattern!r}: use the name of a stack, in which * matches any characters"
             )
     for word in allowed:
-        if word not in (*GRANTABLE, WORKERS_ONLY) and not (read_only or _DOMAIN.fullmatch(word)):
-            known = ", ".join((*GRANTABLE, WORKERS_ONLY, f"{HTTP}app.example.com"))
+        names_something = _DOMAIN.fullmatch(word) or _SOURCE.fullmatch(word)
+        if word not in (*GRANTABLE, WORKERS_ONLY) and not (read_only or names_something):
+            examples = f"{HTTP}app.example.com", f"{DATA_FROM}shop-staging"
+            known = ", ".join((*GRANTABLE, WORKERS_ONLY, *examples))
             raise InvalidArgument(f"Allow: {word!r} is not one of {known}")
     _check_until(tx, until)
     if tx.state.tokens.find("name", name):
@@ -102,6 +116,31 @@ def create_token(
     )
     tx.create(token.with_secret(_digest(secret)))
     return Credential(token_id, f"stk_{token_id}_{secret}")
+
+
+def limit_to_previews(tx: Transaction, text: str, limits: PreviewLimits) -> None:
+    """Make the token with the name or ID `text` one that can touch only previews.
+
+    Raises:
+        InvalidArgument: a limit is invalid, or a permission would reach other stacks.
+    """
+    token = find_token(tx.state, text)
+    if token.is_read_only or token.networks or "volumes" in token.allowed:
+        raise InvalidArgument(
+            "Previews: a preview shares nothing with other stacks: leave out ReadOnly, Networks and"
+            " the permission volumes"
+        )
+    if limits.most_previews < 1:
+        raise InvalidArgument(f"Previews.MaxCount: {limits.most_previews} is below 1")
+    if not _LEAST_MEMORY_BYTES <= limits.default_memory_bytes <= limits.most_memory_bytes:
+        raise InvalidArgument(
+            f"Previews.DefaultMemory: {limits.default_memory_bytes} bytes is not from 6 MiB to"
+            f" MaxMemory, which is {limits.most_memory_bytes} bytes"
+        )
+    if not SECOND_NS <= limits.longest_lifetime_ns <= LONGEST_LIFETIME_S * SECOND_NS:
+        problem = f"{limits.longest_lifetime_ns} ns is not from 1 to {LONGEST_LIFETIME_S} s"
+        raise InvalidArgument(f"Previews.MaxLifetime: {problem}")
+    tx.update(replace(token, allowed=(PREVIEWS_ONLY, *token.allowed), previews=limits))
 
 
 def make_remote(tx: Transaction, text: str, new_key: RemoteKey, addresses: tuple[str, ...]) -> None:
@@ -179,7 +218,7 @@ def find_token(state: ClusterState, text: str) -> DeployToken:
 
 
 def authenticate(state: ClusterState, text: str, now: Timestamp) -> DeployToken:
-    """Return the token with this text.
+    """Return the token with this text, `narrowed` to the state if it is one for previews.
 
     Raises:
         Unauthenticated: the text is invalid, or the token is disabled or has expired.
@@ -207,7 +246,7 @@ def authenticate(state: ClusterState, text: str, now: Timestamp) -> DeployToken:
             f"deploy token {token.name} has expired: get a new one with `stack token rotate "
             f"{token.name} --expires TIME`"
         )
-    return token
+    return narrowed(token, state)
 
 
 def _digest(secret: str) -> str:

@@ -39,6 +39,7 @@ from typing import Protocol
 from msgspec.structs import replace
 
 from cluster.clock import Clock, pause_ns
+from cluster.commands.preview_tokens import narrowed
 from cluster.commands.token_quota import WRITES_OF_A_TASK, encoded_bytes
 from cluster.computation import compute
 from cluster.control.work_queue import WorkQueue
@@ -327,7 +328,7 @@ def _paying_token(state: ClusterState, task: Task) -> DeployToken | None:
     whose shortest pattern of stack names is the longest.
     """
     stack = stack_of(task.service_labels)
-    covering = (token for token in state.tokens if token.covers(stack))
+    covering = (token for token in state.tokens if narrowed(token, state).covers(stack))
     return max(covering, key=lambda token: min(map(len, token.stacks)), default=None)
 
 

@@ -15,7 +15,8 @@ from msgspec.structs import replace
 from cluster.model.ids import TokenId
 from cluster.model.meta import Meta
 from cluster.model.spec_struct import ObjectStruct
-from cluster.model.units import Timestamp
+from cluster.model.units import DurationNs, Timestamp
+from stack.engine_api.previews import DATA_FROM
 from stack.engine_api.proxy import STACK as PROXY_STACK
 
 GRANTABLE: Final[Mapping[str, str]] = {
@@ -59,6 +60,15 @@ class RemoteKey(ObjectStruct, frozen=True, kw_only=True, gc=False):
         return "RemoteKey(...)"
 
 
+class PreviewLimits(ObjectStruct, frozen=True, kw_only=True, gc=False):
+    """What a token for previews may have (`cluster.commands.preview_tokens`)."""
+
+    most_previews: int
+    most_memory_bytes: int  # the sum of the memory limits of their tasks
+    default_memory_bytes: int  # the limit that clients give to a service without one
+    longest_lifetime_ns: DurationNs
+
+
 class DeployToken(
     ObjectStruct, frozen=True, kw_only=True, gc=False, tag="deploy token", tag_field="kind"
 ):
@@ -78,6 +88,7 @@ class DeployToken(
     networks: tuple[str, ...] = ()  # names of networks outside its stacks that services may join
     remote_key: RemoteKey | None = None  # only a remote token has it
     addresses: tuple[str, ...] = ()  # for the text of a remote token, instead of the managers' own
+    previews: PreviewLimits | None = None  # only a token for previews has them
 
     @property
     def is_read_only(self) -> bool:
@@ -107,13 +118,24 @@ class DeployToken(
         return replace(self, digest=self.digest.removeprefix(_DISABLED))
 
     def covers(self, stack: str) -> bool:
-        """Whether the token may deploy a stack; false for "", and for the reverse proxy's."""
+        """Whether the token may deploy a stack.
+
+        For a token for previews that depends on the state, so the stored one covers no stack.
+        """
+        return self.previews is None and self.matches(stack)
+
+    def matches(self, stack: str) -> bool:
+        """Whether a stack's name fits a pattern; false for "", and for the reverse proxy's."""
         is_open = stack.lower() not in {"", PROXY_STACK}
         return is_open and any(fnmatchcase(stack, pattern) for pattern in self.stacks)
 
     def covers_domain(self, name: str) -> bool:
         """Whether its services may use a domain."""
         return any(fnmatchcase(HTTP + name, word) for word in self.allowed)
+
+    def may_copy(self, stack: str) -> bool:
+        """Whether it may fill its previews from the backups of a stack."""
+        return DATA_FROM + stack in self.allowed
 
     def covers_name(self, name: str, *, longer_than: int = 0) -> bool:
         """Whether a name can belong to an object of its stacks: STACK_NAME.

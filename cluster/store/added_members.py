@@ -61,6 +61,7 @@ ADDED: Final[Mapping[str, Addition]] = {
     "Cluster.project_paths": Addition(4, "the paths of a project"),
     "Cluster.backup_pins": Addition(4, "kept backups"),
     "Stack.data_rollback": Addition(4, "kept backups"),
+    "DeployToken.previews": Addition(4, "tokens for previews"),
     "Stack.preview": Addition(4, "previews"),
 }
 """Kinds ("Class") and members ("Class.member") with their format, and the feature's name in errors.

@@ -16,6 +16,7 @@ from stack.compose.path_choices import PathChoices
 from stack.console.project import report
 from stack.console.terminal import show_progress
 from stack.deploy.plan import in_order
+from stack.deploy.preview_memory import with_memory_limits
 from stack.deploy.previews import check_kind
 from stack.deploy.secret_values import with_secret_values
 from stack.engine.client import EngineClient
@@ -67,10 +68,14 @@ def stack_of(loaded: Loaded, connect: Callable[[], EngineClient], *, strict: boo
     check_kind(loaded.compose, connect)
     _refuse_newer_names(loaded, connect)
     if not loaded.compose.mounts_own_paths and loaded.choices == PathChoices():
-        return _selected(translated(loaded), loaded)
-    from stack.cli.project_paths import stack_with_paths  # other projects do not need it
+        whole = translated(loaded)
+    else:
+        from stack.cli.project_paths import stack_with_paths  # other projects do not need it
 
-    return _selected(stack_with_paths(loaded, connect(), strict=strict), loaded)
+        whole = stack_with_paths(loaded, connect(), strict=strict)
+    if loaded.compose.is_preview:
+        whole = with_memory_limits(connect(), whole, show_progress)
+    return _selected(whole, loaded)
 
 
 def _selected(whole: StackSpec, loaded: Loaded) -> StackSpec:

@@ -4,6 +4,7 @@ import re
 
 import click
 
+from stack.compose.quantities import size_bytes
 from stack.console.command_context import pass_client, print_warnings
 from stack.console.option_groups import repeated_option
 from stack.console.output.rows import table_columns
@@ -12,7 +13,8 @@ from stack.console.project import ProjectOptions, source_options
 from stack.console.terminal import say
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
-from stack.errors import StackError, UsageError
+from stack.engine_api.previews import LONGEST_LIFETIME_S, PREVIEWS_ONLY, lifetime_text
+from stack.errors import EngineError, StackError, UsageError
 
 _COLUMNS = table_columns("Name", "Stacks", "Allow", "Networks", "Created", "Expires", "Remote")
 _ROOT = "gives root access to every node to anyone who has the token"
@@ -70,14 +72,41 @@ def token() -> None:
 )
 @repeated_option(
     "--allow PERMISSION",
-    "Grant an extra permission: volumes, log-drivers, ports, exec (run commands in containers) or "
-    "http=DOMAIN (use a domain in the reverse proxy; '*.DOMAIN' for subdomains). privileged, "
+    "Grant an extra permission: volumes, log-drivers, ports, exec (run commands in containers), "
+    "http=DOMAIN (use a domain in the reverse proxy; '*.DOMAIN' for subdomains) or "
+    "data-from=STACK (fill previews from that stack's backups). privileged, "
     "host-binds, devices and capabilities each give root access to every node; host-namespaces and "
     "unconfined come close to that. workers-only keeps the token's tasks off the managers. "
     "Repeatable.",
     "allow",
 )
 @repeated_option("--network NAME", "External network that it may use. Repeatable.", "networks")
+@click.option(
+    "--previews",
+    is_flag=True,
+    help="Let it touch only previews, also where --stack matches other stacks.",
+)
+@click.option(
+    "--max-previews",
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="With --previews: how many it may have at a time. Default: 10.",
+)
+@click.option(
+    "--max-memory",
+    metavar="SIZE",
+    help="With --previews: the sum of the memory limits in all its previews. Default: 8g.",
+)
+@click.option(
+    "--default-memory",
+    metavar="SIZE",
+    help="With --previews: the memory limit of a service that has none. Default: 512m.",
+)
+@click.option(
+    "--max-expiry",
+    metavar="TIME",
+    help="With --previews: the longest --expires that it may deploy with. Default: 7d.",
+)
 @source_options
 @pass_client
 def create(  # noqa: PLR0913 (one for each option)
@@ -91,6 +120,11 @@ def create(  # noqa: PLR0913 (one for each option)
     networks: tuple[str, ...],
     remote: bool,
     addresses: tuple[str, ...],
+    previews: bool,
+    max_previews: int | None,
+    max_memory: str | None,
+    default_memory: str | None,
+    max_expiry: str | None,
     project: ProjectOptions,
 ) -> None:
     """Create a token and print it. It cannot be shown again.
@@ -110,6 +144,11 @@ def create(  # noqa: PLR0913 (one for each option)
     request: Json = {"Name": name, "Stacks": stacks, "Allow": allow, "Networks": networks}
     if read_only:
         request["ReadOnly"] = True
+    limits = _preview_limits(max_previews, max_memory, default_memory, max_expiry)
+    reaches_others = bool(read_only or networks or project.files or "volumes" in allow)
+    _check_preview_options(limits, previews=previews, reaches_others=reaches_others)
+    if previews:
+        request |= {"Allow": (*allow, PREVIEWS_ONLY), "Previews": limits}
     if remote:
         request |= {"Remote": True, "Addresses": addresses}
     if project.files:
@@ -120,7 +159,7 @@ def create(  # noqa: PLR0913 (one for each option)
         request |= {"Services": wanted.services, "Networks": networks + wanted.external_networks}
     if expires is not None:
         request["Until"] = _expiry(expires, client)
-    made = client.create_token(request)
+    made = _create(client, request)
     if (remote or project.files) and "Fingerprint" not in made:
         client.remove_token(name)
         raise StackError("--remote and -c need newer managers: run `stack cluster upgrade`")
@@ -148,7 +187,7 @@ def ls(client: EngineClient, *, listing: Listing) -> None:
         {
             "Name": one["Name"],
             "Stacks": "(read-only)" if one.get("ReadOnly") else ", ".join(one["Stacks"]),
-            "Allow": "" if one.get("ReadOnly") else ", ".join(one["Allow"]),
+            "Allow": "" if one.get("ReadOnly") else _permissions(one),
             "Networks": ", ".join(one["Networks"]),
             "Created": age(one["CreatedAt"], now_s),
             "Expires": _validity(one),
@@ -193,6 +232,62 @@ def rm(client: EngineClient, names: tuple[str, ...]) -> None:
         say(name)
 
 
+def _preview_limits(
+    count: int | None, memory: str | None, default_memory: str | None, expiry: str | None
+) -> Json:
+    """Return those limits of a token for previews that the options give."""
+    limits: Json = {} if count is None else {"MaxCount": count}
+    if memory is not None:
+        limits["MaxMemory"] = _size("--max-memory", memory)
+    if default_memory is not None:
+        limits["DefaultMemory"] = _size("--default-memory", default_memory)
+    if expiry is not None:
+        lifetime_s = _seconds("--max-expiry", expiry)
+        if lifetime_s > LONGEST_LIFETIME_S:
+            longest = lifetime_text(LONGEST_LIFETIME_S)
+            raise UsageError(f"invalid --max-expiry {expiry!r}: a preview lives {longest} at most")
+        limits["MaxLifetime"] = lifetime_s * 10**9
+    return limits
+
+
+def _check_preview_options(limits: Json, *, previews: bool, reaches_others: bool) -> None:
+    if limits and not previews:
+        raise UsageError(
+            "--max-previews, --max-memory, --default-memory and --max-expiry need --previews"
+        )
+    if previews and reaches_others:
+        raise UsageError(
+            "--previews: cannot be combined with --read-only, --network, --allow volumes or -c"
+        )
+
+
+def _size(option: str, text: str) -> int:
+    try:
+        return size_bytes(text)
+    except ValueError as error:
+        raise UsageError(f"{option}: {error}") from None
+
+
+def _create(client: EngineClient, request: Json) -> Json:
+    try:
+        return client.create_token(request)
+    except EngineError as error:
+        if repr(PREVIEWS_ONLY) in str(error):  # an older manager quotes the unknown permission
+            raise StackError(
+                "--previews needs newer managers: run `stack cluster upgrade`"
+            ) from None
+        raise
+
+
+def _permissions(listed: Json) -> str:
+    """Return the permissions of a token, and the limits of its previews."""
+    words = list(listed["Allow"])
+    if limits := listed.get("Previews"):
+        lifetime = lifetime_text(limits["MaxLifetime"] // 10**9)
+        words.append(f"{limits['MaxCount']} previews, {limits['MaxMemory'] >> 20} MiB, {lifetime}")
+    return ", ".join(words)
+
+
 def _validity(listed: Json) -> str:
     """Return when a token expires, or "never" or "disabled"."""
     if listed.get("Disabled"):
@@ -211,7 +306,12 @@ def _print_token(client: EngineClient, made: Json) -> None:
 
 def _expiry(duration: str, client: EngineClient) -> int:
     """The server's Unix time at the end of a duration from now."""
+    duration_s = _seconds("--expires", duration)
+    return int(client.now_s()) + duration_s
+
+
+def _seconds(option: str, duration: str) -> int:
     match = re.fullmatch(r"([1-9][0-9]{0,5})([smhdw])", duration)
     if match is None:
-        raise UsageError(f"invalid --expires {duration!r}: write it like 90d, 12h or 30m")
-    return int(client.now_s()) + int(match[1]) * _UNITS_S[match[2]]
+        raise UsageError(f"invalid {option} {duration!r}: write it like 90d, 12h or 30m")
+    return int(match[1]) * _UNITS_S[match[2]]

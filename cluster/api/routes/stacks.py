@@ -78,7 +78,10 @@ async def inspect_stack(api: RequestContext, request: ApiRequest) -> web.StreamR
     if strict_flag(request.query, "try"):
         managers = (node for node in state.nodes if node.role == "manager")
         takes_files = all(node.supports(PROJECT_FILES) for node in managers if node.description)
-        abilities = {"CanTry": api.caller.sees_values, "CanTakeFiles": takes_files}
+        abilities: dict[str, int] = {"CanTry": api.caller.sees_values, "CanTakeFiles": takes_files}
+        token = api.caller.token
+        if token is not None and token.previews is not None:
+            abilities["DefaultMemory"] = token.previews.default_memory_bytes
         return json_response(abilities | {"CanPreview": not older_managers(state)})
     services = [service.spec.name for service in services_of_stack(state, name)]
     if not services and state.stack_by_name(name) is None:

@@ -20,18 +20,34 @@ from cluster.commands.tokens import (
     confirm_token,
     create_token,
     find_token,
+    limit_to_previews,
     make_remote,
     remove_token,
     rotate_token,
 )
 from cluster.errors import InvalidArgument
 from cluster.model.spec_struct import SpecStruct
-from cluster.model.token import DeployToken, RemoteKey
-from cluster.model.units import SECOND_NS, Timestamp
+from cluster.model.token import DeployToken, PreviewLimits, RemoteKey
+from cluster.model.units import MIB_BYTES, SECOND_NS, DurationNs, Timestamp
 from cluster.store.transaction import Transaction
+from stack.engine_api.previews import PREVIEWS_ONLY
 
 ROUTES = Routes()
 _LATEST_S: Final = 253_402_300_799  # the end of the year 9999
+
+_DEFAULT_PREVIEWS: Final = 10
+_DEFAULT_MEMORY_BYTES: Final = 8192 * MIB_BYTES
+_DEFAULT_SERVICE_BYTES: Final = 512 * MIB_BYTES  # enough for most databases and applications
+_DEFAULT_LIFETIME_NS: Final = 7 * 24 * 3600 * SECOND_NS
+
+
+class _PreviewsBody(SpecStruct, frozen=True, kw_only=True, gc=False):
+    """The limits of a token for previews, in bytes and ns."""
+
+    max_count: int = _DEFAULT_PREVIEWS
+    max_memory: int = _DEFAULT_MEMORY_BYTES
+    default_memory: int | None = None
+    max_lifetime: DurationNs = _DEFAULT_LIFETIME_NS
 
 
 class TokenBody(SpecStruct, frozen=True, kw_only=True, gc=False):
@@ -46,6 +62,7 @@ class TokenBody(SpecStruct, frozen=True, kw_only=True, gc=False):
     remote: bool = False
     addresses: tuple[str, ...] = ()
     services: tuple[dict[str, Any], ...] = ()  # specs; it also gets the permissions that they need
+    previews: _PreviewsBody | None = None
 
 
 class _RotationBody(SpecStruct, frozen=True, kw_only=True, gc=False):
@@ -73,6 +90,8 @@ async def make_token(api: RequestContext, request: ApiRequest) -> web.StreamResp
     until = timestamp_of(wanted.until)
     specs = [service_spec_of(tree, request.version) for tree in wanted.services]
     needed = sorted({word for spec in specs for word in permissions_for(spec)})
+    allowed = [word for word in (*wanted.allow, *needed) if word != PREVIEWS_ONLY]
+    is_for_previews = wanted.previews is not None or PREVIEWS_ONLY in wanted.allow
 
     def create(tx: Transaction) -> Credential:
         made = create_token(
@@ -81,10 +100,12 @@ async def make_token(api: RequestContext, request: ApiRequest) -> web.StreamResp
             api.new_id,
             stacks=wanted.stacks,
             until=until,
-            allowed=(*wanted.allow, *needed),
+            allowed=tuple(allowed),
             networks=wanted.networks,
             read_only=wanted.read_only,
         )
+        if is_for_previews:
+            limit_to_previews(tx, made.token_id, _limits_of(wanted.previews or _PreviewsBody()))
         if wanted.remote:
             new = new_root_ca(tx.now)  # any self-signed certificate will do: clients pin it
             key = RemoteKey(certificate_pem=new.cert_pem, key_pem=new.key_pem)
@@ -121,6 +142,18 @@ async def delete_token(api: RequestContext, request: ApiRequest) -> web.StreamRe
     return empty_response(HTTPStatus.NO_CONTENT)
 
 
+def _limits_of(wanted: _PreviewsBody) -> PreviewLimits:
+    default_bytes = wanted.default_memory
+    if default_bytes is None:
+        default_bytes = min(_DEFAULT_SERVICE_BYTES, wanted.max_memory)
+    return PreviewLimits(
+        most_previews=wanted.max_count,
+        most_memory_bytes=wanted.max_memory,
+        default_memory_bytes=default_bytes,
+        longest_lifetime_ns=wanted.max_lifetime,
+    )
+
+
 def _shown_once(api: RequestContext, made: Credential, status: int) -> web.Response:
     shown = _token_json(find_token(api.state, made.token_id))
     response = json_response({**shown, "Token": made.text}, status=status)
@@ -141,7 +174,7 @@ def timestamp_of(seconds: int) -> Timestamp:
 
 def _token_json(token: DeployToken) -> dict[str, Any]:
     """Return a token without its digest."""
-    return {
+    shown: dict[str, Any] = {
         "ID": token.id,
         "Name": token.name,
         "Stacks": list(token.stacks),
@@ -155,3 +188,11 @@ def _token_json(token: DeployToken) -> dict[str, Any]:
         "Fingerprint": digest_of(token.remote_key.certificate_pem) if token.remote_key else "",
         "Addresses": list(token.addresses),
     }
+    if token.previews is not None:
+        shown["Previews"] = {
+            "MaxCount": token.previews.most_previews,
+            "MaxMemory": token.previews.most_memory_bytes,
+            "DefaultMemory": token.previews.default_memory_bytes,
+            "MaxLifetime": token.previews.longest_lifetime_ns,
+        }
+    return shown

@@ -24,7 +24,13 @@ from cluster.api.query import read_number, strict_flag
 from cluster.api.request import ApiRequest
 from cluster.api.routes.images import ask_registry
 from cluster.api.routing import NOT_AUDITED, Routes
-from cluster.commands.image_scope import check_push, is_open_to, owner_of_image, stacks_of_image
+from cluster.commands.image_scope import (
+    check_push,
+    is_open_to,
+    owner_of_image,
+    stacks_for_push,
+    stacks_of_image,
+)
 from cluster.commands.stack_revisions import check_stack_name
 from cluster.commands.token_scope import denied
 from cluster.computation import compute
@@ -162,7 +168,8 @@ async def push(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     if not wanted.name:
         raise InvalidArgument("Name: is missing")
     name = wanted.name
-    if name.endswith(f"@{wanted.digest}"):  # a copy from a registry replaces nobody's image
+    is_copy = name.endswith(f"@{wanted.digest}")
+    if is_copy:  # a copy from a registry replaces nobody's image
         name = stored_name(name, wanted.digest)
         check_image_name(name)
     else:
@@ -172,6 +179,8 @@ async def push(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     token = api.caller.token
     before = images.images
     stacks = () if token is None else token.stacks
+    if token is not None and not is_copy:
+        stacks = stacks_for_push(token, api.node.replica().view(), name)
     built_for = _stack_of_build(api, request)
     lending = _lending(await _known_images(api), wanted.digest) if token else ()
     pushing = images.push(name, wanted.digest, who, stacks, built_for, lending=lending)

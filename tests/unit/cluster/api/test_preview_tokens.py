@@ -1,0 +1,208 @@
+"""A token for previews deploys and removes them within its limits, and reaches no other stack."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from cluster.commands.image_choice import Purpose
+from cluster.commands.image_scope import check_push, choice_for, is_open_to, stacks_for_push
+from cluster.commands.preview_tokens import narrowed
+from cluster.commands.tokens import find_token
+from cluster.errors import PermissionDenied
+from cluster.model.pushed_image import PushedImage
+from cluster.model.units import MIB_BYTES, SECOND_NS, Timestamp
+from cluster.model.volume import NodeVolume
+from cluster.store.added_members import additions_in
+from stack.engine_api.previews import FEATURE
+from stack.engine_api.well_known import NAMESPACE_LABEL
+from tests.compat.memory_node import MANAGER_ID
+from tests.unit.cluster.api.test_token_limits import give_features
+from tests.unit.cluster.rules.test_refusals import Shop, shop
+
+__all__ = ["shop"]
+
+pytestmark = pytest.mark.with_features
+
+FILE = "services: {web: {image: web, volumes: ['data:/data']}}\nvolumes: {data: {}}\n"
+DEPLOY = ("deploy", "-d", "--resolve-image", "never")
+PREVIEW = (*DEPLOY, "--preview")
+HOUR = {"Lifetime": 3600 * SECOND_NS}
+
+
+class Pipeline:
+    """Has a token for the previews shop*, which also matches the ordinary stack shop."""
+
+    def __init__(self, shop: Shop, token: str, monkeypatch: pytest.MonkeyPatch) -> None:
+        self._shop = shop
+        self._token = token
+        self._monkeypatch = monkeypatch
+
+    async def __call__(self, *arguments: str, code: int = 0, file: str = "") -> str:
+        with self._monkeypatch.context() as patch:
+            patch.setenv("STACK_TOKEN", self._token)
+            return await self._shop(*arguments, code=code, file=file)
+
+    async def api(self, method: str, path: str, body: Any = None) -> tuple[int, Any]:
+        return await self._shop.api(method, path, body, Authorization=f"Bearer {self._token}")
+
+
+@pytest.fixture
+async def ci(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> Pipeline:
+    give_features(shop, lambda features: (*features, FEATURE))
+    await shop(*DEPLOY, "shop", file=FILE)
+    limits = ("--max-previews", "2", "--max-memory", "1g", "--max-expiry", "4d")
+    await shop("token", "create", "ci", "--previews", "--stack", "shop*", *limits)
+    return Pipeline(shop, shop.out.strip(), monkeypatch)
+
+
+def limit_of(shop: Shop, service: str) -> int:
+    return shop.state.service_by_name(service).spec.task_template.resources.limits.memory_bytes
+
+
+def service_request(stack: str, memory_bytes: int = 0) -> dict[str, Any]:
+    template = {
+        "ContainerSpec": {"Image": "web"},
+        "Networks": [{"Target": f"{stack}_default"}],
+        "Resources": {"Limits": {"MemoryBytes": memory_bytes}},
+    }
+    return {"Name": f"{stack}_more", "Labels": {NAMESPACE_LABEL: stack}, "TaskTemplate": template}
+
+
+async def test_a_file_without_limits_deploys_with_the_default(shop: Shop, ci: Pipeline) -> None:
+    await ci(*PREVIEW, "--dry-run", "shop-pr-1", code=10)
+    said = await ci(*PREVIEW, "shop-pr-1")
+    assert "limits the memory of shop-pr-1_web to 512 MiB" in said
+    assert limit_of(shop, "shop-pr-1_web") == 512 * MIB_BYTES
+    await ci(*PREVIEW, "--dry-run", "shop-pr-1")
+    await ci(*PREVIEW, "shop-pr-1", file=FILE.replace("image: web", "image: web, mem_limit: 64m"))
+    assert limit_of(shop, "shop-pr-1_web") == 64 * MIB_BYTES
+    status, answer = await ci.api("POST", "/services/create", service_request("shop-pr-1"))
+    assert status == 403
+    assert "has no limit" in answer["message"]
+
+
+async def test_its_previews_stay_within_their_memory(shop: Shop, ci: Pipeline) -> None:
+    await ci(*PREVIEW, "shop-pr-1")
+    await ci(*PREVIEW, "shop-pr-2")
+    refusal = "may have 1024 MiB as the memory limits of its tasks"
+    assert refusal in await ci("service", "scale", "-d", "shop-pr-1_web=2", code=1)
+    request = service_request("shop-pr-1", 8 * MIB_BYTES)
+    assert refusal in (await ci.api("POST", "/services/create", request))[1]["message"]
+    await ci("service", "scale", "-d", "shop-pr-1_web=0")
+    assert (await ci.api("POST", "/services/create", request))[0] == 201
+
+
+async def test_it_has_a_number_of_previews_and_a_longest_expiry(ci: Pipeline) -> None:
+    said = await ci(*PREVIEW, "--expires", "5d", "shop-pr-1", code=1)
+    assert "deploy with --expires 4d" in said
+    await ci(*PREVIEW, "--expires", "4d", "shop-pr-1")
+    assert (await ci.api("POST", "/stacks/shop-pr-2/preview", HOUR))[0] == 200
+    assert "may have 2 previews" in await ci(*PREVIEW, "shop-pr-3", code=1)
+    await ci(*PREVIEW, "shop-pr-1")
+    assert (await ci.api("DELETE", "/stacks/shop-pr-1/preview"))[0] < 300
+    await ci(*PREVIEW, "shop-pr-3")
+
+
+async def test_it_makes_no_ordinary_stack(shop: Shop, ci: Pipeline) -> None:
+    assert "may only deploy previews named shop*" in await ci(*DEPLOY, "shop-new", code=1)
+    labels = {NAMESPACE_LABEL: "shop-new"}
+    network = {"Name": "shop-new_net", "Driver": "overlay", "Labels": labels}
+    for method, path, body in (
+        ("POST", "/stacks/shop-new/lease", {"Holder": "ci", "Seconds": 60}),
+        ("POST", "/stacks/shop-new/deploy", {"Networks": [network]}),
+        ("POST", "/networks/create", network),
+        ("POST", "/secrets/create", {"Name": "shop-new_key", "Data": "aw==", "Labels": labels}),
+        ("POST", "/stackyard/volumes/shop-new_data/fill?stack=shop-new", {"Preview": HOUR}),
+    ):
+        assert (await ci.api(method, path, body))[0] == 403, path
+    assert shop.state.stack_by_name("shop-new") is None
+
+
+async def test_it_neither_reads_nor_changes_an_ordinary_stack(shop: Shop, ci: Pipeline) -> None:
+    node = shop.state.node(MANAGER_ID)
+    volumes = (
+        NodeVolume(name="shop_data", labels={NAMESPACE_LABEL: "shop"}),
+        NodeVolume(name="shop-old_data", labels={NAMESPACE_LABEL: "shop-old"}),
+        NodeVolume(name="shop-plain_data"),
+    )
+    shop.node.memory.put(replace(node, volumes=volumes))
+    await ci(*PREVIEW, "shop-pr-1")
+    service = shop.state.service_by_name("shop_web")
+    for path in ("/stacks", "/services", "/tasks", "/networks", "/stackyard/volumes"):
+        status, answer = await ci.api("GET", path)
+        assert status == 200
+        assert not [name for name in ("'shop'", "shop_", "old_", "plain_") if name in str(answer)]
+    for method, path in (
+        ("GET", "/stacks/shop"),
+        ("GET", "/stacks/shop/revisions"),
+        ("GET", "/stacks/shop/logs?stdout=1"),
+        ("GET", "/stacks/shop-old/revisions"),
+        ("GET", "/services/shop_web"),
+        ("DELETE", "/services/shop_web"),
+        ("POST", "/stacks/shop/preview"),
+        ("DELETE", "/stacks/shop/preview"),
+        ("POST", "/stacks/shop/remove"),
+        ("POST", "/stacks/shop/rollback"),
+        ("DELETE", "/stacks/shop/lease?force=1"),
+        ("POST", "/stackyard/volumes/shop_data/compare"),
+        ("POST", "/stackyard/volumes/shop-plain_data/compare"),
+    ):
+        assert (await ci.api(method, path, HOUR if method == "POST" else None))[0] == 403, path
+    assert (await ci.api("DELETE", f"/services/{service.id}"))[0] in {403, 404}
+    assert shop.state.service_by_name("shop_web") == service
+
+
+async def test_a_request_loses_a_name_that_becomes_an_ordinary_stacks(shop: Shop, ci) -> None:
+    stored = find_token(shop.state, "ci")
+    assert not stored.covers("shop-new")
+    earlier = narrowed(stored, shop.state)
+    assert earlier.covers("shop-new")
+    await shop(*DEPLOY, "shop-new")
+    assert not narrowed(earlier, shop.state).covers("shop-new")
+
+
+async def test_its_images_count_only_for_its_previews(shop: Shop, ci: Pipeline) -> None:
+    await ci(*PREVIEW, "shop-pr-1")
+    state = shop.state
+    token = narrowed(find_token(state, "ci"), state)
+    for name in ("shop-web", "shop/web", "shop", "shop-pr-2-web"):
+        with pytest.raises(PermissionDenied):
+            check_push(token, state, (), name)
+    name = "shop-pr-1-web:latest"
+    check_push(token, state, (), name)
+    members: dict[str, Any] = {"name": name, "digest": "sha256:1", "pushed_at": Timestamp(1)}
+    own = PushedImage(**members, author="token ci", stacks=stacks_for_push(token, state, name))
+    for stack, is_used in (("shop-pr-1", True), ("shop", False)):
+        assert bool(choice_for(state, lambda _: [own], name, [stack], Purpose(stack))) == is_used
+    of_production = PushedImage(**members, author="token production", stacks=("shop*",))
+    assert is_open_to(token, state, own)
+    assert not is_open_to(token, state, of_production)
+
+
+async def test_an_older_manager_neither_creates_nor_stores_it(shop: Shop, ci, monkeypatch) -> None:
+    assert [one.format for one in additions_in(find_token(shop.state, "ci"))] == [4]
+    monkeypatch.setattr("cluster.api.routes.tokens.PREVIEWS_ONLY", "unknown to it")
+    said = await shop("token", "create", "more", "--previews", "--stack", "shop*", code=1)
+    assert "--previews needs newer managers" in said
+    assert not shop.state.tokens.find("name", "more")
+
+
+@pytest.mark.parametrize(
+    ("words", "code", "said"),
+    [
+        ("--max-previews 3", 2, "need --previews"),
+        ("--previews --allow volumes", 2, "cannot be combined"),
+        ("--previews --max-memory lots", 2, "--max-memory: invalid size 'lots'"),
+        ("--previews --max-expiry 100d", 2, "90d at most"),
+        ("--previews --max-memory 1g --default-memory 2g", 1, "DefaultMemory"),
+        ("--previews --allow data-from=shop*", 1, "data-from=shop-staging"),
+    ],
+)
+async def test_invalid_limits_create_no_token(shop: Shop, words: str, code: int, said: str) -> None:
+    Path("compose.yaml").write_text(FILE)
+    assert said in await shop("token", "create", "ci", "--stack", "p*", *words.split(), code=code)
+    assert not shop.state.tokens
