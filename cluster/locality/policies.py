@@ -9,10 +9,13 @@ from stack.engine_api.backup_policy import BackupPolicy
 
 
 def policies_of(task: Task) -> Iterator[tuple[str, BackupPolicy]]:
-    """Yield the volumes of a task that get backups, with the policy that it was made with."""
+    """Yield the volumes of a task that get backups, with the policy that it was made with.
+
+    A preview gets no backups, but its volumes keep the command that reads another stack's dump.
+    """
     for mount in mounts_of(task.spec):
         if mount.volume_options is None:
             continue
         policy = policy_of(mount)
-        if policy.is_wanted:
+        if policy.is_wanted or policy.restore:
             yield from ((volume.name, policy) for volume in volumes_of(task, mount))

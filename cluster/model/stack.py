@@ -106,6 +106,8 @@ class Preview(ObjectStruct, frozen=True, kw_only=True, gc=False):
     began_at: Timestamp
     lifetime_ns: DurationNs  # from each deployment
     expires_at: Timestamp
+    data_from: str = ""  # the stack whose backups its volumes have got
+    is_filling: bool = False  # they have not got all of them yet, so it must not run
     domains: tuple[str, ...] = ()  # that it has had
     ended_at: Timestamp = Timestamp(0)  # when it expired, or a user removed it
     known_until: Timestamp = Timestamp(0)  # after a restore: newer things may be another stack's

@@ -239,6 +239,7 @@ def deploy(  # noqa: PLR0913, PLR0915 (one for each group of options)
             judge=judge,
             foresee=foresee,
             renew=renewal.discard if renewal else None,
+            data_from=preview.data_from if preview else "",
         )
         if stores:
             from stack.features.registry.store import store_images  # slow to import

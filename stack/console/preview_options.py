@@ -14,6 +14,7 @@ from stack.engine_api.proxy import DOMAIN
 from stack.errors import UsageError
 
 _DAY_S: Final = 24 * 3600
+_STACK_NAME: Final = r"[a-zA-Z0-9][a-zA-Z0-9_.-]*"
 
 DEFAULT_LIFETIME_S: Final = 3 * _DAY_S
 """A preview from Friday is still there on Monday."""
@@ -22,11 +23,13 @@ DEFAULT_LIFETIME_S: Final = 3 * _DAY_S
 class PreviewChoice(msgspec.Struct, frozen=True, kw_only=True):
     """How a project becomes a preview; its domains are below `domain`, if that is given.
 
-    With `is_quiet`, the command does not say how the preview differs from the files.
+    With `is_quiet`, the command does not say how the preview differs from the files. A new preview
+    gets the data of the stack `data_from`, if that is given.
     """
 
     lifetime_s: float = DEFAULT_LIFETIME_S
     domain: str = ""
+    data_from: str = ""
     is_quiet: bool = False
 
 
@@ -41,12 +44,22 @@ def check_named(choice: PreviewChoice | None, stack: str) -> None:
 
 
 def _choice(
-    *, is_preview: bool, expires_s: float | None = None, preview_domain: str | None = None
+    *,
+    is_preview: bool,
+    expires_s: float | None = None,
+    preview_domain: str | None = None,
+    data_from: str | None = None,
 ) -> PreviewChoice | None:
     if not is_preview:
         if expires_s is not None or preview_domain is not None:
             raise UsageError("--expires and --preview-domain are for previews: add --preview")
+        if data_from is not None:
+            raise UsageError(
+                "--data-from is for previews: add --preview, or use `stack backup restore --to`"
+            )
         return None
+    if data_from is not None and not re.fullmatch(_STACK_NAME, data_from):
+        raise UsageError(f"--data-from: {data_from!r} is not the name of a stack: see `stack ls`")
     lifetime_s = DEFAULT_LIFETIME_S if expires_s is None else expires_s
     if not 1 <= lifetime_s <= LONGEST_LIFETIME_S:
         days = LONGEST_LIFETIME_S // _DAY_S
@@ -56,7 +69,7 @@ def _choice(
         raise UsageError(
             f"--preview-domain: {preview_domain!r} is not a domain like previews.example.net"
         )
-    return PreviewChoice(lifetime_s=lifetime_s, domain=domain)
+    return PreviewChoice(lifetime_s=lifetime_s, domain=domain, data_from=data_from or "")
 
 
 _PREVIEW: Final = click.option(
@@ -77,8 +90,13 @@ _DOMAIN: Final = click.option(
     metavar="DOMAIN",
     help="Serve the preview as STACK.DOMAIN. Default: STACK before each domain of the files.",
 )
+_DATA_FROM: Final = click.option(
+    "--data-from",
+    metavar="STACK",
+    help="Fill a new preview's volumes from the newest backups of this stack.",
+)
 
-preview_options = option_group("preview", _choice, _PREVIEW, _EXPIRES, _DOMAIN)
+preview_options = option_group("preview", _choice, _PREVIEW, _EXPIRES, _DOMAIN, _DATA_FROM)
 """For commands that deploy."""
 
 compared_preview_options = option_group("preview", _choice, _PREVIEW, _DOMAIN)

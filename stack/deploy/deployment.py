@@ -116,6 +116,7 @@ class DeployOptions(msgspec.Struct, frozen=True, kw_only=True):
     waiting: WaitOptions
     plan: PlanFile | None = None
     stack: StackOptions = StackOptions()
+    data_from: str = ""  # the stack whose backups fill a new preview
     report_wait: Callable[[str], None] = lambda _: None  # if another client holds the lease
     judge: Callable[[], None] | None = None
     foresee: Callable[[Sequence[Step]], None] = lambda _: None
@@ -164,7 +165,8 @@ class Deployment:
         self._store(found)
         for message in found.observed.unchangeable:
             self._notify(WarningEvent(message=message))
-        if self._is_unchanged(found) and not self._logins() and self._options.renew is None:
+        has_other_work = self._logins() or self._options.renew or self._options.data_from
+        if self._is_unchanged(found) and not has_other_work:
             self._wait_for_unchanged(found, lease_token="")
             self._wait_for_routes(found)
             if found.removals or self._superseded(found.observed):
@@ -191,6 +193,8 @@ class Deployment:
             found = self._compare()  # another client may have deployed before it was granted
         if lease.was_waited_for:
             self._store(found)
+        if self._options.data_from:
+            found = self._copy_data(lease, found)
         if self._is_unchanged(found):
             self._wait_for_unchanged(found, lease.token)
         else:
@@ -199,6 +203,16 @@ class Deployment:
             found = self._deploy(lease, found)
         if self._waiting is not None or not self._managers_prune:
             self._remove_surplus(lease, found)
+
+    def _copy_data(self, lease: StackLease, found: Comparison) -> Comparison:
+        """Fill a new preview's volumes, and compare again, as they need no first fill now."""
+        from stack.deploy.preview_data import copy_data  # few deployments need it
+
+        if not found.observed.services:
+            self._check_accepted(found)  # a deployment that is refused must not copy data
+        source = self._options.data_from
+        copy_data(self._client, self._wanted, source, found.steps, lease, self._notify)
+        return self._compare()
 
     def _back_up(self, lease: StackLease, found: Comparison) -> None:
         """Back up the volumes with ``before_deploy`` whose data the steps may change."""

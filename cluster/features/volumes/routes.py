@@ -22,6 +22,7 @@ from cluster.commands.leases import check_lease
 from cluster.commands.lookup import find_node
 from cluster.commands.name_owners import OtherStacks
 from cluster.commands.stack_trial import Outcome, try_deployment
+from cluster.commands.stacks import Deployment
 from cluster.commands.token_scope import denied
 from cluster.computation import compute
 from cluster.errors import (
@@ -248,7 +249,7 @@ async def fill_volume(api: RequestContext, request: ApiRequest) -> web.StreamRes
     size = read_number("size", query.get("size", "0"), "a number of bytes")
     fill = FirstFill(request.parameter("name"), size, stack, wanted, now, _deploy_token(api))
     if fill.token is not None:
-        await _check_deployment(api, fill, fill.token)
+        await check_deployment(api, stack, wanted, fill.token)
     if not is_trial:
         check_lease(Transaction(api.store.view(), now), stack, wanted.lease)
     begun = await control.first_fill(fill, is_trial=is_trial)
@@ -288,15 +289,16 @@ def _deploy_token(api: RequestContext) -> DeployToken | None:
     return api.caller.token if api.is_limited else None
 
 
-async def _check_deployment(api: RequestContext, fill: FirstFill, token: DeployToken) -> None:
+async def check_deployment(
+    api: RequestContext, stack: str, wanted: Deployment, token: DeployToken
+) -> None:
     """Refuse a fill whose deployment the token may not make, without naming what others have."""
-    if not token.covers(fill.stack):
-        raise denied(token, f"use stack {fill.stack}")
+    if not token.covers(stack):
+        raise denied(token, f"use stack {stack}")
+    now = api.clock.now()
 
     def attempt(state: ClusterState) -> Outcome:
-        outcome = try_deployment(
-            state, fill.now, fill.stack, fill.deployment, api.new_id, token, api.sizes
-        )
+        outcome = try_deployment(state, now, stack, wanted, api.new_id, token, api.sizes)
         return outcome._replace(tx=None)  # the deployment itself counts toward the write rate
 
     for (kind, name), refusal in (await api.store.trial(attempt)).refusals.items():

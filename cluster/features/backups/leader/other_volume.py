@@ -6,7 +6,7 @@ so its data begins a new generation, and its earlier backups become stale ones.
 `rules.other_volume` makes the plan, which `restore` takes from any caller.
 """
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import ExitStack
 from functools import partial
 from typing import NamedTuple
@@ -18,7 +18,7 @@ from cluster.features.backups.leader.recovery import follow_dumps, leave_behind
 from cluster.features.backups.leader.restores import BackupRestores
 from cluster.features.backups.leader.runs import BackupRuns
 from cluster.features.backups.rules.groups import BackupSet, restoring_service
-from cluster.features.backups.rules.other_volume import Plan, Source, choose_backups
+from cluster.features.backups.rules.other_volume import Part, Plan, Source, choose_backups
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S, pipe
 from cluster.features.volumes.leader.transfers import Report
@@ -61,10 +61,14 @@ class OtherVolumeRestores:
 
     def on_node(self, name: str, backup_id: str, keeper: Node | None) -> Reader:
         """Return a volume's backup with this ID, or its newest, as `choose_backups` does."""
-        chosen = choose_backups(self._store.view(), name, backup_id, keeper)
+        return self.reader_of(name, choose_backups(self._store.view(), name, backup_id, keeper))
+
+    def reader_of(self, name: str, chosen: BackupSet, parts: Sequence[Part] = ()) -> Reader:
+        """Return the backups of a set that has the volume `name`; `parts` name readers of dumps."""
         ids = {backup.volume: backup.id[:ID_CHARACTERS] for backup in chosen.backups}
+        dump_readers = {part.target: part.dump_reader for part in parts}
         source = Source(name, chosen.taken_at, ids, chosen.dumps, chosen.node)
-        return Reader(source, partial(self._send, chosen), chosen)
+        return Reader(source, partial(self._send, chosen, dump_readers), chosen)
 
     async def offsite(self, name: str, snapshot_id: str) -> Reader:
         """Return a volume's off-site snapshot with this ID, or its newest."""
@@ -113,7 +117,13 @@ class OtherVolumeRestores:
         report(f"restored on {node.shown_name} from the backup of {source.volume} of {then}")
 
     async def _send(
-        self, chosen: BackupSet, name: str, node: Node, report: Report, into: TransferStep
+        self,
+        chosen: BackupSet,
+        dump_readers: Mapping[str, str],
+        name: str,
+        node: Node,
+        report: Report,
+        into: TransferStep,
     ) -> None:
         """Stage a volume's backup beside another volume on `node`, and have it checked there."""
         backup = chosen.backups[chosen.names.index(name)]
@@ -122,7 +132,8 @@ class OtherVolumeRestores:
         send = steps.SendBackup(volume=name, transfer_id=transfer_id, record=backup)
         stage = Stage(volume=into.volume, transfer_id=transfer_id)
         await pipe(self._requests, (chosen.node, send), (node, stage))
-        service = restoring_service(self._store.view(), into.volume)
+        state = self._store.view()
+        service = dump_readers.get(into.volume) or restoring_service(state, into.volume)
         check = steps.CheckRestored(
             volume=into.volume, transfer_id=transfer_id, record=backup, service=service
         )

@@ -46,6 +46,7 @@ class Part(NamedTuple):
     source: str
     target: str
     labels: Labels  # with which the target is created if it does not exist
+    dump_reader: str = ""  # the service that reads a dump, if it does not exist yet
 
 
 class Plan(NamedTuple):

@@ -1,0 +1,105 @@
+"""Fills the volumes of a new preview from the backups of another stack; runs on the leader.
+
+`rules.preview_data` makes the plan. Each moment of the source's backups becomes one restore into
+other volumes (`other_volume`), which only reads the backups.
+"""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+
+from cluster.errors import ClusterError, FailedPrecondition
+from cluster.features.backups.leader.other_volume import OtherVolumeRestores
+from cluster.features.backups.rules.groups import BackupSet
+from cluster.features.backups.rules.other_volume import Part, Plan
+from cluster.features.backups.rules.preview_data import (
+    CopyGroup,
+    DataPlan,
+    WantedData,
+    begin_filling,
+    check_still_filling,
+    end_filling,
+)
+from cluster.features.volumes.leader.control import VolumeControl
+from cluster.features.volumes.leader.transfers import Report
+from cluster.features.volumes.rules import lack_of_room
+from cluster.features.volumes.steps import TransferStep
+from cluster.locality.homes import homes_of
+from cluster.model.node import Node
+from cluster.model.stack import Preview
+from cluster.model.token import DeployToken
+from cluster.store.transaction import ClusterStore
+
+
+class PreviewData:
+    """Runs the jobs that fill previews."""
+
+    def __init__(
+        self, store: ClusterStore, volumes: VolumeControl, restores: OtherVolumeRestores
+    ) -> None:
+        self._store = store
+        self._volumes = volumes
+        self._restores = restores
+
+    def begin(self, wanted: WantedData, plan: DataPlan, token: DeployToken | None) -> str:
+        """Begin to fill a preview, and return the ID of the job.
+
+        A pipeline that was cancelled and started again follows the job of its first run.
+        """
+        names = tuple(part.target for part in plan.parts)
+        purpose = f"fill {names} from {wanted.source} for {token.id if token else ''}"
+        return self._volumes.start(names, partial(self._fill, wanted, plan), purpose, token=token)
+
+    async def _fill(self, wanted: WantedData, plan: DataPlan, report: Report) -> None:
+        name = wanted.preview
+        begun = await self._store.update(lambda tx: begin_filling(tx, wanted))
+        for group in plan.groups:
+            node = await self._node_with_room(group)
+            for backups in dict.fromkeys(_moment(copy.backups) for copy in group.copies):
+                copies = [copy for copy in group.copies if _moment(copy.backups) == backups]
+                restore = Plan(tuple(copy.part for copy in copies), node)
+                await self._restore(name, begun, copies[0].backups, restore, report)
+        await self._store.update(lambda tx: end_filling(tx, name, begun, plan.parts))
+
+    async def _node_with_room(self, group: CopyGroup) -> Node:
+        names = tuple(copy.part.target for copy in group.copies)
+        needed_bytes = sum(copy.size_bytes for copy in group.copies)
+        refusal = ""
+        for node in group.nodes:
+            refusal = lack_of_room(needed_bytes, await self._volumes.transfers.measure(node, names))
+            if not refusal:
+                return node
+        last = group.nodes[-1].shown_name
+        raise FailedPrecondition(f"no node has room for {', '.join(names)} ({last}: {refusal})")
+
+    async def _restore(
+        self, name: str, begun: Preview, backups: BackupSet, plan: Plan, report: Report
+    ) -> None:
+        """Restore the backups of one moment, unless the preview is removed meanwhile."""
+        reader = self._restores.reader_of(plan.parts[0].source, backups, plan.parts)
+
+        async def fetch(volume: str, node: Node, report: Report, into: TransferStep) -> None:
+            await reader.fetch(volume, node, report, into)
+            check_still_filling(self._store.view(), name, begun)  # before any data is replaced
+
+        check_still_filling(self._store.view(), name, begun)
+        try:
+            await self._restores.restore(reader._replace(fetch=fetch), plan, report)
+        except ClusterError:
+            await self._remove_remains(name, begun, plan.parts, plan.node)
+            raise
+
+    async def _remove_remains(
+        self, name: str, begun: Preview, parts: Sequence[Part], node: Node
+    ) -> None:
+        """Remove the empty volumes of a failed restore, which would tie the next to their node."""
+        for part in parts:
+            with suppress(ClusterError):  # they go with the preview then
+                check_still_filling(self._store.view(), name, begun)
+                if part.target not in homes_of(self._store.view()):
+                    await self._volumes.remove(part.target, node)
+
+
+def _moment(backups: BackupSet) -> tuple[object, ...]:
+    """Return what tells sets of backups apart."""
+    return backups.node.id, backups.taken_at, backups.names
