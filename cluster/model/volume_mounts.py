@@ -15,7 +15,6 @@ from cluster.model.placement import Placement
 from cluster.model.service import Service, ServiceSpec, TaskSpec
 from cluster.model.spec_struct import Labels
 from cluster.model.task import Task
-from cluster.model.task_templates import NAMES, fill, task_data
 from cluster.model.volume import LOCAL_DRIVERS, is_own
 from stack.engine_api.host_paths import PATH_LABEL
 from stack.engine_api.well_known import SCRATCH, SHARED, VOLUME_LABEL
@@ -68,12 +67,10 @@ def _general_name(source: str, values: Mapping[str, str], labels: Labels) -> Mou
 
     What a name depends on is found by trial: by whether it changes with those values.
     """
-    some_node_and_task = dict.fromkeys(NAMES, "a")
-    other_node_and_task = dict.fromkeys(NAMES, "b")
     other_slot = {".Task.Slot": values[".Task.Slot"] + "0"}
-    name = _filled(source, {**some_node_and_task, **values}, labels)
-    name_on_other_node = _filled(source, {**other_node_and_task, **values}, labels)
-    name_in_other_slot = _filled(source, {**some_node_and_task, **values, **other_slot}, labels)
+    name = _filled(source, values, labels, unknown="a")
+    name_on_other_node = _filled(source, values, labels, unknown="b")
+    name_in_other_slot = _filled(source, {**values, **other_slot}, labels, unknown="a")
     if not name or name != name_on_other_node:
         return None
     return MountedVolume(name, is_of_slot=name != name_in_other_slot)
@@ -158,7 +155,7 @@ def all_volume_names(service: Service, places: Collection[tuple[Node, int]]) -> 
         return
     for node, slot in places:
         platform = (node.description or NodeDescription()).platform
-        values = dict.fromkeys(NAMES, "") | {
+        values = {
             ".Service.ID": service.id,
             ".Service.Name": spec.name,
             ".Task.Slot": str(slot or node.id),
@@ -254,8 +251,13 @@ def _labels(mount: Mount) -> Labels:
     return (mount.volume_options.labels if mount.volume_options is not None else None) or {}
 
 
-def _filled(source: str, values: Mapping[str, str], labels: Labels) -> str:
+def _filled(source: str, values: Mapping[str, str], labels: Labels, unknown: str = "") -> str:
+    """Fill a template; `unknown` stands for the names that have none of the `values`."""
+    # `stack` starts faster without this import.
+    from cluster.model.task_templates import NAMES, fill, task_data
+
+    all_values = {**dict.fromkeys(NAMES, unknown), **values}
     try:
-        return fill(source, "volume", task_data(values, labels))
+        return fill(source, "volume", task_data(all_values, labels))
     except InvalidArgument:
         return ""  # the executor reports it

@@ -14,8 +14,8 @@ import click
 
 from stack.deploy.events import AnyEvent, WarningEvent
 from stack.deploy.poller import Poller
-from stack.deploy.progress import has_ended
 from stack.deploy.service_stops import stop_services
+from stack.deploy.task_status import has_ended
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Service, Task
 from stack.engine_api.anonymous_volumes import SERVICE_LABEL, TARGET_LABEL, is_anonymous

@@ -15,9 +15,9 @@ from stack.cli.logs import stack_logs
 from stack.console.option_groups import option_group, repeated_option, text_option
 from stack.console.terminal import say
 from stack.deploy.poller import Poller
-from stack.deploy.progress import has_ended
 from stack.deploy.service_stops import change_service
 from stack.deploy.stopping import restart_spec
+from stack.deploy.task_status import has_ended
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Task
 from stack.engine_api.extensions import schedule_in

@@ -3,10 +3,11 @@
 The module of a command is imported when the command runs.
 """
 
-import importlib
 from typing import NamedTuple
 
 import click
+
+from stack.cli.lazy_commands import command_at
 
 HELP = """Deploy Compose files on several hosts, and manage the cluster that runs them.
 
@@ -35,7 +36,7 @@ Exit codes:
 class Entry(NamedTuple):
     """A command in the table."""
 
-    location: str  # "MODULE:ATTRIBUTE", with the module relative to the package `stack`
+    location: str  # for `command_at`
     summary: str
 
 
@@ -138,9 +139,7 @@ def import_command(name: str) -> click.Command | None:
     """Import a command; None if there is none."""
     for rows in SECTIONS.values():
         if name in rows:
-            module, _, attribute = rows[name].location.partition(":")
-            command: click.Command = vars(importlib.import_module(f"stack.{module}"))[attribute]
-            return command
+            return command_at(rows[name].location)
     return None
 
 

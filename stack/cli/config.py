@@ -191,8 +191,11 @@ def _report_as_deployed(
 
 def _first_deployed(loaded: Loaded) -> tuple[StackSpec, list[Notice]]:
     """Translate a project as for a new stack; also return the warnings about its mounted paths."""
-    from stack.check.project_paths import first_deployed
     from stack.check.refusals import translated
+
+    if not loaded.compose.mounts_own_paths:
+        return translated(loaded), []
+    from stack.check.project_paths import first_deployed  # other projects do not need it
 
     loaded, notes = first_deployed(loaded)
     if errors := [str(one) for one in notes if one.level == "error"]:

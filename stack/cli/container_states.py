@@ -7,8 +7,8 @@ state here, and a service that ``stack stop`` has stopped counts as exited.
 from collections.abc import Collection, Iterable, Iterator
 from typing import Final
 
-from stack.deploy.progress import has_ended
 from stack.deploy.stopping import is_stopped
+from stack.deploy.task_status import has_ended
 from stack.engine.payloads import Service, Task
 from stack.errors import UsageError
 

@@ -11,13 +11,13 @@ from msgspec.structs import replace
 from stack.cli.anonymous_data import check_kept, discard_anonymous, renew_option
 from stack.console.command_context import pass_client, print_warnings
 from stack.console.compose_options import (
-    default_flag,
     stop_timeout_option,
     timeout_of_wait,
     wait_timeout_option,
     with_time_to_stop,
 )
 from stack.console.duration_type import TASKS_TIMEOUT_S, seconds_option
+from stack.console.option_groups import default_flag
 from stack.console.output.deploy_output import output_of
 from stack.console.project_choice import stack_here
 from stack.console.service_names import find_service

@@ -8,7 +8,7 @@ import click
 from stack.cli.container_states import ALIVE, STATES, checked_states, services_in, tasks_in
 from stack.cli.filters import SERVICE_KEYS, TASK_KEYS, Wanted, filter_option, of_tasks, within
 from stack.console.command_context import pass_client
-from stack.console.compose_options import default_flag
+from stack.console.option_groups import default_flag
 from stack.console.output.listings import SERVICE_COLUMNS, service_rows, show_schedules, show_tasks
 from stack.console.output.rows import WORDS
 from stack.console.output.tables import Listing, list_options

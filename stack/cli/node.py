@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 import click
 
 from stack.cli.filters import NODE_KEYS, Wanted, filter_option, of_tasks, within
-from stack.cli.node_hosts import add, uninstall
+from stack.cli.lazy_commands import LazyCommands
 from stack.console.command_context import now_s, pairs, pass_client, print_warnings
 from stack.console.duration_type import TASKS_TIMEOUT_S, seconds_option
 from stack.console.option_groups import repeated_option
@@ -20,7 +20,6 @@ from stack.engine.payloads import Json, Node, node_name
 from stack.engine_api.anonymous_volumes import is_anonymous
 from stack.engine_api.docker_phrases import AMBIGUOUS
 from stack.errors import EngineError, NotFound, StackError, UsageError
-from stack.features.volumes.transfers import move_volume
 
 _REBALANCE_TIMEOUT_S: Final = 600.0
 """Longer than for other commands, because a rebalance moves one task after the other."""
@@ -37,7 +36,7 @@ _COLUMNS = {
 }
 
 
-@click.group(commands=[add, uninstall])
+@click.group(commands=LazyCommands(add="cli.node_hosts:add", uninstall="cli.node_hosts:uninstall"))
 def node() -> None:
     """Manage nodes."""
 
@@ -251,6 +250,8 @@ def drain(
 
 def _move_volumes_away(client: EngineClient, nodes: list[Node], *, no_mirror: bool) -> None:
     """Pause nodes and move their volumes to others; after a failure, undo the pause."""
+    from stack.features.volumes.transfers import move_volume  # slow to import
+
     try:
         for one in nodes:  # all first: no volume may move to a node that is drained next
             _update_node(client, one["ID"], {}, Availability="pause")

@@ -14,10 +14,10 @@ import msgspec
 
 from stack.cli.removed_volumes import NO_VOLUMES, chosen_volumes
 from stack.console.command_context import pass_client, print_warnings
-from stack.console.compose_options import default_flag, stop_timeout_option, with_time_to_stop
+from stack.console.compose_options import stop_timeout_option, with_time_to_stop
 from stack.console.confirmation import confirm, yes_option
 from stack.console.duration_type import seconds_option
-from stack.console.option_groups import option_group
+from stack.console.option_groups import default_flag, option_group
 from stack.console.project_choice import command_here, declared_services, stack_here
 from stack.console.stack_or_services import named_services
 from stack.console.stack_removal import remove_stacks

@@ -20,7 +20,6 @@ from stack.cli.commands import (
 from stack.console.command_context import add_server_notes
 from stack.console.terminal import ANSI_CHOICES, say, use_ansi
 from stack.errors import StackError
-from stack.version import package_version
 
 if TYPE_CHECKING:
     from stack.engine.client import EngineClient
@@ -127,6 +126,8 @@ def _request_from_files(client: EngineClient, service: ServiceOfFiles) -> Json:
 
 def _print_version(ctx: click.Context, param: object, value: bool) -> None:  # noqa: ARG001, FBT001
     if value and not ctx.resilient_parsing:
+        from stack.version import package_version  # slow to import
+
         say(f"stack, version {package_version()}")
         ctx.exit()
 

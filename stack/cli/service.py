@@ -13,8 +13,8 @@ from stack.cli.logs import logs
 from stack.cli.service_spec import create, rollback, update
 from stack.cli.up_choices import parse_scale
 from stack.console.command_context import pass_client, print_warnings
-from stack.console.compose_options import default_flag
 from stack.console.confirmation import confirm, yes_option
+from stack.console.option_groups import default_flag
 from stack.console.output.listings import SERVICE_COLUMNS, service_rows, show_schedules, show_tasks
 from stack.console.output.tables import Listing, list_options, object_format_option, show_objects
 from stack.console.service_names import find_service

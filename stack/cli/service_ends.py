@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from stack.console.terminal import say
 from stack.deploy.poller import Poller
-from stack.deploy.progress import has_ended
+from stack.deploy.task_status import has_ended
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Service, Task
 from stack.errors import StackError, TimedOut

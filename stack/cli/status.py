@@ -19,7 +19,7 @@ from stack.deploy.way_back import way_back
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.errors import EngineError, StackError
-from stack.features.proxy.probe import certificate_problem, expiry_of
+from stack.features.proxy.certificates import certificate_problem, expiry_of
 
 _COLUMNS = table_columns("name", "phase", "counts=RUNNING", "reason")
 

@@ -15,7 +15,6 @@ from stack.cli.lifecycle import restart, services_argument, stop
 from stack.cli.up_choices import UpChoices, choice_options, without_waiting
 from stack.console.command_context import api_client
 from stack.console.compose_options import (
-    default_flag,
     no_color_option,
     pull_option,
     stop_timeout_option,
@@ -23,7 +22,7 @@ from stack.console.compose_options import (
     wait_timeout_option,
     with_time_to_stop,
 )
-from stack.console.option_groups import option_group
+from stack.console.option_groups import default_flag, option_group
 from stack.console.terminal import show_progress
 from stack.deploy.converge import list_ended
 from stack.deploy.lease import StackLease, author

@@ -1,6 +1,5 @@
 """Renders a resolved project as plain values, like ``docker compose config`` prints it."""
 
-import hashlib
 import json
 from typing import Any, NamedTuple
 
@@ -112,6 +111,8 @@ def _list_pairs(service: dict[str, Plain]) -> None:
 
 def service_hashes(shown: dict[str, Plain]) -> dict[str, str]:
     """The config hash of each service, without replicas and options of builds and pulls."""
+    import hashlib  # loads OpenSSL
+
     hashes: dict[str, str] = {}
     for name, service in shown["services"].items():
         kept = {key: value for key, value in service.items() if key not in _NOT_RUNNING}

@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from stack.console.files import read_text
 from stack.console.terminal import YELLOW, one_line, paint, say
 from stack.engine_api.docker_phrases import NO_MANAGER, OF_WORKERS, PAGE_NOT_FOUND
 from stack.errors import EngineUnreachable, NotFound, StackError, Unavailable, UsageError
@@ -70,7 +69,8 @@ def pass_client(command: Callable[..., Any]) -> Callable[..., Any]:
 
 def new_client(ctx: click.Context) -> EngineClient:
     """Like `api_client`, but the caller closes the client."""
-    from stack.engine.client import EngineClient  # `stack config` needs none
+    from stack.console.files import read_text  # `stack --help` needs none of these
+    from stack.engine.client import EngineClient
     from stack.engine.endpoint import remembered_host
 
     file = ctx.find_root().params.get("token_file")

@@ -6,7 +6,6 @@ from typing import Final
 import click
 from click.core import ParameterSource
 
-from stack.console.option_groups import Decorator
 from stack.engine_api.rollout_rules import LONGEST_ROLLOUT_S
 from stack.engine_api.stop_timeouts import LONGEST_S
 from stack.errors import UsageError
@@ -61,12 +60,6 @@ no_color_option = click.option(
     callback=_turn_colors_off,
     help="Print without colours, as with NO_COLOR=1.",
 )
-
-
-def default_flag(flags: str, behaviour: str) -> Decorator:
-    """Return a flag of Compose, such as "-a, --all", that asks for what happens here anyway."""
-    names = flags.split(", ")
-    return click.option(*names, is_flag=True, expose_value=False, help=f"Ignored: {behaviour}.")
 
 
 def with_time_to_stop(timeout_s: float, stop_s: int | None, rounds: int = 1) -> float:

@@ -4,7 +4,6 @@ from typing import Final
 
 import click
 
-from stack.compose.quantities import duration_ns
 from stack.console.option_groups import Decorator
 
 TASKS_TIMEOUT_S: Final = 300.0
@@ -20,6 +19,8 @@ def duration(value: str | float) -> float:
     try:
         seconds = float(value)
     except ValueError:
+        from stack.compose.quantities import duration_ns  # slow to import
+
         try:
             seconds = duration_ns(str(value)) / 1e9
         except ValueError:

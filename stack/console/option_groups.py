@@ -57,3 +57,9 @@ def repeated_option(usage: str, text: str, name: str = "") -> Decorator:
     """Return an option with a value for each time that it is given; see `text_option`."""
     *flags, metavar = usage.replace(",", "").split()
     return click.option(*flags, *name.split(), multiple=True, metavar=metavar, help=text)
+
+
+def default_flag(flags: str, behaviour: str) -> Decorator:
+    """Return a flag of Compose, such as "-a, --all", that asks for what happens here anyway."""
+    names = flags.split(", ")
+    return click.option(*names, is_flag=True, expose_value=False, help=f"Ignored: {behaviour}.")

@@ -9,7 +9,6 @@ backup that was restored for a rehearsal has the same ID.
 
 import os
 from contextlib import suppress
-from dataclasses import replace
 from http import HTTPStatus
 from typing import Any
 
@@ -66,13 +65,13 @@ class FollowingClient(EngineClient):
         That host's error then tells the user what is wrong.
         """
         first = self.endpoint
-        others = [replace(first, address=host) for host in first.managers]
+        others = [first._replace(address=host) for host in first.managers]
         others += [find_address(url, os.environ) for url in self._known.by_id.values() if url]
         timeout_s = _CONNECT_TIMEOUT_S if len(others) > 1 or first.managers else 0
         failures = []
         answering = []
         for url, found in {one.url: one for one in (first, *others)}.items():
-            self.endpoint = replace(found, token=first.token, connect_timeout_s=timeout_s)
+            self.endpoint = found._replace(token=first.token, connect_timeout_s=timeout_s)
             try:
                 if self._learn_managers():
                     break

@@ -12,7 +12,8 @@ from typing import Final
 from stack.deploy.events import ServiceEvent, WarningEvent
 from stack.deploy.options import WaitOptions
 from stack.deploy.poller import Poller
-from stack.deploy.progress import Progress, has_ended, progress_of, update_id, update_state
+from stack.deploy.progress import Progress, progress_of, update_id, update_state
+from stack.deploy.task_status import has_ended
 from stack.deploy.unawaited_jobs import unawaited_job_warnings
 from stack.engine.client import EngineClient, Filters
 from stack.engine.payloads import Task

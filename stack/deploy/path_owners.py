@@ -7,9 +7,11 @@ the project's files, to the cluster if its volume may have other data, and to a 
 mount.
 """
 
+from __future__ import annotations
+
 from collections.abc import Iterable
 from contextlib import suppress
-from typing import Literal
+from typing import TYPE_CHECKING, Literal
 
 import msgspec
 
@@ -18,8 +20,10 @@ from stack.engine.payloads import Json
 from stack.engine_api.path_records import PathRecord
 from stack.engine_api.project_files import shown_path
 from stack.errors import EngineError
-from stack.project_files.facts import Facts, facts_of
 from stack.translate.object_names import scoped, stack_label
+
+if TYPE_CHECKING:
+    from stack.project_files.facts import Facts
 
 Owner = Literal["project", "cluster", "host"]
 
@@ -45,6 +49,8 @@ def owned_paths(client: EngineClient, stack: str) -> list[OwnedPath]:
     with suppress(EngineError):  # Docker Swarm has no such list
         listing = client.volumes()
         if (listing.get("ProjectPaths") or {}).get(stack):
+            from stack.project_files.facts import facts_of  # other stacks do not need it
+
             facts = facts_of(stack, client.services({"label": stack_label(stack)}), listing)
             found = (_owned(stack, one, facts) for one in facts.records or ())
             return [one for one in found if one is not None]

@@ -9,17 +9,17 @@ present or current if it was made from the service's present spec.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from stack.deploy.events import Phase, ServiceEvent, Wait, service_line
 from stack.deploy.schedule_status import is_scheduled, schedule_line
+from stack.deploy.task_status import by_age, has_ended, state_of, task_warnings
 from stack.engine.payloads import JobStatus, Json, Service, Task
 from stack.engine_api.extensions import dependencies_of, routes_of
 from stack.engine_api.rollout_rules import (
     BRIEF_RUN_S,
     COMPLETED_FOR_GOOD,
-    ENDED,
     MOST_CRASHES,
     NOT_COMPLETED,
     REQUESTED_ROLLBACK,
@@ -177,7 +177,7 @@ def progress_of(
     """
     if is_scheduled(service):  # its runs are no part of a deployment
         idle = ServiceFacts(name=service["Spec"]["Name"], tasks=(), wanted=0)
-        warnings = task_warnings(_by_age(current)[-1:])
+        warnings = task_warnings(by_age(current)[-1:])
         return Progress(
             facts=idle,
             remark=schedule_line(service),
@@ -198,10 +198,14 @@ def progress_of(
         waiting=tuple(dict.fromkeys(filter(None, map(_reason, pending)))) or waits_for,
         waits_for=_waits_to_start(service, current, everything),
         culprits=tuple(
-            failed_task(facts.name, task) for task in _by_age(everything) if task["ID"] in ids
+            failed_task(facts.name, task) for task in by_age(everything) if task["ID"] in ids
         ),
         running_since=max(
-            (task["Status"].get("Timestamp", "") for task in current if _state(task) == "running"),
+            (
+                task["Status"].get("Timestamp", "")
+                for task in current
+                if state_of(task) == "running"
+            ),
             default="",
         ),
         remark=_about_ports(service, facts) or schedule_line(service),
@@ -229,16 +233,6 @@ def _is_server(service: Service) -> bool:
     return bool(ports or routes_of(spec.get("Labels") or {}) or test[0] != "NONE")
 
 
-def task_warnings(tasks: Iterable[Task]) -> tuple[str, ...]:
-    """Return what the nodes warn of for the newest task of each slot, each text once."""
-    newest = {}
-    for task in _by_age(tasks):
-        place = task.get("Slot") or task.get("NodeID")
-        newest[task.get("ServiceID"), place] = task
-    reported = (task.get("Status", {}).get("Warnings", ()) for task in newest.values())
-    return tuple(dict.fromkeys(one for warnings in reported for one in warnings))
-
-
 def _facts(
     service: Service,
     current: Collection[Task],
@@ -257,17 +251,17 @@ def _facts(
             TaskFacts(
                 id=task["ID"],
                 place=_place(service, task),
-                state=_state(task),
+                state=state_of(task),
                 error=_reason(task),
                 message=task.get("Status", {}).get("Message", ""),
                 is_wanted=_is_wanted(task),
                 is_present=task["ID"] in present,
                 is_new=task["ID"] not in seen,
-                failed_soon=_state(task) == "failed" and _has_failed_soon(task),
+                failed_soon=state_of(task) == "failed" and _has_failed_soon(task),
                 since_s=_since_s(task),
-                is_brief=_state(task) == "complete" and _is_brief(task),
+                is_brief=state_of(task) == "complete" and _is_brief(task),
             )
-            for task in _by_age(everything)
+            for task in by_age(everything)
         ),
         wanted=_wanted(service, everything),
         is_job=job_mode(service),
@@ -363,7 +357,7 @@ def failed_task(service: str, task: Task) -> FailedTask:
         reason=_reason(task),
         exit_code=_exit_code(task),
         has_terminal=bool(((task.get("Spec") or {}).get("ContainerSpec") or {}).get("TTY", False)),
-        may_have_logs=_state(task) in ("failed", "complete", "shutdown", "running", "starting"),
+        may_have_logs=state_of(task) in ("failed", "complete", "shutdown", "running", "starting"),
     )
 
 
@@ -404,15 +398,6 @@ def _restart_delay_s(template: Json | None) -> float:
     return _RESTART_DELAY_S if delay_ns is None else delay_ns / 1e9
 
 
-def has_ended(task: Task) -> bool:
-    """Whether a task has come to its end, and never runs again."""
-    return _state(task) in ENDED
-
-
-def _state(task: Task) -> str:
-    return task.get("Status", {}).get("State", "")
-
-
 def _is_wanted(task: Task) -> bool:
     return task.get("DesiredState") in ("ready", "running", "complete")
 
@@ -420,18 +405,14 @@ def _is_wanted(task: Task) -> bool:
 def _is_waiting(task: Task) -> bool:
     """Whether the task has no node yet, or its node says why it does not run, as for a hook."""
     has_reason = bool(task.get("Status", {}).get("Err"))
-    return _state(task) in ("new", "allocated", "pending") or (
-        has_reason and _state(task) in ("accepted", "preparing", "starting")
+    return state_of(task) in ("new", "allocated", "pending") or (
+        has_reason and state_of(task) in ("accepted", "preparing", "starting")
     )
 
 
 def _reason(task: Task) -> str:
     status = task.get("Status", {})
     return status.get("Err") or (status.get("Message", "") if status.get("State") else "")
-
-
-def _by_age(tasks: Iterable[Task]) -> list[Task]:
-    return sorted(tasks, key=lambda task: task.get("CreatedAt", ""))
 
 
 def _iteration(owner: Task | JobStatus) -> int:
@@ -496,7 +477,7 @@ def _waits_to_start(
     if stopping:
         grace_ns = (template.get("ContainerSpec") or {}).get("StopGracePeriod")
         return StartWait("old task", _STOP_GRACE_S if grace_ns is None else grace_ns / 1e9)
-    if any(_place(service, task) in held and _state(task) == "failed" for task in current):
+    if any(_place(service, task) in held and state_of(task) == "failed" for task in current):
         return StartWait("next try", _restart_delay_s(template))
     return StartWait()
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Sequence
 
 from stack.deploy.poller import Poller
-from stack.deploy.progress import has_ended
+from stack.deploy.task_status import has_ended
 from stack.engine.client import EngineClient, repeated_if_changed
 from stack.engine.payloads import Json, Node, node_name
 from stack.engine_api.well_known import REBALANCE_LABEL

@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterable
 from copy import deepcopy
 
 from stack.deploy.poller import Poller
-from stack.deploy.progress import has_ended
 from stack.deploy.stopping import interim_stop_spec, stop_spec
+from stack.deploy.task_status import has_ended
 from stack.engine.client import EngineClient, repeated_if_changed
 from stack.engine.payloads import Json
 from stack.engine_api.extensions import dependencies_of

@@ -14,6 +14,7 @@ import os
 import re
 import time
 from collections.abc import Iterable, Iterator, Mapping
+from datetime import datetime
 from http import HTTPStatus
 from socket import socket
 from threading import RLock
@@ -46,6 +47,7 @@ _ERRORS: Mapping[int, type[EngineError]] = {
     HTTPStatus.SERVICE_UNAVAILABLE: Unavailable,
 }
 _BYTES = "application/octet-stream"
+_MONTHS = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
 
 _COMMANDS = {
     "swarm init": "cluster init",
@@ -112,12 +114,10 @@ class Connection:
 
         Times of the API are compared with this one: the clock of this machine may differ.
         """
-        from email.utils import parsedate_to_datetime  # slow to import
-
         if not self._date_at_s:
             self.request("GET", "/_ping", newest=True)
         try:
-            sent_at_s = parsedate_to_datetime(self._date).timestamp()
+            sent_at_s = _unix_time(self._date)
         except ValueError:  # the server sends no time: this machine's has to do
             return time.time()  # noqa: TID251
         return sent_at_s + time.monotonic() - self._date_at_s
@@ -320,6 +320,16 @@ class Connection:
         else:
             hint = "is stackd running? Set another address with -H or DOCKER_HOST"
         return EngineUnreachable(f"cannot connect to {endpoint.url}: {reason} ({hint})")
+
+
+def _unix_time(date: str) -> float:
+    """Convert a Date header, such as "Sun, 06 Nov 1994 08:49:37 GMT", or raise `ValueError`.
+
+    Importing the standard library's parser would make ``stack ps`` a sixth slower.
+    """
+    _weekday, day, month, year, clock, _zone = date.split()
+    month_number = _MONTHS.index(month) + 1
+    return datetime.fromisoformat(f"{year}-{month_number:02}-{day}T{clock}Z").timestamp()
 
 
 def _query_string(query: Mapping[str, object] | None) -> str:

@@ -6,8 +6,7 @@
 import os.path
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
-from typing import Final
+from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
 from stack.engine import dial
@@ -29,8 +28,7 @@ DOCKER_SOCKET = "/var/run/docker.sock"
 _INSTALLED = ("/etc/stackyard/install.json", "/etc/systemd/system/stackd.service")
 
 
-@dataclass(frozen=True)
-class Endpoint:
+class Endpoint(NamedTuple):
     """The address of an Engine API, and the credentials for it."""
 
     scheme: str  # "unix", "tcp" or "ssh"
@@ -68,8 +66,7 @@ class Endpoint:
         return f"Endpoint({self.scheme}, {self.address}, {self.port})"
 
 
-@dataclass(frozen=True)
-class FollowedContext:
+class FollowedContext(NamedTuple):
     """A context of Docker's client that decides where to connect, and what chose it."""
 
     name: str
@@ -100,7 +97,7 @@ def find_endpoint(host: str | None, environment: Mapping[str, str], context: str
     token, fingerprint, managers = _parse_token(environment.get("STACK_TOKEN", "").strip())
     if managers and host is None and not context:
         first = Endpoint("tcp", managers[0], TOKEN_PORT, tls=True, verify=False, token=token)
-        return replace(first, fingerprint=fingerprint, managers=managers)
+        return first._replace(fingerprint=fingerprint, managers=managers)
     host = remembered_host(host, environment, context) or host
     endpoint = find_address(host, environment, context)
     if not token:
@@ -117,7 +114,7 @@ def find_endpoint(host: str | None, environment: Mapping[str, str], context: str
         raise UsageError(
             f"deploy tokens are not sent to {endpoint.address} without verified TLS: {remedy}"
         )
-    return replace(endpoint, token=token)
+    return endpoint._replace(token=token)
 
 
 def _parse_token(text: str) -> tuple[str, str, tuple[str, ...]]:
@@ -158,8 +155,7 @@ def find_address(host: str | None, environment: Mapping[str, str], context: str 
         return endpoint
     verify = bool(environment.get("DOCKER_TLS_VERIFY"))
     tls = verify or bool(environment.get("DOCKER_TLS")) or endpoint.tls
-    return replace(
-        endpoint,
+    return endpoint._replace(
         port=endpoint.port or (_HOST_TLS_PORT if tls else _HOST_PORT),
         tls=tls,
         verify=verify,
@@ -216,8 +212,7 @@ def _context_endpoint(followed: FollowedContext, environment: Mapping[str, str])
     if endpoint.scheme != "tcp":
         return endpoint
     tls = endpoint.tls or stored.skips_verification or bool(stored.certificates)
-    return replace(
-        endpoint,
+    return endpoint._replace(
         port=endpoint.port or (_CONTEXT_TLS_PORT if tls else _CONTEXT_PORT),
         tls=tls,
         verify=not stored.skips_verification,

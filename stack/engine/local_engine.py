@@ -6,7 +6,6 @@ That is the engine of this machine, even if the command connects to a cluster on
 import json
 import os
 from collections.abc import Iterator, Mapping
-from dataclasses import replace
 from urllib.parse import quote
 
 from stack.engine.connection import Connection
@@ -32,7 +31,7 @@ def find_local_engine(environment: Mapping[str, str]) -> Endpoint:
         UsageError: there is none.
     """
     if host := environment.get(VARIABLE, ""):
-        return replace(find_address(host, {}), program="docker")
+        return find_address(host, {})._replace(program="docker")
     try:
         usual = find_address(None, environment)
     except UsageError:

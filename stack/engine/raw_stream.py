@@ -7,7 +7,6 @@ after which output still arrives. `ssl.SSLSocket` cannot do that, so TLS runs on
 import socket
 import ssl
 from contextlib import suppress
-from dataclasses import replace
 from typing import Final
 
 from stack.engine.endpoint import Endpoint
@@ -165,7 +164,7 @@ def open_stream(endpoint: Endpoint) -> RawStream:
         OSError: the connection failed.
         UsageError: the TLS files are invalid.
     """
-    opened = open_socket(replace(endpoint, tls=False))
+    opened = open_socket(endpoint._replace(tls=False))
     if not endpoint.tls:
         return RawStream(opened)
     try:

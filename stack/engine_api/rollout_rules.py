@@ -32,6 +32,7 @@ from stack.engine_api.docker_phrases import (
 )
 from stack.engine_api.extensions import dependencies_of
 from stack.engine_api.phrases import RESTORE_COMMAND
+from stack.engine_api.task_states import ENDED
 
 RolloutState = Literal["under way", "held", "going back", "back", "stuck"]
 """A watched deployment is "held" once it has succeeded, and "back" once it is rolled back."""
@@ -102,9 +103,6 @@ NOT_COMPLETED: Final = "it has not completed yet"
 
 RESTART_LOOP: Final = "it ends with exit code 0 and is started again"
 RESTART_LOOP_REMEDY: Final = 'a job needs restart: "no", a server restart: always'
-
-ENDED: Final = ("complete", "shutdown", "failed", "rejected", "orphaned", "remove")
-"""States that a task never leaves."""
 
 _NO_LOOP: Final = (COMPLETED_FOR_GOOD, STOPPED_FROM_OUTSIDE)
 _BRIEF_RUN_REMEDY: Final = (

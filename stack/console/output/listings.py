@@ -4,18 +4,18 @@
 """
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple, cast
 
 from stack.console.command_context import print_warnings
 from stack.console.output.rows import is_table, table_columns
 from stack.console.output.tables import Listing, age, short_id
 from stack.console.terminal import one_line, say
-from stack.deploy.progress import task_warnings
 from stack.deploy.schedule_status import is_scheduled, schedule_line
+from stack.deploy.task_status import task_warnings
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Service, ServiceStatus, Task, node_name
-from stack.engine_api.extensions import PortExtensions, port_settings_of
+from stack.engine_api.well_known import EXTENSION_LABEL
 
 SERVICE_COLUMNS = table_columns("ID", "Name", "Mode", "Replicas", "Image", "Ports")
 
@@ -149,25 +149,39 @@ def _image(template: Json) -> str:
     return image.split("@", 1)[0]
 
 
-def _ports(ports: Iterable[Json], service: Service | None) -> str:
+def _ports(ports: Collection[Json], service: Service | None) -> str:
     """Describe ports with the addresses and allowed sources that their service gives them."""
     spec = service["Spec"] if service else {}
     requested = set(map(_port_of, (spec.get("EndpointSpec") or {}).get("Ports") or ()))
-    settings = {
-        _Port(one.target, one.published, str(one.protocol)): one
-        for one in port_settings_of(spec.get("Labels") or {})
-    }
+    settings = _port_limits(spec.get("Labels") or {}) if ports else {}
     texts = []
     for port in map(_port_of, ports):
         # The settings of a port that the cluster has chosen are stored under the number 0.
         as_requested = port if port in requested or port in settings else port._replace(published=0)
-        limits = settings.get(as_requested, PortExtensions(target=port.target))
+        limits = settings.get(as_requested, _Limits())
         only = f" (only {' '.join(limits.allow)})" if limits.allow else ""
         for address in limits.addresses or ("*",):
             host = f"[{address}]" if ":" in address else address
             front = f"{host}:{port.published or ''}->" if port.published or limits.addresses else ""
             texts.append(f"{front}{port.target}/{port.protocol}{only}")
     return ", ".join(dict.fromkeys(texts))  # engines list IPv4 and IPv6 separately
+
+
+class _Limits(NamedTuple):
+    addresses: tuple[str, ...] = ()  # on which a port is published; () for all
+    allow: tuple[str, ...] = ()  # the sources that reach it; () for all
+
+
+def _port_limits(labels: Mapping[str, str]) -> dict[_Port, _Limits]:
+    """Return the limits that a service with these labels puts on its ports."""
+    if EXTENSION_LABEL not in labels:
+        return {}
+    from stack.engine_api.extensions import port_settings_of  # slow to import
+
+    return {
+        _Port(one.target, one.published, str(one.protocol)): _Limits(one.addresses, one.allow)
+        for one in port_settings_of(labels)
+    }
 
 
 def natural_order(text: str) -> list[tuple[int, str]]:

@@ -154,12 +154,15 @@ def _cell(text: str) -> str:
 def table(rows: Sequence[Sequence[str]], headings: Sequence[str]) -> str:
     """A table with three blanks between columns and no lines, for files and pipes."""
     lines = [[cell.strip() for cell in line] for line in (headings, *rows)]
-    if any(text_width(cell) != len(cell) for line in lines for cell in line):
-        # tabulate needs wcwidth for wide characters, whose import would slow every listing
-        return terminal_table(lines[1:], lines[0], None)
-    from tabulate import simple_separated_format, tabulate  # slow to import
+    widths = [max(map(text_width, column)) for column in zip(*lines, strict=True)]
+    return "\n".join(_aligned(line, widths) for line in lines)
 
-    return tabulate(lines, tablefmt=simple_separated_format("   "), disable_numparse=True)
+
+def _aligned(cells: Sequence[str], widths: Sequence[int]) -> str:
+    padded = (
+        cell + " " * (width - text_width(cell)) for cell, width in zip(cells, widths, strict=True)
+    )
+    return "   ".join(padded).rstrip()
 
 
 def markdown_table(rows: Sequence[Sequence[str]], headings: Sequence[str]) -> str:

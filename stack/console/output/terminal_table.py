@@ -1,6 +1,6 @@
 """Lays out tables for a terminal: in colour, and shortened to its width.
 
-`stack.console.output.tables` prints them. For files and pipes it uses tabulate instead.
+`stack.console.output.tables` prints them. Files and pipes get its plain `table` instead.
 """
 
 import re

@@ -34,8 +34,9 @@ from stack.engine.client import EngineClient
 from stack.engine.payloads import Json, Service
 from stack.engine_api.proxy import HAND_OVER, ON_MANAGERS, SERVICE, STACK
 from stack.errors import StackError, TimedOut, UsageError
+from stack.features.proxy.certificates import expiry_of, next_attempt_of
 from stack.features.proxy.kept_options import ALL, kept_options
-from stack.features.proxy.probe import expiry_of, next_attempt_of, problems_of
+from stack.features.proxy.probe import problems_of
 from stack.features.proxy.rules import (
     IMAGE,
     LOCAL_CA,

@@ -3,7 +3,6 @@
 import http.client
 import socket
 import ssl
-import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -13,11 +12,10 @@ from typing import Final, NamedTuple
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.proxy import PROBE_PATH, UP_AGAIN, WILDCARD
+from stack.features.proxy.certificates import certificate_problem
 
 _CONNECT_S: Final = 3.0
 _RESPONSE_S: Final = 10.0
-_RENEW_OWN_S: Final = 14 * 86_400
-"""A user's own certificate is reported this long before it expires, as nothing renews it."""
 
 _AT_ONCE: Final = 32
 """So many routes are tested at a time, as each may wait for several time limits."""
@@ -77,34 +75,6 @@ def problems_of(client: EngineClient, proxy: Json) -> list[list[str]]:
 
     with ThreadPoolExecutor(_AT_ONCE) as pool:
         return list(pool.map(of_route, proxy["Routes"]))
-
-
-def certificate_problem(route: Json, now_s: float) -> str:
-    """Return what is wrong with the certificate of a route, "" if nothing."""
-    certificate = route["Certificate"]
-    error = route.get("CertificateError", "")
-    why = f": {error}" if error else ""
-    if route.get("NextAttempt"):
-        why += f"; {next_attempt_of(route)}"
-    if certificate is None:
-        return f"has no certificate yet{why}"
-    if certificate["IsOwn"] and certificate["Expires"] < now_s + _RENEW_OWN_S:
-        return "needs a newer certificate: give it with 'stack proxy up --certificate'"
-    if certificate["Expires"] < now_s:
-        return f"has an expired certificate{why}"
-    is_late = error or certificate.get("RenewBy", now_s) < now_s
-    return f"has a certificate that was not renewed in time{why}" if is_late else ""
-
-
-def next_attempt_of(route: Json) -> str:
-    """Return the words that say when the failed order of a route's certificate is repeated."""
-    at = time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(route["NextAttempt"]))
-    return f"the next attempt is at {at} UTC, or run 'stack proxy renew {route['Name']}'"
-
-
-def expiry_of(route: Json) -> str:
-    """Return when the certificate of a route ends, in UTC."""
-    return time.strftime("%Y-%m-%d %H:%M", time.gmtime(route["Certificate"]["Expires"]))
 
 
 def _needs_newer_proxy(route: Json, proxy: Json) -> bool:

@@ -14,9 +14,9 @@ import click
 
 from stack.console.build_node import build_on_option
 from stack.console.command_context import if_unsupported, pass_client, print_warnings
-from stack.console.compose_options import default_flag, pull_option
+from stack.console.compose_options import pull_option
 from stack.console.container_terminal import Session, exit_code
-from stack.console.option_groups import repeated_option
+from stack.console.option_groups import default_flag, repeated_option
 from stack.console.process_options import Process, process_options
 from stack.console.project import source_options
 from stack.console.terminal import say
