@@ -79,6 +79,12 @@ def wait_until_released(host: Host) -> None:
         time.sleep(0.02)
 
 
+def cache_once(host: Host) -> None:
+    """Keep the machine from caching the disk of a host that is on, as the host caches its files."""
+    devices = run("losetup", "--noheadings", "--output", "NAME", "-j", str(_image(host)))
+    run("losetup", "--direct-io=on", devices.stdout.strip())
+
+
 def free_bytes(host: Host) -> int:
     """The room on the disk of a host that is on."""
     disk = os.statvfs(_mounted(host))
