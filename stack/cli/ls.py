@@ -11,14 +11,14 @@ from stack.console.command_context import pass_client
 from stack.console.option_groups import default_flag
 from stack.console.output.listings import SERVICE_COLUMNS, service_rows, show_schedules, show_tasks
 from stack.console.output.rows import WORDS
-from stack.console.output.tables import Listing, list_options
+from stack.console.output.tables import Listing, date_and_time, list_options
 from stack.console.project_choice import stack_argument
 from stack.console.service_names import find_service
 from stack.console.stack_or_services import names_argument, refuse_service, stack_and_services
 from stack.console.terminal import say
 from stack.deploy.schedule_status import is_scheduled
 from stack.engine.client import EngineClient
-from stack.engine.payloads import Service
+from stack.engine.payloads import Json, Service
 from stack.engine_api.well_known import NAMESPACE_LABEL
 from stack.errors import StackError, UsageError
 from stack.translate.object_names import stack_label
@@ -38,12 +38,13 @@ _UPDATES = {
 @list_options
 @pass_client
 def ls(client: EngineClient, *, wanted: Wanted, listing: Listing) -> None:
-    """List stacks with their number of services and their health.
+    """List stacks with their number of services and their health, and previews with their expiry.
 
     The value of --filter name= is a regular expression that matches any part of a name.
     """
     patterns = _name_patterns(wanted)
-    stacks: defaultdict[str, list[Service]] = defaultdict(list)
+    previews = client.previews()
+    stacks: defaultdict[str, list[Service]] = defaultdict(list, {name: [] for name in previews})
     for service in client.services({"label": NAMESPACE_LABEL}, status=True):
         stacks[str(service["Spec"]["Labels"][NAMESPACE_LABEL])].append(service)
     rows = [
@@ -52,7 +53,18 @@ def ls(client: EngineClient, *, wanted: Wanted, listing: Listing) -> None:
         if not patterns or any(pattern.search(name) for pattern in patterns)
     ]
     columns = {"Name": "NAME", "Services": "SERVICES", "Health": "HEALTH"}
-    # A template such as `{{json .}}` sees the same members as with Docker, unless it names Health.
+    if listing.form not in WORDS:
+        shows_expiry = "Expires" in listing.form
+    else:
+        shows_expiry = any(row["Name"] in previews for row in rows)
+    if shows_expiry:
+        columns["Expires"] = "EXPIRES"
+    for row in rows:
+        if preview := previews.get(row["Name"]):
+            row["Health"] = _health_of_preview(preview, row["Health"], stacks[row["Name"]])
+        if shows_expiry:
+            row["Expires"] = _expiry(preview, is_for_people=listing.form in {"table", "markdown"})
+    # A template such as `{{json .}}` sees the same members as with Docker, unless it names others.
     if listing.form not in WORDS and "Health" not in listing.form:
         for row in (*rows, columns):
             del row["Health"]
@@ -66,6 +78,25 @@ def _name_patterns(wanted: Wanted) -> list[re.Pattern[str]]:
         return [re.compile(text) for text in wanted.get("name", ())]
     except re.error as error:
         raise UsageError(f"invalid --filter name={error.pattern!r}: {error}") from None
+
+
+def _expiry(preview: Json | None, *, is_for_people: bool) -> str:
+    """Return when a preview ends or has ended, "" for another stack."""
+    if preview is None:
+        return ""
+    moment: str = preview.get("EndedAt") or preview["ExpiresAt"]
+    return f"{date_and_time(moment)} UTC" if is_for_people else moment
+
+
+def _health_of_preview(preview: Json, health: str, services: list[Service]) -> str:
+    """Return the `health` of a preview's services, or why it has none."""
+    if "EndedAt" not in preview:
+        return health if services else "no services"
+    if preview["Error"]:
+        return f"being removed: {preview['Error']}"
+    if preview["IsRemoved"] and preview["AbsentNodes"]:
+        return f"removed except on {', '.join(preview['AbsentNodes'])}"
+    return "being removed"
 
 
 def _health(stack: str, services: list[Service]) -> str:

@@ -18,9 +18,10 @@ from stack.console.compose_options import stop_timeout_option, with_time_to_stop
 from stack.console.confirmation import confirm, yes_option
 from stack.console.duration_type import seconds_option
 from stack.console.option_groups import default_flag, option_group
+from stack.console.preview_removal import find_preview
 from stack.console.project_choice import command_here, declared_services, stack_here
 from stack.console.stack_or_services import named_services
-from stack.console.stack_removal import remove_stacks
+from stack.console.stack_removal import remove_only_previews, remove_stacks
 from stack.console.terminal import say, show_progress
 from stack.console.wait_options import wait_lock_option
 from stack.deploy.lease import StackLease, author
@@ -70,6 +71,11 @@ _time_options = option_group(
 @click.option(
     "-v", "--volumes", is_flag=True, help="Also remove the services' anonymous volumes; asks first."
 )
+@click.option(
+    "--preview",
+    is_flag=True,
+    help="Remove only previews, without asking; one that is gone already is no error.",
+)
 @pass_client
 def rm(
     client: EngineClient,
@@ -80,6 +86,7 @@ def rm(
     force: bool,
     stop: bool,
     volumes: bool,
+    preview: bool,
 ) -> None:
     """Remove stacks with their services, networks, secrets and configs, but not their volumes.
 
@@ -87,11 +94,16 @@ def rm(
     is deploying the stack, waits for that first.
 
     stackd keeps a removed stack for a day, or until its name is used again: 'stack rollback STACK'
-    restores it.
+    restores it. A preview is removed for good, with its volumes, images, logs and certificates.
 
     With services of the project, or with -f, -s or -v, it is Compose's command instead: it removes
     only services that 'stack stop' has stopped, and never a stack.
     """
+    if preview:
+        if force or stop or volumes or not names:
+            raise UsageError("--preview takes the names of previews, and none of -f, -s and -v")
+        remove_only_previews(client, names, timeout_s=times.timeout_s, wait_s=times.wait_s)
+        return
     if not (force or stop or volumes or named_services(names, lambda: client)):
         if not names:
             raise UsageError("name a STACK to remove, or add -f for the project's stopped services")
@@ -149,9 +161,13 @@ def down(
 ) -> None:
     """Remove the stack of the project in this directory, dependents first, or some of its services.
 
-    Backups, external volumes and the data in mounted paths are kept, even with -v.
+    Backups, external volumes and the data in mounted paths are kept, even with -v. A preview is
+    removed with all its data, as by 'stack rm'.
     """
     stack = stack_here(_NAME_THE_STACK)
+    if not names and find_preview(client, stack):
+        remove_stacks(client, (stack,), yes=yes, timeout_s=times.timeout_s, wait_s=times.wait_s)
+        return
     chosen = _deployed(client, stack, names)
     full_names = sorted({*_names(chosen), *_declared_only(stack, names, chosen)}) if names else []
     images = images_to_remove(stack, chosen, full_names, is_all=rmi == "all") if rmi else []
