@@ -25,6 +25,12 @@ FEATURE: Final = "volumes"
 BACKUPS_FEATURE: Final = "copies"
 """What a node reports if it makes and keeps backups."""
 
+BLOCKS_FEATURE: Final = "block-wise backups"
+"""What a node reports if it sends, keeps and restores the large files of backups block by block."""
+
+BLOCKWISE: Final = "2:"
+"""Begins the digest of a backup of format 2, which stores its large files block by block."""
+
 UNWRITTEN: Final = ("given", "empty")
 """The values of `content` for a volume that no container has written to."""
 
@@ -109,6 +115,11 @@ class VolumeBackup(ObjectStruct, frozen=True, kw_only=True, gc=False):
     is_dump: bool = False  # its only file is `DUMP_FILE`
     is_damaged: bool = False  # the next backup run takes nothing from it
     is_relayed: bool = False  # it came through the leader, as the nodes cannot reach each other
+
+    @property
+    def is_blockwise(self) -> bool:
+        """Whether only nodes with `BLOCKS_FEATURE` can keep and restore it."""
+        return self.digest.startswith(BLOCKWISE)
 
     def shows(self, moment: int) -> bool:
         """Whether the volume had this data at a moment."""

@@ -34,7 +34,7 @@ from cluster.model.diagnosis import Finding
 from cluster.model.offsite import FEATURE as OFFSITE
 from cluster.model.offsite import RELAY_FEATURE
 from cluster.model.units import Timestamp
-from cluster.model.volume import BACKUPS_FEATURE
+from cluster.model.volume import BACKUPS_FEATURE, BLOCKS_FEATURE
 from cluster.model.volume_recovery import FEATURE as RECOVERY
 from cluster.rpc import methods
 from cluster.store.state import Admission, ClusterState
@@ -74,7 +74,7 @@ def _on_node(node: NodeContext) -> None:
     node.executor.spared.append(tests.running)
     node.volume_reports.list_backups.provide(steps.directories.list)
     steps.directories.on_change = node.volume_reports.report_soon
-    node.capabilities += OFFSITE, RELAY_FEATURE, BACKUPS_FEATURE, RECOVERY
+    node.capabilities += OFFSITE, RELAY_FEATURE, BACKUPS_FEATURE, BLOCKS_FEATURE, RECOVERY
     node.loops += steps.run, hooks.run
 
 

@@ -39,7 +39,16 @@ class Dump(TransferStep, frozen=True, kw_only=True, tag="dump"):
 
 
 class Describe(TransferStep, frozen=True, kw_only=True, tag="describe"):
-    """Returns the `FrozenVolume` in the mirror."""
+    """Returns the `FrozenVolume` in the mirror.
+
+    With `allows_blocks`, a mirror with large files gets the digest of a block-wise backup.
+    """
+
+    allows_blocks: bool = False
+
+
+class SendBlocks(PipedStep, frozen=True, kw_only=True, tag="send blocks"):
+    """Sends the large files that `Describe` has found, as far as `ReceiveBlocks` lacks them."""
 
 
 class OffsiteStep(TransferStep, frozen=True, kw_only=True):
@@ -70,6 +79,13 @@ class BackupStep(TransferStep, frozen=True, kw_only=True):
     """A step on one backup."""
 
     record: VolumeBackup
+
+
+class ReceiveBlocks(PipedStep, frozen=True, kw_only=True, tag="receive blocks"):
+    """Stores the large files of a block-wise backup, before `ReceiveBackup` gets the rest."""
+
+    record: VolumeBackup
+    replaces: tuple[str, ...] = ()  # the ID of an earlier backup that it may build on
 
 
 class ReceiveBackup(PipedStep, frozen=True, kw_only=True, tag="copy"):
@@ -118,6 +134,16 @@ class RestoreBackup(BackupStep, frozen=True, kw_only=True, tag="recover"):
 
     service: str = ""  # the name of the service that restores a dump; "" for any
     paths: tuple[str, ...] = ()  # that the node must have, as the service mounts them
+
+
+class SendLargeFiles(PipedStep, frozen=True, kw_only=True, tag="send large files"):
+    """Sends the large files of a block-wise backup, before `SendBackup` sends the rest."""
+
+    record: VolumeBackup
+
+
+class StageLargeFiles(PipedStep, frozen=True, kw_only=True, tag="stage large files"):
+    """Writes what `SendLargeFiles` sends to the staging directory."""
 
 
 class SendBackup(PipedStep, frozen=True, kw_only=True, tag="send backup"):

@@ -15,14 +15,14 @@ from cluster.dispatcher.node_requests import NodeRequests
 from cluster.features.backups import steps
 from cluster.features.backups.leader.offsite import SNAPSHOT_ID_CHARACTERS, OffsiteBackups
 from cluster.features.backups.leader.recovery import follow_dumps, leave_behind
-from cluster.features.backups.leader.restores import BackupRestores
+from cluster.features.backups.leader.restores import BackupRestores, send_backup
 from cluster.features.backups.leader.runs import BackupRuns
 from cluster.features.backups.rules.groups import BackupSet, restoring_service
 from cluster.features.backups.rules.other_volume import Part, Plan, Source, choose_backups
 from cluster.features.volumes.leader.control import VolumeControl
-from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S, pipe
+from cluster.features.volumes.leader.pipes import TRANSFER_TIMEOUT_S
 from cluster.features.volumes.leader.transfers import Report
-from cluster.features.volumes.steps import Stage, TransferStep
+from cluster.features.volumes.steps import TransferStep
 from cluster.model.cron import time_text
 from cluster.model.node import Node
 from cluster.store.transaction import ClusterStore, Transaction
@@ -129,9 +129,7 @@ class OtherVolumeRestores:
         backup = chosen.backups[chosen.names.index(name)]
         transfer_id = into.transfer_id
         report(f"copying and checking the backup of {name} from {chosen.node.shown_name}")
-        send = steps.SendBackup(volume=name, transfer_id=transfer_id, record=backup)
-        stage = Stage(volume=into.volume, transfer_id=transfer_id)
-        await pipe(self._requests, (chosen.node, send), (node, stage))
+        await send_backup(self._requests, backup, chosen.node, node, into)
         state = self._store.view()
         service = dump_readers.get(into.volume) or restoring_service(state, into.volume)
         check = steps.CheckRestored(

@@ -32,6 +32,7 @@ from cluster.locality.storage import Storage, storage_map
 from cluster.model.cron import time_text
 from cluster.model.node import Node
 from cluster.model.task import Task
+from cluster.model.volume import BLOCKS_FEATURE, VolumeBackup
 from cluster.store.formats import newest_format_of
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Transaction
@@ -130,9 +131,7 @@ class BackupRestores:
         if chosen.node.id == home.id:
             kind = steps.RestoreBackup
         else:
-            send = steps.SendBackup(volume=volume, transfer_id=transfer_id, record=backup)
-            stage = Stage(volume=volume, transfer_id=transfer_id)
-            await pipe(self._requests, (chosen.node, send), (home, stage))
+            await send_backup(self._requests, backup, chosen.node, home, into)
             kind = steps.CheckRestored
         step = kind(volume=volume, transfer_id=transfer_id, record=backup, service=service)
         await self._requests.carry_out(home, step, timeout_s=TRANSFER_TIMEOUT_S)
@@ -151,6 +150,30 @@ class BackupRestores:
                 idle_looks += 1
             await asyncio.sleep(_LOOK_S)
         report(f"no task starts with volume {name}: the first one that does reads the dump")
+
+
+async def send_backup(
+    requests: NodeRequests, backup: VolumeBackup, keeper: Node, node: Node, into: TransferStep
+) -> None:
+    """Send a backup from its keeper to the staging directory of a transfer on `node`.
+
+    Raises:
+        ClusterError: the transfer has failed, or `node` is too old for the backup.
+    """
+    name = backup.volume
+    transfer_id = into.transfer_id
+    if backup.is_blockwise:
+        if not node.supports(BLOCKS_FEATURE):
+            raise FailedPrecondition(
+                f"the backup of volume {name} cannot be sent to {node.shown_name} yet",
+                f"upgrade stackd on {node.shown_name}",
+            )
+        large = steps.SendLargeFiles(volume=name, transfer_id=transfer_id, record=backup)
+        stage_large = steps.StageLargeFiles(volume=into.volume, transfer_id=transfer_id)
+        await pipe(requests, (keeper, large), (node, stage_large))
+    send = steps.SendBackup(volume=name, transfer_id=transfer_id, record=backup)
+    stage = Stage(volume=into.volume, transfer_id=transfer_id)
+    await pipe(requests, (keeper, send), (node, stage))
 
 
 def node_with_data(state: ClusterState, name: str) -> Node | None:

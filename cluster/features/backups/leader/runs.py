@@ -46,7 +46,13 @@ from cluster.model.audit import CLUSTER_ITSELF
 from cluster.model.ids import NewId, NodeId
 from cluster.model.node import Node
 from cluster.model.units import SECOND_NS, Timestamp
-from cluster.model.volume import BACKUPS_FEATURE, FrozenVolume, Measures, VolumeBackup
+from cluster.model.volume import (
+    BACKUPS_FEATURE,
+    BLOCKS_FEATURE,
+    FrozenVolume,
+    Measures,
+    VolumeBackup,
+)
 from cluster.store.audit_log import record_volume
 from cluster.store.state import ClusterState
 from cluster.store.transaction import ClusterStore, Transaction
@@ -63,7 +69,8 @@ SPARE_TARGETS: Final = 2
 
 ATTEMPTS: Final = 3
 """The first attempt of a transfer trusts the sizes and times in the previous backup. The second one
-compares the contents, and the last one sends everything."""
+compares the contents, and the last one sends everything. The large files of a block-wise backup are
+sent once, before these attempts."""
 
 Targets = Callable[[ClusterState, Group, Node], list[Node]]
 """Returns the nodes that may get the backups of a group from their source, the best first."""
@@ -185,10 +192,8 @@ class BackupRuns:
             await self._freeze_files(group, source, run_id, mirrors, is_shared=is_shared)
             records = {}
             for name in group.names:
-                step = steps.Describe(volume=name, transfer_id=run_id)
-                found = await self._requests.ask(
-                    source, step, FrozenVolume, timeout_s=TRANSFER_TIMEOUT_S
-                )
+                allows_blocks = name not in group.dumps and plans.managers_know_blocks(state)
+                found = await self._describe(source, name, run_id, allows_blocks=allows_blocks)
                 record = VolumeBackup(
                     volume=name,
                     id=run_id,
@@ -202,6 +207,12 @@ class BackupRuns:
                 accept = partial(plans.accept, before=home, frozen=found, backup=record)
                 records[name] = await self._store.update(accept)
             yield Frozen(source, run_id, taken_at, records)
+
+    async def _describe(
+        self, source: Node, name: str, run_id: str, *, allows_blocks: bool
+    ) -> FrozenVolume:
+        step = steps.Describe(volume=name, transfer_id=run_id, allows_blocks=allows_blocks)
+        return await self._requests.ask(source, step, FrozenVolume, timeout_s=TRANSFER_TIMEOUT_S)
 
     async def _dump(
         self, source: Node, run_id: str, name: str, task_id: str, command: tuple[str, ...]
@@ -429,8 +440,9 @@ class BackupRuns:
         node = state.node(node.id) or node
         expect = steps.ExpectBackups(volumes=group.names, transfer_id=run_id)
         async with self._requests.begun(node, expect):
-            for name, record in frozen.records.items():
+            for name, described in frozen.records.items():
                 basis = plans.basis_on(state, node, name)
+                record = await self._record_for(node, basis, frozen.source, described)
                 if (
                     basis
                     and basis.digest == record.digest
@@ -447,6 +459,23 @@ class BackupRuns:
                 await self._requests.carry_out(node, step, timeout_s=NODE_TIMEOUT_S)
         return [step.record for step in made]
 
+    async def _record_for(
+        self, node: Node, basis: VolumeBackup | None, source: Node, record: VolumeBackup
+    ) -> VolumeBackup:
+        """Return the record of a backup in the format that `node` is to get.
+
+        An older node gets plain files. So does a node that has plain files and no room to change
+        the format, as the first block-wise backup shares no large file with them.
+        """
+        if not record.is_blockwise:
+            return record
+        if node.supports(BLOCKS_FEATURE):
+            has_plain_files = basis is not None and not basis.is_blockwise
+            if not has_plain_files or await self._room_on(node) >= record.size_bytes:
+                return record
+        plain = await self._describe(source, record.volume, record.id, allows_blocks=False)
+        return replace(record, digest=plain.digest)
+
     async def _send(
         self, source: Node, node: Node, record: VolumeBackup, basis: tuple[str, ...]
     ) -> VolumeBackup:
@@ -456,6 +485,13 @@ class BackupRuns:
         """
         name = record.volume
         run_id = record.id
+        if record.is_blockwise:
+            offer = steps.SendBlocks(volume=name, transfer_id=run_id)
+            store = steps.ReceiveBlocks(
+                volume=name, transfer_id=run_id, record=record, replaces=basis
+            )
+            sent = await pipe(self._requests, (source, offer), (node, store), self._pace)
+            log.info("blocks sent", volume=name, node=node.shown_name, **sent._asdict())
         for attempt in range(ATTEMPTS if basis else 1):
             is_last = attempt == ATTEMPTS - 1
             base = () if is_last else basis

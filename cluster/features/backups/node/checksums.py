@@ -3,23 +3,30 @@
 Both ends of a transfer make the list, and a backup counts only if the digests of the two are equal.
 Each end reads only the files that have changed since its last list. The receiver keeps its list
 beside the backup, so that damage can be found later.
+
+In a *block-wise* list, the checksum of a large file is made from those of its blocks (`segments`).
 """
 
 import hashlib
 import os
 import stat
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
 import msgspec
 
 from cluster.durable_files import closing_descriptor
+from cluster.features.backups.node import segments
 from cluster.features.volumes.node.confinement import closed_directory, path_of
 from cluster.features.volumes.node.files import next_data, walk
+from cluster.model.volume import BLOCKWISE
 
 Known = Mapping[bytes, bytes]
 """The checksums of files' contents, by a key of inode, size and times that changes with a file."""
+
+Large = Callable[[bytes, bytes, os.stat_result], bytes]
+"""Returns the checksum of a large file's content; it gets each name with its path and status."""
 
 _BLOCK_BYTES: Final = 512
 _CHUNK_BYTES: Final = 1024 * 1024
@@ -38,21 +45,35 @@ class Listing(NamedTuple):
         """One checksum of everything."""
         return hashlib.sha256(b"".join(self.files.values())).hexdigest()
 
+    @property
+    def blockwise_digest(self) -> str:
+        """The digest of a block-wise list that has large files; it is as long as any other."""
+        return BLOCKWISE + self.digest[len(BLOCKWISE) :]
 
-def list_files(root: Path, known: Known, *, is_written: bool = False) -> Listing:
+
+def list_files(
+    root: Path, known: Known, *, is_written: bool = False, large: Large | None = None
+) -> Listing:
     """List a directory that nothing writes to now; files are read unless they are `known`.
 
     With `is_written`, files are changed in place, as in the local snapshot of a volume, so a new
     change time means that a file must be read. In backups the change time is ignored: a new content
     is a new file there, and each new hard link sets that time.
+
+    With `large`, the list is block-wise, and its `known` has no large files.
     """
     files = {}
     sums = dict[bytes, bytes]()
+    large_sizes = {}  # by inode
     size_bytes = 0
     with closed_directory(root) as directory:
         for name, path, status, facts in walk(os.fsencode(path_of(directory))):
             content = b""
-            if stat.S_ISREG(status.st_mode):
+            is_file = stat.S_ISREG(status.st_mode)
+            if is_file and large is not None and status.st_size >= segments.LARGE_BYTES:
+                content = large(name, path, status)
+                large_sizes[status.st_ino] = status.st_blocks * _BLOCK_BYTES
+            elif is_file:
                 changed_ns = status.st_ctime_ns if is_written else 0
                 key = b"%x %x %x %x" % (
                     status.st_ino,
@@ -65,7 +86,15 @@ def list_files(root: Path, known: Known, *, is_written: bool = False) -> Listing
                     size_bytes += status.st_blocks * _BLOCK_BYTES
                 content = sums[key]
             files[name] = hashlib.sha256(facts + content).digest()
-    return Listing(files, sums, size_bytes)
+    return Listing(files, sums, size_bytes + sum(large_sizes.values()))
+
+
+def read_large(_name: bytes, path: bytes, _status: os.stat_result) -> bytes:
+    """Read a large file, and return its checksum for a block-wise list."""
+    with closing_descriptor(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NOATIME)) as file:
+        found = segments.read_segments(file)
+        digests = {number: segments.segment_digest(blocks) for number, blocks in found}
+    return segments.content_digest(digests)
 
 
 def write_listing(path: Path, listing: Listing) -> None:
@@ -81,10 +110,10 @@ def read_listing(path: Path) -> Listing:
         return Listing({}, {}, 0)
 
 
-def damaged_files(root: Path, checksums: Path) -> list[str]:
+def damaged_files(root: Path, checksums: Path, large: Large | None = None) -> list[str]:
     """Read all files below `root`, and return those that differ from the list, or are missing."""
     expected = read_listing(checksums).files
-    found = list_files(root, {}).files
+    found = list_files(root, {}, large=large).files
     names = sorted(name for name in {*expected, *found} if expected.get(name) != found.get(name))
     return [name.removeprefix(b"./").decode(errors="replace") for name in names]
 

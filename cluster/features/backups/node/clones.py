@@ -19,14 +19,17 @@ _CP: Final = ("cp", "--archive", "--reflink=auto", "--no-target-directory", "--"
 _SHOWN_ERROR_BYTES: Final = 300  # cp may complain about every file
 
 
-async def clone_tree(source: Path, target: Path) -> None:
+async def clone_tree(source: Path, target: Path, more_bytes: int = 0) -> None:
     """Copy a directory that nobody changes to an empty or new one; links are copied as links.
+
+    There must also be room for `more_bytes`, which the caller adds afterwards.
 
     Raises:
         FailedPrecondition: it does not fit, or cannot be read; `target` may have a part of it.
     """
     if not await in_thread(can_clone, target):
-        needed, room = await in_thread(lambda: (disk_usage(source), room_at(target.parent)))
+        needed = await in_thread(disk_usage, source) + more_bytes
+        room = await in_thread(room_at, target.parent)
         if needed > room:
             raise FailedPrecondition(
                 f"a clone of the backup needs {format_size(needed)}, and the disk has room for"

@@ -1,48 +1,53 @@
 """Stores the backups that this node keeps of other nodes' volumes, out of the engine's sight.
 
-    DOCKER_ROOT/stackyard-copies/VOLUME/ID/files/      as in the volume
-                                          /checksums   see `checksums`
+    DOCKER_ROOT/stackyard-copies/VOLUME/ID/            see `stored_backup`
                                           /copy.json   a `VolumeBackup`
 
 A backup is received under a name that begins with a dot and gets its ID by a rename, and one that
-is removed is renamed first: a directory without a dot is complete. Its files are never written
-again. Those that have not changed are hard links to the previous backup, and take no room.
+is removed is renamed first: a directory without a dot is complete. Its data is never written
+again. Files and blocks that have not changed are shared with the previous backup, and take no room.
 """
 
 import asyncio
-from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
+from weakref import WeakValueDictionary
 
 import msgspec
 
 from cluster.durable_files import replace_file
-from cluster.engine.directory_trees import remove_tree
 from cluster.engine.engine import Engine
-from cluster.errors import InvalidArgument
+from cluster.errors import RUN_AGAIN, InvalidArgument, NotFound
+from cluster.features.backups.node.block_store import remove_backup
+from cluster.features.backups.node.stored_backup import StoredBackup
 from cluster.features.volumes.node.files import in_thread, write_out
 from cluster.log import log
 from cluster.model.ids import VOLUME_NAME
 from cluster.model.volume import VolumeBackup
 
-FILES: Final = "files"
-CHECKSUMS: Final = "checksums"
 _RECORD: Final = "copy.json"
+
+
+class Held(NamedTuple):
+    """A complete backup that nothing else changes or removes meanwhile."""
+
+    record: VolumeBackup
+    stored: StoredBackup
 
 
 class BackupDirectories:
     """The backups on one node.
 
-    A step that reads or changes a volume's backups holds its lock in `locks`, and does so briefly:
-    the next backup waits for it. `on_change` is called after each change, to report it to the
-    leader.
+    A step that reads or changes a complete backup does so while it is `held`. `on_change` is called
+    after each change, to report it to the leader.
     """
 
     def __init__(self, engine: Engine) -> None:
         """Keep them on the disk of `engine`, so that a backup can become a volume by a rename."""
         self._engine = engine
-        self.locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._locks = WeakValueDictionary[Path, asyncio.Lock]()
         self.on_change: Callable[[], None] = lambda: None
 
     async def top(self) -> Path:
@@ -63,6 +68,21 @@ class BackupDirectories:
         """Return the complete backups, of each volume the oldest first."""
         return await in_thread(_records, await self.top(), volume)
 
+    @asynccontextmanager
+    async def held(self, volume: str, backup_id: str) -> AsyncIterator[Held]:
+        """Keep a backup as it is until the context ends; the volume's other backups go on.
+
+        Raises:
+            NotFound: it is gone.
+        """
+        directory = await self.directory(volume, backup_id)
+        async with self._locks.setdefault(directory, asyncio.Lock()):
+            record = next((kept for kept in await self.list(volume) if kept.id == backup_id), None)
+            if record is None:
+                self.on_change()
+                raise NotFound(f"the backup of volume {volume} is gone", RUN_AGAIN)
+            yield Held(record, StoredBackup(directory))
+
     async def write(self, backup: VolumeBackup) -> None:
         """Replace the record of a complete backup."""
         await in_thread(_write, await self.directory(backup.volume, backup.id), backup)
@@ -74,10 +94,11 @@ class BackupDirectories:
         self.on_change()
 
     async def remove(self, backup: VolumeBackup) -> None:
-        """Remove a backup, or what is left of it."""
+        """Remove a backup, or what is left of it, once it is not `held`."""
         directory = await self.directory(backup.volume, backup.id)
         try:
-            await in_thread(_remove, directory)
+            async with self._locks.setdefault(directory, asyncio.Lock()):
+                await in_thread(_remove, directory)
         finally:
             self.on_change()
 
@@ -85,7 +106,7 @@ class BackupDirectories:
         """Remove what an earlier process has left half done."""
         top = await self.top()
         for left in await in_thread(lambda: sorted(top.glob("*/.*"))):
-            await in_thread(remove_tree, left)
+            await in_thread(remove_backup, left)
 
 
 def _records(top: Path, volume: str) -> tuple[VolumeBackup, ...]:
@@ -98,7 +119,8 @@ def _records(top: Path, volume: str) -> tuple[VolumeBackup, ...]:
         except (OSError, msgspec.DecodeError) as error:
             log.warning("cannot read the record of a backup", path=str(path), error=str(error))
             continue
-        if path.parent == top / backup.volume / backup.id and path.with_name(FILES).is_dir():
+        is_in_place = path.parent == top / backup.volume / backup.id
+        if is_in_place and StoredBackup(path.parent).tree.is_dir():
             found.append(backup)
     return tuple(sorted(found, key=lambda one: (one.volume, one.generation, one.taken_at)))
 
@@ -115,4 +137,4 @@ def _publish(incoming: Path, backup: VolumeBackup) -> None:
 
 def _remove(directory: Path) -> None:
     if directory.exists():
-        remove_tree(directory.rename(directory.with_name(f".{directory.name}")))
+        remove_backup(directory.rename(directory.with_name(f".{directory.name}")))

@@ -17,10 +17,9 @@ from cluster.engine.directory_trees import exchange
 from cluster.engine.engine import Engine
 from cluster.engine.volume_directory import data_directory
 from cluster.errors import RUN_AGAIN, FailedPrecondition, NotFound
-from cluster.features.backups.node.checksums import damaged_files
-from cluster.features.backups.node.clones import clone_tree
-from cluster.features.backups.node.directories import CHECKSUMS, FILES, BackupDirectories
+from cluster.features.backups.node.directories import BackupDirectories
 from cluster.features.backups.node.dumps import stage_dump
+from cluster.features.backups.node.stored_backup import StoredBackup
 from cluster.features.backups.steps import RestoreBackup
 from cluster.features.volumes.node.files import in_thread, write_out
 from cluster.model.stack import stack_of
@@ -43,16 +42,8 @@ async def take_backup(directories: BackupDirectories, step: RestoreBackup, stage
             raise FailedPrecondition(
                 f"the service mounts {path}, which is missing on the node with the backup"
             )
-    async with directories.locks[step.volume]:
-        kept = await directories.list(step.volume)
-        backup = next((other for other in kept if other.id == step.record.id), None)
-        if backup is None:
-            raise NotFound(f"the backup of volume {step.volume} is gone", RUN_AGAIN)
-        directory = await directories.directory(step.volume, backup.id)
-        await clone_tree(directory / FILES, staged)
-        if names := await in_thread(damaged_files, staged, directory / CHECKSUMS):
-            if not await in_thread(damaged_files, directory / FILES, directory / CHECKSUMS):
-                raise FailedPrecondition(f"{names[0]!r} differs from its clone: check the disk")
+    async with directories.held(step.volume, step.record.id) as (backup, stored):
+        if names := await _clone_and_check(stored, staged):
             with contextlib.suppress(OSError):
                 await directories.write(replace(backup, is_damaged=True))
             damaged = name_some((repr(name[:_SHOWN_NAME_CHARACTERS]) for name in names), 1)
@@ -63,6 +54,20 @@ async def take_backup(directories: BackupDirectories, step: RestoreBackup, stage
             )
     if backup.is_dump:
         await in_thread(stage_dump, staged, step.service)
+
+
+async def _clone_and_check(stored: StoredBackup, staged: Path) -> list[str]:
+    """Clone a backup, and return its damaged files; raise if only the clone has gone wrong."""
+    try:
+        await stored.clone(staged)
+    except OSError:
+        if names := await in_thread(stored.damaged_files):
+            return names
+        raise
+    names = await in_thread(stored.damaged_in_clone, staged)
+    if names and not await in_thread(stored.damaged_files):
+        raise FailedPrecondition(f"{names[0]!r} differs from its clone: check the disk")
+    return names
 
 
 async def set_aside(

@@ -16,17 +16,16 @@ from typing import BinaryIO, Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from cluster.errors import ClusterError, FailedPrecondition, Unavailable
+from cluster.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
 from cluster.executor.container import ContainerController, NodeParts
 from cluster.executor.early_checks import check_command
 from cluster.executor.hooks import last_lines
 from cluster.executor.observed_container import without_secrets
 from cluster.executor.template_context import TemplateContext
 from cluster.executor.volume_fills import CLONE_LABEL, whole_target
-from cluster.features.backups.node.checksums import damaged_files
-from cluster.features.backups.node.clones import clone_tree
-from cluster.features.backups.node.directories import CHECKSUMS, FILES, BackupDirectories
+from cluster.features.backups.node.directories import BackupDirectories, Held
 from cluster.features.backups.node.dumps import read_dump
+from cluster.features.backups.node.stored_backup import StoredBackup
 from cluster.features.backups.steps import RunRestoreTest, VerifyChecksums
 from cluster.features.volumes.node.files import empty_directory, in_thread
 from cluster.features.volumes.node.handlers import plain, streaming
@@ -69,12 +68,11 @@ class RestoreTests:
     async def _verify(self, step: VerifyChecksums) -> str:
         """Return what is damaged in a backup of a volume, "" if nothing is."""
         directories = self._directories
-        async with directories.locks[step.volume]:
-            generations = {step.volume: step.record.generation}
-            [backup] = (await _backups_at(directories, generations, step.record.taken_at)).values()
-            directory = await directories.directory(backup.volume, backup.id)
+        generations = {step.volume: step.record.generation}
+        async with _held_at(directories, generations, step.record.taken_at) as tested:
+            backup, stored = tested[step.volume]
             try:
-                names = await in_thread(damaged_files, directory / FILES, directory / CHECKSUMS)
+                names = await in_thread(stored.damaged_files)
             except OSError as error:
                 names = [f"a file that cannot be read ({error.strerror})"]
             if not names:
@@ -145,23 +143,20 @@ class RestoreTests:
 
         The dumps stay open as long as `opened`, so a backup run may replace them meanwhile.
         """
-        directories = self._directories
         dumps: dict[str, BinaryIO] = {}
         sources = {}
-        async with contextlib.AsyncExitStack() as locked:
-            for volume in sorted(order.generations):
-                await locked.enter_async_context(directories.locks[volume])
-            tested = await _backups_at(directories, order.generations, order.taken_at)
-            for volume, backup in tested.items():
-                files = await directories.directory(volume, backup.id) / FILES
+        async with _held_at(self._directories, order.generations, order.taken_at) as tested:
+            for volume, (backup, stored) in tested.items():
                 if backup.is_dump:
-                    dumps[volume] = opened.enter_context(_within(files, DUMP_FILE).open("rb"))
+                    dumps[volume] = opened.enter_context(_within(stored.tree, DUMP_FILE).open("rb"))
                 else:
-                    sources[volume] = files
+                    sources[volume] = stored
             await self._clone(order.task, sources, dumps)
         return dumps
 
-    async def _clone(self, task: Task, sources: Mapping[str, Path], dumps: Container[str]) -> None:
+    async def _clone(
+        self, task: Task, sources: Mapping[str, StoredBackup], dumps: Container[str]
+    ) -> None:
         """Fill the anonymous volumes that stand where the service has these volumes."""
         fill = TemplateContext(task, await self._node.describe()).fill
         made = (await self._engine.inspect(task.container_name))["Mounts"]
@@ -185,7 +180,7 @@ class RestoreTests:
                 continue
             await in_thread(empty_directory, root)  # of the image's files
             subpath = mount.volume_options.subpath if mount.volume_options and not whole else ""
-            await clone_tree(_within(sources[name], subpath), root)
+            await sources[name].clone(root, _within(sources[name].tree, subpath))
 
     async def _wait_ready(self, controller: ContainerController) -> bool:
         """Wait until the container is healthy, or steady; return whether it has a health check."""
@@ -287,6 +282,22 @@ def _mount_for_test(mount: Mount, filled: Container[str]) -> Mount | None:
     if mount.type == "bind":
         return replace(mount, read_only=True) if Path(mount.source).is_file() else None
     return mount
+
+
+@contextlib.asynccontextmanager
+async def _held_at(
+    directories: BackupDirectories, generations: Mapping[str, int], at: Timestamp
+) -> AsyncIterator[dict[str, Held]]:
+    """Hold the backups that `_backups_at` chooses, by volume."""
+    chosen = await _backups_at(directories, generations, at)
+    async with contextlib.AsyncExitStack() as holds:
+        held = {}
+        for volume, backup in sorted(chosen.items()):  # so two never wait for each other
+            try:
+                held[volume] = await holds.enter_async_context(directories.held(volume, backup.id))
+            except NotFound:
+                raise Unavailable(f"it has no backup of {volume} any more") from None
+        yield held
 
 
 async def _backups_at(

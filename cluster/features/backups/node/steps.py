@@ -13,18 +13,33 @@ from collections import defaultdict
 from pathlib import Path
 from typing import Final
 
+from msgspec.structs import replace
+
 from cluster.engine.directory_trees import remove_tree
 from cluster.engine.engine import Engine
 from cluster.engine.volume_directory import mark_of
 from cluster.errors import DiskFull, FailedPrecondition, NotFound, PermissionDenied, Unavailable
 from cluster.executor.volume_contents import content_now
 from cluster.features.backups import steps
-from cluster.features.backups.node.checksums import Known, list_files, read_listing, write_listing
-from cluster.features.backups.node.directories import CHECKSUMS, FILES, BackupDirectories
+from cluster.features.backups.node import block_transfer
+from cluster.features.backups.node.block_store import remove_backup
+from cluster.features.backups.node.block_transfer import Messages
+from cluster.features.backups.node.checksums import (
+    Known,
+    list_files,
+    read_large,
+    read_listing,
+    write_listing,
+)
+from cluster.features.backups.node.directories import BackupDirectories
 from cluster.features.backups.node.dumps import check_dump, stage_dump, why_failed
+from cluster.features.backups.node.large_files import create_empty
+from cluster.features.backups.node.mirror_digests import MirrorDigests
 from cluster.features.backups.node.recovery import set_aside, take_backup
 from cluster.features.backups.node.relay import relayed
 from cluster.features.backups.node.restic import Restic, check_restic
+from cluster.features.backups.node.segments import LARGE_BYTES
+from cluster.features.backups.node.stored_backup import FILES, TREE, StoredBackup
 from cluster.features.volumes.node.files import disk_usage, in_thread, room_at
 from cluster.features.volumes.node.handlers import (
     Received,
@@ -60,8 +75,9 @@ class BackupSteps:
         self._state_dir = state_dir
         self._forbidden = forbidden
         self.directories = BackupDirectories(engine)
-        self._lasting_mirrors: dict[str, Mirror] = {}  # by volume, as are the next three
-        self._known_checksums: dict[str, Known] = {}
+        self._lasting_mirrors: dict[str, Mirror] = {}  # by volume, as are the next four
+        self._known_checksums: dict[str, Known] = {}  # of plain lists
+        self._mirror_digests: dict[str, MirrorDigests] = {}
         self._mirror_expiry_s: dict[str, float] = {}
         self._mirror_locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         volumes.cleanups.append(self.directories.tidy)
@@ -70,15 +86,19 @@ class BackupSteps:
             plain(steps.RemoveMirror, lambda step: self._remove_mirror_when_free(step.volume)),
             plain(steps.Dump, self._dump),
             plain(steps.Describe, self._describe),
+            streaming(steps.SendBlocks, self._send_blocks),
             streaming(steps.SaveOffsite, self._save_offsite),
             plain(steps.CheckRestic, lambda _: in_thread(check_restic)),
             streaming(steps.ExpectBackups, self._expect),
+            streaming(steps.ReceiveBlocks, self._receive_blocks),
             streaming(steps.ReceiveBackup, self._receive),
             plain(steps.SumBackup, self._write_checksums),
             plain(steps.PublishBackup, self._publish),
             plain(steps.RenewBackup, self._renew),
-            plain(steps.DropBackup, self._drop),
+            plain(steps.DropBackup, lambda step: self.directories.remove(step.record)),
             plain(steps.RestoreBackup, self._restore),
+            streaming(steps.SendLargeFiles, self._send_large_files),
+            streaming(steps.StageLargeFiles, self._stage_large_files),
             streaming(steps.SendBackup, self._send),
             plain(steps.CheckRestored, self._check_restored),
             streaming(steps.FetchOffsite, self._fetch),
@@ -128,6 +148,7 @@ class BackupSteps:
 
     async def _remove_mirror(self, name: str) -> None:
         self._known_checksums.pop(name, None)
+        self._mirror_digests.pop(name, None)
         self._mirror_expiry_s.pop(name, None)
         if name in self._lasting_mirrors:
             await clean_up(self._lasting_mirrors.pop(name).remove)
@@ -170,19 +191,34 @@ class BackupSteps:
         mirror = self._volumes.mirror(step.transfer_id, step.volume)
         name = step.volume
         is_lasting = mirror is self._lasting_mirrors.get(name)
-        known = self._known_checksums.get(name, {}) if is_lasting else {}
         await in_thread(mirror.tidy)
-        listing = await in_thread(list_files, mirror.files, known, is_written=True)
-        if is_lasting:
-            self._known_checksums[name] = listing.known
+        has_large_files = False
+        if step.allows_blocks:
+            digests = MirrorDigests(mirror)
+            if is_lasting:
+                digests = self._mirror_digests.setdefault(name, digests)
+            listing = await in_thread(digests.list_files)
+            has_large_files = bool(digests.files)
+        else:
+            known = self._known_checksums.get(name, {}) if is_lasting else {}
+            listing = await in_thread(list_files, mirror.files, known, is_written=True)
+            if is_lasting:
+                self._known_checksums[name] = listing.known
         if mirror.mark != mark_of(await self._volumes.root(name)):
             raise Unavailable(f"volume {name} was replaced meanwhile")
         return FrozenVolume(
             mark=mirror.mark,
-            digest=listing.digest,
+            digest=listing.blockwise_digest if has_large_files else listing.digest,
             size_bytes=listing.size_bytes,
-            is_empty=not listing.known,
+            is_empty=not (listing.known or has_large_files),
         )
+
+    async def _send_blocks(self, step: steps.SendBlocks, received: Received, send: Send) -> None:
+        self._volumes.mirror(step.transfer_id, step.volume)  # raises if the run has ended
+        if step.volume not in self._mirror_digests:
+            raise Unavailable(f"the mirror of volume {step.volume} has no checksums")
+        digests = self._mirror_digests[step.volume]
+        await block_transfer.send_changes(digests, Messages(received, send))
 
     async def _save_offsite(self, step: steps.SaveOffsite, received: Received, send: Send) -> None:
         files = self._volumes.mirror(step.transfer_id, step.volume).files
@@ -200,40 +236,57 @@ class BackupSteps:
                 directory.mkdir(parents=True)
             await stay(send)
         finally:
-            await clean_up(lambda: list(map(remove_tree, directories)))
+            await clean_up(lambda: list(map(remove_backup, directories)))
+
+    async def _receive_blocks(
+        self, step: steps.ReceiveBlocks, received: Received, send: Send
+    ) -> None:
+        incoming = await self._incoming(step.volume, step.transfer_id)
+        basis = await self._basis(step.volume, step.replaces)
+        if basis is None:
+            _check_room(f"a backup of {step.volume}", step.record.size_bytes, incoming)
+        work = block_transfer.receive_changes(incoming, basis, Messages(received, send))
+        await run_beside(work, watch_room(incoming, step.volume))
 
     async def _receive(self, step: steps.ReceiveBackup, received: Received, send: Send) -> None:
         incoming = await self._incoming(step.volume, step.transfer_id)
-        await in_thread(remove_tree, incoming / FILES)
-        if not step.replaces:
+        is_blockwise = step.record.is_blockwise
+        tree = incoming / (TREE if is_blockwise else FILES)
+        await in_thread(remove_tree, tree)
+        basis = await self._basis(step.volume, step.replaces)
+        if basis is None and not is_blockwise:
             _check_room(f"a backup of {step.volume}", step.record.size_bytes, incoming)
-        (incoming / FILES).mkdir()
-        bases = [
-            await self.directories.directory(step.volume, backup_id) / FILES
-            for backup_id in step.replaces
-        ]
+        tree.mkdir()
+        if is_blockwise:
+            await in_thread(create_empty, tree, await in_thread(StoredBackup(incoming).large_files))
         work = take(
-            incoming / FILES,
+            tree,
             received,
             send,
             by_content=bool(step.attempt),
-            basis=bases[0] if bases else None,
+            basis=basis.tree if basis else None,
+            below_bytes=LARGE_BYTES if is_blockwise else None,
         )
         await run_beside(work, watch_room(incoming, step.volume))
 
     async def _write_checksums(self, step: steps.SumBackup) -> str:
         """Store the checksums of a backup that has arrived, and return their digest."""
-        incoming = await self._incoming(step.volume, step.transfer_id)
-        known = dict[bytes, bytes]()
+        incoming = StoredBackup(await self._incoming(step.volume, step.transfer_id))
+        basis = await self._basis(step.volume, step.replaces)
+        known: Known = {}
         if step.record.is_dump:
-            await in_thread(check_dump, incoming / FILES)
-        if step.attempt == 0:  # after a mismatch, every file is read
-            for backup_id in step.replaces:
-                path = await self.directories.directory(step.volume, backup_id) / CHECKSUMS
-                known.update((await in_thread(read_listing, path)).known)
-        listing = await in_thread(list_files, incoming / FILES, known)
-        await in_thread(write_listing, incoming / CHECKSUMS, listing)
-        return listing.digest
+            await in_thread(check_dump, incoming.directory / FILES)
+        if basis is not None and step.attempt == 0:  # after a mismatch, every file is read
+            known = (await in_thread(read_listing, basis.checksums)).known
+        listing = await in_thread(incoming.list_files, known)
+        await in_thread(write_listing, incoming.checksums, listing)
+        return listing.blockwise_digest if incoming.is_blockwise else listing.digest
+
+    async def _basis(self, volume: str, replaces: tuple[str, ...]) -> StoredBackup | None:
+        """Return the earlier backup that a new one builds on."""
+        if not replaces:
+            return None
+        return StoredBackup(await self.directories.directory(volume, replaces[0]))
 
     async def _publish(self, step: steps.PublishBackup) -> None:
         await self.directories.publish(
@@ -241,17 +294,11 @@ class BackupSteps:
         )
 
     async def _renew(self, step: steps.RenewBackup) -> None:
-        async with self.directories.locks[step.volume]:
-            for kept in await self.directories.list(step.volume):
-                if kept.id == step.transfer_id and not kept.is_damaged:
-                    await self.directories.write(step.record)
-                    return
-        self.directories.on_change()
-        raise NotFound(f"the backup of volume {step.volume} has gone")
-
-    async def _drop(self, step: steps.DropBackup) -> None:
-        async with self.directories.locks[step.volume]:
-            await self.directories.remove(step.record)
+        async with self.directories.held(step.volume, step.transfer_id) as (kept, stored):
+            if kept.is_damaged or await in_thread(stored.shares_damage):
+                await self.directories.write(replace(kept, is_damaged=True))
+                raise FailedPrecondition(f"the backup of volume {step.volume} is damaged")
+            await self.directories.write(step.record)
 
     async def _incoming(self, volume: str, transfer_id: str) -> Path:
         """Return the directory of a backup that is not complete yet."""
@@ -263,16 +310,30 @@ class BackupSteps:
     async def _restore(self, step: steps.RestoreBackup) -> None:
         await take_backup(self.directories, step, await self._volumes.staged(step))
 
+    async def _send_large_files(
+        self, step: steps.SendLargeFiles, received: Received, send: Send
+    ) -> None:
+        async with self.directories.held(step.volume, step.record.id) as held:
+            await block_transfer.send_whole(held.stored, Messages(received, send))
+
+    async def _stage_large_files(
+        self, step: steps.StageLargeFiles, received: Received, send: Send
+    ) -> None:
+        other = Messages(received, send)
+        await self._volumes.fill(step, lambda into: block_transfer.receive_whole(into, other))
+
     async def _send(self, step: steps.SendBackup, received: Received, send: Send) -> None:
-        async with self.directories.locks[step.volume]:
-            files = await self.directories.directory(step.volume, step.record.id) / FILES
-            if not files.is_dir():
-                raise NotFound(f"the backup of volume {step.volume} has gone")
-            await push(files, received, send, is_quiet=True, by_content=False)
+        """Send a backup's tree; rsync passes over the large files, which the other end has."""
+        async with self.directories.held(step.volume, step.record.id) as held:
+            await push(held.stored.tree, received, send, is_quiet=True, by_content=False)
 
     async def _check_restored(self, step: steps.CheckRestored) -> None:
         staged = await self._volumes.staged(step)
-        if (await in_thread(list_files, staged, {})).digest != step.record.digest:
+        is_blockwise = step.record.is_blockwise
+        listing = await in_thread(
+            list_files, staged, {}, large=read_large if is_blockwise else None
+        )
+        if (listing.blockwise_digest if is_blockwise else listing.digest) != step.record.digest:
             name = step.record.volume
             raise FailedPrecondition(
                 f"the backup of volume {name} is damaged, and nothing was changed: choose another"

@@ -42,6 +42,7 @@ from cluster.model.task_state import TaskState
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import (
     BACKUPS_FEATURE,
+    BLOCKS_FEATURE,
     MAX_PAUSE_HINT,
     FrozenVolume,
     VolumeBackup,
@@ -276,6 +277,11 @@ def delivery_text(group: Group, source: Node, keeper: Node) -> str:
 def basis_on(state: ClusterState, node: Node, name: str) -> VolumeBackup | None:
     """Return the backup on a node that the next one builds on: the newest that is not damaged."""
     return next((b for b in reversed(current_on(state, node, [name])) if not b.is_damaged), None)
+
+
+def managers_know_blocks(state: ClusterState) -> bool:
+    """Whether any manager could restore a block-wise backup, if it came to lead."""
+    return all(node.supports(BLOCKS_FEATURE) for node in state.nodes.find("role", "manager"))
 
 
 def check_replaced(state: ClusterState, name: str) -> None:

@@ -165,11 +165,13 @@ async def take(
     *,
     by_content: bool,
     basis: Path | None = None,
+    below_bytes: int | None = None,
 ) -> None:
     """Receive into `root` what `push` sends, and write it to the disk.
 
     Files that are the same in `basis` become hard links, and of others only the changes travel.
-    Whether missing files are an error is left to `push`.
+    With `below_bytes`, files of that size or more are left as they are in `root`. Whether missing
+    files are an error is left to `push`.
 
     Raises:
         Unavailable: rsync failed.
@@ -178,7 +180,8 @@ async def take(
     top = Path(os.path.commonpath((root, basis or root)))  # links are made within one mount
     links = [f"--link-dest={DIRECTORY / basis.relative_to(top)}"] if basis else []
     target = f"{DIRECTORY / root.relative_to(top)}/"
-    command = ("rsync", "--server", flags, *_RSYNC, *links, ".", target)
+    limit = [f"--max-size={below_bytes - 1}"] if below_bytes else []
+    command = ("rsync", "--server", flags, *_RSYNC, *links, *limit, ".", target)
     _check_rsync_end(await _run(command, top, received, send, is_writable=True), _RSYNC_PARTIAL)
     await _remove_devices_and_sync(root)
 

@@ -31,6 +31,7 @@ from cluster.model.ids import NodeId
 from cluster.model.units import SECOND_NS, Timestamp
 from cluster.model.volume import (
     BACKUPS_FEATURE,
+    BLOCKS_FEATURE,
     FEATURE,
     NodeVolume,
     VolumeBackup,
@@ -46,6 +47,7 @@ from tests.support.volume_trees import MIB, digest
 from tests.unit.cluster.features.volumes.volume_nodes import FakeNode
 
 NAMES = ("data", "logs")
+FEATURES = (CONTAINERS, FEATURE, BACKUPS_FEATURE, BLOCKS_FEATURE)
 
 
 class Lab:
@@ -75,7 +77,7 @@ class Lab:
 
     def add_node(self, name: str, directory: Path) -> FakeNode:
         address = "127.{}.{}.{}".format(*random.SystemRandom().sample(range(2, 250), 3))
-        made = make_node(name, features=(CONTAINERS, FEATURE, BACKUPS_FEATURE), addr=address)
+        made = make_node(name, features=FEATURES, addr=address)
         volumes = tuple(NodeVolume(name=one) for one in self.names if name == "a")
         self.store.put(replace(made, volumes=volumes))
         node, identity = FakeNode(name, directory, self.store), credentials(name, "worker")

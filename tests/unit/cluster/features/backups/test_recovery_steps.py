@@ -13,10 +13,11 @@ from msgspec.structs import replace
 
 from cluster.errors import FailedPrecondition, NotFound
 from cluster.features.backups.node.checksums import list_files, write_listing
-from cluster.features.backups.node.directories import CHECKSUMS, FILES, BackupDirectories
+from cluster.features.backups.node.directories import BackupDirectories
 from cluster.features.backups.node.dumps import prepare_restore, stage_dump
 from cluster.features.backups.node.recovery import set_aside, take_backup
 from cluster.features.backups.node.steps import BackupSteps
+from cluster.features.backups.node.stored_backup import CHECKSUMS, FILES
 from cluster.features.backups.steps import DiscardUnwritten, RestoreBackup
 from cluster.features.volumes.node.steps import VolumeSteps
 from cluster.model.container import VolumeOptions

@@ -1,0 +1,262 @@
+"""Stores the segments of a backup's large files, so that backups share all unchanged blocks.
+
+    VOLUME/ID/segments/DIGEST.blocks   the blocks of all kept versions of a segment, in *slots*
+                      /DIGEST.index    the digest and the slot of each block of this version
+
+`segments` says what segments and blocks are. The backups of a volume share a file of blocks by hard
+links, and each link has an index beside it. A new version writes its changed blocks only to slots
+that no index names, so no crash can damage another backup. Removing a backup frees the slots that
+only it has named. Nothing is ever merged or moved, and no backup depends on another one.
+
+A slot counts as free only if every link of the file was found and every index could be read. That
+is decided under a lock on the file, as threads outlive their steps. A file in which damage was
+found loses its permission to be written, and no later backup builds on it.
+"""
+
+import contextlib
+import ctypes
+import errno
+import fcntl
+import os
+import stat
+import struct
+from collections import defaultdict
+from collections.abc import Iterator
+from itertools import chain, count, islice
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from cluster.durable_files import closing_descriptor
+from cluster.engine.directory_trees import remove_tree
+from cluster.features.backups.node import segments
+from cluster.features.backups.node.segments import (
+    BLOCK_BYTES,
+    SEGMENT_BLOCKS,
+    SEGMENT_BYTES,
+    ZERO_DIGESTS,
+    Blocks,
+)
+from cluster.features.volumes.node.files import next_data
+
+_SEGMENTS: Final = "segments"
+_BLOCKS: Final = ".blocks"
+_INDEX: Final = ".index"
+_SLOTS: Final = struct.Struct(f"<{SEGMENT_BLOCKS}i")
+_NO_SLOT: Final = -1  # of a block that has only zeros
+_PUNCH_HOLE: Final = 0x03  # FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE of <linux/falloc.h>
+
+_libc = ctypes.CDLL(None, use_errno=True)
+_libc.fallocate.argtypes = (ctypes.c_int, ctypes.c_int, ctypes.c_int64, ctypes.c_int64)
+
+
+class _Index(NamedTuple):
+    digests: bytes
+    slots: tuple[int, ...]
+
+    @property
+    def positions(self) -> list[int]:
+        """The blocks that have data."""
+        return [position for position, slot in enumerate(self.slots) if slot != _NO_SLOT]
+
+
+class Segment:
+    """One version of a segment in one backup; its methods block, and may raise `OSError`."""
+
+    def __init__(self, backup: Path, digest: bytes) -> None:
+        """Name the segment with this digest in the directory of a backup; it need not exist."""
+        self.digest = digest
+        self.blocks_path = backup / _SEGMENTS / f"{digest.hex()}{_BLOCKS}"
+        self.index_path = self.blocks_path.with_suffix(_INDEX)
+
+    def digests(self) -> bytes:
+        """Return the digests of the blocks."""
+        return _read_index(self.index_path).digests
+
+    def size_bytes(self) -> int:
+        """Return how much data the segment has."""
+        return len(_read_index(self.index_path).positions) * BLOCK_BYTES
+
+    def read(self) -> Blocks:
+        """Return all blocks that have data."""
+        index = _read_index(self.index_path)
+        positions = index.positions
+        with _opened(self.blocks_path, os.O_RDONLY) as file:
+            os.posix_fadvise(file, 0, 0, os.POSIX_FADV_WILLNEED)  # the slots are in no order
+            data = segments.read_blocks(file, [index.slots[position] for position in positions])
+        return Blocks(positions, data)
+
+    def share_with(self, target: int, number: int) -> None:
+        """Make this the segment `number` of a file; XFS and btrfs share the blocks."""
+        index = _read_index(self.index_path)
+        with _opened(self.blocks_path, os.O_RDONLY) as file:
+            for run in segments.runs_in(index.slots):
+                blocks = range(run.length) if run.first != _NO_SLOT else range(1, run.length)
+                source = (run.first + blocks.start) * BLOCK_BYTES
+                offset = number * SEGMENT_BYTES + (run.at + blocks.start) * BLOCK_BYTES
+                _copy_range(file, target, len(blocks) * BLOCK_BYTES, source, offset)
+
+    def check(self) -> bool:
+        """Read the segment, and return whether it is whole; if not, nothing builds on it again."""
+        with contextlib.suppress(OSError):
+            digests = segments.with_blocks(ZERO_DIGESTS, self.read())
+            if segments.segment_digest(digests) == self.digest:
+                return True
+        with contextlib.suppress(OSError):
+            self.blocks_path.chmod(stat.S_IRUSR)
+        return False
+
+    def is_sound(self) -> bool:
+        """Whether the segment exists, and no damage was found in any version of it."""
+        try:
+            return bool(self.blocks_path.stat().st_mode & stat.S_IWUSR) and self.index_path.exists()
+        except FileNotFoundError:
+            return False
+
+
+class SegmentWriter:
+    """Adds the segments of a backup that is being received; its methods block."""
+
+    def __init__(self, backup: Path) -> None:
+        """Write to the directory of a backup, which lies beside the volume's other backups."""
+        self._backup = backup
+        (backup / _SEGMENTS).mkdir()
+        self._links = _links_below(backup.parent)
+
+    def link(self, same: Segment) -> None:
+        """Take a segment from another backup as it is."""
+        new = Segment(self._backup, same.digest)
+        with _locked(same.blocks_path) as file:
+            self._add_link(file, same, new)
+            new.index_path.hardlink_to(same.index_path)
+
+    def add(self, digest: bytes, base: Segment | None, changed: Blocks) -> bool:
+        """Store a segment that differs from `base`, or from zeros, in the `changed` blocks.
+
+        Returns:
+            Whether the result has this digest. Otherwise the backup must not be completed.
+        """
+        new = Segment(self._backup, digest)
+        if base is None:
+            new.blocks_path.touch(0o600, exist_ok=False)
+        with _locked((base or new).blocks_path) as file:
+            index = _Index(ZERO_DIGESTS, (_NO_SLOT,) * SEGMENT_BLOCKS)
+            free = []
+            if base is not None:
+                index = _read_index(base.index_path)
+                free = _free_slots(file, self._links[os.fstat(file).st_ino])
+            self._add_link(file, base, new)
+            index = _write(file, index, changed, free)
+            if segments.segment_digest(index.digests) != digest:
+                return False
+            new.index_path.write_bytes(index.digests + _SLOTS.pack(*index.slots))
+        return True
+
+    def _add_link(self, file: int, existing: Segment | None, new: Segment) -> None:
+        if existing is not None:
+            new.blocks_path.hardlink_to(existing.blocks_path)
+        self._links[os.fstat(file).st_ino].append(new.blocks_path)
+
+
+def remove_backup(backup: Path) -> None:
+    """Remove the directory of a backup that is not listed, and free the slots that only it had.
+
+    Raises:
+        Unavailable: something in it cannot be removed.
+    """
+    ending = set()
+    for blocks in backup.glob(f"{_SEGMENTS}/*{_BLOCKS}"):
+        with contextlib.suppress(OSError):
+            index = blocks.with_suffix(_INDEX)
+            if not index.exists() or index.stat().st_nlink == 1:
+                ending.add(blocks.stat().st_ino)
+    if ending:  # a power cut must not bring the backup back once its slots are used again
+        with _opened(backup.parent, os.O_RDONLY) as directory:
+            os.fsync(directory)
+    remove_tree(backup)
+    links = _links_below(backup.parent) if ending else {}
+    for inode in ending & links.keys():
+        # A slot that is not freed now is still used again by the next change of its segment.
+        with contextlib.suppress(OSError), _locked(links[inode][0]) as file:
+            _punch_holes(file, _free_slots(file, links[inode]))
+
+
+def _write(file: int, index: _Index, changed: Blocks, free: list[int]) -> _Index:
+    """Write blocks to free or new slots, and return the index that has them as they were stored."""
+    end = _slot_count(file)
+    slots = list(index.slots)
+    taken = list(islice(chain(free, count(end)), len(changed.positions)))
+    if taken and taken[-1] >= end:  # XFS would reserve as much again for a file that is appended to
+        os.ftruncate(file, (taken[-1] + 1) * BLOCK_BYTES)
+    segments.write_blocks(file, taken, changed.data)
+    stored = Blocks(changed.positions, segments.read_blocks(file, taken))
+    digests = segments.with_blocks(index.digests, stored)
+    for position, slot in zip(changed.positions, taken, strict=True):
+        is_zeros = digests.startswith(segments.ZERO_DIGEST, position * segments.DIGEST_BYTES)
+        slots[position] = _NO_SLOT if is_zeros else slot
+    return _Index(digests, tuple(slots))
+
+
+def _free_slots(file: int, links: list[Path]) -> list[int]:
+    """Return the slots of a locked file that no index names; none if `links` lacks a link."""
+    status = os.fstat(file)
+    free = set(range(_slot_count(file)))
+    try:
+        for link in links:
+            if not os.path.samestat(status, link.stat()):
+                return []
+            free.difference_update(_read_index(link.with_suffix(_INDEX)).slots)
+    except OSError:
+        return []
+    return sorted(free) if len(links) == status.st_nlink else []
+
+
+def _punch_holes(file: int, slots: list[int]) -> None:
+    for run in segments.runs_in(slots):
+        offset = run.first * BLOCK_BYTES
+        length = run.length * BLOCK_BYTES
+        if next_data((file,), offset) < offset + length:
+            _libc.fallocate(file, _PUNCH_HOLE, offset, length)
+
+
+def _links_below(volume: Path) -> defaultdict[int, list[Path]]:
+    """Return the links to files of blocks in all backups of a volume, complete or not, by inode."""
+    links = defaultdict[int, list[Path]](list)
+    for backup in volume.iterdir():
+        with contextlib.suppress(OSError):  # it is removed or renamed meanwhile
+            for link in backup.glob(f"{_SEGMENTS}/*{_BLOCKS}"):
+                links[link.stat().st_ino].append(link)
+    return links
+
+
+def _read_index(path: Path) -> _Index:
+    stored = path.read_bytes()
+    digests = stored[: len(ZERO_DIGESTS)]
+    is_whole = len(stored) == len(ZERO_DIGESTS) + _SLOTS.size
+    if not is_whole or segments.segment_digest(digests).hex() != path.stem:
+        raise OSError(errno.EBADMSG, "an index of the backup is damaged")
+    return _Index(digests, _SLOTS.unpack_from(stored, len(digests)))
+
+
+def _copy_range(source: int, target: int, length: int, start: int, offset: int) -> None:
+    while length:
+        copied = os.copy_file_range(source, target, length, start, offset)
+        if not copied:
+            raise OSError(errno.EBADMSG, "blocks of the backup are missing")
+        length -= copied
+        start += copied
+        offset += copied
+
+
+def _slot_count(file: int) -> int:
+    return -(-os.fstat(file).st_size // BLOCK_BYTES)
+
+
+@contextlib.contextmanager
+def _locked(path: Path) -> Iterator[int]:
+    with _opened(path, os.O_RDWR) as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        yield file
+
+
+def _opened(path: Path, flags: int) -> contextlib.AbstractContextManager[int]:
+    return closing_descriptor(os.open(path, flags))

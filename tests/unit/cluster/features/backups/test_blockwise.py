@@ -1,0 +1,410 @@
+"""Large files are sent, checked and stored block by block, and come back whole.
+
+Files, rsync and connections are real, engines are not.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import random
+import shutil
+import socket
+from collections.abc import AsyncIterator
+from pathlib import Path
+from typing import Any
+from unittest.mock import AsyncMock, Mock
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from cluster.clock import SystemClock
+from cluster.errors import FailedPrecondition
+from cluster.features.backups.leader.restores import BackupRestores
+from cluster.features.backups.node import block_store, block_transfer, segments
+from cluster.features.backups.node.recovery import take_backup
+from cluster.features.backups.node.restore_tests import RestoreTests
+from cluster.features.backups.node.segments import BLOCK_BYTES, LARGE_BYTES, SEGMENT_BYTES
+from cluster.features.backups.node.stored_backup import StoredBackup
+from cluster.features.backups.rules import retention
+from cluster.features.backups.steps import RestoreBackup, VerifyChecksums
+from cluster.features.volumes.leader.transfers import VolumeTransfers
+from cluster.features.volumes.node.files import disk_usage
+from cluster.features.volumes.node.mirror import Mirror
+from cluster.model.ids import NodeId
+from cluster.model.node_step import NodeStep
+from cluster.model.volume import BLOCKS_FEATURE, LINK_PORT, VolumeBackup
+from cluster.model.volume_recovery import FEATURE as RECOVERY
+from cluster.store.formats import FORMAT_FEATURES
+from tests.support.builders import make_node
+from tests.support.volume_trees import MIB, access_list, digest, fill
+from tests.unit.cluster.features.backups.backup_lab import FEATURES, NAMES, Lab
+
+pytestmark = [
+    pytest.mark.skipif(os.geteuid() != 0, reason="needs root: files of other owners"),
+    pytest.mark.slow,
+]
+
+
+@pytest.fixture
+def names() -> tuple[str, ...]:
+    return NAMES[:1]
+
+
+@pytest.fixture
+def size_bytes() -> int:
+    return SEGMENT_BYTES + MIB + 1
+
+
+@pytest.fixture(autouse=True)
+def _one_target(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
+    # No power fails here, and each run would wait for all that the machine writes.
+    monkeypatch.setattr("cluster.features.volumes.node.files._libc.syncfs", lambda _: 0)
+    monkeypatch.setattr("cluster.features.backups.leader.runs.rate_of", lambda _: 1e12)
+    lab.c.mark("down")
+    for name in "ab":
+        set_release(lab, name, is_old=False)
+
+
+@pytest.fixture
+def keeps_all(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(retention, "surplus", lambda *_: ())
+
+
+def set_release(lab: Lab, name: str, *, is_old: bool) -> None:
+    features = {*FEATURES, RECOVERY, *FORMAT_FEATURES} - ({BLOCKS_FEATURE} if is_old else set())
+    node = lab.store.view().node(NodeId(name))
+    made = make_node(name, features=tuple(features), addr=node.address)
+    lab.store.put(replace(node, description=made.description))
+
+
+def write(file: Path, offset: int, data: bytes) -> None:
+    with file.open("r+b") as opened:
+        opened.seek(offset)
+        opened.write(data)
+
+
+def scatter(lab: Lab, count: int) -> None:
+    file = lab.a.data() / "file"
+    for block in random.sample(range(file.stat().st_size // BLOCK_BYTES), count):
+        write(file, block * BLOCK_BYTES, os.urandom(BLOCK_BYTES))
+
+
+async def back_up(lab: Lab) -> VolumeBackup:
+    assert await lab.back_up() == ""
+    return lab.backups()[-1][1]
+
+
+def stored(lab: Lab, backup: VolumeBackup) -> StoredBackup:
+    return StoredBackup(lab.files("b", backup).parent)
+
+
+def used_bytes(lab: Lab) -> int:
+    return disk_usage(lab.b.engine.root.parent / "stackyard-copies")
+
+
+async def taken(lab: Lab, backup: VolumeBackup) -> Any:
+    """What a failover to the backup's node gets."""
+    staged = lab.b.engine.root.parent / "staged"
+    shutil.rmtree(staged, ignore_errors=True)
+    staged.mkdir()
+    step = RestoreBackup(volume="data", transfer_id="t", record=backup)
+    await take_backup(lab.b.backups.directories, step, staged)
+    return digest(staged)
+
+
+async def restore(lab: Lab, backup: VolumeBackup) -> None:
+    transfers = VolumeTransfers(lab.store, lab.requests, SystemClock(), lab.new_id)
+    restores = BackupRestores(lab.store, lab.requests, transfers, lab.runs)
+    await restores.restore("data", backup.id, None, lab.said.append)
+
+
+async def verify(lab: Lab, backup: VolumeBackup) -> str:
+    tests = RestoreTests(Mock(), lab.b.backups.directories)
+    damage = await tests._verify(VerifyChecksums(volume="data", record=backup))
+    await lab.report()
+    return damage
+
+
+def largest(lab: Lab, backup: VolumeBackup, pattern: str) -> Path:
+    return max(stored(lab, backup).directory.glob(pattern), key=lambda one: one.stat().st_size)
+
+
+@pytest.mark.usefixtures("keeps_all")
+async def test_sending_and_storing_follow_the_changes(lab: Lab, size_bytes: int) -> None:
+    backups = []
+    states = []
+    for _ in range(4):
+        scatter(lab, 100)
+        backups.append(await back_up(lab))
+        states.append(digest(lab.a.data()))
+    assert 100 * BLOCK_BYTES < lab.sent < 110 * BLOCK_BYTES
+    assert used_bytes(lab) < size_bytes + 400 * BLOCK_BYTES
+    assert backups[-1].size_bytes >= size_bytes
+    assert (await back_up(lab)).id == backups[-1].id
+    assert lab.sent == 0
+
+    for backup in (backups[0], backups[2]):
+        await lab.b.backups.directories.remove(backup)
+    assert used_bytes(lab) < size_bytes + 250 * BLOCK_BYTES
+    length = largest(lab, backups[3], "segments/*.blocks").stat().st_size
+    await lab.report()
+    scatter(lab, 50)
+    newest = await back_up(lab)
+    assert largest(lab, newest, "segments/*.blocks").stat().st_size == length, "slots are reused"
+    assert [await taken(lab, backups[n]) for n in (1, 3)] == [states[1], states[3]]
+    assert await taken(lab, newest) == digest(lab.a.data())
+    await lab.runs.remove("data", only_left=False)
+    assert used_bytes(lab) < 2 * BLOCK_BYTES
+
+
+async def test_only_changed_blocks_and_one_audited_segment_are_hashed(
+    lab: Lab, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def counting(digests: bytes, blocks: segments.Blocks) -> bytes:
+        hashed.append(len(blocks.positions))
+        return with_blocks(digests, blocks)
+
+    await back_up(lab)
+    hashed: list[int] = []
+    with_blocks = segments.with_blocks
+    monkeypatch.setattr(segments, "with_blocks", counting)
+    scatter(lab, 20)
+    await back_up(lab)
+    assert sum(hashed) == 2 * 20 + segments.SEGMENT_BLOCKS
+
+
+async def test_files_of_every_shape_come_back_on_both_nodes(lab: Lab) -> None:
+    data = lab.a.data()
+    fill(data)
+    large = data / "d/deep/large\n"
+    (data / "file").rename(large)
+    os.link(large, data / "twin")
+    os.chown(large, 12, 34)
+    os.setxattr(large, "system.posix_acl_access", access_list(5))
+    os.setxattr(large, "security.capability", b"\1\0\0\2\0\4" + bytes(14))
+    os.setxattr(data / "d/deep", "system.posix_acl_default", access_list(6))
+    large.chmod(0o4750)
+    (data / "almost").write_bytes(os.urandom(LARGE_BYTES - 1))
+    (data / "zeros").write_bytes(bytes(LARGE_BYTES))
+    await back_up(lab)
+
+    def regrow() -> None:
+        os.truncate(large, LARGE_BYTES + 5)
+        os.truncate(large, 2 * SEGMENT_BYTES + 7)
+
+    def split() -> None:
+        (data / "twin").unlink()
+        shutil.copy2(large, data / "twin")
+
+    changes = [
+        (lambda: large.parent.joinpath("other").hardlink_to(large), 0),
+        (lambda: (data / "sparse").rename(data / "d/moved"), 0),
+        (lambda: write(large, BLOCK_BYTES - 1, bytes(3 * BLOCK_BYTES)), 4),
+        (regrow, 1100),
+        (lambda: write(large, 2 * SEGMENT_BYTES + 7, b"longer"), 1),
+        (split, 0),
+        (lambda: write(data / "almost", LARGE_BYTES - 1, b"x"), 1024),
+        (lambda: os.truncate(data / "d/moved", 100), 0),
+    ]
+    for change, blocks in changes:
+        change()
+        backup = await back_up(lab)
+        assert lab.sent < (blocks + 1) * BLOCK_BYTES + 5000
+        assert await taken(lab, backup) == digest(data)
+    assert await verify(lab, backup) == ""
+
+    part = lab.b.engine.root.parent / "part"
+    part.mkdir()
+    await stored(lab, backup).clone(part, stored(lab, backup).tree / "d")
+    assert (part / "deep/other").read_bytes() == large.read_bytes()
+
+    before = digest(data)
+    write(large, 0, b"ruined")
+    await restore(lab, backup)
+    assert digest(data) == before
+
+
+async def test_a_terabyte_of_holes_costs_nothing(lab: Lab) -> None:
+    file = lab.a.data() / "file"
+    os.truncate(file, 0)
+    write(file, 2**40, b"end")
+    await back_up(lab)
+    write(file, 2**39, b"middle")
+    backup = await back_up(lab)
+    clone = lab.b.engine.root.parent / "clone"
+    clone.mkdir()
+    await stored(lab, backup).clone(clone)
+    assert stored(lab, backup).damaged_in_clone(clone) == []
+    with (clone / "file").open("rb") as opened:
+        assert os.pread(opened.fileno(), 7, 2**39) == b"middle\0"
+    assert disk_usage(clone) + used_bytes(lab) < MIB
+
+
+async def test_a_small_file_that_keeps_its_size_and_time_arrives_beside_large_ones(
+    lab: Lab,
+) -> None:
+    small = lab.a.data() / "small"
+    small.write_text("one")
+    await back_up(lab)
+    times = small.stat()
+    small.write_text("two")
+    os.utime(small, ns=(times.st_atime_ns, times.st_mtime_ns))
+    with socket.create_server((lab.store.view().node(NodeId("b")).address, LINK_PORT)):
+        scatter(lab, 200)
+        backup = await back_up(lab)
+    assert backup.is_relayed
+    assert lab.sent < 2 * MIB
+    assert await taken(lab, backup) == digest(lab.a.data())
+
+
+@pytest.mark.parametrize("has_basis", [True, False])
+async def test_a_range_that_the_mirror_does_not_name_is_noticed(
+    lab: Lab, monkeypatch: pytest.MonkeyPatch, has_basis: bool
+) -> None:
+    await back_up(lab)
+    write(lab.a.data() / "file", SEGMENT_BYTES, b"missed")
+    take = Mirror.take_changes
+    monkeypatch.setattr(Mirror, "take_changes", lambda self: {inode: [] for inode in take(self)})
+    if has_basis:
+        await back_up(lab)  # audits the first segment
+    else:
+        await lab.runs.remove("data", only_left=False)
+        await lab.report()
+        assert "differs from its checksums" in await lab.back_up()
+        assert not lab.backups()
+    assert await taken(lab, await back_up(lab)) == digest(lab.a.data())
+
+
+@pytest.mark.usefixtures("keeps_all")
+@pytest.mark.parametrize("part", ["segments/*.blocks", "segments/*.index", "large-files"])
+async def test_rot_is_found_and_the_next_run_does_not_inherit_it(lab: Lab, part: str) -> None:
+    await back_up(lab)
+    write(lab.a.data() / "file", SEGMENT_BYTES, b"changed")
+    tested = await back_up(lab)
+    for rotten in stored(lab, tested).directory.glob(part):
+        write(rotten, 2 * BLOCK_BYTES if "*" in part else 50, b"rot")
+    with pytest.raises(FailedPrecondition, match="is damaged"):
+        await taken(lab, tested)
+    assert await verify(lab, tested) == "file"
+    assert [backup.is_damaged for _, backup in lab.backups()] == [False, True]
+    assert await taken(lab, await back_up(lab)) == digest(lab.a.data())
+
+
+@pytest.mark.usefixtures("keeps_all")
+async def test_a_later_backup_with_the_same_rot_is_not_renewed(lab: Lab) -> None:
+    tested = await back_up(lab)
+    write(lab.a.data() / "file", 0, b"changed")
+    await back_up(lab)
+    write(largest(lab, tested, "segments/*.blocks"), MIB, b"rot")
+    assert await verify(lab, tested) == "file"
+    assert "is damaged" in await lab.back_up()
+    assert await taken(lab, await back_up(lab)) == digest(lab.a.data())
+
+
+async def test_a_backup_that_is_being_read_holds_up_no_run(lab: Lab) -> None:
+    read = await back_up(lab)
+    before = digest(lab.a.data())
+    lab.runs.being_read.append(Mock(node=Mock(id="b"), backups=[read]))
+    async with lab.b.backups.directories.held("data", read.id):
+        for _ in range(3):
+            scatter(lab, 100)
+            await back_up(lab)
+    assert len(lab.backups()) == 2
+    assert await taken(lab, read) == before
+
+
+@pytest.mark.parametrize("fault", ["full disk", "receive blocks", "copy", "publish"])
+async def test_a_run_that_fails_leaves_the_last_backup_whole_and_frees_its_blocks(
+    lab: Lab, monkeypatch: pytest.MonkeyPatch, fault: str
+) -> None:
+    def write_half(file: int, numbers: list[int], data: bytes) -> None:
+        write_blocks(file, numbers[: len(numbers) // 2], data)
+        raise OSError(28, os.strerror(28))
+
+    def die(step: NodeStep) -> None:
+        lab.b.breaks = fault if step.action == fault else ""
+
+    await back_up(lab)
+    scatter(lab, 300)
+    last = await back_up(lab)  # frees slots, which the failing run uses
+    before = digest(lab.a.data())
+    used = used_bytes(lab)
+    scatter(lab, 600)
+    write_blocks = segments.write_blocks
+    with monkeypatch.context() as patched:
+        if fault == "full disk":
+            patched.setattr(segments, "write_blocks", write_half)
+        patched.setattr(lab.b, "before", die)
+        assert await lab.back_up()
+    lab.b.breaks = ""
+    lab.b.mark("ready")
+    async with asyncio.timeout(30):
+        while used_bytes(lab) > used + 10 * BLOCK_BYTES:
+            await asyncio.sleep(0.05)
+    assert await taken(lab, last) == before
+    assert await taken(lab, await back_up(lab)) == digest(lab.a.data())
+
+
+async def test_no_slot_is_reused_while_a_link_to_its_file_is_unknown(lab: Lab) -> None:
+    first = await back_up(lab)
+    saved = lab.b.engine.root.parent / "saved"
+    shutil.copytree(stored(lab, first).directory, saved, copy_function=os.link)
+    for _ in range(3):
+        scatter(lab, 100)
+        await back_up(lab)
+    files = StoredBackup(saved).large_files()
+    assert all(block_store.Segment(saved, one).check() for one in files[0].segments.values())
+
+
+async def test_older_nodes_get_plain_files_and_see_no_other_kind(lab: Lab) -> None:
+    set_release(lab, "b", is_old=True)
+    plain = await back_up(lab)
+    assert (plain.is_blockwise, lab.newest()) == (False, lab.present())
+
+    set_release(lab, "b", is_old=False)
+    scatter(lab, 1)
+    blockwise = await back_up(lab)
+    assert blockwise.is_blockwise
+    assert not lab.files("b", blockwise).exists(), "earlier releases list what has this directory"
+
+    set_release(lab, "a", is_old=True)
+    with pytest.raises(FailedPrecondition, match="upgrade stackd on a"):
+        await restore(lab, blockwise)
+
+    lab.store.put(make_node("old", role="manager", features=FORMAT_FEATURES))
+    assert not (await back_up(lab)).is_blockwise
+    assert lab.newest() == lab.present()
+
+
+async def test_plain_files_stay_where_there_is_no_room_to_change_the_format(
+    lab: Lab, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    set_release(lab, "b", is_old=True)
+    await back_up(lab)
+    set_release(lab, "b", is_old=False)
+    monkeypatch.setattr(lab.runs, "_room_on", AsyncMock(return_value=MIB))
+    (lab.a.data() / "small").write_text("new")
+    assert not (await back_up(lab)).is_blockwise
+    assert lab.sent < MIB
+    assert lab.newest() == lab.present()
+
+
+@pytest.mark.parametrize("name", ["./../out", "/out", "./link/out", "./link", "./a\0", "."])
+async def test_a_description_creates_nothing_outside_its_directory(
+    tmp_path: Path, name: str
+) -> None:
+    async def received() -> AsyncIterator[bytes]:
+        file = {"names": [name.encode()], "size": LARGE_BYTES, "mode": 0o600, "mtime_ns": 0}
+        for message in ({**file, "uid": 0, "gid": 0, "attributes": [], "segments": {}}, None):
+            encoded = msgspec.msgpack.encode(message)
+            yield len(encoded).to_bytes(4) + encoded
+
+    outside = tmp_path / "outside"
+    root = outside / "root"
+    root.mkdir(parents=True)
+    (root / "link").symlink_to(outside)
+    with pytest.raises((FailedPrecondition, OSError)):
+        await block_transfer.receive_whole(root, block_transfer.Messages(received(), AsyncMock()))
+    assert list(outside.iterdir()) == [root]
