@@ -26,11 +26,26 @@ inputs:
     default: 10m
   options:
     description: Further arguments of `stack deploy`, one on each line, such as `--profile=workers`.
+  preview:
+    description: Deploy the stack as a preview, which shares nothing with production and expires. `stack` may then contain a branch's name.
+    default: "false"
+  expires:
+    description: Time after its last deployment at which the preview is removed. The default is 3d.
+  preview-domain:
+    description: The preview is served as STACK.DOMAIN. By default, STACK is put before each domain of the files.
+  data-from:
+    description: A stack whose newest backups fill the volumes of a new preview.
+  remove:
+    description: Remove the preview with its data, and deploy nothing. No other stack is removed.
+    default: "false"
 
 outputs:
   url:
     description: The first HTTPS address of the stack, if it has a domain.
     value: ${{ steps.deploy.outputs.url }}
+  stack:
+    description: The name of the preview, which differs from the input `stack` if that is no valid name.
+    value: ${{ steps.deploy.outputs.stack }}
   exit-code:
     description: The exit code of `stack deploy`; 3 means that it was rolled back.
     value: ${{ steps.deploy.outputs.exit-code }}
@@ -64,4 +79,9 @@ runs:
         STACKYARD_PRUNE: ${{ inputs.prune }}
         STACKYARD_TIMEOUT: ${{ inputs.timeout }}
         STACKYARD_OPTIONS: ${{ inputs.options }}
+        STACKYARD_PREVIEW: ${{ inputs.preview }}
+        STACKYARD_EXPIRES: ${{ inputs.expires }}
+        STACKYARD_PREVIEW_DOMAIN: ${{ inputs.preview-domain }}
+        STACKYARD_DATA_FROM: ${{ inputs.data-from }}
+        STACKYARD_REMOVE: ${{ inputs.remove }}
       run: bash "$GITHUB_ACTION_PATH/packaging/ci/deploy.sh"

@@ -1,5 +1,6 @@
 """What the Action makes of its inputs and of the client's output; `tests/e2e` runs the real client."""
 
+import re
 import shutil
 import subprocess
 import sys
@@ -8,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from stack.console.output.deploy_output import Output
-from stack.deploy.events import AddressEvent
+from stack.deploy.events import AddressEvent, PreviewEvent
 from tests.support.github_action import ACTION, ROOT, Job, run_action
 
 
@@ -16,7 +17,7 @@ def job(directory: Path, client: str, **inputs: str) -> Job:
     copy = directory / "action"
     shutil.copytree(ROOT / "packaging/ci", copy / "packaging/ci")
     (program := copy / ".client/stackyard").parent.mkdir()
-    program.write_text(f'#!/bin/sh\n[ "$1" = deploy ] || exit 0\n{client}\n')
+    program.write_text(f'#!/bin/sh\n[ "$1" != --version ] || exit 0\n{client}\n')
     program.chmod(0o755)
     return run_action(copy, copy, {"token": "stk_a_b", **inputs})
 
@@ -59,12 +60,66 @@ def test_the_summary_of_a_failure_has_the_warnings_and_no_successful_build(tmp_p
 
 
 @pytest.mark.parametrize(
-    ("inputs", "reason"), [({"token": ""}, "token is empty"), ({"prune": "yes"}, "prune: 'yes'")]
+    ("inputs", "reason"),
+    [
+        ({"token": ""}, "token is empty"),
+        ({"prune": "yes"}, "prune: 'yes'"),
+        ({"preview": "pr-17", "stack": "shop"}, "preview: 'pr-17'"),
+        ({"preview": "", "stack": "shop"}, "preview: ''"),
+        ({"preview": "true"}, "a name of its own"),
+        ({"remove": "true", "stack": "shop"}, "only a preview is removed"),
+        ({"remove": "closed", "preview": "true", "stack": "shop-pr-1"}, "remove: 'closed'"),
+    ],
 )
 def test_a_wrong_input_deploys_nothing(tmp_path: Path, inputs: dict[str, str], reason: str) -> None:
     done = job(tmp_path, "exit 0", **inputs)
     assert done.code == 2
     assert reason in done.summary
+
+
+ECHO = 'printf "%s\\n" "$@"'
+
+
+def test_the_inputs_of_a_preview_become_arguments(tmp_path: Path) -> None:
+    inputs = {"expires": "12h", "preview-domain": "example.net", "data-from": "shop-staging"}
+    done = job(tmp_path, ECHO, stack="shop-pr-17", preview="true", **inputs)
+    assert done.log.splitlines()[7:-1] == [
+        *("--preview", "--expires=12h", "--preview-domain=example.net", "--data-from=shop-staging"),
+        *("--build", "--store-images", "--", "shop-pr-17"),
+    ]
+
+
+def test_a_closed_pull_request_removes_only_a_preview(tmp_path: Path) -> None:
+    done = job(tmp_path, ECHO, stack="shop-pr-17", preview="true", remove="true", expires="1d")
+    assert done.log.splitlines()[1:-1] == ["rm", "--preview", "--", "shop-pr-17"]
+    assert done.summary.startswith("## Removed: shop-pr-17\n")
+
+
+def test_any_branch_gives_a_valid_name_of_its_own(tmp_path: Path) -> None:
+    branches = ("a-b", "a/b", "A-b", "a_b", "$(id)`id`", "x\nurl=evil", "ü", "x" * 99, "x" * 98, "")
+    names = []
+    for number, stack in enumerate((*(f"shop-{one}" for one in branches), "--prune", "///")):
+        done = job(tmp_path / str(number), ECHO, stack=stack, preview="true")
+        name = done.log.splitlines()[-2]
+        assert re.fullmatch("[a-z0-9][a-z0-9-]{0,38}[a-z0-9]", name), stack
+        assert name.startswith("shop-") == stack.startswith("shop-")
+        assert done.outputs == f"stack={name}\nurl=\nexit-code=0\n"
+        names.append(name)
+    assert names[0] == "shop-a-b"
+    assert len(set(names)) == len(names)
+
+
+def test_the_summary_of_a_preview_has_its_address_and_expiry(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    Output().show(AddressEvent(service="pr_web", url="https://pr.a.test", target="port 80"))
+    Output().show(PreviewEvent(stack="pr", expires_at="2027-01-02T03:04:05.678Z"))
+    done = job(tmp_path, f"printf '{capsys.readouterr().out}'", stack="pr", preview="true")
+    assert done.summary == (
+        "## Deployed: pr\n\n- <https://pr.a.test>\n\n"
+        "Preview pr expires at 2027-01-02 03:04:05 UTC, with its data.\n"
+    )
+    assert "url=https://pr.a.test\n" in done.outputs
 
 
 def runner_with(directory: Path, **pythons: str) -> dict[str, str]:

@@ -1,0 +1,222 @@
+"""Previews beside production, on three managers with the reverse proxy."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import shutil
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+import yaml
+
+from stack.engine_api.proxy import STACK as PROXY
+from tests.support.github_action import Job, run_action
+from tests.support.proxy_lab import IMAGE as CADDY
+from tests.support.proxy_lab import import_caddy
+from tests.support.small_image import SMALL, import_small
+from tools.lab.cluster import HOSTS, MANAGER, Cluster, wait_for
+from tools.lab.host import ROOT, environment
+
+RUNNER = 2  # the host that builds and deploys for a pipeline
+
+
+class Site:
+    """The cluster, and the ways in which users and pipelines reach it."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self.cluster = cluster
+
+    def typed(self, directory: Path, command: str, *, host: int = MANAGER, code: int = 0) -> str:
+        """Type a command on a host as its administrator, and return all that it prints."""
+        variables = {
+            **environment(),
+            "PATH": f"{ROOT}/.venv/bin:{environment()['PATH']}",
+            "DOCKER_HOST": f"unix://{self.cluster.lab.host(host).stackd_socket}",
+            "STACK_BUILD_HOST": "unix:///var/run/docker.sock",
+            "DOCKER_CONFIG": self.cluster.docker_config,
+        }
+        script = f"cd {shlex.quote(str(directory))} && {command}"
+        done = subprocess.run(
+            self.cluster.lab.argv_in(host, "sh", "-c", script), env=variables, text=True,
+            stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=300, check=False,
+        )  # fmt: skip
+        assert done.returncode == code, f"{command}\n{done.stdout}"
+        return done.stdout
+
+    def get(self, url: str) -> str:
+        """Return what the reverse proxy answers for a URL; "" unless that is a success."""
+        through = f"::{self.cluster.address(MANAGER)}:"
+        curl = ("curl", "-skfL", "-m", "10", "--connect-to", through, url)
+        return self.cluster.lab.enter(MANAGER, *curl, check=False).stdout
+
+    def previews(self) -> list[str]:
+        """Return the names of the previews, with those that are being removed."""
+        return [one["Name"] for one in self.cluster.api("GET", "/stacks") if "Preview" in one]
+
+    def remove_previews(self) -> None:
+        for name in self.previews():
+            self.cluster.api("DELETE", f"/stacks/{name}/preview")
+        wait_for("the previews to go", lambda: not self.previews())
+
+
+@pytest.fixture(scope="module")
+def site(hosts: Cluster) -> Iterator[Site]:
+    """Three managers with the image `SMALL`, and a proxy on h1 that signs its own certificates.
+
+    A test leaves all hosts running, and removes its ordinary stacks and tokens.
+    """
+    hosts.restore()
+    import_small(hosts.lab, *HOSTS)
+    import_caddy(hosts.lab)
+    hosts.stack("node", "promote", "h2", "h3")
+    for host in HOSTS:
+        wait_for(f"h{host} to manage", lambda host=host: hosts.api("GET", "/nodes", host=host))  # type: ignore[misc]
+    image = ("--image", CADDY, "--resolve-image", "never")
+    hosts.stack("proxy", "up", "--ca", "local", "--constraint", "node.hostname==h1", *image)
+    made = Site(hosts)
+    try:
+        yield made
+        made.remove_previews()
+        hosts.stack("rm", PROXY)
+    finally:
+        for host in HOSTS:
+            hosts.lab.poweron(host)
+            hosts.lab.start_stackd(host)
+        for host in (2, 3):
+            demotion = ("node", "demote", f"h{host}")
+            wait_for(
+                "a demotion", lambda words=demotion: not hosts.stack(*words, code=None).returncode
+            )  # type: ignore[misc]
+            wait_for("a worker", lambda host=host: not hosts.swarm_state(host)["ControlAvailable"])  # type: ignore[misc]
+
+
+# The server shows its code, the rows of its volume and the files of ./data below /www.
+PROJECT = """
+name: store
+services:
+  web:
+    build: .
+    image: store-app:1
+    command: [busybox, httpd, -f, -p, "8000", -h, /www]
+    stop_signal: SIGKILL
+    ports: ["8085:8000"]
+    volumes: ["rows:/www/rows", "./data:/www/data"]
+    x-stack:
+      http: [store.example.com, {name: www.store.example.com, redirect: store.example.com}]
+  mailer:
+    image: store-app:1
+    command: [cat, /www/code]
+    x-stack: {schedule: "0 0 29 2 *"}
+volumes:
+  rows: {name: store-rows}
+"""
+DOCKERFILE = f"FROM {SMALL}\nCOPY code /www/code\n"
+
+
+def checkout(directory: Path, code: str) -> Path:
+    """Make a checkout of the project with this code, and a committed file in ./data."""
+    (directory / "data").mkdir(parents=True)
+    (directory / "data/seed").write_text("committed")
+    (directory / "compose.yaml").write_text(PROJECT)
+    (directory / "Dockerfile").write_text(DOCKERFILE)
+    (directory / "code").write_text(code)
+    for words in (["init", "-q"], ["add", "."]):
+        subprocess.run(["git", "-C", directory, *words], check=True, capture_output=True)
+    return directory
+
+
+def named_block(name: str) -> str:
+    """Return the block of docs/ci.md that has this name in a comment above it."""
+    text = (ROOT / "docs/ci.md").read_text()
+    [block] = re.findall(rf"^<!-- {name} -->\n```\w+\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
+    return str(block).replace("shop", "store")
+
+
+def pull_request(site: Site, directory: Path, token: str, number: int, action: str) -> Job:
+    """Run the manual's workflow for an event of a pull request, with the client of this clone."""
+    copy = directory.parent / "action"
+    if not copy.exists():
+        shutil.copytree(ROOT / "packaging/ci", copy / "packaging/ci")
+        (copy / ".client").mkdir()
+        (copy / ".client/stackyard").symlink_to(ROOT / ".venv/bin/stack")
+    expressions = {
+        "secrets.PREVIEW_TOKEN": token,
+        "github.event.number": str(number),
+        "github.event.action == 'closed'": str(action == "closed").lower(),
+    }
+    steps = yaml.safe_load(named_block("previews"))["jobs"]["preview"]["steps"]
+    inputs = {}
+    for name, value in steps[1]["with"].items():
+        text = str(value).lower() if isinstance(value, bool) else value
+        inputs[name] = re.sub(r"\$\{\{ (.*?) }}", lambda found: expressions[found[1]], text)
+    done = run_action(copy, directory, inputs, site.cluster.lab.argv_in(RUNNER, "env"))
+    assert done.code == 0, done.log
+    return done
+
+
+def write_rows(cluster: Cluster, stack: str) -> None:
+    [container] = cluster.wait_running(f"{stack}_web", 1)
+    cluster.enter(container, "sh", "-c", f"echo -n {stack} >>/www/rows/all")
+    cluster.enter(container, "sh", "-c", f"echo -n {stack} >>/www/data/all")
+
+
+def served(site: Site, domain: str) -> list[str]:
+    wait_for(domain, lambda: site.get(f"https://{domain}/code"))
+    return [site.get(f"https://{domain}/{path}") for path in ("code", "rows/all", "data/all")]
+
+
+def test_one_file_runs_as_production_and_as_three_previews(site: Site, tmp_path: Path) -> None:
+    cluster = site.cluster
+    production = checkout(tmp_path / "production", "main")
+    (production / "data/all").write_text("old ")  # as if Compose had run here
+    assert "taken over in place" in site.typed(production, "stack deploy --build --stable 0")
+    write_rows(cluster, "store")
+    as_before = ["main", "store", "old store"]
+    assert served(site, "store.example.com") == as_before
+    containers = cluster.container_ids("store_web")
+    image = cluster.lab.engine(MANAGER, "GET", "/images/store-app:1/json")["Id"]
+    [token] = re.findall(r"stk_\S+", site.typed(production, named_block("previews_token")))
+    try:
+        for number in (1, 2, 3):
+            branch = checkout(tmp_path / f"branch-{number}", f"code {number}")
+            job = pull_request(site, branch, token, number, "opened")
+            assert f"url=https://store-pr-{number}.previews.example.net\n" in job.outputs
+            assert f"Preview store-pr-{number} expires at " in job.summary
+            write_rows(cluster, f"store-pr-{number}")
+        for number in (1, 2, 3):
+            name = f"store-pr-{number}"
+            assert served(site, f"{name}.previews.example.net") == [f"code {number}", name, name]
+            assert cluster.tasks(f"{name}_mailer") == []
+        assert site.get("https://www-store-pr-1.previews.example.net/code") == "code 1"
+
+        (branch / "code").write_text("code 4")
+        pull_request(site, branch, token, 3, "synchronize")
+        assert served(site, f"{name}.previews.example.net") == ["code 4", name, name]
+        run = f"stack -p {name} run --build --no-deps web cat /www/code /www/rows/all"
+        assert site.typed(branch, run).endswith(f"code 4{name}")
+
+        # An administrator, in the directory whose ./data production has taken over.
+        (production / "code").write_text("draft")
+        site.typed(production, "stack deploy --preview --build --stable 0 draft")
+        assert "add --preview" in site.typed(production, "stack deploy --build draft", code=2)
+        (production / "code").write_text("main")
+        assert served(site, "draft.store.example.com") == ["draft", "", ""]
+        assert site.get("https://draft.store.example.com/data/seed") == "committed"
+        write_rows(cluster, "draft")
+
+        pull_request(site, branch, token, 3, "closed")
+        assert name not in site.previews()
+        pull_request(site, branch, token, 3, "closed")  # as when it has expired meanwhile
+        site.remove_previews()
+
+        assert served(site, "store.example.com") == as_before
+        assert (production / "data/all").read_text() == "old store"
+        assert cluster.container_ids("store_web") == containers
+        assert cluster.lab.engine(MANAGER, "GET", "/images/store-app:1/json")["Id"] == image
+        assert "stack store: no changes" in site.typed(production, "stack diff")
+    finally:
+        cluster.stack("token", "rm", "previews")
+        site.typed(production, "stack down --volumes --yes")
