@@ -332,7 +332,9 @@ class RetainedState(ObjectStruct, frozen=True, kw_only=True):
 class LocalNode(Protocol):
     """The node that serves this API."""
 
-    extensions: Extensions
+    @property
+    def extensions(self) -> Extensions:
+        """What features add to the handlers of the core; only a manager needs it."""
 
     def info(self) -> LocalNodeInfo:
         """Return the node's present membership."""

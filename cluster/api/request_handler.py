@@ -25,7 +25,7 @@ connections never reach this module: `client_connection` relays them to the engi
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from http import HTTPStatus
 from pathlib import Path
 
@@ -76,6 +76,7 @@ from cluster.api.routes import (
     tokens,
 )
 from cluster.api.routing import Handler, Match, Route, RouteTable
+from cluster.api.served_routes import ServedRoutes
 from cluster.api.tls_protocol import UNAUTHENTICATED_CLIENT
 from cluster.api.token_access import check_target
 from cluster.api.token_memory import (
@@ -136,10 +137,13 @@ class RequestHandler:
     """Handles each request, and turns errors into responses."""
 
     def __init__(
-        self, context: RequestContext, feature_routes: Sequence[Route], own_socket: Path
+        self,
+        context: RequestContext,
+        feature_routes: Callable[[], Sequence[Route]],
+        own_socket: Path,
     ) -> None:
         self._context = context
-        self.routes = RouteTable((*CORE_ROUTES, *feature_routes))
+        self.routes = ServedRoutes(CORE_ROUTES, feature_routes)
         self._own_socket = own_socket
         self._failures = AuthenticationFailures(context.clock)
         self._dashboard = DashboardFiles()

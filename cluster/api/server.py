@@ -62,7 +62,7 @@ class ServedNode(LocalNode, Protocol):
 
     @property
     def feature_routes(self) -> Sequence[Route]:
-        """The routes that features add to those of the core."""
+        """The routes that features add to those of the core; the first use loads them."""
 
 
 @dataclass(frozen=True)
@@ -117,7 +117,8 @@ class ApiServer:
     async def _serve(
         self, listener: socket.socket, tcp: Sequence[TcpEndpoint], context: RequestContext
     ) -> AsyncIterator[tuple[int, ...]]:
-        handler = RequestHandler(context, self.node.feature_routes, Path(listener.getsockname()))
+        own_socket = Path(listener.getsockname())
+        handler = RequestHandler(context, lambda: self.node.feature_routes, own_socket)
         http = _http_server(handler.handle, self.clock)
         scrapes = _http_server(only_metrics(handler.handle), self.clock)
         group = context.group

@@ -1,4 +1,7 @@
-"""Lists the features of ``stackd``; nothing else outside `cluster.features` names one."""
+"""Lists the features of ``stackd``.
+
+Outside `cluster.features`, only this module and `node_setup_list` name one.
+"""
 
 from typing import Final
 

@@ -155,8 +155,9 @@ class ManagerRole:
         self.containers.serve_on(self.server)
         reports = ReportedVolumes(self.store)
         self.server.handle(methods.REPORT_VOLUMES, reports.report)
+        features = context.load_features()
         self.features = ManagerContext(
-            features=context.features,
+            features=features,
             clock=clock,
             directories=state_dir,
             connect=self.connect,
@@ -169,9 +170,9 @@ class ManagerRole:
             other_managers=self._other_managers,
             engine_socket=context.config.engine_socket,
         )
-        for feature in context.features:
+        for feature in features:
             feature.on_manager(self.features)
-        self.store.admission = tuple(feature.admission for feature in context.features)
+        self.store.admission = tuple(feature.admission for feature in features)
         self.server.handle(
             methods.RENEW_CERTIFICATE,
             lambda caller, request: self.issuer.renew(caller, request.csr_pem),
@@ -181,7 +182,7 @@ class ManagerRole:
         roles = RoleManager(self.store, self.raft)
         hand_over = partial(hand_over_if_wrong, clock, self.store, self.raft, itertools.count())
         self._duties: Callable[[], Sequence[Duty]] = lambda: (
-            Controller(self.store, all_reconcilers(context.features), clock, new_id).run,
+            Controller(self.store, all_reconcilers(features), clock, new_id).run,
             self.dispatcher.run,
             self.logs.run,
             *self.features.duties,

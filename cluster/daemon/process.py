@@ -51,7 +51,8 @@ from cluster.errors import (
 )
 from cluster.executor.executor import remove_cluster
 from cluster.executor.task_files import TaskFiles
-from cluster.features.interface import Feature
+from cluster.features.interface import Feature, LoadFeatures, NodeSetup
+from cluster.lazy_property import lazy_property
 from cluster.log import log
 from cluster.metrics.page import MetricsPage
 from cluster.model.diagnosis import Finding
@@ -101,11 +102,15 @@ def extensions_of(features: Sequence[Feature]) -> local_node.Extensions:
 class NodeProcess:
     """The node; methods without a docstring are described in `LocalNode`."""
 
-    def __init__(self, config: DaemonConfig, features: Sequence[Feature] = ()) -> None:
+    def __init__(
+        self,
+        config: DaemonConfig,
+        node_setups: Sequence[NodeSetup] = (),
+        load_features: LoadFeatures = tuple,
+    ) -> None:
         """Prepare; nothing is read or opened yet."""
-        self._features = features
-        self.extensions = extensions_of(features)
-        self.feature_routes = feature_routes_of(features)
+        self._node_setups = node_setups
+        self._load_features = load_features
         self._config = config
         self._state_dir = StateDir(config.state_dir)
         self._archive = StateArchive(self._state_dir)
@@ -185,6 +190,14 @@ class NodeProcess:
         return moved
 
     # -- state -------------------------------------------------------------------------------
+
+    @lazy_property
+    def extensions(self) -> local_node.Extensions:
+        return extensions_of(self._load_features())
+
+    @property
+    def feature_routes(self) -> Sequence[Route]:
+        return feature_routes_of(self._load_features())
 
     @property
     def _manager(self) -> ManagerRole | None:
@@ -375,7 +388,8 @@ class NodeProcess:
                 state = await asyncio.to_thread(decrypt_backup, content, request.passphrase)
             else:
                 state = await content(self._state_dir)
-            first = restore_cluster(state, request, addresses, self._clock, new_id, self._features)
+            features = await asyncio.to_thread(self._load_features)
+            first = restore_cluster(state, request, addresses, self._clock, new_id, features)
             node_id = await self._become_member(*first)
             log.info("cluster restored", cluster=first[0].cluster_id)
             return node_id
@@ -515,7 +529,8 @@ class NodeProcess:
         if membership.next_raft_id:  # the process ended during --force-new-cluster
             membership = settled(self._state_dir, self._lock)
         context = RoleContext(
-            features=self._features,
+            node_setups=self._node_setups,
+            load_features=self._load_features,
             config=self._config,
             state_dir=self._state_dir,
             lock=self._lock,

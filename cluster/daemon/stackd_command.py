@@ -3,7 +3,8 @@
 import asyncio
 import os
 import sys
-from typing import Any
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
 
 import click
 from click.core import ParameterSource
@@ -12,6 +13,9 @@ from cluster.daemon.command_line import errors_printed, version_option
 from cluster.daemon.install.commands import install, uninstall
 from cluster.daemon.options import daemon_config, daemon_options
 from cluster.daemon.process_settings import prepare_process, return_large_blocks, run_process
+
+if TYPE_CHECKING:
+    from cluster.features.interface import Feature
 
 TRIM_INTERVAL_S = 5.0
 SWITCH_INTERVAL_S = 0.00005
@@ -46,10 +50,17 @@ def stackd(ctx: click.Context, /, *, log_level: str, **options: Any) -> None:
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     os.environ.setdefault("GRPC_VERBOSITY", "ERROR")
     with errors_printed("stackd"):
-        from cluster.daemon.feature_list import FEATURES
+        from cluster.daemon.node_setup_list import NODE_SETUPS
         from cluster.daemon.process import NodeProcess  # --help does not need it
 
-        asyncio.run(run_process(NodeProcess(config, FEATURES).run, TRIM_INTERVAL_S))
+        process = NodeProcess(config, NODE_SETUPS, _load_features)
+        asyncio.run(run_process(process.run, TRIM_INTERVAL_S))
+
+
+def _load_features() -> Sequence["Feature"]:
+    from cluster.daemon.feature_list import FEATURES  # a worker does not need them
+
+    return FEATURES
 
 
 def _refuse_options(ctx: click.Context, command: str) -> None:

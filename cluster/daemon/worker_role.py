@@ -40,7 +40,7 @@ from cluster.executor.engine_networks import EngineNetworks
 from cluster.executor.executor import DockerExecutor, follow_settings
 from cluster.executor.log_files import remove_kept_logs
 from cluster.executor.node_volumes import NodeVolumes
-from cluster.features.interface import Feature, NodeContext
+from cluster.features.interface import LoadFeatures, NodeContext, NodeSetup
 from cluster.log import log
 from cluster.model import node_paths
 from cluster.model.ids import NewId
@@ -73,7 +73,8 @@ class RoleContext(msgspec.Struct, frozen=True, kw_only=True):
     clock: Clock
     rng: random.Random
     new_id: NewId
-    features: Sequence[Feature] = ()
+    node_setups: Sequence[NodeSetup] = ()
+    load_features: LoadFeatures = tuple
     on_news: Callable[[], None] = lambda: None
     """Called when another manager leads, and once a manager's state is current."""
 
@@ -173,8 +174,8 @@ class WorkerRole:
         if "host-binds" not in config.forbidden:
             self._queries.handle(node_paths.PathsOrder, PathLookup().respond, REPORT_PATHS)
             self.features.capabilities.append(node_paths.FEATURE)
-        for feature in context.features:
-            feature.on_node(self.features)
+        for set_up in context.node_setups:
+            set_up(self.features)
         self._engine_client = EngineClient(config.engine_socket)
         handlers = {action: handler for kinds, handler in self.features.steps for action in kinds}
         self._lines = NodeLines(

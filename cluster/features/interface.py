@@ -1,6 +1,8 @@
-"""Defines how a feature plugs into the core: one `Feature` value, which `cluster.daemon` lists.
+"""Defines how a feature plugs into the core: a `Feature` value, and a `NodeSetup` for every node.
 
-The core imports no feature. The daemon hands each member of the value to the part that needs it.
+The core imports no feature. `cluster.daemon` lists both, and hands each member of the value to the
+part that needs it. A worker loads only the setups.
+
 A feature never assigns to a member of a core object: it appends to a list, or it provides the value
 of an `ExtensionPoint`, which refuses a second feature.
 """
@@ -56,10 +58,16 @@ Findings = Callable[["ClusterState", "Timestamp"], Iterable["Finding"]]
 Monitor = Callable[[], Awaitable[Sequence["Finding"]]]
 """Returns the doctor's current findings, cheaply enough to be called every few seconds."""
 
+NodeSetup = Callable[["NodeContext"], None]
+"""Sets up a feature's objects when a node starts, be it a worker or a manager."""
+
+LoadFeatures = Callable[[], Sequence["Feature"]]
+"""Returns the features; the first call imports them."""
+
 
 @dataclass(frozen=True, kw_only=True)
 class Feature:
-    """Everything that the core knows of a feature; all members but the name are optional.
+    """What a feature adds to managers and to the API; all members but the name are optional.
 
     Attributes:
         routes: its part of the API. Handlers find their objects with `LocalNode.part`.
@@ -71,7 +79,6 @@ class Feature:
         offer: says how a lost volume can come back, for the tasks that wait for it.
         on_restore: adjusts the state of a cluster that is restored from a backup.
         on_manager: sets up its objects when a manager starts.
-        on_node: sets up its objects when a node starts, be it a worker or a manager.
     """
 
     name: str
@@ -84,7 +91,6 @@ class Feature:
     offer: FindOffer = lambda *_: None
     on_restore: Callable[[Transaction, Destination | None], None] = lambda *_: None
     on_manager: Callable[[ManagerContext], object] = lambda _: None
-    on_node: Callable[[NodeContext], None] = lambda _: None
 
 
 @dataclass(kw_only=True)

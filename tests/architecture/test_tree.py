@@ -99,9 +99,11 @@ def test_no_modules_import_each_other_even_for_types() -> None:
 
 def test_a_feature_assigns_to_no_member_of_the_core() -> None:
     """A second feature would silently replace the first: use a list or an `ExtensionPoint`."""
+    modules = ROOT.glob("cluster/features/*/*.py")
+    setups = [path for path in modules if path.stem in {"feature", "node_setup"}]
     assigned = [
         f"{_relative(path)}: {ast.unparse(target)}"
-        for path in ROOT.glob("cluster/features/*/feature.py")
+        for path in setups
         for statement in ast.walk(ast.parse(path.read_text()))
         if isinstance(statement, ast.Assign)
         for target in statement.targets

@@ -1,4 +1,4 @@
-"""A feature needs nothing but its place in the list: a real node runs a toy, and runs without any."""
+"""A feature needs nothing but its place in the lists: a real node runs a toy, and runs without any."""
 
 from __future__ import annotations
 
@@ -12,10 +12,11 @@ from cluster.api.error_response import json_response
 from cluster.api.routing import Routes
 from cluster.daemon.config import DaemonConfig
 from cluster.daemon.feature_list import FEATURES
+from cluster.daemon.node_setup_list import NODE_SETUPS
 from cluster.daemon.process import NodeProcess
 from cluster.daemon.state_dir import StateDir
 from cluster.dispatcher.node_requests import NodeRequests
-from cluster.features.interface import Feature, NodeContext
+from cluster.features.interface import Feature, NodeContext, NodeSetup
 from cluster.features.volumes.node.handlers import plain
 from cluster.features.volumes.node.steps import VolumeSteps
 from cluster.model.diagnosis import Finding
@@ -42,7 +43,7 @@ async def greet_on_node(api, request):
     return json_response(await api.node.part(Greeter).requests.ask(node, step, str, timeout_s=60))
 
 
-def on_node(node: NodeContext) -> None:
+def set_up_node(node: NodeContext) -> None:
     async def greet(step: Greet) -> str:
         return f"hello {step.name}"
 
@@ -60,13 +61,12 @@ TOY = Feature(
     routes=ROUTES,
     findings=findings,
     on_manager=lambda manager: manager.add(Greeter(manager.requests)),
-    on_node=on_node,
 )
 
 
 @asynccontextmanager
 async def running(
-    features: Sequence[Feature], engine: RealEngine, top: Path
+    features: Sequence[Feature], setups: Sequence[NodeSetup], engine: RealEngine, top: Path
 ) -> AsyncIterator[Client]:
     """Run a cluster of one node with these features, until the node has reported its volumes."""
     initialize(StateDir(top / "state"))
@@ -77,7 +77,7 @@ async def running(
         engine_socket=Path(engine.socket),
         network_socket=top / "none",
     )
-    node, stop = NodeProcess(config, features), asyncio.Event()
+    node, stop = NodeProcess(config, setups, lambda: features), asyncio.Event()
     async with asyncio.timeout(200), asyncio.TaskGroup() as group:
         group.create_task(node.run(stop))
         while not await is_current(node) or any(
@@ -92,7 +92,7 @@ async def running(
 async def test_a_listed_toy_has_its_route_its_step_and_its_finding(
     engine: RealEngine, tmp_path: Path
 ) -> None:
-    async with running((*FEATURES, TOY), engine, tmp_path) as api:
+    async with running((*FEATURES, TOY), (*NODE_SETUPS, set_up_node), engine, tmp_path) as api:
         assert await api("GET", "/stackyard/toy/ann") == (200, "hello ann")
         _, found = await api("POST", "/stackyard/diagnosis")
         assert ("toy", "it is a toy") in [(one["Check"], one["Text"]) for one in found]
@@ -101,7 +101,7 @@ async def test_a_listed_toy_has_its_route_its_step_and_its_finding(
 async def test_a_node_without_features_serves_the_core_only(
     engine: RealEngine, tmp_path: Path
 ) -> None:
-    async with running((), engine, tmp_path) as api:
+    async with running((), (), engine, tmp_path) as api:
         _, (node,) = await api("GET", "/nodes")
         assert node["Status"]["State"] == "ready"
         assert (await api("GET", "/stackyard/volumes"))[0] == 404

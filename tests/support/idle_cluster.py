@@ -167,7 +167,7 @@ async def manage(directory: Path, port: int) -> None:
             clock=clock,
             rng=random.Random(),
             new_id=new_id,
-            features=FEATURES,
+            load_features=lambda: FEATURES,
         ),
         membership,
         credentials,

@@ -3,9 +3,10 @@
 pytest -p tests.support.no_features tests/unit/cluster tests/scenarios tests/simulation
 """
 
-from cluster.daemon import feature_list
+from cluster.daemon import feature_list, node_setup_list
 
 feature_list.FEATURES = ()
+node_setup_list.NODE_SETUPS = ()
 
 
 def pytest_collection_modifyitems(items):

@@ -1,9 +1,14 @@
 """The modules that the daemons import at their start."""
 
+import asyncio
+import re
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
+
+from tests.unit.cluster.api.api_client import client_of
 
 TRACE = """
 import sys
@@ -12,6 +17,7 @@ import {process}
 print(*sys.modules)
 """
 
+OF_MANAGERS = re.compile(r"cluster\.features\.\w+\.(?:feature|routes|leader|findings|admission)\b")
 NEVER = {
     "structlog",
     "rich",
@@ -23,7 +29,9 @@ NEVER = {
 }
 LATER = {
     "stackd_command": {
+        "cluster.daemon.feature_list",
         "cluster.daemon.manager_role",
+        "cluster.features.volumes.rules",
         "cluster.replication.storage",
         "cluster.raft.core",
     },
@@ -41,7 +49,7 @@ LATER = {
 @pytest.mark.parametrize(
     ("program", "process"),
     [
-        ("stackd_command", "cluster.daemon.process, cluster.daemon.feature_list"),
+        ("stackd_command", "cluster.daemon.process, cluster.daemon.node_setup_list"),
         ("netd_command", "cluster.network.netd_process"),
     ],
 )
@@ -53,3 +61,32 @@ def test_a_daemon_starts_without_modules_that_it_may_not_need(program: str, proc
     loaded = set(done.stdout.split())
     assert set(process.split(", ")) <= loaded
     assert loaded & (NEVER | LATER[program]) == set()
+
+
+@pytest.mark.slow
+async def test_a_node_that_is_no_manager_loads_features_only_for_their_routes(
+    tmp_path: Path,
+) -> None:
+    socket = tmp_path / "s.sock"
+    imports = tmp_path / "imports"
+    with imports.open("w") as stderr:
+        daemon = await asyncio.create_subprocess_exec(
+            *(sys.executable, "-X", "importtime", "-m", "cluster.daemon.main"),
+            *("--state-dir", tmp_path / "state", "--run-dir", tmp_path / "run", "--socket", socket),
+            *("--engine", f"unix://{tmp_path}/none", "--network-socket", tmp_path / "none"),
+            stderr=stderr,
+        )
+    try:
+        async with asyncio.timeout(120), client_of(socket) as api:
+            while not socket.is_socket():
+                assert daemon.returncode is None, imports.read_text()
+                await asyncio.sleep(0.05)
+            for path in ("/info", "/containers/json", "/images/json", "/services", "/metrics"):
+                await api("GET", path)
+            assert OF_MANAGERS.findall(imports.read_text()) == []
+            assert await api("GET", "/stackyard/volumes") == await api("GET", "/services")
+            assert "cluster.features.volumes.routes" in OF_MANAGERS.findall(imports.read_text())
+            assert (await api("GET", "/stackyard/unknown"))[0] == 404
+    finally:
+        daemon.terminate()
+        await daemon.wait()

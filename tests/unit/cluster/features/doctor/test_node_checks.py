@@ -17,7 +17,7 @@ from cluster.clock import SystemClock
 from cluster.engine.engine import Engine
 from cluster.engine.network_process import NetworkProcessClient
 from cluster.errors import Unavailable
-from cluster.features.doctor.feature import DOCTOR
+from cluster.features.doctor import node_setup
 from cluster.features.doctor.node.checks import (
     diagnose,
     read_counters,
@@ -162,7 +162,7 @@ async def test_each_order_runs_once_and_is_reported_in_the_next_session(
     responder = QueryResponder(leader)
     responder.handle(ImagesOrder, clean, methods.REPORT_IMAGES)
     responder.handle(UsageOrder, report_usage, methods.REPORT_USAGE)
-    DOCTOR.on_node(
+    node_setup.set_up(
         SimpleNamespace(
             queries=responder,
             engine=engine,

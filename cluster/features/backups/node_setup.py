@@ -1,0 +1,32 @@
+"""Sets up the steps of backups, restore tests and leases on every node."""
+
+from functools import partial
+
+from cluster.features.backups.node.fences import ASK_TIMEOUT_S
+from cluster.features.backups.node.hooks import BackupHooks
+from cluster.features.backups.node.restore_tests import RestoreTests
+from cluster.features.backups.node.steps import BackupSteps
+from cluster.features.interface import NodeContext
+from cluster.features.volumes.node.steps import VolumeSteps
+from cluster.model.offsite import FEATURE as OFFSITE
+from cluster.model.offsite import RELAY_FEATURE
+from cluster.model.volume import BACKUPS_FEATURE, BLOCKS_FEATURE
+from cluster.model.volume_recovery import FEATURE as RECOVERY
+from cluster.rpc import methods
+
+
+def set_up(node: NodeContext) -> None:
+    """Add the feature to a node that starts."""
+    volumes = node.part(VolumeSteps)
+    steps = BackupSteps(volumes, node.engine, node.directories.tasks, node.forbidden)
+    leases = node.run_directory.with_name(f"{node.run_directory.name}.leases")
+    ask = partial(node.session.call, methods.RENEW_LEASE, timeout_s=ASK_TIMEOUT_S)
+    hooks = BackupHooks(node.engine, leases, ask)
+    node.executor.parts.hooks.provide(hooks)
+    tests = RestoreTests(node.executor.parts, steps.directories)
+    volumes.handle(*tests.actions)
+    node.executor.spared.append(tests.running)
+    node.volume_reports.list_backups.provide(steps.directories.list)
+    steps.directories.on_change = node.volume_reports.report_soon
+    node.capabilities += OFFSITE, RELAY_FEATURE, BACKUPS_FEATURE, BLOCKS_FEATURE, RECOVERY
+    node.loops += steps.run, hooks.run

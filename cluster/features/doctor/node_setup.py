@@ -1,0 +1,16 @@
+"""Sets up the doctor's checks and the network counters on every node."""
+
+from functools import partial
+
+from cluster.features.doctor.node.checks import NodeChecks, read_counters
+from cluster.features.interface import NodeContext
+from cluster.model.diagnosis import DiagnosisOrder
+from cluster.model.network_counters import CountersOrder
+from cluster.rpc import methods
+
+
+def set_up(node: NodeContext) -> None:
+    """Add the feature to a node that starts."""
+    counters = partial(read_counters, network_process=node.network_process)
+    node.queries.handle(DiagnosisOrder, NodeChecks(node).run, methods.REPORT_DIAGNOSIS)
+    node.queries.handle(CountersOrder, counters, methods.REPORT_COUNTERS)

@@ -1,0 +1,11 @@
+"""Sets up one-off tasks on every node."""
+
+from cluster.features.interface import NodeContext
+from cluster.model.task import ONE_OFF, RUN_OPTIONS
+
+
+def set_up(node: NodeContext) -> None:
+    """Add the feature to a node that starts."""
+    node.capabilities.append(RUN_OPTIONS)
+    if "exec" not in node.forbidden:
+        node.capabilities.append(ONE_OFF)

@@ -1,0 +1,24 @@
+"""Sets up the steps for volumes on every node."""
+
+from cluster.features.interface import NodeContext
+from cluster.features.volumes.node.comparisons import Comparisons
+from cluster.features.volumes.node.direct_links import DirectLinks
+from cluster.features.volumes.node.directories import Directories
+from cluster.features.volumes.node.steps import VolumeSteps
+from cluster.features.volumes.steps import COMPARES, TAKES_OVER
+from cluster.model.volume import FEATURE
+
+
+def set_up(node: NodeContext) -> None:
+    """Add the feature to a node that starts."""
+    steps = node.add(VolumeSteps(node.engine, node.directories.tasks))
+    steps.report_change = node.volume_reports.report_soon
+    directories = Directories(steps, node.engine, node.directories.tasks.parent)
+    steps.handle(Comparisons(steps).action, directories.looking)
+    node.capabilities += (FEATURE, COMPARES)
+    if "host-binds" not in node.forbidden:
+        steps.handle(*directories.taking)
+        node.capabilities.append(TAKES_OVER)
+    node.loops.append(steps.recover)
+    links = DirectLinks(steps.carry_out, node.credentials, node.listening_host)
+    node.steps.append((steps.kinds, links.carry_out))
