@@ -1,23 +1,23 @@
 """Keeps a mirror of a volume, a local snapshot on the same disk, and updates it quickly.
 
 `steps` updates the mirror while containers run, and once more while they are paused or stopped. In
-that last update the volume is *quiet* (nothing writes to it), so the mirror is consistent. Files
-are cloned where the file system can. Otherwise an update reads the files that may have changed, and
-writes the blocks that differ.
+that last update the volume is *quiet* (nothing writes to it), so the mirror is consistent. An
+update finds the files that may have changed, and `file_contents` clones or writes their changes.
 
-For a move the mirror notes those blocks, and `apply_patches` writes them into the data on the
-target node.  rsync does all the rest, but would read each such file three times more to find them.
+A backup asks the mirror which blocks have changed since the last one. For a move it notes the
+blocks of each update, and `apply_patches` writes them into the data on the target node. rsync does
+all the rest, but would read each such file three times more to find them.
 """
 
 import contextlib
 import errno
-import fcntl
 import os
 import re
 import stat
 import tempfile
 from collections.abc import Iterator
 from contextlib import AbstractContextManager
+from functools import partial
 from pathlib import Path
 from threading import Event, Lock
 from typing import Final
@@ -28,14 +28,20 @@ from cluster.durable_files import closing_descriptor
 from cluster.engine.directory_trees import remove_tree
 from cluster.engine.volume_directory import mark_of
 from cluster.errors import RUN_AGAIN, DiskFull, FailedPrecondition, Unavailable
-from cluster.features.volumes.node import files
+from cluster.features.volumes.node import extents, files
+from cluster.features.volumes.node.blocks import Blocks, joined
 from cluster.features.volumes.node.confinement import check_mounts, closed_directory, path_of
+from cluster.features.volumes.node.file_contents import FileUpdate, Maps, clone, write_all
 from cluster.model.units import SECOND_NS
 
-_FICLONE: Final = 0x40049409  # <linux/fs.h>
 _CHUNK_BYTES: Final = 1024 * 1024
-_BLOCK_BYTES: Final = 8192
-_ZEROS: Final = bytes(_CHUNK_BYTES)
+_STAT_BLOCK_BYTES: Final = 512
+
+LARGE_BYTES: Final = 1024 * 1024
+"""A smaller file is cloned whole, and is not followed when it is renamed."""
+
+SLOW_READING_BYTES: Final = 256 * 1024 * 1024
+"""Comparing so much takes a tenth of a second or more."""
 
 MIRROR_PREFIX: Final = ".stackyard-mirror-"
 """Begins the name of a mirror's directory, beside the volume's data."""
@@ -54,9 +60,6 @@ _CHANGED_MEANWHILE: Final = frozenset(
 _SHARED_MAPPING: Final = re.compile(rb"^\S+ .w.s \S+ \S+ (\d+) ", re.MULTILINE)
 _REMOVED: Final = -1
 
-Blocks = list[tuple[int, int]]
-"""Parts of a file: offset and length."""
-
 
 class Patch(msgspec.Struct, array_like=True, frozen=True):
     """New data for a file by offset, with its new size and time.
@@ -72,17 +75,49 @@ class Patch(msgspec.Struct, array_like=True, frozen=True):
     former: bytes = b""
 
 
+class _Memory:
+    """What the updates of a mirror pass on to the next one. Files go by their inode in the mirror.
+
+    Attributes:
+        unchanged: a hash for each file that need not be looked at: volumes may have millions.
+        maps: those of the large files on XFS that the last update has looked at.
+        written: the blocks that have changed since `Mirror.take_changes`, or None for a file that
+            may differ anywhere. Nothing is noted until that is first called.
+    """
+
+    def __init__(self) -> None:
+        self.unchanged: set[int] = set()
+        self.maps: dict[int, Maps] = {}
+        self.written: dict[int, Blocks | None] | None = None
+
+    def note(self, inode: int, blocks: Blocks | None) -> None:
+        """Add to the blocks of a file that have changed."""
+        if self.written is None:
+            return
+        before = self.written.get(inode, [])
+        if before is None or blocks is None:
+            self.written[inode] = None
+        else:
+            self.written[inode] = joined(before + blocks)
+
+
 class Mirror:
-    """The mirror of one volume; its methods block."""
+    """The mirror of one volume; its methods block.
+
+    Attributes:
+        has_mostly_compared: the last update has spent its time on the unchanged blocks of changed
+            files. The next one has to read them again, and will be no quicker.
+    """
 
     def __init__(self, root: Path, directory: Path, *, notes_changes: bool) -> None:
         """Mirror the volume in `root` in `directory` beside it; nothing is done yet."""
         self.files = directory / "files"
         self.mark = mark_of(root)
+        self.has_mostly_compared = False
         self._root = root
         self._directory = directory
         self._notes_changes = notes_changes
-        self._unchanged: set[int] = set()
+        self._memory = _Memory()
         self._changes: dict[bytes, Blocks | None] = {}
         self._renames: list[Patch] = []
         self._busy = Lock()
@@ -103,12 +138,11 @@ class Mirror:
             check_mounts(self._root)
             self._directory.mkdir(mode=0o700, exist_ok=True)
             if not self.files.exists():
-                self._unchanged = set()
+                self._memory.unchanged = set()
                 self.files.mkdir()
             before = self._root.stat()
             with _closed_paths(self._root, self._directory) as (volume, directory):
-                update = _Update(volume, directory, self._unchanged, self._is_removed)
-                self._unchanged = set()  # after a failed update, no file may be trusted
+                update = _Update(volume, directory, self._memory, self._is_removed)
                 update.run(
                     is_quiet=is_quiet,
                     notes_changes=self._notes_changes,
@@ -116,9 +150,23 @@ class Mirror:
                 )
             if not os.path.samestat(before, self._root.stat()):
                 raise Unavailable("the volume was replaced meanwhile", RUN_AGAIN)
-            self._unchanged = update.unchanged
+            self._memory.unchanged = update.unchanged
+            self._memory.maps = update.maps
+            equal_bytes = update.read_bytes - update.written_bytes
+            self.has_mostly_compared = equal_bytes > max(update.written_bytes, SLOW_READING_BYTES)
             self._changes = update.changes
             self._renames = update.renames
+
+    def take_changes(self) -> dict[int, Blocks]:
+        """Return where files of the mirror may differ from the last call, by their inode.
+
+        A file that is left out is untouched, or may differ anywhere: its change time tells which.
+        The blocks are in order and apart, and include those that a file has gained or lost.
+        """
+        with self._busy:
+            written = self._memory.written or {}
+            self._memory.written = {}
+        return {inode: blocks for inode, blocks in written.items() if blocks is not None}
 
     def tidy(self) -> None:
         """Delete the directories that updates have only moved out of the mirror, to save time."""
@@ -187,7 +235,7 @@ def apply_patches(directory: int, batch: bytes) -> None:
             with _opened(name, os.O_WRONLY, directory) as file:
                 os.ftruncate(file, patch.size)
                 for offset, data in patch.blocks:
-                    _write(file, memoryview(data), offset)
+                    write_all(file, memoryview(data), offset)
                 os.utime(file, ns=(patch.mtime_ns, patch.mtime_ns))
     except (ValueError, OverflowError, msgspec.DecodeError) as error:
         raise FailedPrecondition(f"the changes of the volume are damaged: {error}") from None
@@ -201,24 +249,31 @@ def can_clone(root: Path) -> bool:
         tempfile.TemporaryFile(dir=root.parent) as other,
     ):
         is_beside = root.stat().st_dev == root.parent.stat().st_dev
-        return is_beside and _clone(one.fileno(), other.fileno())
+        return is_beside and clone(one.fileno(), other.fileno())
     return False
 
 
 class _Update:
     """One walk over a volume, which changes the mirror where it differs."""
 
-    def __init__(self, volume: bytes, directory: bytes, known: set[int], is_removed: Event) -> None:
-        self.unchanged: set[int] = set()  # a hash for each file: volumes may have millions
+    def __init__(self, volume: bytes, directory: bytes, memory: _Memory, is_removed: Event) -> None:
+        self.unchanged: set[int] = set()
+        self.maps: dict[int, Maps] = {}
+        self.read_bytes = 0
+        self.written_bytes = 0
         self.changes: dict[bytes, Blocks | None] = {}  # None: there is a new file in its place
         self.renames: list[Patch] = []
         self._volume = volume + b"/"
         self._mirror = directory + b"/files/"
         self._directory = Path(os.fsdecode(directory))
-        self._known = known
+        self._memory = memory
+        self._known = memory.unchanged
+        self._known_maps = memory.maps
+        memory.unchanged = set()  # after a failed update, no file may be trusted
+        memory.maps = {}
         self._is_removed = is_removed
         self._linked: dict[int, bytes] = {}
-        self._buffers = bytearray(_CHUNK_BYTES), bytearray(_CHUNK_BYTES)
+        self._cloned_in_parts: list[bytes] = []
         os.utime(directory)  # reads the time from the file system's clock
         self._recent_ns = self._directory.stat().st_mtime_ns - RECENT_NS
         self._mapped: set[int] = set()
@@ -240,6 +295,14 @@ class _Update:
                 self._update_directory(waiting.pop(), waiting)
             except OSError as error:
                 self._raise_unless_concurrent_change(error)
+        if not is_quiet:
+            self._flush_cloned()
+
+    def _flush_cloned(self) -> None:
+        """Write out what containers have changed meanwhile, or the pause would wait for it."""
+        for name in self._cloned_in_parts:
+            with contextlib.suppress(OSError), _opened(self._volume + name, os.O_RDONLY) as file:
+                extents.flush(file)
 
     def _raise_unless_concurrent_change(self, error: OSError) -> None:
         """Ignore an error that a running container may have caused, and raise any other."""
@@ -277,7 +340,7 @@ class _Update:
         large: dict[tuple[int, int], list[bytes]] = {}
         for name in gone:
             mirrored = os.lstat(self._mirror + name)
-            if stat.S_ISREG(mirrored.st_mode) and mirrored.st_size >= _CHUNK_BYTES:
+            if stat.S_ISREG(mirrored.st_mode) and mirrored.st_size >= LARGE_BYTES:
                 large.setdefault((mirrored.st_size, mirrored.st_mtime_ns), []).append(name)
         for name in new if large else ():
             try:
@@ -339,43 +402,60 @@ class _Update:
                 _opened(source, os.O_RDONLY | os.O_NOATIME) as original,
                 _opened(target, os.O_RDWR | os.O_CREAT) as copy,
             ):
+                if is_new:  # it may have the inode of a file that was removed
+                    self._forget(copy)
                 opened = os.fstat(original)  # ext4 reuses the number of an inode at once
                 if not (os.path.samestat(status, opened) and stat.S_ISREG(opened.st_mode)):
                     raise FileNotFoundError(errno.ENOENT, "replaced meanwhile", source)
-                blocks: Blocks | None = None
-                if self._notes_changes and not is_new:
-                    blocks = self.changes[name] = []
-                clones = blocks is None and self._can_clone
-                if clones:
-                    os.ftruncate(copy, 0)
-                if not (clones and _clone(original, copy)):
-                    os.ftruncate(copy, status.st_size)
-                    self._write_differences(original, copy, status.st_size, blocks, is_new=is_new)
+                self._copy_content(name, original, copy, status.st_size, is_new=is_new)
         self._set_attributes(name, status)
 
-    def _write_differences(
-        self, original: int, copy: int, size: int, blocks: Blocks | None, *, is_new: bool
+    def _copy_content(
+        self, name: bytes, original: int, copy: int, size: int, *, is_new: bool
     ) -> None:
-        """Write the blocks of `copy` that differ from `original`, and append them to `blocks`."""
-        new, old = self._buffers
-        offset = 0
-        compared = (original,) if is_new else (original, copy)
-        while (offset := files.next_data(compared, offset)) < size:
-            _check_not_removed(self._is_removed)
-            data = memoryview(new)[: min(_CHUNK_BYTES, size - offset)]
-            data = data[: os.preadv(original, [data], offset)]
-            if not data:  # it has shrunk meanwhile
+        """Give an open file of the mirror the content of its original, in the cheapest way."""
+        written: Blocks = []
+        is_patched = self._notes_changes and not is_new
+        if is_patched:
+            self.changes[name] = written
+        clones = self._can_clone and not is_patched
+        clones_parts = clones and size >= LARGE_BYTES and extents.is_on_xfs(copy)
+        if clones and not clones_parts:
+            self._forget(copy)
+            os.ftruncate(copy, 0)
+            if clone(original, copy):
                 return
-            if not is_new:
-                os.preadv(copy, [memoryview(old)[: len(data)]], offset)
-            differing = _differing(data, _ZEROS if is_new else old)
-            if differing:
-                self._check_room()
-            for start, length in differing:
-                _write(copy, data[start : start + length], offset + start)
-                if blocks is not None:
-                    blocks.append((offset + start, length))
-            offset += len(data)
+        inode = os.fstat(copy).st_ino
+        self._resize(copy, size)
+        check_wanted = partial(_check_not_removed, self._is_removed)
+        update = FileUpdate(original, copy, written, check_wanted, self._check_room)
+        try:
+            if clones_parts:
+                known = self._known_maps.pop(inode, {})
+                self.maps[inode] = update.clone_differences(known, is_last=self._is_quiet)
+                self._cloned_in_parts.append(name)
+            else:
+                update.write_differences(is_new=is_new)
+                self.read_bytes += os.fstat(copy).st_blocks * _STAT_BLOCK_BYTES
+                self.written_bytes += sum(length for _, length in written)
+        finally:
+            self._memory.note(inode, written)
+
+    def _resize(self, copy: int, size: int) -> None:
+        before = os.fstat(copy)
+        if before.st_size == size:
+            return
+        shorter, longer = sorted((before.st_size, size))
+        self._memory.note(before.st_ino, [(shorter, longer - shorter)])
+        self._known_maps.pop(before.st_ino, None)
+        os.ftruncate(copy, size)
+
+    def _forget(self, copy: int) -> None:
+        """Note that nothing is known about the content of an open file of the mirror."""
+        inode = os.fstat(copy).st_ino
+        self._memory.note(inode, None)
+        self._known_maps.pop(inode, None)
+        self.maps.pop(inode, None)
 
     def _check_room(self) -> None:
         if not files.room_at(self._directory):
@@ -448,38 +528,6 @@ def _mapped_inodes() -> set[int]:
         with contextlib.suppress(OSError):  # the process has ended
             found.update(map(int, _SHARED_MAPPING.findall(maps.read_bytes())))
     return found
-
-
-def _differing(data: memoryview, old: bytes | bytearray) -> Blocks:
-    """Return the blocks of `data` that differ from `old`; neighbours are joined."""
-    found: Blocks = []
-    if old.startswith(data):
-        return found
-    for start in range(0, len(data), _BLOCK_BYTES):
-        block = data[start : start + _BLOCK_BYTES]
-        if old.startswith(block, start):
-            continue
-        if found and sum(found[-1]) == start:  # the previous part ends here
-            previous_start, previous_length = found[-1]
-            found[-1] = (previous_start, previous_length + len(block))
-        else:
-            found.append((start, len(block)))
-    return found
-
-
-def _clone(original: int, copy: int) -> bool:
-    try:
-        fcntl.ioctl(copy, _FICLONE, original)
-    except OSError:
-        return False
-    return True
-
-
-def _write(file: int, data: memoryview, offset: int) -> None:
-    while data:
-        written = os.pwrite(file, data, offset)
-        data = data[written:]
-        offset = offset + written
 
 
 def _extended_attributes(path: bytes) -> dict[str, bytes]:

@@ -259,8 +259,8 @@ class VolumeSteps:
             took_s = time.monotonic() - begin_s
             for mirror in mirrors:
                 await in_thread(mirror.tidy)
-            is_worth_repeating = QUICK_S < took_s < last_s / 2
-            if not is_worth_repeating:
+            is_getting_quicker = QUICK_S < took_s < last_s / 2
+            if not is_getting_quicker or all(mirror.has_mostly_compared for mirror in mirrors):
                 break
             last_s = took_s
         if not step.pause_s:
