@@ -15,13 +15,15 @@ from cluster.features.backups.findings import (
 from cluster.features.backups.leader.control import BackupControl
 from cluster.features.backups.leader.offsite import OffsiteBackups
 from cluster.features.backups.leader.other_volume import OtherVolumeRestores
+from cluster.features.backups.leader.preview_data import PreviewData
 from cluster.features.backups.leader.relay import SCRATCH
 from cluster.features.backups.leader.turns import Turns
-from cluster.features.backups.routes import of_stacks, offsite, on_nodes, other_volume
+from cluster.features.backups.routes import of_stacks, offsite, on_nodes, other_volume, preview_data
 from cluster.features.backups.rules.data_rollbacks import interrupted_findings
 from cluster.features.backups.rules.groups import check_backups, with_backups
 from cluster.features.backups.rules.lost_volumes import offer_for
 from cluster.features.backups.rules.offsite import after_restore
+from cluster.features.backups.rules.preview_data import check_filled
 from cluster.features.interface import Feature, ManagerContext
 from cluster.features.registry.storage.image_store import ImageStore
 from cluster.features.volumes.leader.control import VolumeControl
@@ -41,9 +43,9 @@ def _on_manager(manager: ManagerContext) -> None:
     saver = OffsiteBackups(
         store, requests, volumes, control.runs, images, manager.directories, clock
     )
-    manager.add(
-        OtherVolumeRestores(store, requests, volumes, control.runs, control.restores, saver)
-    )
+    restores = OtherVolumeRestores(store, requests, volumes, control.runs, control.restores, saver)
+    manager.add(restores)
+    manager.add(PreviewData(store, volumes, restores))
     shutil.rmtree(manager.directories.tasks / SCRATCH, ignore_errors=True)  # of a killed stackd
     manager.duties.append(manager.add(saver).run)
     manager.findings.append(partial(_findings, control.runs.turns))
@@ -60,8 +62,14 @@ def _findings(turns: Turns, state: ClusterState, now: Timestamp) -> Iterator[Fin
 
 BACKUPS: Final = Feature(
     name="backups",
-    routes=(*on_nodes.ROUTES, *of_stacks.ROUTES, *offsite.ROUTES, *other_volume.ROUTES),
-    admission=Admission(lambda tx, spec, _: check_backups(tx, spec)),
+    routes=(
+        *on_nodes.ROUTES,
+        *of_stacks.ROUTES,
+        *offsite.ROUTES,
+        *other_volume.ROUTES,
+        *preview_data.ROUTES,
+    ),
+    admission=Admission(lambda tx, spec, _: check_backups(tx, spec), on_write=check_filled),
     findings=lambda state, now: (
         *volume_findings(state),
         *restored_findings(state),
