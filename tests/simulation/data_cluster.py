@@ -45,7 +45,10 @@ from cluster.errors import ClusterError, NotFound, NotLeader
 from cluster.executor import volume_files
 from cluster.features.backups.leader import recovery, runs
 from cluster.features.backups.leader.control import BackupControl
+from cluster.features.backups.leader.other_volume import OtherVolumeRestores
+from cluster.features.backups.leader.preview_data import PreviewData
 from cluster.features.backups.rules.groups import with_backups
+from cluster.features.previews import leader as preview_leader
 from cluster.features.run.leader import RunLeases
 from cluster.features.volumes import steps
 from cluster.features.volumes.leader import transfers
@@ -70,12 +73,12 @@ from stack.deploy.poller import Poller
 from stack.engine import own_node
 from stack.engine.client import EngineClient
 from stack.engine.endpoint import Endpoint
-from stack.engine_api import project_files
+from stack.engine_api import previews, project_files
 from stack.features.run import commands as run_command
 from tests.compat.memory_node import MemoryNode, counting_ids
 from tests.simulation.data_containers import Container, essence_of
 from tests.simulation.data_hosts import Host
-from tests.simulation.data_ledger import Ledger
+from tests.simulation.data_ledger import Content, Ledger
 from tests.simulation.data_programs import Writer
 from tests.simulation.data_requests import HostRequests
 from tests.support.builders import make_node
@@ -96,6 +99,7 @@ _CAPABILITIES = (
     ANNOUNCES_RESTART,
     ONE_OFF,
     node_paths.FEATURE,
+    previews.FEATURE,
     project_files.FEATURE,
     project_files.FEATURE_2,
     steps.COMPARES,
@@ -117,6 +121,8 @@ class DataCluster:
         self.on_restored: Callable[[str, str], None] = lambda *_: None  # a volume, and its host
         self.on_assigned: Callable[[Host, Task], None] = lambda *_: None
         self.on_start: Callable[[Container], None] = lambda *_: None
+        # A host removes a volume, or gives it the content of a backup.
+        self.on_change: Callable[[str, str, Content | None], None] = lambda *_: None
         self.image_volumes: Mapping[str, Sequence[str]] = {}  # by the name of an image
         self.look_s = 0.1  # how long a host takes to notice that a volume holds something else
         self.hostname = "laptop"  # of the machine on which commands are typed
@@ -194,6 +200,7 @@ class DataCluster:
             (directories, "write_out", lambda _: None),
             (hashlib, "scrypt", _cheap_scrypt),
             (os, "fsync", lambda _: None),
+            (preview_leader, "_PERIOD_S", POLL_S),
             (recovery, "LOOK_S", 2 * POLL_S),
             (runs, "LOOK_EVERY_S", 2 * POLL_S),
             (transfers, "_POLL_S", POLL_S / 4),
@@ -355,10 +362,19 @@ class Leader:
         backups = BackupControl(store, requests, volumes, clock, new_id)
         leases = RunLeases(store, clock)
         self.parts = {VolumeControl: volumes, BackupControl: backups, RunLeases: leases}
+        offsite: Any = None
+        restores = OtherVolumeRestores(
+            store, requests, volumes, backups.runs, backups.restores, offsite
+        )
+        self.parts[PreviewData] = PreviewData(store, volumes, restores)
+        manager: Any = SimpleNamespace(store=store, clock=clock, requests=requests)
+        manager.part = lambda kind: self.parts.get(kind, _NoImagesOrLogs())
+        remover = preview_leader.PreviewRemover(manager)
         self.recovery = backups.recovery
         controller = Controller(store, all_reconcilers(FEATURES), clock, new_id)
         duties = (self._dispatch(), self._term.statuses.run(), controller.run(), volumes.run())
-        self.tasks = [cluster.spawn(duty) for duty in (*duties, leases.run())]
+        of_features = (leases.run(), remover.expire(), remover.remove())
+        self.tasks = [cluster.spawn(duty) for duty in (*duties, *of_features)]
 
     async def register(self, host: Host, running: Iterable[TaskId]) -> None:
         request = SessionRequest(description=_description(host.name), running=frozenset(running))
@@ -398,6 +414,18 @@ class Leader:
         if task.status.state is TaskState.ASSIGNED and task.is_wanted:
             self._cluster.on_assigned(host, task)
         host.wake.set()
+
+
+class _NoImagesOrLogs:
+    """The registry and the kept logs, as far as the removal of a preview uses them."""
+
+    images = ()
+
+    async def remove(self, *_: object) -> None:
+        pass
+
+    async def prune(self, *_: object) -> None:
+        pass
 
 
 def _cheap_scrypt(content: bytes, *, salt: bytes, dklen: int, **_: int) -> bytes:

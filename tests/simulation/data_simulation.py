@@ -48,20 +48,20 @@ LONG_LOSS_S = 100.0
 """A node that is down for so long is not rebooting."""
 
 
-def failure_of(scenario: Scenario) -> Exception | None:
+def failure_of(scenario: Scenario, model: type[DataSimulation] | None = None) -> Exception | None:
     """Play a scenario, and return what it fails with."""
     try:
-        DataSimulation(scenario).play()
+        (model or DataSimulation)(scenario).play()
     except Exception as error:
         return error
     return None
 
 
-def shortest(scenario: Scenario) -> Scenario:
+def shortest(scenario: Scenario, model: type[DataSimulation] | None = None) -> Scenario:
     """Return a scenario that fails in the same way, and from which no step can be left out."""
 
     def kind_of(one: Scenario) -> object:
-        error = failure_of(one)
+        error = failure_of(one, model)
         return error.invariant if isinstance(error, Violation) else type(error)
 
     kind, before = kind_of(scenario), None
@@ -76,9 +76,9 @@ def shortest(scenario: Scenario) -> Scenario:
     return scenario
 
 
-def story_of(scenario: Scenario) -> str:
+def story_of(scenario: Scenario, model: type[DataSimulation] | None = None) -> str:
     """Return the shortest sequence of commands and faults that fails as a scenario does."""
-    simulation = DataSimulation(shortest(scenario))
+    simulation = (model or DataSimulation)(shortest(scenario, model))
     try:
         simulation.play()
     except Exception as error:
@@ -118,9 +118,7 @@ class DataSimulation:
             self._deployments = Deployments(self._scenario, self.cluster, self.user)
             self._file = self._deployments.file
             self._repository = self._deployments.repository
-            self.cluster.on_restored = self._on_restored
-            self.cluster.on_assigned = self._losses.note_assigned
-            self.cluster.on_start = self._deployments.places.note_start
+            self._watch()
             for step in self._scenario.steps:
                 if step.after_s:
                     self.cluster.loop.call_later(step.after_s, self._do, step)
@@ -130,6 +128,11 @@ class DataSimulation:
                 self._judge()
             self._check_named()
             self._judge()
+
+    def _watch(self) -> None:
+        self.cluster.on_restored = self._on_restored
+        self.cluster.on_assigned = self._losses.note_assigned
+        self.cluster.on_start = self._deployments.places.note_start
 
     def _do(self, step: Step) -> None:
         earlier, self.user.rng = self.user.rng, Random(step.choice)

@@ -22,10 +22,12 @@ from cluster.engine.volume_directory import source_of
 from cluster.errors import FailedPrecondition, NotFound
 from cluster.executor import volume_files
 from cluster.features.backups import steps as backup_steps
+from cluster.features.previews.steps import FindRemains, Remains
 from cluster.features.volumes import steps
 from cluster.features.volumes.node import comparisons
 from cluster.features.volumes.node.directories import Directories
 from cluster.model.node_step import NodeStep
+from cluster.model.stack import stack_of
 from cluster.model.volume import FrozenVolume, Measures, NodeVolume, VolumeBackup
 from cluster.model.volume_recovery import ASIDE_LABEL
 from cluster.rpc.messages import VolumesReport
@@ -67,6 +69,7 @@ class HostVolumes:
         self._marks: dict[str, str] = {}
         self._removed: set[str] = set()
         self._looking: set[str] = set()
+        self._receiving: dict[str, str] = {}  # the volume that each transfer stages at present
         self._mirrors: dict[tuple[str, str], Copy] = {}  # these four by volume and transfer
         self._staged: dict[tuple[str, str], Copy] = {}
         self._backups: dict[tuple[str, str], Copy] = {}
@@ -101,6 +104,12 @@ class HostVolumes:
         shutil.rmtree(self.top(name).parent, ignore_errors=True)
         del self.volumes[name]
         self._removed.add(name)
+        self._host.report_soon()
+
+    def mark_as_dumps(self, name: str) -> None:
+        """Report a volume's backups as dumps, which no simulated container can make."""
+        for key, record in self._records.items():
+            self._records[key] = replace(record, is_dump=record.volume == name)
         self._host.report_soon()
 
     # -- reports -----------------------------------------------------------------------------
@@ -158,7 +167,11 @@ class HostVolumes:
         match step:
             case steps.Measure():
                 return Measures(sizes=dict.fromkeys(step.volumes, 1), room_bytes=1 << 30)
+            case FindRemains():
+                return self._remains(step.stack)
             case steps.Remove():
+                self._check_unused(step.volume)
+                self._cluster.on_change(step.volume, self._host.name, None)
                 self.remove(step.volume, "removed")
             case steps.Digest():
                 staged = self._staged.get((step.volume, step.transfer_id))
@@ -189,6 +202,13 @@ class HostVolumes:
             case _:
                 assert isinstance(step, backup_steps.RemoveMirror), f"no host knows {step}"
         return None
+
+    def _remains(self, stack: str) -> Remains:
+        tasks = (container.task for container in self._host.containers.values())
+        return Remains(
+            has_containers=any(stack_of(task.service_labels) == stack for task in tasks),
+            volumes=tuple(n for n, one in self.volumes.items() if stack_of(one.labels) == stack),
+        )
 
     def _receive(self, step: steps.ReceiveArchive, archive: bytes) -> None:
         """Unpack the files with which a deployment fills a new volume."""
@@ -256,15 +276,19 @@ class HostVolumes:
                 self._send(step, self._mirrors[key] if step.is_mirrored else self._copy(name))
             case steps.Place():
                 self._place(step, self._staged[key])
+            case steps.Stage():
+                self._receiving[step.transfer_id] = name
             case steps.KeepMirror():
                 self._content(name)
             case _:
-                known = steps.Stage | steps.SendPatches | steps.ApplyPatches | steps.Clean
+                known = steps.SendPatches | steps.ApplyPatches | steps.Clean
                 assert isinstance(step, known), f"no host knows {step}"
 
     def _send(self, step: steps.PipedStep, copy: Copy) -> None:
         target = self._cluster.hosts[step.link.rpartition(" ")[2]].storage
-        target._staged[step.volume, step.transfer_id] = copy._replace(source=self._host.name)
+        # A backup may go into another volume, which the step at the receiving end has named.
+        name = target._receiving.get(step.transfer_id, step.volume)
+        target._staged[name, step.transfer_id] = copy._replace(source=self._host.name)
 
     def _place(self, step: steps.Place, copy: Copy) -> None:
         name, host = step.volume, self._host.name
@@ -278,6 +302,7 @@ class HostVolumes:
             self._ledger.moved(name, copy.source, host)
         else:
             self._cluster.on_restored(name, host)
+            self._cluster.on_change(name, host, copy.content)
         self._disk.data[name] = copy.content
         self._put_files(name, copy.files)
         self._marks[name] = self._cluster.new_id()

@@ -5,6 +5,7 @@ scripts/simulate --seeds 17 --members        repeat one, here the group whose me
 scripts/simulate --seeds 0..999 --store      whole stores with clients, whose histories are judged
 scripts/simulate --seeds 0..23 --hours 1     groups that live for an hour of simulated time each
 scripts/simulate --seeds 0..9999 --data      commands and faults, under which no data may be lost
+scripts/simulate --seeds 0..999 --previews   of these, only those with previews beside other stacks
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
 from cluster.log import log
+from tests.simulation.data_previews import PreviewSimulation, preview_scenario_of
 from tests.simulation.data_scenarios import scenario_of
 from tests.simulation.data_simulation import DataSimulation, story_of
 from tests.simulation.raft_simulation import TICKS_IN_AN_HOUR, Simulation
@@ -28,7 +30,7 @@ from tests.simulation.storage_simulation import StorageSimulation
 from tests.simulation.store_simulation import StoreSimulation
 
 STEPS = 600
-FAMILIES = ("group", "members", "storage", "store", "data")
+FAMILIES = ("group", "members", "storage", "store", "data", "previews")
 SILENT = logging.CRITICAL
 
 
@@ -55,6 +57,10 @@ def run(seed: int, family: str, steps: int, hours: float) -> tuple[str, Counter[
                 data = DataSimulation(scenario_of(seed))
                 seen = data.seen
                 data.play()
+            case "previews":
+                previews = PreviewSimulation(preview_scenario_of(seed))
+                seen = previews.seen
+                previews.play()
             case "storage":
                 StorageSimulation(seed).play()
             case _:
@@ -68,6 +74,9 @@ def run(seed: int, family: str, steps: int, hours: float) -> tuple[str, Counter[
         again = f"scripts/simulate --seeds {seed} --{family}"
         if family == "data":
             return f"seed {seed}; again: {again}\n{story_of(scenario_of(seed))}", seen
+        if family == "previews":
+            story = story_of(preview_scenario_of(seed), PreviewSimulation)
+            return f"seed {seed}; again: {again}\n{story}", seen
         again += f" --hours {hours:g}" if hours else f" --steps {steps}"
         where = f"{Path(place.filename).name}:{place.lineno}"
         return f"seed {seed}: {repr(error)[:300]} ({where}); again: {again}", seen
@@ -86,10 +95,12 @@ def main() -> int:
     parser.add_argument("--storage", action="store_true", help="only the storage of one member")
     parser.add_argument("--store", action="store_true", help="only stores with clients")
     parser.add_argument("--data", action="store_true", help="only services with data")
+    parser.add_argument("--previews", action="store_true", help="only previews; --data has them")
     parser.add_argument("--steps", type=int, default=STEPS, help=f"of a group; {STEPS}")
     parser.add_argument("--hours", type=float, default=0.0, help="simulated time of a group; 0")
     parser.add_argument("--jobs", type=int, default=1, help="processes; 1")
     options = parser.parse_args()
+    options.previews |= options.data
     begin = time.monotonic()
     default = FAMILIES[:1] if options.hours else FAMILIES[:3]
     families = [family for family in FAMILIES if getattr(options, family)] or default
@@ -103,7 +114,7 @@ def main() -> int:
             print(line, flush=True)
         elif options.hours:
             print(f"seed {seed} --{family}: clean", flush=True)
-    if options.hours or options.store or options.data:
+    if options.hours or options.store or options.previews:
         print(", ".join(f"{total[name]} {name}" for name in sorted(total)))
     cpu_s = sum(os.times()[:4])
     print(f"{len(work)} runs, {failed} failed, {time.monotonic() - begin:.0f} s, CPU {cpu_s:.0f} s")

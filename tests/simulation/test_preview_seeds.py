@@ -1,0 +1,78 @@
+"""No preview removes or changes another stack's data, and the simulation finds one that does."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+
+import pytest
+
+from cluster.commands import previews
+from cluster.features.backups.leader import preview_data
+from cluster.features.previews import rules
+from cluster.store.previews import preview_of
+from tests.simulation.data_ledger import Violation
+from tests.simulation.data_owners import EARLY_REMOVAL, HALF_FILLED, OTHERS_DATA, SHARED_DATA
+from tests.simulation.data_previews import PreviewSimulation, preview_scenario_of
+from tests.simulation.data_simulation import failure_of, story_of
+from tests.support.random_cases import cases, seeds, slow_after
+
+FEW_SEEDS = 3
+SEEDS = cases(30)
+BUDGET = 300
+
+MUST_HAPPEN = ("fills", "fills that fail", "filled volumes judged", "volumes of previews removed")
+
+
+@pytest.mark.timeout(3600)
+@pytest.mark.parametrize("seed_count", slow_after(0, [FEW_SEEDS, SEEDS]))
+def test_previews_keep_to_their_own_data(seed_count: int, only_seed: int | None) -> None:
+    seen: Counter[str] = Counter()
+    for seed in seeds(seed_count, only_seed):
+        simulation = PreviewSimulation(preview_scenario_of(seed))
+        try:
+            simulation.play()
+        except Exception as error:
+            error.add_note(story_of(preview_scenario_of(seed), PreviewSimulation))
+            error.add_note(f"repeat it with: scripts/simulate --seeds {seed} --previews")
+            raise
+        seen += simulation.seen
+    if seeds(seed_count, only_seed) == range(SEEDS):  # other seeds may miss a rare event
+        assert [name for name in MUST_HAPPEN if not seen[name]] == []
+
+
+def any_name_is_free(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(previews, "_check_name_is_free", lambda *_: None)
+
+
+def removal_goes_by_a_bare_prefix(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(rules, "is_volume_of", lambda name, volume, _: volume.startswith(name))
+
+
+def a_fill_leaves_no_mark(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(preview_data, "begin_filling", lambda tx, one: preview_of(tx.state, one.preview))
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(1200)
+@pytest.mark.parametrize(
+    ("bug", "invariants", "first_seed"),
+    [
+        (any_name_is_free, {SHARED_DATA, OTHERS_DATA}, 0),
+        (removal_goes_by_a_bare_prefix, {OTHERS_DATA, EARLY_REMOVAL}, 68),
+        (a_fill_leaves_no_mark, {HALF_FILLED}, 7),
+    ],
+)
+def test_a_bug_is_found(
+    bug: Callable[[pytest.MonkeyPatch], None],
+    invariants: set[str],
+    first_seed: int,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The search begins at a seed that has found the bug, so it is short unless the steps change."""
+    bug(monkeypatch)
+    for seed in range(first_seed, first_seed + BUDGET):
+        error = failure_of(preview_scenario_of(seed), PreviewSimulation)
+        if isinstance(error, Violation) and error.invariant in invariants:
+            return
+    pytest.fail(f"{BUDGET} seeds have not found it")
