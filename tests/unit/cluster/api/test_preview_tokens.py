@@ -206,3 +206,16 @@ async def test_invalid_limits_create_no_token(shop: Shop, words: str, code: int,
     Path("compose.yaml").write_text(FILE)
     assert said in await shop("token", "create", "ci", "--stack", "p*", *words.split(), code=code)
     assert not shop.state.tokens
+
+
+async def test_copying_data_needs_a_permission_for_the_source(shop: Shop, ci, monkeypatch) -> None:
+    monkeypatch.setattr(shop.node, "leading_part", lambda _: None, raising=False)
+    await ci(*PREVIEW, "shop-pr-1")
+    answers = [
+        await ci.api("POST", f"/stacks/shop-pr-1/data-from/{s}", {}) for s in ("shop", "nope")
+    ]
+    assert [status for status, _ in answers] == [403, 403]
+    assert "--allow data-from=shop" in answers[0][1]["message"]
+    assert answers[0][1]["message"].replace("shop*", "").replace("shop", "nope") == answers[1][1][
+        "message"
+    ].replace("shop*", "")
