@@ -84,7 +84,8 @@ class Issuer:
         if attempt is None:
             return
         is_counted = is_of_preview and bool(ca.url)
-        if is_counted and (reason := previews.why_not_ordered(state, name, now_s)):
+        reason = previews.why_not_ordered(state, name, now_s) if is_counted else ""
+        if reason:
             attempt.error = reason
             await self._save_attempt(ca, name, attempt, {}, ends_request=True)
         elif await self._make_attempt(ca, name, attempt, now_s) and is_counted:

@@ -45,7 +45,7 @@ def why_not_ordered(state: ClusterState, domain: str, now_s: int) -> str:
     registered = _registered(domain)
     if len(_issued(state, now_s).get(registered, ())) < MOST_CERTIFICATES_PER_WEEK:
         return ""
-    others = state.services.index("domain").keys() - domains_of_previews(state)
+    others = set(state.services.index("domain")) - domains_of_previews(state)
     if registered not in map(_registered, others):
         return ""
     return (

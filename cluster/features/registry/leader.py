@@ -18,6 +18,9 @@ IMAGES_TIMEOUT_S: Final = 15.0
 PRUNE_TIMEOUT_S: Final = 35.0
 """Removing many images takes long. A prune counts first, and clients wait a minute for both."""
 
+_REMOVAL_PASSES: Final = 3
+"""An image that a node has both built and pulled loses its tag first, and then its digest."""
+
 
 class NodeImages(NamedTuple):
     """The leader's query about images."""
@@ -65,14 +68,20 @@ class NodeImages(NamedTuple):
         """
         names = tuple(sorted({image.partition("@")[0] for image in images}))
         order = ImagesOrder(
-            id=self.new_id(), used=tuple(sorted(used)), remove=(*images, *names), buildable=names
+            id="", used=tuple(sorted(used)), remove=(*images, *names), buildable=names
         )
-        queries = self.dispatcher.queries
-        responses = await queries.run({node.id: order}, ImagesReport, timeout_s=PRUNE_TIMEOUT_S)
-        if node.id not in responses:
-            raise Unavailable(why_missing(node, PRUNE_TIMEOUT_S))
-        if error := responses[node.id].content.error:
-            raise Unavailable(error)
+        for _ in range(_REMOVAL_PASSES):
+            orders = {node.id: replace(order, id=self.new_id())}
+            responses = await self.dispatcher.queries.run(
+                orders, ImagesReport, timeout_s=PRUNE_TIMEOUT_S
+            )
+            if node.id not in responses:
+                raise Unavailable(why_missing(node, PRUNE_TIMEOUT_S))
+            report = responses[node.id].content
+            if report.error:
+                raise Unavailable(report.error)
+            if not report.removed:
+                return
 
     async def _ask_all(self, order: ImagesOrder, timeout_s: float) -> tuple[ImagesOnNode, ...]:
         nodes = tuple(self.store.view().nodes)
