@@ -13,7 +13,7 @@ COMMANDS = (
     "side_by_side --sizes 10 --rounds 2",
     "failover --rounds 1",
     "mesh --changes 100 --requests 50000",
-    "data_plane",
+    "data_plane --paths --seconds 0.3",
     "names --rounds 3 --seconds 1",
     "footprint --quiet 10",
     "commands",
