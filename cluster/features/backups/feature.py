@@ -17,12 +17,13 @@ from cluster.features.backups.leader.offsite import OffsiteBackups
 from cluster.features.backups.leader.other_volume import OtherVolumeRestores
 from cluster.features.backups.leader.preview_data import PreviewData
 from cluster.features.backups.leader.relay import SCRATCH
-from cluster.features.backups.leader.turns import Turns
+from cluster.features.backups.leader.runs import BackupRuns
 from cluster.features.backups.routes import of_stacks, offsite, on_nodes, other_volume, preview_data
 from cluster.features.backups.rules.data_rollbacks import interrupted_findings
 from cluster.features.backups.rules.groups import check_backups, with_backups
 from cluster.features.backups.rules.lost_volumes import offer_for
 from cluster.features.backups.rules.offsite import after_restore
+from cluster.features.backups.rules.pauses import pause_findings
 from cluster.features.backups.rules.preview_data import check_filled
 from cluster.features.interface import Feature, ManagerContext
 from cluster.features.registry.storage.image_store import ImageStore
@@ -48,16 +49,17 @@ def _on_manager(manager: ManagerContext) -> None:
     manager.add(PreviewData(store, volumes, restores))
     shutil.rmtree(manager.directories.tasks / SCRATCH, ignore_errors=True)  # of a killed stackd
     manager.duties.append(manager.add(saver).run)
-    manager.findings.append(partial(_findings, control.runs.turns))
+    manager.findings.append(partial(_findings, control.runs))
     manager.server.handle(methods.RENEW_LEASE, control.recovery.lease)
     manager.volume_reports.additions.append(
         lambda state, node, report: with_backups(state, node, report.backups)
     )
 
 
-def _findings(turns: Turns, state: ClusterState, now: Timestamp) -> Iterator[Finding]:
-    yield from backup_findings(state, now, turns.backup_delay)
-    yield from restore_test_findings(state, now, turns.test_delay)
+def _findings(runs: BackupRuns, state: ClusterState, now: Timestamp) -> Iterator[Finding]:
+    yield from backup_findings(state, now, runs.turns.backup_delay)
+    yield from restore_test_findings(state, now, runs.turns.test_delay)
+    yield from pause_findings(state, dict(runs.pauses))
 
 
 BACKUPS: Final = Feature(

@@ -36,6 +36,7 @@ from cluster.features.backups.rules.groups import (
     removable_backups,
 )
 from cluster.features.backups.rules.health import with_data
+from cluster.features.backups.rules.pauses import Pause, long_pause
 from cluster.features.volumes.leader.pipes import NODE_TIMEOUT_S, TRANSFER_TIMEOUT_S, pipe
 from cluster.features.volumes.leader.transfers import Report
 from cluster.features.volumes.rules import common_source
@@ -115,12 +116,14 @@ class BackupRuns:
         self._locks = defaultdict[str, asyncio.Lock](asyncio.Lock)  # by volume
         self._last: dict[tuple[str, ...], plans.LastRun] = {}  # by group
         self._mirrored: dict[str, NodeId] = {}  # where volumes have a lasting mirror
+        self.pauses: dict[str, Pause] = {}  # the last one of each volume
         self._rate_used_until_s = 0.0  # when the bytes sent so far are within the rate limit
         self.being_read: list[BackupSet] = []  # by a restore or its test, so they stay
 
     async def run(self) -> None:
         """Begin the backup runs that are due, until cancelled."""
         self._last.clear()  # of an earlier term
+        self.pauses.clear()
         async with TaskGroup() as tasks:
             while True:
                 for group in await self._due_groups():
@@ -146,6 +149,8 @@ class BackupRuns:
             if error := await self._run_and_record(present, report, plans.requested_targets, pin):
                 raise FailedPrecondition(f"the backup of volume {name} failed: {error}")
             await self._until_reported(present)  # the user's next command must see them
+        if pause := long_pause(self._store.view(), present, self.pauses):
+            report(f"warning: {pause.text}: {pause.remedy}")
         for volume in present.names:
             if warning := retention.shrink_warning(self._store.view(), present, volume):
                 report(f"warning: volume {volume} {warning.problem}: {warning.remedy}")
@@ -240,7 +245,8 @@ class BackupRuns:
             await mirrors.enter_async_context(self._requests.begun(source, mirror))
         pause_s = max(group.members[name].policy.max_pause_s for name in names)
         freeze = Freeze(volumes=names, transfer_id=run_id, pause_s=pause_s)
-        await self._requests.ask(source, freeze, float, timeout_s=TRANSFER_TIMEOUT_S)
+        paused_s = await self._requests.ask(source, freeze, float, timeout_s=TRANSFER_TIMEOUT_S)
+        self.pauses.update(dict.fromkeys(names, Pause(source.id, paused_s)))
 
     async def remove(self, name: str, *, only_left: bool, backup_id: str = "") -> list[Node]:
         """Remove a volume's backups, one of them, or those that no run renews; return their nodes.

@@ -28,6 +28,7 @@ from cluster.features.backups.rules.groups import (
     is_starting,
 )
 from cluster.features.backups.rules.health import backed_up_group, good_sets, own_sets, with_data
+from cluster.features.backups.rules.pauses import SHORTER_PAUSES
 from cluster.features.backups.rules.retention import current_on
 from cluster.features.volumes.rules import common_source
 from cluster.locality.homes import check_free, home_node, homes_of, set_home
@@ -175,7 +176,7 @@ def unused_mirrors(state: ClusterState, mirrored: Mapping[str, NodeId]) -> list[
 
 def error_text(errors: Iterable[ClusterError]) -> str:
     """Return what is stored of the errors of a run, without their hints for the command line."""
-    hints = {MAX_PAUSE_HINT: ": allow more with max_pause in x-stack"}
+    hints = {MAX_PAUSE_HINT: f": allow more with max_pause in x-stack, or {SHORTER_PAUSES}"}
     texts = (error.text + hints.get(error.hint, "") for error in errors)
     return "; ".join(dict.fromkeys(texts))[:_ERROR_CHARACTERS]
 

@@ -122,9 +122,7 @@ def _addresses(extents: list[_Extent], offsets: list[int]) -> Iterator[object]:
     for offset in offsets:
         while extent is not None and extent.offset + extent.length <= offset:
             extent = next(remaining, None)
-        if extent is None or offset < extent.offset:
-            yield None
-        elif extent.flags & _EXTENT_UNWRITTEN:
+        if extent is None or offset < extent.offset or extent.flags & _EXTENT_UNWRITTEN:
             yield None
         elif extent.flags & ~_EXTENT_LAST == _EXTENT_SHARED:
             yield extent.address + offset - extent.offset

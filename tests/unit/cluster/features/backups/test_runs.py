@@ -35,6 +35,7 @@ from cluster.features.backups.rules.groups import (
     backup_sets,
     with_backups,
 )
+from cluster.features.backups.rules.pauses import SHORTER_PAUSES
 from cluster.features.backups.steps import Dump
 from cluster.features.volumes.leader.control import VolumeControl
 from cluster.features.volumes.node.handlers import plain
@@ -457,4 +458,6 @@ async def test_failures_double_the_wait_and_a_changed_policy_ends_it(lab: Lab) -
 def test_a_stored_error_has_no_advice_for_the_command_line() -> None:
     again = Unavailable("it is gone", "run the command again")
     text = plans.error_text([again, again, FailedPrecondition("too slow", MAX_PAUSE_HINT)])
-    assert text == "it is gone; too slow: allow more with max_pause in x-stack"
+    assert (
+        text == f"it is gone; too slow: allow more with max_pause in x-stack, or {SHORTER_PAUSES}"
+    )
