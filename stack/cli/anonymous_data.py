@@ -7,10 +7,10 @@ stopped before these are removed, so its former version cannot write to the new 
 import contextlib
 import re
 from collections.abc import Callable, Collection, Iterable
-from dataclasses import dataclass
 from urllib.parse import quote
 
 import click
+import msgspec
 
 from stack.deploy.events import AnyEvent, WarningEvent
 from stack.deploy.poller import Poller
@@ -83,8 +83,7 @@ def discard_anonymous(
         raise
 
 
-@dataclass(frozen=True)
-class Renewal:
+class Renewal(msgspec.Struct, frozen=True):
     """``-V`` for a deployment of `wanted`; `names` are the services that the user has named."""
 
     client: EngineClient

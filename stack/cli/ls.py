@@ -210,7 +210,7 @@ def ps(
     if states:
         show_tasks(client, tasks_in(states, tasks), listing)
         return
-    all_services = client.services() if listing.form == "table" or not tasks else ()
+    all_services = client.services()
     own_services = [
         one
         for one in named or all_services
@@ -219,5 +219,5 @@ def ps(
     is_known = bool(named) or any(map(is_scheduled, own_services))
     if not (tasks or is_known or with_stopped):
         raise StackError(f"nothing found in stack: {stack}")
-    show_tasks(client, tasks, listing)
+    show_tasks(client, tasks, listing, all_services)
     show_schedules(own_services, listing)

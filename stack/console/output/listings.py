@@ -4,7 +4,7 @@
 """
 
 import re
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple, cast
 
 from stack.console.command_context import print_warnings
@@ -86,18 +86,23 @@ def _port_of(port: Json) -> _Port:
     )
 
 
-def show_tasks(client: EngineClient, tasks: Iterable[Task], listing: Listing) -> None:
+def show_tasks(
+    client: EngineClient,
+    tasks: Iterable[Task],
+    listing: Listing,
+    all_services: Sequence[Service] = (),
+) -> None:
     """Print tasks sorted by name. In a table, the older tasks of a slot stand below its newest.
 
     A task may be replaced at once, so among tasks with the same creation time those that are to
-    shut down come last.
+    shut down come last. A caller that has listed `all_services` saves a request by passing them.
     """
     tasks = sorted(
         tasks,
         key=lambda task: (task.get("CreatedAt", ""), task.get("DesiredState") != "shutdown"),
         reverse=True,
     )
-    services = {one["ID"]: one for one in client.services()} if tasks else {}
+    services = {one["ID"]: one for one in all_services or client.services()} if tasks else {}
     nodes = {one["ID"]: node_name(one) for one in client.nodes()} if tasks else {}
     now_s = client.now_s()
     rows = [_task_row(task, services, nodes, now_s) for task in tasks]
