@@ -153,7 +153,8 @@ def built_stack(
     """Load a project, build its images, push them unless `is_dry`, and return it with the digests.
 
     An image that this machine's engine has and no registry has is pushed too, except with
-    ``--resolve-image never``. `judge` is called before the build, and may raise to prevent it.
+    ``--resolve-image never`` and for a preview, as other stacks could take it under that name.
+    `judge` is called before the build, and may raise to prevent it.
 
     Raises:
         StackError: `plan` does not fit; nothing was pushed.
@@ -168,7 +169,7 @@ def built_stack(
     names = [one.image for one in builds]
     check_server(client, names)
     engine = _build_for(client, loaded, builds, used if images.is_for_run else ())
-    if images.resolve != "never":
+    if images.resolve != "never" and not loaded.compose.is_preview:
         local = [name for name in images_without_registry(wanted, names) if engine.has(name)]
         names += [name for name in local if _is_of_no_registry(client, name, wanted.name)]
     if images.is_for_run:

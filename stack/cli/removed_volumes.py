@@ -13,6 +13,7 @@ from stack.compose.loader import load
 from stack.console.confirmation import can_ask, confirm
 from stack.console.project_choice import chosen_source
 from stack.console.terminal import say
+from stack.deploy.previews import lifetime_of
 from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.engine_api.anonymous_volumes import SERVICE_LABEL
@@ -91,8 +92,9 @@ def _own_volumes(client: EngineClient, stack: str, services: Collection[str]) ->
     With `services`, only the volumes count that the file mounts in these.
     """
     compose = load(chosen_source(), stack).compose
+    is_preview = lifetime_of(client, stack) > 0  # then a fixed name is another stack's
     declared = {
-        key: full_name(stack, one)
+        key: scoped(stack, key) if is_preview else full_name(stack, one)
         for key, one in compose.volumes.items()
         if not (one.external or one.project)
     }

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from stack.compose.builds import read_builds
 from stack.compose.loader import Loaded, load
 from stack.compose.normalise import with_image_names
-from stack.compose.resolve import Resolved, project_name
+from stack.compose.resolve import Options, Resolved, project_name, resolve
 from stack.compose.source import Source
 from stack.compose.tree import Mapping
 from stack.console.preview_options import PreviewChoice
@@ -20,7 +20,7 @@ from stack.console.terminal import one_line, say
 from stack.deploy.dockerfile import read_dockerfile
 from stack.errors import ComposeError, UsageError
 from stack.translate.preview import Changes, separated
-from stack.translate.preview_domains import own_domains, with_own_domains
+from stack.translate.preview_domains import domains_of, own_domains, with_own_domains
 from stack.translate.preview_images import built_images, with_own_images
 from stack.translate.preview_obstacles import obstacles
 
@@ -38,9 +38,7 @@ def load_preview(
     root = resolved.root
     built = built_images(root, stack, _other_names(source))
     root = with_own_images(root, stack, built, _in_dockerfiles(resolved), changes)
-    # With the services of all profiles, a domain keeps its name whichever of them are enabled.
-    domains = own_domains(resolved.whole, stack, choice.domain)
-    root = with_own_domains(root, domains, changes)
+    root = with_own_domains(root, _domains(source, resolved, choice.domain), changes)
     root = separated(root, stack, changes)
     whole = separated(resolved.whole, stack, Changes())
     loaded = load(source, stack, builds=builds, resolved=replace(resolved, root=root, whole=whole))
@@ -50,6 +48,18 @@ def load_preview(
         for line in changes.lines():
             say(f"note: the preview has {one_line(line)}", err=True)
     return replace(loaded, compose=replace(loaded.compose, preview_lifetime_s=choice.lifetime_s))
+
+
+def _domains(source: Source, resolved: Resolved, parent: str) -> dict[str, str]:
+    """Return the preview's domain for each one in the files, whichever profiles are enabled."""
+    domains = domains_of(resolved.whole)
+    if not domains:
+        return {}
+    fixed = domains
+    with suppress(UsageError):  # the path of an included file may depend on the name too
+        renamed = resolve(source, Options(f"other-{resolved.name}", reads_env_files=False))
+        fixed = domains_of(renamed.whole)
+    return own_domains(domains, fixed, resolved.name, parent)
 
 
 def _other_names(source: Source) -> set[str]:

@@ -1,7 +1,7 @@
 """Gives a preview domains of its own in place of those of ``x-stack.http``.
 
 Without a parent domain, the preview shop-pr-17 serves example.com as shop-pr-17.example.com. A
-domain that has the preview's name already, as from ``${COMPOSE_PROJECT_NAME}``, stays. With the
+domain that the files make of the stack's name, with ``${COMPOSE_PROJECT_NAME}``, stays. With the
 parent previews.example.net, the first domain becomes shop-pr-17.previews.example.net, and a further
 one such as api.example.com becomes api-shop-pr-17.previews.example.net. So one wildcard in DNS, and
 one wildcard certificate, cover all previews. `stack.translate.preview` describes the other changes.
@@ -9,7 +9,7 @@ one wildcard certificate, cover all previews. `stack.translate.preview` describe
 
 import hashlib
 import re
-from collections.abc import Iterator
+from collections.abc import Collection, Iterable, Iterator
 from collections.abc import Mapping as AbstractMapping
 from typing import Final
 
@@ -22,27 +22,36 @@ _ADDRESS: Final = r"(?is)(?:https?://)?(?P<domain>[^:/]*)(?P<rest>.*)"
 _LONGEST_LABEL: Final = 63
 _DIGEST_DIGITS: Final = 8
 
-_REGISTERED_LABELS: Final = 2
-"""The last labels of a domain, as in example.com, are never taken for a preview's name."""
 
-
-def own_domains(root: Mapping, stack: str, parent: str) -> dict[str, str]:
-    """Return the preview's domain for each domain of a project, except for wildcards."""
+def domains_of(root: Mapping) -> list[str]:
+    """Return a project's domains without wildcards; those that only redirect come last."""
     routes = [one for entry in root.entries_at("services").values() for one in _routes(entry.value)]
-    routes.sort(key=lambda route: bool(route.text_at("redirect")))  # the site gets the plain name
+    routes.sort(key=lambda route: bool(route.text_at("redirect")))
     addresses = (address for route in routes for address in addresses_in(route))
     domains = dict.fromkeys(map(_domain_of, addresses))
+    return [domain for domain in domains if domain and not domain.startswith(WILDCARD)]
+
+
+def own_domains(
+    domains: Iterable[str], fixed: Collection[str], stack: str, parent: str
+) -> dict[str, str]:
+    """Return the preview's domain for each of `domains`.
+
+    The files have the `fixed` ones under any name of the stack. The preview gets none of these,
+    even if its name is "api" and they include example.com and api.example.com.
+    """
     name = stack.lower().replace("_", "-")
     found: dict[str, str] = {}
     for domain in domains:
-        if not domain or domain.startswith(WILDCARD):
-            continue
+        candidates = [f"{_label(name)}.{domain}"]
         if parent:
-            found[domain] = _below_parent(domain, name, parent, found)
-        elif _has_name(domain, name):
-            found[domain] = domain
-        else:
-            found[domain] = f"{_label(name)}.{domain}"
+            first_label, _, _ = domain.partition(".")
+            candidates = [f"{_label(one)}.{parent}" for one in (name, f"{first_label}-{name}")]
+        if not parent or domain.endswith(f".{parent}"):
+            candidates.insert(0, domain)
+        free = (one for one in candidates if one not in fixed and one not in found.values())
+        unique = _label(f"{_digest(domain)}-{name}")
+        found[domain] = next(free, f"{unique}.{parent or domain}")
     return found
 
 
@@ -83,20 +92,6 @@ def _parts(address: str) -> tuple[str, str]:
 def _domain_of(address: str) -> str:
     domain, _ = _parts(address)
     return domain
-
-
-def _has_name(domain: str, name: str) -> bool:
-    """Whether a preview's name is a label of a subdomain, or a part of one between hyphens."""
-    labels = domain.split(".")[:-_REGISTERED_LABELS]
-    return any(f"-{name}-" in f"-{label}-" for label in labels)
-
-
-def _below_parent(domain: str, name: str, parent: str, earlier: AbstractMapping[str, str]) -> str:
-    """Return the shortest name for a domain that none of the `earlier` ones has got."""
-    first_label, _, _ = domain.partition(".")
-    labels = (name, f"{first_label}-{name}", f"{first_label}-{_digest(domain)}-{name}")
-    candidates = [f"{_label(label)}.{parent}" for label in labels]
-    return next((one for one in candidates if one not in earlier.values()), candidates[-1])
 
 
 def _label(text: str) -> str:

@@ -1,0 +1,202 @@
+"""What ``--preview`` makes of a project, and what other commands do with a preview.
+
+The command talks to a real API server, whose cluster is in memory. tests/e2e runs real previews.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from stack.cli.main import run
+from stack.engine_api.previews import FEATURE
+from tests.compat.memory_node import MANAGER_ID, MemoryNode
+from tests.support.manual_clock import ManualClock
+from tests.unit.cluster.api.api_client import HeaderClient, cluster_client
+from tests.unit.stack.cli.command_line import Cli
+from tests.unit.stack.engine_server import EngineServer, serving
+
+FILE = """
+name: shop
+services:
+  web:
+    image: web
+    ports: ["8080:80"]
+    volumes: [data:/data]
+    deploy: {replicas: 3}
+    x-stack: {http: shop.example.com}
+volumes:
+  data: {name: shop-data}
+"""
+DEPLOY = ("deploy", "--detach", "--resolve-image", "never")
+PREVIEW = (*DEPLOY, "--preview")
+HOUR_NS = 3600 * 10**9
+
+
+@dataclass
+class Cluster:
+    api: HeaderClient
+    clock: ManualClock
+    host: str
+    capsys: pytest.CaptureFixture[str]
+
+    async def stack(self, *words: str, code: int = 0) -> str:
+        self.clock.advance(1)
+        found = await asyncio.to_thread(run, ["-H", self.host, *words])
+        out, err = self.capsys.readouterr()
+        assert found == code, err + out
+        return out + err
+
+    async def get(self, path: str) -> Any:
+        return (await self.api("GET", path))[1]
+
+    async def stacks(self) -> list[str]:
+        return [one["Name"] for one in await self.get("/stacks")]
+
+
+@pytest.fixture
+async def cluster(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> AsyncIterator[Cluster]:
+    monkeypatch.chdir(tmp_path)
+    Path("compose.yml").write_text(FILE)
+    node, clock = MemoryNode(), ManualClock()
+    with serving(EngineServer(), tmp_path):
+        async with cluster_client(HeaderClient, node, clock, tmp_path) as api:
+            assert node.memory is not None
+            node.memory.clock = clock
+            manager = node.memory.view().node(MANAGER_ID)
+            assert manager is not None
+            assert manager.description is not None
+            features = (*manager.description.features, FEATURE)
+            able = replace(manager, description=replace(manager.description, features=features))
+            await node.memory.update(lambda tx: tx.update(able))
+            yield Cluster(api, clock, f"unix://{tmp_path}/stackd.sock", capsys)
+
+
+async def test_a_preview_runs_beside_production_and_says_what_differs(cluster: Cluster) -> None:
+    await cluster.stack(*DEPLOY)
+    said = await cluster.stack(*PREVIEW, "shop-pr-1")
+    names = "shop-pr-1.shop.example.com for shop.example.com, shop-pr-1_data for shop-data"
+    assert [line for line in said.splitlines() if line.startswith("note:")] == [
+        f"note: the preview has its own {names}",
+        "note: the preview has no published ports for web",
+        "note: the preview has one replica of web",
+    ]
+    assert "Preview shop-pr-1 expires at " in said
+    assert (await cluster.get("/stacks/shop-pr-1"))["Preview"]["Lifetime"] == 72 * HOUR_NS
+    await cluster.stack("diff", "--resolve-image", "never")
+    await cluster.stack("diff", "--resolve-image", "never", "--preview", "shop-pr-1")
+
+
+async def test_an_unchanged_deployment_moves_the_expiry(cluster: Cluster) -> None:
+    await cluster.stack(*PREVIEW, "--expires", "1h", "shop-pr-1")
+    first = (await cluster.get("/stacks/shop-pr-1"))["Preview"]["ExpiresAt"]
+    said = await cluster.stack(*PREVIEW, "--expires", "1h", "--output", "json", "shop-pr-1")
+    second = (await cluster.get("/stacks/shop-pr-1"))["Preview"]["ExpiresAt"]
+    events = [json.loads(line) for line in said.splitlines() if line.startswith("{")]
+    assert [one["expires_at"] for one in events if one["event"] == "preview"] == [second]
+    assert second > first
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "deploy --detach shop-pr-1",
+        "deploy --detach --build shop-pr-1",
+        "deploy --dry-run shop-pr-1",
+        "diff shop-pr-1",
+        "-p shop-pr-1 up -d",
+    ],
+)
+async def test_the_plain_files_are_refused_for_a_preview(cluster: Cluster, command: str) -> None:
+    await cluster.stack(*PREVIEW, "shop-pr-1")
+    before = await cluster.get("/services")
+    assert "add --preview" in await cluster.stack(*command.split(), code=2)
+    assert await cluster.get("/services") == before
+
+
+async def test_a_preview_stays_one_when_it_is_scaled_and_rolled_back(cluster: Cluster) -> None:
+    await cluster.stack(*PREVIEW, "shop-pr-1")
+    Path("compose.yml").write_text(FILE.replace("image: web", "image: web:2"))
+    await cluster.stack(*PREVIEW, "shop-pr-1")
+    await cluster.stack("rollback", "--detach", "shop-pr-1")
+    await cluster.stack("service", "scale", "--detach", "shop-pr-1_web=2")
+    [service] = await cluster.get("/services")
+    assert service["Spec"]["Mode"] == {"Replicated": {"Replicas": 2}}
+    container = service["Spec"]["TaskTemplate"]["ContainerSpec"]
+    assert "web:2" not in container["Image"]
+    assert [one["Source"] for one in container["Mounts"]] == ["shop-pr-1_data"]
+    assert "Preview" in await cluster.get("/stacks/shop-pr-1")
+
+
+async def test_production_does_not_become_a_preview(cluster: Cluster) -> None:
+    assert "a name of its own" in await cluster.stack(*PREVIEW, code=2)
+    await cluster.stack(*DEPLOY)
+    before = await cluster.get("/services")
+    assert "is no preview" in await cluster.stack(*PREVIEW, "shop", code=1)
+    assert "is no preview" in await cluster.stack(*PREVIEW, "--dry-run", "shop", code=1)
+    assert await cluster.get("/services") == before
+
+
+async def test_neither_a_comparison_nor_a_mistake_begins_a_preview(cluster: Cluster) -> None:
+    await cluster.stack(*PREVIEW, "--dry-run", "shop-pr-1", code=10)
+    await cluster.stack("diff", "--resolve-image", "never", "--preview", "shop-pr-1", code=10)
+    Path("compose.yml").write_text(FILE.replace("name: shop-data", "external: true"))
+    assert "compose.yml:11: volumes.data.external" in await cluster.stack(*PREVIEW, "p", code=2)
+    Path("compose.yml").write_text(FILE.replace("shop.example.com", "not_a.domain"))
+    await cluster.stack(*PREVIEW, "p", code=2)
+    assert await cluster.stacks() == []
+
+
+async def test_a_plan_for_a_preview_applies_only_to_a_preview(cluster: Cluster) -> None:
+    Path("compose.yml").write_text("services: {web: {image: web}}")
+    planning = ("diff", "--resolve-image", "never", "-o")
+    await cluster.stack(*planning, "preview.json", "--preview", "shop-pr-1", code=10)
+    await cluster.stack(*planning, "plain.json", "shop-pr-1", code=10)
+    assert "--preview" in await cluster.stack(*DEPLOY, "--plan", "preview.json", code=2)
+    assert "--preview" in await cluster.stack(*PREVIEW, "--plan", "plain.json", code=2)
+    assert await cluster.stacks() == []
+    await cluster.stack(*PREVIEW, "--plan", "preview.json")
+    assert "Preview" in await cluster.get("/stacks/shop-pr-1")
+
+
+async def test_a_build_for_a_preview_has_its_own_name(cluster: Cluster) -> None:
+    await cluster.stack(*PREVIEW, "shop-pr-1")
+    Path("compose.yml").write_text(FILE.replace("image: web", "image: web\n    build: ."))
+    assert await cluster.stack("build", "--dry-run") == "would build web\n"
+    said = await cluster.stack("build", "--dry-run", "shop-pr-1")
+    assert said == "would build shop-pr-1-web:preview\n"
+    said = await cluster.stack("build", "--dry-run", "--preview", "shop-pr-2")
+    assert "would build shop-pr-2-web:preview\n" in said
+
+
+def test_a_server_without_previews_gets_nothing(cli: Cli) -> None:
+    cli(*PREVIEW, "shop-pr-1", code=1)
+    assert "stack cluster upgrade" in cli.err
+    assert cli.engine.requests == []
+
+
+@pytest.mark.parametrize(
+    ("options", "reason"),
+    [
+        ("--expires 3d", "add --preview"),
+        ("--preview-domain example.net", "add --preview"),
+        ("--preview --expires 0", "not from 1s to 90d"),
+        ("--preview --expires 91d", "not from 1s to 90d"),
+        ("--preview --expires inf", "not from 1s to 90d"),
+        ("--preview --preview-domain *.example.net", "is not a domain"),
+        ("--preview --preview-domain=", "is not a domain"),
+    ],
+)
+def test_wrong_options_deploy_nothing(cli: Cli, options: str, reason: str) -> None:
+    cli(*DEPLOY, *options.split(), "shop-pr-1", code=2)
+    assert reason in cli.err
+    assert cli.engine.requests == []
