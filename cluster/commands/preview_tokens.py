@@ -127,3 +127,5 @@ def _stacks_with_anything(state: ClusterState) -> Iterator[str]:
     for node in state.nodes:
         yield from (stack_of(volume.labels) for volume in node.volumes or ())
         yield from (stack_of(backup.labels) for backup in node.backups)
+    if state.cluster is not None:
+        yield from state.cluster.project_paths

@@ -220,3 +220,91 @@ def test_one_file_runs_as_production_and_as_three_previews(site: Site, tmp_path:
     finally:
         cluster.stack("token", "rm", "previews")
         site.typed(production, "stack down --volumes --yes")
+
+
+# Each directory below /www is another kind of volume.
+WITH_DATA = f"""
+services:
+  web:
+    image: {SMALL}
+    command: [busybox, httpd, -f, -p, "8000", -h, /www]
+    stop_signal: SIGKILL
+    volumes:
+      - named:/www/named
+      - fixed:/www/fixed
+      - dumped:/www/dumped
+      - cache:/www/cache
+      - /www/anonymous
+      - {{type: bind, source: ./data, target: /www/data, x-stack: {{backups: 1, verify: false}}}}
+  job:
+    image: {SMALL}
+    command: [sh, -c, "cat /files/all >/files/seen || true"]
+    volumes: ["files:/files"]
+    deploy: {{mode: replicated-job}}
+volumes:
+  named: {{x-stack: &saved {{backups: 1, verify: false}}}}
+  fixed: {{name: the-rows, x-stack: *saved}}
+  files: {{x-stack: *saved}}
+  cache: {{}}
+  dumped:
+    x-stack:
+      <<: *saved
+      dump: [cat, /www/dumped/all]
+      restore: [sh, -c, "cat >/www/dumped/all"]
+"""
+COPIED = ("named", "fixed", "dumped", "anonymous", "data")
+
+
+def rows_of(cluster: Cluster, stack: str) -> dict[str, str]:
+    [container] = cluster.wait_running(f"{stack}_web", 1)
+    script = "cd /www; grep . */all"
+    lines = cluster.enter(container, "sh", "-c", script).stdout.split()
+    return dict(line.split("/all:") for line in lines)
+
+
+def add_rows(cluster: Cluster, stack: str, text: str) -> None:
+    [container] = cluster.wait_running(f"{stack}_web", 1)
+    cluster.enter(container, "sh", "-c", f"for d in /www/*; do echo -n {text} >>$d/all; done")
+
+
+def test_a_preview_begins_with_the_backups_of_staging(site: Site, tmp_path: Path) -> None:
+    cluster = site.cluster
+    project = checkout(tmp_path / "project", "")
+    (project / "compose.yaml").write_text(WITH_DATA)
+    deploy = "stack deploy --resolve-image never --stable 0"
+    create = "stack token create data --previews --remote --stack 'shop*'"
+    [token] = re.findall(r"stk_\S+", site.typed(project, f"{create} --allow data-from=shop"))
+    preview = f"env -u DOCKER_HOST STACK_TOKEN={token} {deploy} --preview"
+    try:
+        site.typed(project, f"{deploy} shop", host=RUNNER)
+        add_rows(cluster, "shop", "saved")
+        site.typed(project, "stack -p shop run job sh -c 'echo -n saved >/files/all'")
+        anonymous = "shop_web.1-www-anonymous"
+        wait_for("a write", lambda: anonymous in cluster.stack("backup", "ls").stdout)
+        for volume in ("shop_named", "shop_files"):
+            site.typed(project, f"stack backup run {volume}")
+        add_rows(cluster, "shop", "+later")
+        containers = cluster.container_ids("shop_web")
+
+        said = site.typed(project, f"{preview} --data-from other shop-pr-1", host=RUNNER, code=1)
+        assert "--allow data-from=other" in said
+        said = site.typed(project, f"{preview} --data-from shop shop-pr-1", host=RUNNER)
+        assert "volume shop-pr-1_cache gets no data from shop" in said
+        assert rows_of(cluster, "shop-pr-1") == dict.fromkeys(COPIED, "saved")
+        seen = "stack -p shop-pr-1 run job cat /files/seen"
+        assert site.typed(project, seen).endswith("saved")
+
+        add_rows(cluster, "shop-pr-1", "+own")
+        (project / "compose.yaml").write_text(WITH_DATA.replace('"8000"', '"8001"'))
+        said = site.typed(project, f"{preview} --data-from shop shop-pr-1", host=RUNNER)
+        assert "shop-pr-1 keeps its data" in said
+        own = dict.fromkeys(COPIED, "saved+own") | {"cache": "+own"}
+        assert rows_of(cluster, "shop-pr-1") == own
+
+        site.remove_previews()
+        assert "shop-pr-1" not in cluster.stack("volume", "ls").stdout
+        assert set(rows_of(cluster, "shop").values()) == {"saved+later"}
+        assert cluster.container_ids("shop_web") == containers
+    finally:
+        cluster.stack("token", "rm", "data")
+        site.typed(project, "stack -p shop down --volumes --yes")

@@ -8,6 +8,8 @@ from typing import Any
 
 import pytest
 
+from cluster.features.previews.rules import end_preview
+from cluster.locality.homes import homes_of
 from tests.simulation.data_cluster import DataCluster
 from tests.simulation.data_scenarios import HOSTS
 
@@ -88,6 +90,27 @@ def test_an_interrupted_fill_must_be_repeated(shop: Shop) -> None:
     shop.deploy(COPY)
     assert shop.has_copy("pr_rows", "shop_rows")
     assert shop.has_copy("pr_files", "all-files")
+
+
+def test_a_preview_without_services_still_keeps_its_data(shop: Shop) -> None:
+    shop.deploy("--preview pr")
+    shop.stack("service rm pr_db")
+    assert "pr keeps its data" in shop.deploy(COPY)
+    assert not shop.cluster.seen["steps place"]
+
+
+def test_a_preview_that_is_removed_during_its_fill_leaves_nothing(shop: Shop) -> None:
+    cluster = shop.cluster
+
+    def remove(*_: object) -> None:
+        cluster.spawn(cluster.store.update(lambda tx: end_preview(tx, "pr")))
+
+    cluster.on_restored = remove
+    assert "was removed" in shop.deploy(COPY, code=1)
+    cluster.run_for(20)
+    volumes = {name for host in cluster.hosts.values() for name in host.storage.volumes}
+    assert volumes == homes_of(cluster.state).keys() == {"shop_rows", "all-files"}
+    assert cluster.state.stack_by_name("pr") is None
 
 
 def test_a_source_without_any_backup_is_refused(shop: Shop) -> None:

@@ -13,6 +13,7 @@ from cluster.features.backups.leader.other_volume import OtherVolumeRestores
 from cluster.features.backups.rules.groups import BackupSet
 from cluster.features.backups.rules.other_volume import Part, Plan
 from cluster.features.backups.rules.preview_data import (
+    Copy,
     CopyGroup,
     DataPlan,
     WantedData,
@@ -55,8 +56,7 @@ class PreviewData:
         begun = await self._store.update(lambda tx: begin_filling(tx, wanted))
         for group in plan.groups:
             node = await self._node_with_room(group)
-            for backups in dict.fromkeys(_moment(copy.backups) for copy in group.copies):
-                copies = [copy for copy in group.copies if _moment(copy.backups) == backups]
+            for copies in _by_moment(group.copies):
                 restore = Plan(tuple(copy.part for copy in copies), node)
                 await self._restore(name, begun, copies[0].backups, restore, report)
         await self._store.update(lambda tx: end_filling(tx, name, begun, plan.parts))
@@ -100,6 +100,9 @@ class PreviewData:
                     await self._volumes.remove(part.target, node)
 
 
-def _moment(backups: BackupSet) -> tuple[object, ...]:
-    """Return what tells sets of backups apart."""
-    return backups.node.id, backups.taken_at, backups.names
+def _by_moment(copies: Sequence[Copy]) -> list[list[Copy]]:
+    """Group the copies that come from the same set of backups."""
+    found: dict[tuple[str, ...], list[Copy]] = {}
+    for copy in copies:
+        found.setdefault(copy.backups.names, []).append(copy)
+    return list(found.values())

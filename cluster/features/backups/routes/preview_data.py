@@ -16,7 +16,7 @@ from cluster.computation import compute
 from cluster.features.backups.leader.preview_data import PreviewData
 from cluster.features.backups.rules.preview_data import (
     WantedData,
-    has_begun,
+    has_own_data,
     plan_data,
     present_preview,
 )
@@ -31,8 +31,8 @@ ROUTES = Routes()
 async def fill_preview(api: RequestContext, request: ApiRequest) -> web.StreamResponse:
     """Begin to fill a new preview's volumes; the body is the deployment that is to follow.
 
-    ``Omissions`` name the volumes that get no data. A preview that has been deployed keeps its
-    data: then there is no ``ID`` of a job, and ``KeepsDataFrom`` is the source that it had, if any.
+    ``Omissions`` name the volumes that get no data. A preview that has data of its own keeps
+    it: then there is no ``ID`` of a job, and ``KeepsDataFrom`` is the source that it had, if any.
     """
     previews = api.node.leading_part(PreviewData)
     name = request.parameter("name")
@@ -45,7 +45,7 @@ async def fill_preview(api: RequestContext, request: ApiRequest) -> web.StreamRe
     state = api.node.store().view()
     now = api.clock.now()
     preview = present_preview(state, name)
-    if has_begun(state, name):
+    if has_own_data(state, name):
         return json_response({"ID": "", "KeepsDataFrom": preview.data_from})
     if token is not None:
         await check_deployment(api, name, deployment, token)

@@ -7,12 +7,11 @@ gets no task. A fill that fails leaves it so, until one succeeds or the preview 
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from cluster.commands.leases import held_lease
-from cluster.commands.previews import being_removed
 from cluster.commands.stack_revisions import has_services, services_of_stack
 from cluster.commands.stacks import Deployment, deploy_stack
 from cluster.errors import FailedPrecondition, NotFound
@@ -31,14 +30,14 @@ from cluster.model.task import Task
 from cluster.model.units import Timestamp
 from cluster.model.volume import AnonymousVolume, NodeVolume
 from cluster.store.change import Deleted
-from cluster.store.previews import preview_of, preview_owning
+from cluster.store.previews import being_removed, preview_of, preview_owning
 from cluster.store.state import ClusterState, Writer
 from cluster.store.transaction import Transaction
 from stack.engine_api.anonymous_volumes import anonymous_labels, anonymous_name
 from stack.engine_api.backup_policy import without_policy
 from stack.engine_api.host_paths import normal_path
 
-_MOST_SHOWN_REFUSALS = 5
+_MOST_SHOWN_REFUSALS: Final = 5
 
 
 class WantedData(NamedTuple):
@@ -97,11 +96,13 @@ class _Mounted(NamedTuple):
         return key, normal_path(self.use.mount.target)
 
 
-def has_begun(state: ClusterState, name: str) -> bool:
-    """Whether a preview has been deployed or has run a task, so that its data is its own."""
-    stack = state.stack_by_name(name)
+def has_own_data(state: ClusterState, name: str) -> bool:
+    """Whether a preview has services, runs or volumes, other than those of an unfinished fill."""
+    if present_preview(state, name).is_filling:
+        return False
     runs = (stack_of(task.service_labels) for task in state.tasks.find("one-off", ""))
-    return has_services(state, name) or (stack is not None and stack.revision > 0) or name in runs
+    has_volumes = any(volume.startswith(f"{name}_") for volume in homes_of(state))
+    return has_services(state, name) or has_volumes or name in runs
 
 
 def present_preview(state: ClusterState, name: str) -> Preview:
@@ -214,7 +215,7 @@ def check_filled(tx: Writer) -> None:
 def _check_is_new(state: ClusterState, wanted: WantedData) -> None:
     name = wanted.preview
     preview = present_preview(state, name)
-    if has_begun(state, name):
+    if has_own_data(state, name):
         raise FailedPrecondition(f"preview {name} was deployed meanwhile: deploy again")
     if preview.data_from not in {"", wanted.source}:
         raise FailedPrecondition(
