@@ -275,6 +275,8 @@ OWN_OPERATIONS: dict[str, str] = {
     "POST /stacks/{name}/remove": "unit/cluster/api/test_stack_removal.py::test_a_stack_goes_with_one_request_and_its_networks_with_another",
     "POST /stacks/{name}/lease": _LEASES,
     "DELETE /stacks/{name}/lease": _LEASES,
+    "POST /stacks/{name}/preview": "e2e/test_previews.py::test_nothing_remains_of_previews_that_expire_while_their_leader_is_off",
+    "DELETE /stacks/{name}/preview": "e2e/test_previews.py::test_nothing_remains_of_previews_that_expire_while_their_leader_is_off",
     "GET /stackyard/tokens": _TOKENS_SHOWN,
     "GET /stackyard/tokens/{id}": _TOKENS_SHOWN,
     "POST /stackyard/tokens/create": _TOKENS_SHOWN,

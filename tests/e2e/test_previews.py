@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import hashlib
 import re
 import shlex
 import shutil
 import subprocess
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -19,6 +21,7 @@ from tests.support.proxy_lab import import_caddy
 from tests.support.small_image import SMALL, import_small
 from tools.lab.cluster import HOSTS, MANAGER, Cluster, wait_for
 from tools.lab.host import ROOT, environment
+from tools.soak.logs import kept_directory
 
 RUNNER = 2  # the host that builds and deploys for a pipeline
 
@@ -308,3 +311,131 @@ def test_a_preview_begins_with_the_backups_of_staging(site: Site, tmp_path: Path
     finally:
         cluster.stack("token", "rm", "data")
         site.typed(project, "stack -p shop down --volumes --yes")
+
+
+# A service on each host, with each kind of thing that a stack can leave behind.
+EVERYTHING = """
+name: all
+x-part: &part
+  image: all-app:1
+  command: [sh, -c, "echo said; echo -n x >>/www/rows/all; echo x >/own/x; busybox httpd -f -p 80 -h /www"]
+  stop_signal: SIGKILL
+  secrets: [key]
+  configs: [note]
+services:
+  one:
+    <<: *part
+    build: .
+    volumes: ["one:/www/rows", /own, "./data:/www/data"]
+    deploy: {placement: {constraints: [node.hostname==h1]}}
+    x-stack: {http: {name: all.example.com, port: 80}}
+  two:
+    <<: *part
+    volumes: ["two:/www/rows", /own]
+    deploy: {placement: {constraints: [node.hostname==h2]}}
+  three:
+    <<: *part
+    volumes: ["three:/www/rows", /own]
+    deploy: {placement: {constraints: [node.hostname==h3]}}
+volumes: {one: {}, two: {}, three: {}}
+secrets: {key: {file: ./Dockerfile}}
+configs: {note: {file: ./code}}
+"""
+
+
+def traces(cluster: Cluster, host: int, name: str) -> dict[str, list[object]]:
+    """Return the things on a host that have a stack's name in them, by their kinds."""
+    engine = partial(cluster.lab.engine, host, "GET")
+    records = kept_directory(cluster, host).glob("*/*.json")
+    found = {
+        "containers": engine("/containers/json?all=1"),
+        "volumes": engine("/volumes")["Volumes"] or (),
+        "images": engine("/images/json"),
+        "networks": engine("/networks"),
+        "logs": [path.read_text() for path in records],
+    }
+    named = {kind: [one for one in listed if name in str(one)] for kind, listed in found.items()}
+    return {kind: things for kind, things in named.items() if things}
+
+
+def has_certificate(cluster: Cluster, domain: str) -> bool:
+    """Whether the managers have the secret in which they store a domain's certificate."""
+    digest = hashlib.sha256(f"certificates/local/{domain}".encode()).hexdigest()
+    return f"{PROXY}.{digest[:20]}" in str(cluster.api("GET", "/secrets"))
+
+
+def test_nothing_remains_of_previews_that_expire_while_their_leader_is_off(
+    site: Site, tmp_path: Path
+) -> None:
+    cluster = site.cluster
+    for name in ("stays", "gone-1"):
+        (checkout(tmp_path / name, name) / "compose.yaml").write_text(EVERYTHING)
+    deploy = "stack deploy --build --stable 0"
+    site.typed(tmp_path / "stays", f"{deploy} stays")
+    site.typed(tmp_path / "gone-1", f"{deploy} --preview gone-1")
+    wait_for("a certificate", lambda: has_certificate(cluster, "gone-1.all.example.com"))
+    (tmp_path / "gone-1/code").write_text("second image")
+    site.typed(tmp_path / "gone-1", f"{deploy} --preview gone-1")
+    for host in HOSTS:
+        wait_for(
+            "traces",
+            lambda host=host: (
+                {"containers", "volumes", "images"} <= traces(cluster, host, "gone-1").keys()
+            ),
+        )  # type: ignore[misc]
+    # This one has pushed its images, and has never had a service that ran.
+    failing = checkout(tmp_path / "gone-2", "gone-2")
+    (failing / "compose.yaml").write_text("services: {web: {build: ., user: unknown}}")
+    site.typed(failing, f"{deploy} --preview --atomic gone-2", code=1)
+    assert "gone-2" in cluster.stack("image", "ls").stdout
+    for name in ("gone-1", "gone-2"):
+        cluster.api("POST", f"/stacks/{name}/preview", {"Lifetime": 20 * 10**9})
+    expiring = {row["Name"] for row in cluster.rows("ls") if row["Expires"]}
+    assert expiring == {"gone-1", "gone-2"}
+
+    [off] = [one for one in HOSTS if cluster.node(one)["ManagerStatus"].get("Leader")]
+    others = [host for host in HOSTS if host != off]
+    cluster.lab.poweroff(off)
+    cluster.asked = others[0]
+    try:
+        waiting = [f"removed except on h{off}"] * 2
+        wait_for(
+            "the removal",
+            lambda: [one["Health"] for one in cluster.rows("ls") if one["Expires"]] == waiting,
+            limit_s=90,
+        )
+        assert [traces(cluster, host, "gone-") for host in others] == [{}, {}]
+        again = site.typed(
+            tmp_path / "gone-1", f"{deploy} --preview gone-1", host=others[0], code=1
+        )
+        assert f"node h{off} has its volumes" in again
+    finally:
+        cluster.asked = MANAGER
+        cluster.lab.poweron(off)
+    wait_for("the returned node to be clean", lambda: site.previews() == [], limit_s=90)
+
+    for host in HOSTS:
+        left = traces(cluster, host, "gone-")
+        assert not left, str(left)
+        assert {"volumes", "images"} <= traces(cluster, host, "stays").keys()
+        for path in (
+            "/secrets",
+            "/configs",
+            "/networks",
+            "/stackyard/volumes",
+            "/stackyard/images",
+        ):
+            assert "gone-" not in str(cluster.api("GET", path, host=host))
+    assert not has_certificate(cluster, "gone-1.all.example.com")
+    assert has_certificate(cluster, "all.example.com")
+    entries = cluster.api("GET", "/stackyard/audit")
+    assert {one["Stack"] for one in entries if one["Action"] == "preview expire"} == expiring
+    wait_for("production", lambda: site.get("https://all.example.com/code") == "stays")
+
+    # The name is free again, and `stack rm` takes everything at once.
+    site.typed(tmp_path / "gone-1", f"{deploy} --preview gone-1")
+    wait_for("new rows", lambda: site.get("https://gone-1.all.example.com/rows/all") == "x")
+    cluster.stack("rm", "gone-1")
+    assert [traces(cluster, host, "gone-") for host in HOSTS] == [{}] * len(HOSTS)
+    site.typed(tmp_path / "stays", "stack -p stays down --volumes --yes")
+    wait_for("its logs to be kept", lambda: "logs" in traces(cluster, 2, "stays"), limit_s=30)
