@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from cluster.model.volume import NodeVolume
 from stack.cli.main import run
 from stack.engine_api.previews import FEATURE
 from tests.compat.memory_node import MANAGER_ID, MemoryNode
@@ -42,6 +43,7 @@ HOUR_NS = 3600 * 10**9
 
 @dataclass
 class Cluster:
+    node: MemoryNode
     api: HeaderClient
     clock: ManualClock
     host: str
@@ -78,7 +80,7 @@ async def cluster(
             features = (*manager.description.features, FEATURE)
             able = replace(manager, description=replace(manager.description, features=features))
             await node.memory.update(lambda tx: tx.update(able))
-            yield Cluster(api, clock, f"unix://{tmp_path}/stackd.sock", capsys)
+            yield Cluster(node, api, clock, f"unix://{tmp_path}/stackd.sock", capsys)
 
 
 async def test_a_preview_runs_beside_production_and_says_what_differs(cluster: Cluster) -> None:
@@ -135,6 +137,21 @@ async def test_a_preview_stays_one_when_it_is_scaled_and_rolled_back(cluster: Cl
     assert "web:2" not in container["Image"]
     assert [one["Source"] for one in container["Mounts"]] == ["shop-pr-1_data"]
     assert "Preview" in await cluster.get("/stacks/shop-pr-1")
+
+
+async def test_down_for_a_service_of_a_preview_chooses_no_volume_of_production(
+    cluster: Cluster,
+) -> None:
+    await cluster.stack(*PREVIEW, "shop-pr-1")
+    memory = cluster.node.memory
+    assert memory is not None
+    manager = memory.view().node(MANAGER_ID)
+    assert manager is not None
+    volumes = (NodeVolume(name="shop-data"), NodeVolume(name="shop-pr-1_data"))
+    memory.put(replace(manager, volumes=volumes))
+    question = await cluster.stack("-p", "shop-pr-1", "down", "-v", "web", code=2)
+    assert "shop-pr-1_data" in question
+    assert "shop-data" not in question
 
 
 async def test_production_does_not_become_a_preview(cluster: Cluster) -> None:
