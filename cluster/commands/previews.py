@@ -24,9 +24,13 @@ from stack.engine_api.previews import FEATURE, LONGEST_LIFETIME_S
 
 
 class WantedPreview(SpecStruct, frozen=True, kw_only=True, gc=False):
-    """How long a preview lives after each deployment, in ns."""
+    """How long a preview lives after each deployment, in ns.
+
+    A client that has begun the preview sets `must_exist`, so that it gets no new, empty one.
+    """
 
     lifetime: DurationNs = 0
+    must_exist: bool = False
 
 
 def keep_preview(
@@ -36,7 +40,8 @@ def keep_preview(
 
     Raises:
         AlreadyExists: another client is deploying an ordinary stack of this name.
-        FailedPrecondition: the name is not free for a preview, or a manager is too old.
+        FailedPrecondition: the name is not free for a preview, a manager is too old, or the
+            preview must exist and has ended.
         InvalidArgument: an invalid name or lifetime.
     """
     if not SECOND_NS <= wanted.lifetime <= LONGEST_LIFETIME_S * SECOND_NS:
@@ -46,6 +51,11 @@ def keep_preview(
     former = preview_of(tx.state, name)
     if former is not None and not former.has_ended:
         preview = replace(former, lifetime_ns=wanted.lifetime, expires_at=expires_at)
+    elif wanted.must_exist:
+        raise FailedPrecondition(
+            f"preview {name} has expired or was removed while this command ran, with its data",
+            hint="run the command again for a new preview",
+        ).naming_no_others()
     else:
         check_lease(tx, name, lease)
         _check_managers(tx.state)
