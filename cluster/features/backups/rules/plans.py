@@ -121,12 +121,15 @@ def due_groups(
     for group in (with_data(state, whole) for whole in groups_of(state)):
         if group.names and group.backups and busy.isdisjoint(group.names):
             last = last_runs.get(group.names)
-            is_early = last is not None and now_s < last.ended_s + _wait_s(state, group, last, now)
+            wait_s = _wait_s(state, group, last, now, now_s) if last else 0
+            is_early = last is not None and now_s < last.ended_s + wait_s
             if not is_early and is_due(state, group, now):
                 yield group
 
 
-def _wait_s(state: ClusterState, group: Group, last: LastRun, now: Timestamp) -> float:
+def _wait_s(
+    state: ClusterState, group: Group, last: LastRun, now: Timestamp, now_s: float
+) -> float:
     if any(
         desired.policy != last.group.members[name].policy for name, desired in group.members.items()
     ):
@@ -136,6 +139,8 @@ def _wait_s(state: ClusterState, group: Group, last: LastRun, now: Timestamp) ->
     every_s = group.every_ns / SECOND_NS
     if next_moment(state, group, now) > now:
         return every_s  # the clock was set back, so the ages of the backups say nothing
+    if not (last.failures or last.lacked_nodes or is_settling(state, group, last, now_s)):
+        return 0  # the nodes have reported its backups, so their ages decide
     return min(SETTLE_S * 2.0**last.failures, every_s)
 
 

@@ -455,6 +455,19 @@ async def test_failures_double_the_wait_and_a_changed_policy_ends_it(lab: Lab) -
     assert not is_due(100, "logs")
 
 
+@pytest.mark.slow
+async def test_a_run_that_took_its_whole_interval_is_followed_once_it_is_reported(lab: Lab) -> None:
+    def is_due() -> bool:
+        later = Timestamp(SystemClock().now() + lab.group.every_ns)
+        return any(plans.due_groups(lab.store.view(), {NAMES: last}, set(), later, 101))
+
+    last = plans.ended_run(lab.group, None, "", SystemClock().now(), 100)
+    assert await lab.runs._back_up(lab.group, lab.said.append) == ""
+    assert not is_due()
+    await lab.report()
+    assert is_due()
+
+
 def test_a_stored_error_has_no_advice_for_the_command_line() -> None:
     again = Unavailable("it is gone", "run the command again")
     text = plans.error_text([again, again, FailedPrecondition("too slow", MAX_PAUSE_HINT)])
