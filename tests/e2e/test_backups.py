@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import random
 import shutil
 from collections.abc import Callable, Iterator
@@ -86,7 +87,7 @@ def test_a_ruined_volume_goes_back_to_yesterday(cluster: Cluster, soak: BackupSo
     soak.program = "trap exit TERM; while :; do sleep 1 & wait; done"
     soak.deploy()
     data = soak.docker_dir(soak.source) / "volumes" / VOLUMES[0] / "_data"
-    rows = random.Random(1).randbytes(1_000_000)
+    rows = random.Random(1).randbytes(9_000_000)
     (data / "rows").write_bytes(rows)
     soak.deploy(backups=1, every="744h", keep_days=2, verify=False)
     cluster.stack("backup", "run", VOLUMES[0])
@@ -100,7 +101,7 @@ def test_a_ruined_volume_goes_back_to_yesterday(cluster: Cluster, soak: BackupSo
 
     (data / "rows").write_text("bad")
     said = cluster.stack("backup", "run", VOLUMES[0])
-    assert f"volume {VOLUMES[0]} has shrunk from 1 MB to " in said.stdout + said.stderr
+    assert f"volume {VOLUMES[0]} has shrunk from 9 MB to " in said.stdout + said.stderr
     [yesterday] = ids("daily, before shrinking")
     assert f"--id {yesterday}`" in cluster.stack("backup", "ls").stderr
     [ruined], containers = ids("newest"), cluster.container_ids("kept_app")
@@ -114,6 +115,44 @@ def test_a_ruined_volume_goes_back_to_yesterday(cluster: Cluster, soak: BackupSo
     cluster.stack("backup", "rm", "--yes", VOLUMES[0], "--id", ruined)
     wait_for("the backup to go", lambda: ruined not in ids(""))
     assert yesterday in ids("")
+
+
+def test_a_large_file_is_stored_by_its_changes_and_every_reader_gets_it_whole(
+    cluster: Cluster, soak: BackupSoak
+) -> None:
+    def rewrite(offset: int) -> None:
+        rows[offset : offset + 7] = b"changed"
+        with (data / "rows").open("r+b") as file:
+            file.seek(offset)
+            file.write(b"changed")
+        (data / "sum").write_text(f"{hashlib.sha256(rows).hexdigest()}  /rows/rows\n")
+
+    db = {**lean(), "volumes": ["rows:/rows"]}
+    check = "[ ! -e /rows/sum ] || sha256sum -c /rows/sum"
+    db["healthcheck"] = {"test": ["CMD-SHELL", check], "interval": "2s", "retries": 30}
+    cluster.stack("node", "update", "--availability", "pause", f"h{MANAGER}")
+    deploy(cluster, {"db": db}, {"rows": {"x-stack": {"backups": 1, "every": "744h"}}})
+    [task] = cluster.wait_running("kept_db", 1)
+    [soak.target] = set(WORKERS) - {task.host}
+    data = soak.docker_dir(task.host) / "volumes/kept_rows/_data"
+    rows = bytearray(random.Random(1).randbytes(20_000_000))
+    (data / "rows").write_bytes(rows)
+    wait_for("the volume to be reported", lambda: cluster.rows("volume", "ls"))
+    for offset in (0, 10_000_000, 19_000_000):
+        rewrite(offset)
+        cluster.stack("backup", "run", "kept_rows")
+    kept = [directory for backup, directory in soak.records() if backup.is_blockwise]
+    assert len(kept) == 3
+    sizes = {one.stat().st_ino: one.stat().st_blocks * 512 for one in kept[0].parent.rglob("*")}
+    assert sum(sizes.values()) < 21_000_000
+
+    verified = cluster.stack("backup", "verify", "kept_rows")
+    assert "healthy on a clone" in verified.stdout + verified.stderr
+    cluster.stack("backup", "restore", "kept_rows", "--to", "other", "--node", f"h{task.host}")
+    assert (soak.docker_dir(task.host) / "volumes/other/_data/rows").read_bytes() == rows
+    cluster.stack("volume", "rm", "--yes", "other")
+    cluster.remove_services()
+    cluster.stack("backup", "rm", "--yes", "kept_rows")
 
 
 def deploy(cluster: Cluster, services: dict[str, Any], volumes: dict[str, Any]) -> None:

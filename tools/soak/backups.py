@@ -15,6 +15,7 @@ from typing import Any
 
 import msgspec
 
+from cluster.features.backups.node.stored_backup import StoredBackup
 from cluster.model.volume import VolumeBackup
 from tools.lab.cluster import MANAGER, WORKERS, Cluster, lean, wait_for
 
@@ -22,17 +23,18 @@ VOLUMES = ("kept_first", "kept_second")
 FAULTS = ("stackd of source", "stackd of target", "stackd of leader")
 DISK_FAULTS = ("crash of source", "crash of target", "full disk of source", "full disk of target")
 
-# the second number is the first, or one behind; the file gives each run something to send
+# The second number is the first, or one behind. The file `big` is large from the start, so the first
+# volume is backed up block-wise, and the second one as plain files.
 _WRITER = (
     "trap exit TERM; i=$(cat /1/n || echo 0); while i=$((i+1)); do for d in 1 2; do"
     " printf %12d $i 1<>/$d/n; done; [ $((i%10)) != 1 ] ||"
-    " dd if=/dev/urandom of=/1/big bs=64k count=1 seek=$((i/10%60)) conv=notrunc 2>/dev/null;"
+    " dd if=/dev/urandom of=/1/big bs=64k count=1 seek=$((299-i/10*37%300)) conv=notrunc 2>/dev/null;"
     " usleep 50000; done"
 )
 _DAMAGED = """
-import sys, pathlib, cluster.features.backups.node.checksums as sums
+import sys, pathlib, cluster.features.backups.node.stored_backup as stored
 for one in map(pathlib.Path, sys.argv[1:]):
-    print(*sums.damaged_files(one / "files", one / "checksums"))
+    print(*stored.StoredBackup(one).damaged_files())
 """
 
 
@@ -101,12 +103,14 @@ class BackupSoak:
             whole = next((one for one in moments if len(one) == len(VOLUMES)), None)
             assert whole, f"no moment has both volumes: {kept}"
             directories = [whole[name] for name in VOLUMES]
+            if self.program == _WRITER:
+                assert [StoredBackup(one).is_blockwise for one in directories] == [True, False]
             inside = (
                 "/" + str(one).split("/", 4)[4] for one in directories
             )  # after /proc/PID/root
             damaged = self.lab.enter(self.target, sys.executable, "-c", _DAMAGED, *inside).stdout
             assert not damaged.strip(), damaged
-            first, second = (int((one / "files/n").read_text()) for one in directories)
+            first, second = (int((StoredBackup(one).tree / "n").read_text()) for one in directories)
         finally:
             self.lab.thaw(self.target)
         assert first - second in (0, 1), (first, second)

@@ -162,12 +162,12 @@ async def send_backup(
     """
     name = backup.volume
     transfer_id = into.transfer_id
+    if not _can_receive(node, backup):
+        raise FailedPrecondition(
+            f"the backup of volume {name} cannot be sent to {node.shown_name} yet",
+            f"upgrade stackd on {node.shown_name}",
+        )
     if backup.is_blockwise:
-        if not node.supports(BLOCKS_FEATURE):
-            raise FailedPrecondition(
-                f"the backup of volume {name} cannot be sent to {node.shown_name} yet",
-                f"upgrade stackd on {node.shown_name}",
-            )
         large = steps.SendLargeFiles(volume=name, transfer_id=transfer_id, record=backup)
         stage_large = steps.StageLargeFiles(volume=into.volume, transfer_id=transfer_id)
         await pipe(requests, (keeper, large), (node, stage_large))
@@ -265,6 +265,12 @@ def _obstacle(backups: groups.BackupSet, home: Node) -> str:
         return f"is on {there}, which is {backups.node.status.state}"
     ends = (backups.node, home)
     old = [node.shown_name for node in ends if newest_format_of(node) < _SENDING_FORMAT]
+    if not old and not all(_can_receive(home, backup) for backup in backups.backups):
+        old = [home.shown_name]
     if old and backups.node.id != home.id:
         return f"cannot be sent to {home.shown_name} yet: upgrade stackd on {' and '.join(old)}"
     return ""
+
+
+def _can_receive(node: Node, backup: VolumeBackup) -> bool:
+    return node.supports(BLOCKS_FEATURE) or not backup.is_blockwise

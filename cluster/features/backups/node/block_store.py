@@ -42,7 +42,8 @@ _SEGMENTS: Final = "segments"
 _BLOCKS: Final = ".blocks"
 _INDEX: Final = ".index"
 _SLOTS: Final = struct.Struct(f"<{SEGMENT_BLOCKS}i")
-_NO_SLOT: Final = -1  # of a block that has only zeros
+_NO_SLOT: Final = -2  # of a block that has only zeros; unlike -1, it is in no run with a slot
+_READ_AHEAD_BYTES: Final = 128 * 1024  # Linux may cut a longer request short
 _PUNCH_HOLE: Final = 0x03  # FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE of <linux/falloc.h>
 
 _libc = ctypes.CDLL(None, use_errno=True)
@@ -80,20 +81,24 @@ class Segment:
         """Return all blocks that have data."""
         index = _read_index(self.index_path)
         positions = index.positions
-        with _opened(self.blocks_path, os.O_RDONLY) as file:
-            os.posix_fadvise(file, 0, 0, os.POSIX_FADV_WILLNEED)  # the slots are in no order
+        with self._read_ahead() as file:
             data = segments.read_blocks(file, [index.slots[position] for position in positions])
         return Blocks(positions, data)
 
-    def share_with(self, target: int, number: int) -> None:
-        """Make this the segment `number` of a file; XFS and btrfs share the blocks."""
-        index = _read_index(self.index_path)
-        with _opened(self.blocks_path, os.O_RDONLY) as file:
-            for run in segments.runs_in(index.slots):
-                blocks = range(run.length) if run.first != _NO_SLOT else range(1, run.length)
-                source = (run.first + blocks.start) * BLOCK_BYTES
-                offset = number * SEGMENT_BYTES + (run.at + blocks.start) * BLOCK_BYTES
-                _copy_range(file, target, len(blocks) * BLOCK_BYTES, source, offset)
+    def copy_to(self, target: int, number: int) -> None:
+        """Make this the segment `number` of a file; on one XFS or btrfs they share the blocks."""
+        offset = number * SEGMENT_BYTES
+        if os.fstat(target).st_dev != self.blocks_path.stat().st_dev:
+            blocks = self.read()
+            segments.write_blocks(target, blocks.positions, blocks.data, offset)
+            return
+        slots = _read_index(self.index_path).slots
+        with self._read_ahead() as file:
+            for run in segments.runs_in(slots):
+                if run.first != _NO_SLOT:
+                    start = run.first * BLOCK_BYTES
+                    length = run.length * BLOCK_BYTES
+                    _copy_range(file, target, length, start, offset + run.at * BLOCK_BYTES)
 
     def check(self) -> bool:
         """Read the segment, and return whether it is whole; if not, nothing builds on it again."""
@@ -111,6 +116,14 @@ class Segment:
             return bool(self.blocks_path.stat().st_mode & stat.S_IWUSR) and self.index_path.exists()
         except FileNotFoundError:
             return False
+
+    @contextlib.contextmanager
+    def _read_ahead(self) -> Iterator[int]:
+        """Open the file of blocks, and have it read in order, which the slots are not."""
+        with _opened(self.blocks_path, os.O_RDONLY) as file:
+            for offset in range(0, os.fstat(file).st_size, _READ_AHEAD_BYTES):
+                os.posix_fadvise(file, offset, _READ_AHEAD_BYTES, os.POSIX_FADV_WILLNEED)
+            yield file
 
 
 class SegmentWriter:

@@ -60,9 +60,9 @@ class Messages:
     async def send(self, message: object) -> None:
         """Send a message."""
         encoded = msgspec.msgpack.encode(message)
-        framed = len(encoded).to_bytes(_LENGTH_BYTES) + encoded
-        for start in range(0, len(framed), _PART_BYTES):
-            await self._send(framed[start : start + _PART_BYTES])
+        await self._send(len(encoded).to_bytes(_LENGTH_BYTES) + encoded[:_PART_BYTES])
+        for start in range(_PART_BYTES, len(encoded), _PART_BYTES):
+            await self._send(encoded[start : start + _PART_BYTES])
 
     async def receive(self, kind: Any) -> Any:
         """Return the next message, which must be of this type.
@@ -84,8 +84,9 @@ class Messages:
             if part is None:
                 raise Unavailable("the other node has ended the transfer early")
             self._buffer += part
-        taken = self._buffer[:length]
-        del self._buffer[:length]
+        taken = self._buffer
+        self._buffer = taken[length:]
+        del taken[length:]
         return taken
 
 

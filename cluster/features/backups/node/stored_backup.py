@@ -27,7 +27,6 @@ from cluster.features.backups.node.checksums import (
 from cluster.features.backups.node.clones import clone_tree
 from cluster.features.backups.node.large_files import LargeFile, filling, read_list
 from cluster.features.volumes.node.files import in_thread
-from cluster.features.volumes.node.mirror import can_clone
 
 FILES: Final = "files"
 TREE: Final = "tree"
@@ -99,10 +98,9 @@ class StoredBackup:
         files = await in_thread(self._large_files_in, source)
         more_bytes = await in_thread(self._size_of, list(files.values()))
         await clone_tree(source, target, more_bytes)
-        is_shared = await in_thread(self._can_share_with, target)
         for name, file in files.items():
             for number in file.segments:  # one at a time, so that a cancelled step ends soon
-                await in_thread(self._fill, target, name, file, number, is_shared=is_shared)
+                await in_thread(self._fill, target, name, file, number)
 
     def _large_files_in(self, part: Path) -> dict[bytes, LargeFile]:
         """Return the large files below a directory of the tree, each by one name in there."""
@@ -118,20 +116,9 @@ class StoredBackup:
         digests = (digest for file in files for digest in file.segments.values())
         return sum(self.segment(digest).size_bytes() for digest in digests)
 
-    def _can_share_with(self, target: Path) -> bool:
-        return target.stat().st_dev == self.directory.stat().st_dev and can_clone(target)
-
-    def _fill(
-        self, root: Path, name: bytes, file: LargeFile, number: int, *, is_shared: bool
-    ) -> None:
-        segment = self.segment(file.segments[number])
+    def _fill(self, root: Path, name: bytes, file: LargeFile, number: int) -> None:
         with filling(root, name, file) as target:
-            if is_shared:
-                segment.share_with(target, number)
-            else:
-                blocks = segment.read()
-                offset = number * segments.SEGMENT_BYTES
-                segments.write_blocks(target, blocks.positions, blocks.data, offset)
+            self.segment(file.segments[number]).copy_to(target, number)
 
 
 def _digests(files: list[LargeFile]) -> set[bytes]:

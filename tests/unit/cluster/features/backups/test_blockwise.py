@@ -12,6 +12,7 @@ import shutil
 import socket
 from collections.abc import AsyncIterator
 from pathlib import Path
+from subprocess import run
 from typing import Any
 from unittest.mock import AsyncMock, Mock
 
@@ -224,6 +225,35 @@ async def test_files_of_every_shape_come_back_on_both_nodes(lab: Lab) -> None:
     write(large, 0, b"ruined")
     await restore(lab, backup)
     assert digest(data) == before
+
+
+@pytest.mark.skipif(not shutil.which("mkfs.xfs"), reason="needs xfsprogs")
+async def test_a_clone_reaches_another_disk_and_takes_no_room_on_one_xfs(
+    lab: Lab, tmp_path: Path
+) -> None:
+    await back_up(lab)
+    scatter(lab, 100)
+    write(lab.a.data() / "file", MIB, bytes(3 * BLOCK_BYTES))
+    backup = stored(lab, await back_up(lab))
+    image = tmp_path / "image"
+    disk = tmp_path / "disk"
+    disk.mkdir()
+    with image.open("wb") as file:
+        file.truncate(2048 * MIB)
+    run(("mkfs.xfs", "-q", image), check=True)
+    if run(("mount", "-o", "loop", image, disk), check=False).returncode:
+        pytest.skip("needs loop devices and XFS in the kernel")
+    try:
+        run(("cp", "-a", backup.directory, disk / "backup"), check=True)
+        for name, source in (("far", backup), ("near", StoredBackup(disk / "backup"))):
+            (disk / name).mkdir()
+            free_bytes = shutil.disk_usage(disk).free
+            await source.clone(disk / name)
+            assert digest(disk / name) == digest(lab.a.data())
+        assert shutil.disk_usage(disk).free > free_bytes - MIB
+    finally:
+        run(("umount", disk), check=True)
+        image.unlink()
 
 
 async def test_a_terabyte_of_holes_costs_nothing(lab: Lab) -> None:
