@@ -417,7 +417,8 @@ def test_nothing_remains_of_previews_that_expire_while_their_leader_is_off(
     for host in HOSTS:
         left = traces(cluster, host, "gone-")
         assert not left, str(left)
-        assert {"volumes", "images"} <= traces(cluster, host, "stays").keys()
+        assert "volumes" in traces(cluster, host, "stays")
+        assert "images" in traces(cluster, host, "all-app")
         for path in (
             "/secrets",
             "/configs",
