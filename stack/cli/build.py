@@ -30,7 +30,7 @@ from stack.deploy.build_order import with_bases
 from stack.deploy.build_platforms import for_nodes
 from stack.deploy.image_digests import Distribution, Unbuilt, image_of
 from stack.deploy.plan_file import PlanFile, check_plan
-from stack.deploy.previews import check_kind, keep_preview
+from stack.deploy.previews import KeptPreview, check_kind
 from stack.deploy.stack_reader import read_stack
 from stack.deploy.trial import try_stack
 from stack.engine.client import EngineClient
@@ -77,14 +77,29 @@ def build(
     loaded = _load_named(replace(project, preview=preview), arguments, connect)
     images = _images_of_named(loaded, with_dependencies=options.with_dependencies)
     builds = with_bases(options.applied_to(loaded.builds), images)
-    names = [one.image for one in builds]
     if dry_run or not builds:
-        for name in names:
-            say(f"would build {name}")
+        for one in builds:
+            say(f"would build {one.image}")
         return
-    if preview is not None and push is not False:  # or the pushed images would never expire
-        check_kind(loaded.compose, connect)
-        keep_preview(connect(), loaded.compose.name, preview.lifetime_s)
+    if preview is None or push is False:
+        _build_and_push(connect, loaded, builds, push=push)
+        return
+    check_kind(loaded.compose, connect)
+    with KeptPreview() as kept:  # or the pushed images would never expire
+        kept.keep(connect(), loaded.compose.name, preview.lifetime_s)
+        _build_and_push(connect, loaded, builds, push=push)
+        kept.keep(connect(), loaded.compose.name, preview.lifetime_s)
+
+
+def _build_and_push(
+    connect: Callable[[], EngineClient],
+    loaded: Loaded,
+    builds: tuple[Build, ...],
+    *,
+    push: bool | None,
+) -> None:
+    """Build images and push them; if `push` is None, only those that the cluster accepts."""
+    names = [one.image for one in builds]
     pushable = Pushable(names if push else [], [])
     if push is None:
         pushable = pushable_images(connect, loaded, names)

@@ -5,16 +5,19 @@ from contextlib import suppress
 import click
 
 from stack.check.check import check as find
+from stack.check.project import Place
 from stack.check.project_paths import as_laid_out, first_deployed
 from stack.check.report import json_report, sarif_report, text_report
-from stack.check.rule import Severity
-from stack.check.rules import RULES, check_ignored
+from stack.check.rule import Finding, Severity
+from stack.check.rules import NOT_LOADED, REFUSED, RULES, check_ignored, in_order, of_loader
 from stack.compose.loader import Loaded
+from stack.compose.source import Source
 from stack.console.command_context import api_client
 from stack.console.option_groups import choice_option, repeated_option
+from stack.console.preview_options import PreviewChoice, compared_preview_options
 from stack.console.project import ProjectOptions, source_options
 from stack.console.terminal import say
-from stack.errors import StackError
+from stack.errors import StackError, UsageError
 from stack.project_files.layout import Note
 from stack.version import package_version
 
@@ -38,8 +41,9 @@ Exit codes:
 @repeated_option("--ignore RULE", "Ignore a rule. Repeatable.", "ignored")
 @click.option("--strict", is_flag=True, help="Exit with 1 on warnings too.")
 @click.option("--offline", is_flag=True, help="Do not ask a cluster what mounted paths become.")
+@compared_preview_options
 @click.pass_context
-def check(
+def check(  # noqa: PLR0913 (one for each option)
     ctx: click.Context,
     *,
     arguments: tuple[str, ...],
@@ -49,13 +53,14 @@ def check(
     ignored: tuple[str, ...],
     strict: bool,
     offline: bool,
+    preview: PreviewChoice | None,
 ) -> int:
     """Check a compose project for problems on several nodes.
 
     Reports errors in the files, and settings that do not work as on one machine, with a suggested
     fix for each. Several FILEs are merged, as with -c. It needs no cluster and changes none. If the
     project mounts relative paths and a cluster answers, it tells what they become in a deployment
-    from here.
+    from here. With --preview, it also reports what a preview of the project cannot have.
     """
     check_ignored(ignored, "check")
     source = project.source(further_files=arguments)
@@ -71,6 +76,9 @@ def check(
         return first_deployed(loaded)
 
     found = find(source, profiles=project.profiles, nodes=nodes, decide_paths=decide_paths)
+    if preview is not None and all(one.rule != NOT_LOADED.id for one in found):
+        found += _of_preview(source, project.profiles, preview)
+        found = in_order(found, [file.name for file in source.files])
     findings = [one for one in found if one.rule not in ignored]
     match form:
         case "json":
@@ -81,3 +89,13 @@ def check(
             say(text_report(findings))
     failing = {Severity.ERROR, Severity.WARNING} if strict else {Severity.ERROR}
     return 1 if any(finding.severity in failing for finding in findings) else 0
+
+
+def _of_preview(source: Source, profiles: tuple[str, ...], choice: PreviewChoice) -> list[Finding]:
+    from stack.console.preview import preview_obstacles  # other checks do not need it
+
+    try:
+        found = preview_obstacles(source, profiles, choice)
+    except UsageError as error:
+        return [of_loader(NOT_LOADED, str(error), [file.name for file in source.files])]
+    return [REFUSED.finding(Place(one.path, one.mark), one.message, one.advice) for one in found]

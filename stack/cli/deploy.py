@@ -32,7 +32,7 @@ from stack.deploy.image_digests import Distribution, Unbuilt
 from stack.deploy.options import StackOptions, WaitOptions
 from stack.deploy.plan import Step
 from stack.deploy.plan_file import PlanFile, check_plan_kind, read_plan
-from stack.deploy.previews import keep_preview
+from stack.deploy.previews import KeptPreview
 from stack.deploy.pull_policy import Pull
 from stack.engine.client import EngineClient
 from stack.engine_api.extensions import routes_of
@@ -165,7 +165,7 @@ def deploy(  # noqa: PLR0913, PLR0915 (one for each group of options)
         choices=path_choices,
         preview=preview,
     )
-    with output.showing_errors():
+    with output.showing_errors(), KeptPreview() as kept:
         if stack_options.atomic:
             _check_times(waiting)
         _check_exclusions(builds=builds, no_build=no_build, renew=renew, has_plan=bool(plan_path))
@@ -182,7 +182,7 @@ def deploy(  # noqa: PLR0913, PLR0915 (one for each group of options)
             output.show, prune, is_detached=waiting.is_detached, is_dry=dry_run, ignored=ignored
         )
         connect = functools.cache(lambda: api_client(ctx))
-        before_build = functools.partial(_before_build, preflight)
+        before_build = functools.partial(_before_build, preflight, kept)
         judge = None  # set if the managers' rules are applied only once something changes
         if builds:
             from stack.cli.build import built_stack  # other deployments do not need it
@@ -245,30 +245,36 @@ def deploy(  # noqa: PLR0913, PLR0915 (one for each group of options)
             from stack.features.registry.store import store_images  # slow to import
 
             choices = replace(choices, store=functools.partial(store_images, client))
-        _begin_preview(client, wanted)
+        wanted = _begin_preview(kept, client, wanted)
         Deployment(client, wanted, preflight.show, choices, output.poller()).run()
         _show_addresses(client, wanted, output)
-        _show_expiry(client, wanted, output)
+        _show_expiry(kept, client, wanted, output)
     output.end(is_detached=waiting.is_detached)
     return wanted
 
 
-def _before_build(preflight: Preflight, client: EngineClient, wanted: StackSpec) -> None:
+def _before_build(
+    preflight: Preflight, kept: KeptPreview, client: EngineClient, wanted: StackSpec
+) -> None:
     preflight.before_build(client, wanted)
     if not preflight.is_dry:
-        _begin_preview(client, wanted)
+        _begin_preview(kept, client, wanted)
 
 
-def _begin_preview(client: EngineClient, wanted: StackSpec) -> None:
+def _begin_preview(kept: KeptPreview, client: EngineClient, wanted: StackSpec) -> StackSpec:
     """Make the stack a preview if it is to be one, so that what is pushed and filled expires."""
-    if wanted.preview_lifetime_s:
-        keep_preview(client, wanted.name, wanted.preview_lifetime_s)
+    if not wanted.preview_lifetime_s:
+        return wanted
+    kept.keep(client, wanted.name, wanted.preview_lifetime_s)
+    return replace(wanted, has_preview_begun=True)
 
 
-def _show_expiry(client: EngineClient, wanted: StackSpec, output: Output) -> None:
+def _show_expiry(
+    kept: KeptPreview, client: EngineClient, wanted: StackSpec, output: Output
+) -> None:
     """Let a preview's time count from the end of its deployment, and say when it is over."""
     if wanted.preview_lifetime_s:
-        output.show(keep_preview(client, wanted.name, wanted.preview_lifetime_s))
+        output.show(kept.keep(client, wanted.name, wanted.preview_lifetime_s))
 
 
 def _show_dry_run(

@@ -21,5 +21,6 @@ def as_deployed(
         return project
     with suppress(StackError):  # the command reports that when it needs the files or the cluster
         if lifetime_s := lifetime_of(connect(), stack or project_name(project.source())):
-            return replace(project, preview=PreviewChoice(lifetime_s=lifetime_s, is_quiet=True))
+            choice = PreviewChoice(lifetime_s=lifetime_s, is_quiet=True, checks_domains=False)
+            return replace(project, preview=choice)
     return project

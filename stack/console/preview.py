@@ -20,9 +20,15 @@ from stack.console.terminal import one_line, say
 from stack.deploy.dockerfile import read_dockerfile
 from stack.errors import ComposeError, UsageError
 from stack.translate.preview import Changes, separated
-from stack.translate.preview_domains import domains_of, own_domains, with_own_domains
+from stack.translate.preview_domains import (
+    covered_domains,
+    domains_of,
+    own_domains,
+    wildcards_of,
+    with_own_domains,
+)
 from stack.translate.preview_images import built_images, with_own_images
-from stack.translate.preview_obstacles import obstacles
+from stack.translate.preview_obstacles import Obstacle, note_access, obstacles
 
 
 def load_preview(
@@ -33,33 +39,56 @@ def load_preview(
     Raises:
         ComposeError: the project is invalid, or has something that the preview would share.
     """
-    stack = resolved.name
     changes = Changes()
-    root = resolved.root
-    built = built_images(root, stack, _other_names(source))
-    root = with_own_images(root, stack, built, _in_dockerfiles(resolved), changes)
-    root = with_own_domains(root, _domains(source, resolved, choice.domain), changes)
-    root = separated(root, stack, changes)
-    whole = separated(resolved.whole, stack, Changes())
-    loaded = load(source, stack, builds=builds, resolved=replace(resolved, root=root, whole=whole))
-    if found := obstacles(loaded.compose, loaded.root):
+    loaded, found = _rewritten(source, resolved, choice, changes, builds=builds)
+    if found:
         raise ComposeError("\n".join(map(str, found)))
+    note_access(loaded.compose, changes)
     if not choice.is_quiet:
         for line in changes.lines():
             say(f"note: the preview has {one_line(line)}", err=True)
     return replace(loaded, compose=replace(loaded.compose, preview_lifetime_s=choice.lifetime_s))
 
 
-def _domains(source: Source, resolved: Resolved, parent: str) -> dict[str, str]:
-    """Return the preview's domain for each one in the files, whichever profiles are enabled."""
-    domains = domains_of(resolved.whole)
-    if not domains:
-        return {}
-    fixed = domains
-    with suppress(UsageError):  # the path of an included file may depend on the name too
-        renamed = resolve(source, Options(f"other-{resolved.name}", reads_env_files=False))
-        fixed = domains_of(renamed.whole)
-    return own_domains(domains, fixed, resolved.name, parent)
+def preview_obstacles(
+    source: Source, profiles: tuple[str, ...], choice: PreviewChoice
+) -> list[Obstacle]:
+    """Return what keeps a project from being deployed as a preview of any name.
+
+    Raises:
+        UsageError: the project is invalid.
+    """
+    resolved = resolve(source, Options("preview", profiles))
+    _, found = _rewritten(source, resolved, choice, Changes(), builds=False)
+    return found
+
+
+def _rewritten(
+    source: Source, resolved: Resolved, choice: PreviewChoice, changes: Changes, *, builds: bool
+) -> tuple[Loaded, list[Obstacle]]:
+    """Return the project of a preview, and what it would still share."""
+    stack = resolved.name
+    root = resolved.root
+    built = built_images(root, stack, _other_names(source))
+    root = with_own_images(root, stack, built, _in_dockerfiles(resolved), changes)
+    of_others = _under_another_name(source, resolved)
+    domains = own_domains(domains_of(resolved.whole), domains_of(of_others), stack, choice.domain)
+    root = with_own_domains(root, domains, changes)
+    root = separated(root, stack, changes)
+    whole = separated(resolved.whole, stack, Changes())
+    loaded = load(source, stack, builds=builds, resolved=replace(resolved, root=root, whole=whole))
+    found = obstacles(loaded.compose, loaded.root)
+    if choice.checks_domains:
+        found += covered_domains(root, wildcards_of(of_others))
+    return loaded, found
+
+
+def _under_another_name(source: Source, resolved: Resolved) -> Mapping:
+    """Return the whole project with the domains that it has in another stack."""
+    if domains_of(resolved.whole):
+        with suppress(UsageError):  # the path of an included file may depend on the name too
+            return resolve(source, Options(f"other-{resolved.name}", reads_env_files=False)).whole
+    return resolved.whole
 
 
 def _other_names(source: Source) -> set[str]:

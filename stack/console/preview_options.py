@@ -24,13 +24,15 @@ class PreviewChoice(msgspec.Struct, frozen=True, kw_only=True):
     """How a project becomes a preview; its domains are below `domain`, if that is given.
 
     With `is_quiet`, the command does not say how the preview differs from the files. A new preview
-    gets the data of the stack `data_from`, if that is given.
+    gets the data of the stack `data_from`, if that is given. A command that does not deploy the
+    domains clears `checks_domains`, as it does not know `domain`.
     """
 
     lifetime_s: float = DEFAULT_LIFETIME_S
     domain: str = ""
     data_from: str = ""
     is_quiet: bool = False
+    checks_domains: bool = True
 
 
 def check_named(choice: PreviewChoice | None, stack: str) -> None:
@@ -72,6 +74,11 @@ def _choice(
     return PreviewChoice(lifetime_s=lifetime_s, domain=domain, data_from=data_from or "")
 
 
+def _choice_for_build(*, is_preview: bool, expires_s: float | None) -> PreviewChoice | None:
+    choice = _choice(is_preview=is_preview, expires_s=expires_s)
+    return None if choice is None else msgspec.structs.replace(choice, checks_domains=False)
+
+
 _PREVIEW: Final = click.option(
     "--preview",
     "is_preview",
@@ -100,7 +107,7 @@ preview_options = option_group("preview", _choice, _PREVIEW, _EXPIRES, _DOMAIN, 
 """For commands that deploy."""
 
 compared_preview_options = option_group("preview", _choice, _PREVIEW, _DOMAIN)
-"""For commands that only compare."""
+"""For commands that only compare or check."""
 
-built_preview_options = option_group("preview", _choice, _PREVIEW, _EXPIRES)
+built_preview_options = option_group("preview", _choice_for_build, _PREVIEW, _EXPIRES)
 """For commands that only build."""

@@ -173,7 +173,9 @@ def named_services(wanted: StackSpec, *, prune: bool) -> Json:
         names += wanted.disabled
     members: Json = {"Named": names, "Prune": prune}
     if wanted.preview_lifetime_s:
-        members["Preview"] = preview_request(wanted.preview_lifetime_s)
+        members["Preview"] = preview_request(
+            wanted.preview_lifetime_s, must_exist=wanted.has_preview_begun
+        )
     return members
 
 

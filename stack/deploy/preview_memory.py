@@ -40,11 +40,10 @@ def _has_limit(spec: Json) -> bool:
 
 
 def _limited(spec: Json, default_bytes: int) -> Json:
-    """Return a service with a limit, which is no lower than its reservation."""
+    """Return a service with a memory limit: its own, or else the default."""
     if _has_limit(spec):
         return spec
     template = spec["TaskTemplate"]
     resources = template.get("Resources") or {}
-    reserved_bytes = (resources.get("Reservations") or {}).get("MemoryBytes", 0)
-    limits = {**(resources.get("Limits") or {}), "MemoryBytes": max(default_bytes, reserved_bytes)}
+    limits = {**(resources.get("Limits") or {}), "MemoryBytes": default_bytes}
     return {**spec, "TaskTemplate": {**template, "Resources": {**resources, "Limits": limits}}}

@@ -5,6 +5,8 @@
 
 from collections.abc import Callable
 from contextlib import suppress
+from threading import Event, Thread
+from typing import Final, Self
 
 from stack.compose.types import Compose
 from stack.deploy.events import PreviewEvent
@@ -12,16 +14,56 @@ from stack.engine.client import EngineClient
 from stack.engine.payloads import Json
 from stack.errors import NotFound, StackError, UsageError
 
+_RENEWALS_IN_A_LIFETIME: Final = 4
+"""A preview outlives two renewals that fail, as they do while the managers elect a leader."""
 
-def preview_request(lifetime_s: float) -> Json:
+
+def preview_request(lifetime_s: float, *, must_exist: bool) -> Json:
     """Return the member ``Preview`` of a deployment."""
-    return {"Lifetime": int(lifetime_s * 1e9)}
+    return {"Lifetime": int(lifetime_s * 1e9), "MustExist": must_exist}
 
 
-def keep_preview(client: EngineClient, stack: str, lifetime_s: float) -> PreviewEvent:
-    """Begin a preview, or move its expiry. Only what is pushed or filled afterwards expires too."""
-    kept = client.keep_preview(stack, preview_request(lifetime_s))
-    return PreviewEvent(stack=stack, expires_at=kept["ExpiresAt"])
+class KeptPreview:
+    """A context in which a command's preview does not expire, from the first call of `keep`.
+
+    A build may take longer than the preview's lifetime, and holds no lease. So a thread moves the
+    expiry until the context ends.
+    """
+
+    def __init__(self) -> None:
+        self._created_at = ""
+        self._is_over = Event()
+
+    def keep(self, client: EngineClient, stack: str, lifetime_s: float) -> PreviewEvent:
+        """Begin the preview or move its expiry. Only what is pushed or filled later expires too.
+
+        Raises:
+            StackError: the name is not free, or the preview has ended since the first call.
+        """
+        has_begun = bool(self._created_at)
+        kept = client.keep_preview(stack, preview_request(lifetime_s, must_exist=has_begun))
+        if not has_begun:
+            self._created_at = kept["CreatedAt"]
+            arguments = (client.another(), stack, lifetime_s)
+            Thread(target=self._renew, args=arguments, daemon=True).start()
+        if kept["CreatedAt"] != self._created_at:
+            raise StackError(
+                f"preview {stack} was removed with its data and begun anew while this command ran:"
+                " run the command again"
+            )
+        return PreviewEvent(stack=stack, expires_at=kept["ExpiresAt"])
+
+    def _renew(self, client: EngineClient, stack: str, lifetime_s: float) -> None:
+        with client:
+            while not self._is_over.wait(lifetime_s / _RENEWALS_IN_A_LIFETIME):
+                with suppress(StackError):  # the next `keep` fails if the preview has ended
+                    client.keep_preview(stack, preview_request(lifetime_s, must_exist=True))
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._is_over.set()
 
 
 def lifetime_of(client: EngineClient, stack: str) -> float:

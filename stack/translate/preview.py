@@ -18,6 +18,7 @@ from stack.translate.object_names import scoped
 
 _NAMED_KINDS: Final = ("volumes", "networks", "secrets", "configs")
 _ADDRESS_KEYS: Final = ("ipv4_address", "ipv6_address", "link_local_ips", "mac_address")
+_RESERVED_KEYS: Final = ("cpus", "memory", "generic_resources")
 _DUMP_KEYS: Final = ("dump", "restore")
 _BACKUP_KEYS: Final = tuple(key for key in VOLUME_KEYS if key not in (SCRATCH, SHARED, *_DUMP_KEYS))
 _SINGLE_MODES: Final = {"global": "replicated", "global-job": "replicated-job"}
@@ -53,7 +54,7 @@ class _Service(NamedTuple):
 
 
 def separated(root: Mapping, stack: str, changes: Changes) -> Mapping:
-    """Return a project without fixed names, addresses, ports, schedules, backups and replicas."""
+    """Return a project without the settings that would collide or compete with other stacks."""
     for kind in _NAMED_KINDS:
         root = _with_own_names(root, kind, stack, changes)
     root = root.change_maps("networks", lambda networks: _without_subnets(networks, changes))
@@ -113,6 +114,7 @@ def _service(service: Mapping, about: _Service) -> Mapping:
     service = _without_addresses(service, about)
     service = _without_proxy_labels(service, about)
     service = _with_one_replica(service, about)
+    service = _without_reservations(service, about)
     service = _without_schedule(service, about)
     service = service.change_maps("volumes.*", without_backups)
     return service.change_maps("pre_start.*.volumes.*", without_backups)
@@ -168,6 +170,23 @@ def _with_one_replica(service: Mapping, about: _Service) -> Mapping:
             return _with_deploy_keys(service, replicas=1)
         return service.with_values({"scale": 1})
     return service
+
+
+def _without_reservations(service: Mapping, about: _Service) -> Mapping:
+    """Remove what the scheduler would set aside, and so could not give to production's tasks."""
+    reserved = service.below("deploy").below("resources").entries_at("reservations")
+    if reserved.keys().isdisjoint(_RESERVED_KEYS) and "mem_reservation" not in service.entries:
+        return service
+    about.changes.add("no reservations for", about.name)
+    return service.without("mem_reservation").change_maps("deploy.resources", _with_only_devices)
+
+
+def _with_only_devices(resources: Mapping) -> Mapping:
+    """Remove the reservations except for `devices`, which give access to GPUs and reserve none."""
+    kept = resources.below("reservations").without(*_RESERVED_KEYS)
+    if kept.entries:
+        return resources.with_values({"reservations": kept})
+    return resources.without("reservations")
 
 
 def _without_schedule(service: Mapping, about: _Service) -> Mapping:

@@ -17,6 +17,7 @@ from stack.compose.http_routes import addresses_in
 from stack.compose.tree import Mapping, Node, Scalar, Sequence
 from stack.engine_api.proxy import WILDCARD
 from stack.translate.preview import Changes
+from stack.translate.preview_obstacles import Obstacle
 
 _ADDRESS: Final = r"(?is)(?:https?://)?(?P<domain>[^:/]*)(?P<rest>.*)"
 _LONGEST_LABEL: Final = 63
@@ -30,6 +31,27 @@ def domains_of(root: Mapping) -> list[str]:
     addresses = (address for route in routes for address in addresses_in(route))
     domains = dict.fromkeys(map(_domain_of, addresses))
     return [domain for domain in domains if domain and not domain.startswith(WILDCARD)]
+
+
+def wildcards_of(root: Mapping) -> set[str]:
+    """Return a project's domains that begin with a star."""
+    domains = (_domain_of(address) for _, _, address in _addresses(root))
+    return {domain for domain in domains if domain.startswith(WILDCARD)}
+
+
+def covered_domains(root: Mapping, wildcards: Collection[str]) -> Iterator[Obstacle]:
+    """Yield an obstacle for each route of a preview that one of production's `wildcards` covers."""
+    for service, route, address in _addresses(root):
+        domain = _domain_of(address)
+        _, _, parent = domain.partition(".")
+        if WILDCARD + parent in wildcards:
+            yield Obstacle(
+                route.mark,
+                f"services.{service}.x-stack.http",
+                f"{domain} with the route for {WILDCARD}{parent}",
+                "pass --preview-domain with a domain that the files do not use",
+                is_in_a_file=False,
+            )
 
 
 def own_domains(
@@ -73,6 +95,14 @@ def with_own_domains(
         return node.change_maps("x-stack", lambda keys: keys.with_values({"http": http}))
 
     return root.change_services(service)
+
+
+def _addresses(root: Mapping) -> Iterator[tuple[str, Node, str]]:
+    """Yield the service's name, the route and the address for each address of a project."""
+    for name, entry in root.entries_at("services").items():
+        for route in _routes(entry.value):
+            for address in addresses_in(route):
+                yield name, route, address
 
 
 def _routes(service: Node) -> tuple[Node, ...]:

@@ -1,7 +1,7 @@
 """Gives the images that a preview builds names of their own, for `stack.translate.preview`.
 
 A build under production's name would replace that tag on the building engine and in the cluster.
-So the image of a service becomes STACK-SERVICE:preview, wherever the project names it.
+So the image of a service becomes STACK-SERVICE:preview-SERVICE, wherever the project names it.
 """
 
 from collections.abc import Collection
@@ -12,9 +12,7 @@ from stack.compose.tree import Mapping, Node, Scalar
 from stack.translate.object_names import full_image
 from stack.translate.preview import Changes
 
-_TAG: Final = "preview"
-"""Without it, the service web of the preview shop-admin would be built as admin-web of shop is."""
-
+_LONGEST_TAG: Final = 128  # of the distribution specification
 _IMAGE_CONTEXT: Final = "docker-image://"
 _OUTPUTS: Final = ("tags", "cache_to")
 """The keys of ``build`` that write under further names."""
@@ -42,13 +40,23 @@ def built_images(root: Mapping, stack: str, projects: Collection[str]) -> dict[s
         images = [service.text_at("image")]
         if not service.text_at("image"):
             images = [f"{project}-{name}".lower() for project in (stack, *projects)]
-        own = Built(name, f"{stack}-{name}:{_TAG}".lower())
+        own = Built(name, _own_image(stack, name))
         built = found.get(full_image(images[0]), own)  # services may build the same image
         for image in images:
             found.setdefault(full_image(image), built)
         for tag in service.below("build").texts_at("tags"):
             tagged.setdefault(full_image(tag), built)
     return tagged | found
+
+
+def _own_image(stack: str, service: str) -> str:
+    """Return the name of a preview's image.
+
+    The service web of shop-admin and the service admin-web of shop have the same repository. The
+    tag keeps them apart, whether one of these stacks is a preview or both are.
+    """
+    tag = f"preview-{service}"[:_LONGEST_TAG]
+    return f"{stack}-{service}:{tag}".lower()
 
 
 def with_own_images(

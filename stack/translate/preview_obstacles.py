@@ -1,6 +1,7 @@
 """Finds what a preview would share with other stacks, and `stack.translate.preview` cannot change.
 
-The managers refuse these things too. Finding them here names their lines before anything is built.
+The managers have their own guard, `cluster.features.previews.admission`. Finding the obstacles here
+names their lines before anything is built.
 """
 
 from collections.abc import Iterator
@@ -10,6 +11,7 @@ from stack.compose.tree import Mapping, Mark, Node, Scalar
 from stack.compose.types import Compose, Mount, Service, Volume
 from stack.engine_api.host_paths import is_within
 from stack.translate.braces import is_template
+from stack.translate.preview import Changes
 
 _SOCKET_DIRECTORIES: Final = ("/run", "/var/run")
 """A read-only mount does not keep a container from writing to the sockets in these directories."""
@@ -25,12 +27,20 @@ class Obstacle(NamedTuple):
     path: str
     problem: str
     way_out: str
+    is_in_a_file: bool = True  # the way out is a setting, and no option of the command
+
+    @property
+    def message(self) -> str:
+        """What is wrong, without the place."""
+        return f"a preview would share {self.problem}"
+
+    @property
+    def advice(self) -> str:
+        """The way out, and where to take it."""
+        return f"{self.way_out} {_IN_A_FILE}" if self.is_in_a_file else self.way_out
 
     def __str__(self) -> str:
-        return (
-            f"{self.mark}: {self.path}: a preview would share {self.problem}: "
-            f"{self.way_out} {_IN_A_FILE}"
-        )
+        return f"{self.mark}: {self.path}: {self.message}: {self.advice}"
 
 
 def obstacles(compose: Compose, root: Mapping) -> list[Obstacle]:
@@ -76,6 +86,17 @@ def obstacles(compose: Compose, root: Mapping) -> list[Obstacle]:
     return found
 
 
+def note_access(compose: Compose, changes: Changes) -> None:
+    """Record what a preview may use of the nodes although other stacks may use it too."""
+    for service in compose.services:
+        for container in (service, *(step.container for step in service.pre_start)):
+            for mount in container.mounts:
+                if mount.type == "bind" and not _is_sent(mount):
+                    changes.add("read access on the nodes to", mount.source)
+            if container.container.device_requests:
+                changes.add("the same GPUs as other stacks for", service.name)
+
+
 def _at(node: Node, path: str, key: str, problem: str, way_out: str) -> Obstacle:
     value = node.get(key) or node
     return Obstacle(value.mark, f"{path}.{key}", problem, way_out)
@@ -90,6 +111,12 @@ def _of_container(container: Service, node: Node, path: str) -> Iterator[Obstacl
     ):
         if node.text_at(key) in {"host", "bridge", "default"}:
             yield _at(node, path, key, problem, f"write {key}: !reset null")
+    if node.text_at("privileged") == "true":
+        way_out = "write privileged: false"
+        yield _at(node, path, "privileged", "the node's disks and devices", way_out)
+    for key in ("devices", "device_cgroup_rules"):
+        if node.items_at(key):
+            yield _at(node, path, key, "the node's devices", f"write {key}: !reset []")
     mounts = {mount.target: mount for mount in container.mounts}
     for number, item in enumerate(node.items_at("volumes")):
         mount = mounts.get(item.text_at("target"))

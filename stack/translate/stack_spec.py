@@ -83,6 +83,7 @@ class StackSpec(msgspec.Struct, frozen=True):
     seen_storage: frozenset[str] | None = None  # what was mounted when its paths were decided
     former: FormerReading | None = None
     preview_lifetime_s: float = 0  # as in `Compose`
+    has_preview_begun: bool = False  # so a deployment must not begin another
     tree: Tree | None = None  # the merged files, where errors are to name lines
 
 

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import AsyncIterator
+import time
+from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -15,8 +16,11 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from cluster.features.previews.rules import expire_preview
 from cluster.model.volume import NodeVolume
 from stack.cli.main import run
+from stack.deploy.deployment import Deployment
+from stack.engine.client import EngineClient
 from stack.engine_api.previews import FEATURE
 from tests.compat.memory_node import MANAGER_ID, MemoryNode
 from tests.support.manual_clock import ManualClock
@@ -48,6 +52,7 @@ class Cluster:
     clock: ManualClock
     host: str
     capsys: pytest.CaptureFixture[str]
+    loop: asyncio.AbstractEventLoop
 
     async def stack(self, *words: str, code: int = 0) -> str:
         self.clock.advance(1)
@@ -80,7 +85,8 @@ async def cluster(
             features = (*manager.description.features, FEATURE)
             able = replace(manager, description=replace(manager.description, features=features))
             await node.memory.update(lambda tx: tx.update(able))
-            yield Cluster(node, api, clock, f"unix://{tmp_path}/stackd.sock", capsys)
+            host = f"unix://{tmp_path}/stackd.sock"
+            yield Cluster(node, api, clock, host, capsys, asyncio.get_running_loop())
 
 
 async def test_a_preview_runs_beside_production_and_says_what_differs(cluster: Cluster) -> None:
@@ -106,6 +112,95 @@ async def test_an_unchanged_deployment_moves_the_expiry(cluster: Cluster) -> Non
     events = [json.loads(line) for line in said.splitlines() if line.startswith("{")]
     assert [one["expires_at"] for one in events if one["event"] == "preview"] == [second]
     assert second > first
+
+
+def during_the_build(monkeypatch: pytest.MonkeyPatch, act: Callable[[EngineClient], None]) -> None:
+    """Give the project a build, which calls `act` in place of an engine and pushes nothing."""
+    Path("compose.yml").write_text("services: {web: {build: .}}")
+    monkeypatch.setattr("stack.cli.build.check_server", lambda *_: None)
+    monkeypatch.setattr("stack.cli.build._build_for", lambda client, *_: act(client))
+    monkeypatch.setattr("stack.cli.build.push_images", lambda *_: {})
+
+
+BUILDING = [(*PREVIEW, "--build"), ("build", "--push", "--preview")]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("command", BUILDING)
+async def test_a_preview_outlives_a_build_that_is_longer_than_its_lifetime(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, command: tuple[str, ...]
+) -> None:
+    loop = cluster.loop
+    memory = cluster.node.memory
+    assert memory is not None
+
+    def build_slowly(client: EngineClient) -> None:
+        for _ in range(2):
+            before = client.stack("pr")["Preview"]["ExpiresAt"]
+            loop.call_soon_threadsafe(cluster.clock.advance, 0.75)
+            deadline_s = time.monotonic() + 30
+            while client.stack("pr")["Preview"]["ExpiresAt"] == before:
+                assert time.monotonic() < deadline_s, "the expiry does not move"
+                time.sleep(0.02)
+            asyncio.run_coroutine_threadsafe(memory.update(expire_preview), loop).result()
+
+    during_the_build(monkeypatch, build_slowly)
+    await cluster.stack(*command, "--expires", "1s", "pr")
+    assert "EndedAt" not in (await cluster.get("/stacks/pr"))["Preview"]
+
+
+def remove_wholly(cluster: Cluster, client: EngineClient) -> None:
+    """End the preview pr, and forget it as the leader does once the nodes have nothing of it."""
+    client.remove_preview("pr")
+    memory = cluster.node.memory
+    assert memory is not None
+    stack = memory.view().stack_by_name("pr")
+    assert stack is not None
+    asyncio.run_coroutine_threadsafe(
+        memory.update(lambda tx: tx.delete(stack)), cluster.loop
+    ).result()
+
+
+@pytest.mark.parametrize("command", BUILDING)
+async def test_a_preview_that_is_removed_during_its_build_does_not_return_empty(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, command: tuple[str, ...]
+) -> None:
+    during_the_build(monkeypatch, lambda client: remove_wholly(cluster, client))
+    assert "was removed while" in await cluster.stack(*command, "pr", code=1)
+    assert await cluster.stacks() == []
+
+
+async def test_a_deployment_notices_that_its_preview_was_replaced(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def replace_it(client: EngineClient) -> None:
+        remove_wholly(cluster, client)
+        cluster.loop.call_soon_threadsafe(cluster.clock.advance, 1)
+        client.keep_preview("pr", {"Lifetime": HOUR_NS})
+
+    during_the_build(monkeypatch, replace_it)
+    assert "begun anew" in await cluster.stack(*PREVIEW, "--build", "pr", code=1)
+    assert await cluster.get("/services") == []
+
+
+@pytest.mark.parametrize("is_sent", [False, True])
+async def test_a_preview_that_is_removed_outside_the_lease_stays_away(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, *, is_sent: bool
+) -> None:
+    deploy = Deployment.run
+
+    def interrupted(deployment: Deployment) -> None:
+        if is_sent:
+            deploy(deployment)
+        with EngineClient.at(cluster.host) as client:
+            remove_wholly(cluster, client)
+        if not is_sent:
+            deploy(deployment)
+
+    monkeypatch.setattr(Deployment, "run", interrupted)
+    assert "was removed while" in await cluster.stack(*PREVIEW, "pr", code=1)
+    assert await cluster.get("/services") == []
+    assert not any("Preview" in one for one in await cluster.get("/stacks"))
 
 
 @pytest.mark.parametrize(
@@ -190,9 +285,30 @@ async def test_a_build_for_a_preview_has_its_own_name(cluster: Cluster) -> None:
     Path("compose.yml").write_text(FILE.replace("image: web", "image: web\n    build: ."))
     assert await cluster.stack("build", "--dry-run") == "would build web\n"
     said = await cluster.stack("build", "--dry-run", "shop-pr-1")
-    assert said == "would build shop-pr-1-web:preview\n"
+    assert said == "would build shop-pr-1-web:preview-web\n"
     said = await cluster.stack("build", "--dry-run", "--preview", "shop-pr-2")
-    assert "would build shop-pr-2-web:preview\n" in said
+    assert "would build shop-pr-2-web:preview-web\n" in said
+
+
+async def test_only_a_deployment_needs_a_domain_beside_a_wildcard(cluster: Cluster) -> None:
+    text = FILE.replace("shop.example.com", "[example.com, '*.example.com']")
+    Path("compose.yml").write_text(text)
+    await cluster.stack(*DEPLOY)
+    assert "pass --preview-domain" in await cluster.stack(*PREVIEW, "pr", code=2)
+    await cluster.stack(*PREVIEW, "--preview-domain", "example.net", "pr")
+    await cluster.stack("build", "--dry-run", "pr")
+    await cluster.stack("build", "--dry-run", "--preview", "pr")
+
+
+async def test_check_reports_the_obstacles_of_a_preview(cluster: Cluster) -> None:
+    await cluster.stack("check", "--preview")
+    Path("compose.yml").write_text(FILE.replace("name: shop-data", "external: true"))
+    await cluster.stack("check")
+    said = await cluster.stack("check", "--preview", code=1)
+    assert "compose.yml:11" in said
+    assert "a preview would share the external volume" in said
+    Path("compose.yml").write_text("services: {web: {image: web, scale: many}}")
+    assert await cluster.stack("check", "--preview", code=1) == await cluster.stack("check", code=1)
 
 
 def test_a_server_without_previews_gets_nothing(cli: Cli) -> None:

@@ -15,7 +15,7 @@ from stack.engine_api.backup_policy import policy_in
 from stack.engine_api.project_files import unpack_archive
 from stack.engine_api.proxy import DOMAIN
 from stack.engine_api.well_known import MAY_COMPLETE_LABEL
-from stack.errors import ComposeError
+from stack.errors import ComposeError, UsageError
 from stack.project_files.cluster import NoCluster
 from stack.project_files.decision import decide
 from stack.project_files.disk import ProjectDisk
@@ -89,6 +89,20 @@ def test_a_service_has_at_most_one_task_and_no_schedule(keys: str, mode: object)
     assert "daily" not in str(service)
 
 
+@pytest.mark.parametrize(
+    "keys",
+    [
+        "mem_reservation: 1g",
+        "deploy: {resources: {reservations: {cpus: 1, memory: 1g}}}",
+        "deploy: {resources: {reservations: {generic_resources: [discrete_resource_spec: {kind: a, value: 1}]}}}",
+    ],
+)
+def test_a_preview_reserves_nothing(keys: str, capsys: pytest.CaptureFixture[str]) -> None:
+    [service] = stack_spec(preview(web(f"{keys}\n    mem_limit: 2g")).compose).services
+    assert service["TaskTemplate"]["Resources"] == {"Limits": {"MemoryBytes": 2 << 30}}
+    assert "no reservations for web" in capsys.readouterr().err
+
+
 def test_a_server_without_its_ports_is_still_restarted() -> None:
     [service] = preview(web("ports: ['80:80']")).compose.services
     assert MAY_COMPLETE_LABEL not in service.deploy.labels
@@ -121,7 +135,7 @@ services:
 
 def test_built_images_get_their_own_names_wherever_they_are_used() -> None:
     loaded = preview(IMAGES)
-    base, site, tool = (f"pr-1-{name}:preview" for name in ("base", "web", "tool"))
+    base, site, tool = (f"pr-1-{name}:preview-{name}" for name in ("base", "web", "tool"))
     services = loaded.compose.services
     assert [one.image for one in services] == [base, site, tool, site, "postgres"]
     assert services[0].pull_policy == ""
@@ -133,12 +147,18 @@ def test_built_images_get_their_own_names_wherever_they_are_used() -> None:
     ]
 
 
+def test_two_previews_never_build_the_same_image() -> None:
+    [one] = preview("services: {b-web: {build: .}}", stack="pr-a").builds
+    [other] = preview("services: {web: {build: .}}", stack="pr-a-b").builds
+    assert one.image != other.image
+
+
 ROUTES = """x-stack:
       http:
         - {name: www.example.com, redirect: "https://Example.com/"}
-        - "Example.com, https://api.example.com:81/v1, *.example.com"
+        - "Example.com, https://api.example.com:81/v1, *.shops.example.com"
         - {name: api.example.org, redirect: other.test}
-        - "*.example.org"
+        - "*.shops.example.org"
         - ${COMPOSE_PROJECT_NAME}.example.org"""
 
 
@@ -159,7 +179,25 @@ def test_each_domain_gets_another(domain: str, routes: str) -> None:
 def test_any_name_of_a_stack_gives_a_valid_domain_of_its_own(stack: str) -> None:
     [service] = preview(web("x-stack: {http: example.com}"), stack=stack).compose.services
     assert re.fullmatch(DOMAIN, service.http[0].name)
-    assert service.http[0].name.endswith(".example.com")
+    assert service.http[0].name.partition(".")[2] == "example.com"
+
+
+def test_no_name_of_a_stack_adds_a_label_that_a_wildcard_certificate_would_not_cover() -> None:
+    with pytest.raises(UsageError, match="invalid stack name"):
+        preview(web("x-stack: {http: example.com}"), stack="shop-1.2", domain="p.test")
+
+
+@pytest.mark.parametrize(
+    ("name", "domain"),
+    [("example.com", ""), ("example.org", "example.com"), ("$COMPOSE_PROJECT_NAME.example.com", "")],
+)  # fmt: skip
+def test_a_domain_under_a_wildcard_of_the_files_is_refused(name: str, domain: str) -> None:
+    text = web(f"x-stack:\n      http:\n        - '*.example.com'\n        - {name}")
+    refusal = r"^compose.yml:7: services.web.x-stack.http: .* pr-1.example.com .*--preview-domain"
+    with pytest.raises(ComposeError, match=refusal):
+        preview(text, domain=domain)
+    [service] = preview(text, domain="p.test").compose.services
+    assert [one.name for one in service.http] == ["pr-1.p.test"]
 
 
 @pytest.mark.parametrize("domain", ["", "example.com"])
@@ -194,6 +232,11 @@ def test_a_variable_that_leads_to_production_is_named(capsys: pytest.CaptureFixt
         ("pre_start: [{command: [a], volumes: ['/srv:/d']}]", "", "4: services.web.pre_start[0].volumes[0]"),
         ("network_mode: host", "", "4: services.web.network_mode"),
         ("ipc: host", "", "4: services.web.ipc"),
+        ("privileged: true", "", "4: services.web.privileged"),
+        ("privileged: ${P:-Yes}", "", "4: services.web.privileged"),
+        ("pre_start: [{command: [a], privileged: true}]", "", "4: services.web.pre_start[0].privileged"),
+        ("devices: [/dev/ttyUSB0]", "", "4: services.web.devices"),
+        ("device_cgroup_rules: ['b 8:* rmw']", "", "4: services.web.device_cgroup_rules"),
     ],
 )  # fmt: skip
 def test_what_cannot_be_separated_is_refused_at_its_line(keys: str, rest: str, place: str) -> None:
@@ -207,6 +250,22 @@ def test_what_shares_nothing_is_not_refused() -> None:
       memory: {driver_opts: {type: tmpfs, device: tmpfs}}
       path: {name: live, driver_opts: {type: none, o: bind, device: ./data}}"""
     preview(web("volumes: ['/etc/localtime:/t:ro', './d:/d', 'memory:/m', 'path:/p']", volumes))
+
+
+def test_the_advice_for_devices_removes_the_obstacles() -> None:
+    first = web("privileged: true\n    devices: [/dev/sda]\n    device_cgroup_rules: ['b 8:* r']")
+    with pytest.raises(ComposeError) as refusal:
+        preview(first)
+    settings = re.findall(r"write (.*) in a second", str(refusal.value))
+    preview(first, web("\n    ".join(settings)))
+
+
+def test_what_a_preview_may_use_of_a_node_is_named(capsys: pytest.CaptureFixture[str]) -> None:
+    preview(web("volumes: ['/srv/uploads:/u:ro', './conf:/c:ro']\n    gpus: all"))
+    assert capsys.readouterr().err.splitlines() == [
+        "note: the preview has read access on the nodes to /srv/uploads",
+        "note: the preview has the same GPUs as other stacks for web",
+    ]
 
 
 def test_the_second_file_of_the_manual_removes_the_obstacles() -> None:
