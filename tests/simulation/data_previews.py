@@ -152,11 +152,12 @@ class PreviewSimulation(DataSimulation):
     # -- deployments -------------------------------------------------------------------------
 
     def _deploy_ordinary(self, name: str) -> None:
-        prefix = self._prefixes.setdefault(name, self.user.pick(_FIXED_PREFIXES))
-        if name != STACK and prefix == self._prefixes.get(STACK):  # they would share volumes
-            prefix = self._prefixes[name] = ""
-        if prefix and list(self._prefixes.values()).count(prefix) > 1:
-            prefix = self._prefixes[name] = ""
+        """Deploy with names of volumes that no other ordinary stack has: those may share data."""
+        prefix = self._prefixes.get(name, self.user.pick(_FIXED_PREFIXES))
+        taken = {one or f"{stack}_" for stack, one in self._prefixes.items() if stack != name}
+        if (prefix or f"{name}_") in taken:
+            prefix = f"of-{name}_"
+        self._prefixes[name] = prefix
         self._deploy(name, "", self._owners.begin_ordinary(name), prefix)
 
     def _deploy_preview(self, name: str, option: str) -> Result:
