@@ -5,9 +5,11 @@ a range. XFS never writes to a block that two files share. So where two files ha
 they have the same content. `file_contents` clones the rest.
 """
 
+import contextlib
 import ctypes
 import fcntl
 import itertools
+import os
 import struct
 from collections.abc import Iterator
 from typing import Final, NamedTuple
@@ -17,6 +19,10 @@ from cluster.features.volumes.node.blocks import Blocks, joined
 _XFS_MAGIC: Final = 0x58465342  # <linux/magic.h>
 _STATFS_WORDS: Final = 32  # more than `struct statfs` has; its first word is the type
 _FS_IOC_FIEMAP: Final = 0xC020660B  # <linux/fs.h>
+_FS_IOC_FSGETXATTR: Final = 0x801C581F
+_FS_IOC_FSSETXATTR: Final = 0x401C5820
+_XFLAG_COWEXTSIZE: Final = 0x10000
+_ATTRIBUTES: Final = struct.Struct("=I12sI8x")  # flags, other members, size of a copy on write
 _FIEMAP_FLAG_SYNC: Final = 0x1  # <linux/fiemap.h>, as are the flags and structs
 _EXTENT_LAST: Final = 0x1
 _EXTENT_UNWRITTEN: Final = 0x800
@@ -40,6 +46,19 @@ def is_on_xfs(file: int) -> bool:
     """Whether the maps of an open file can be compared; btrfs also has compressed extents."""
     facts = (ctypes.c_long * _STATFS_WORDS)()
     return not _libc.fstatfs(file, facts) and facts[0] == _XFS_MAGIC
+
+
+def reserve_single_blocks(file: int) -> None:
+    """Let a write to a shared block take only its own room, unless the file has such a setting.
+
+    By default XFS reserves 128 KiB around it, so scattered writes would soon double the file.
+    """
+    with contextlib.suppress(OSError):  # the file may be immutable, and the mirror works without
+        present = fcntl.ioctl(file, _FS_IOC_FSGETXATTR, bytes(_ATTRIBUTES.size))
+        flags, others, _ = _ATTRIBUTES.unpack(present)
+        if not flags & _XFLAG_COWEXTSIZE:
+            wanted = _ATTRIBUTES.pack(flags | _XFLAG_COWEXTSIZE, others, os.fstatvfs(file).f_frsize)
+            fcntl.ioctl(file, _FS_IOC_FSSETXATTR, wanted)
 
 
 def flush(file: int) -> None:

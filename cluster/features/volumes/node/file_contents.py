@@ -75,6 +75,7 @@ class FileUpdate:
                 present = extents.read_map(self._copy, start, end)
             maps[start] = present
 
+        extents.reserve_single_blocks(self._original)
         extents.flush(self._original)
         extents.flush(self._copy)
         self._in_sections(clone_section)

@@ -105,8 +105,8 @@ class Mirror:
     """The mirror of one volume; its methods block.
 
     Attributes:
-        has_mostly_compared: the last update has spent its time on the unchanged blocks of changed
-            files. The next one has to read them again, and will be no quicker.
+        has_mostly_compared: the last update has spent its time on the unchanged blocks of files
+            that are still being written. The next one reads them again, and will be no quicker.
     """
 
     def __init__(self, root: Path, directory: Path, *, notes_changes: bool) -> None:
@@ -152,8 +152,8 @@ class Mirror:
                 raise Unavailable("the volume was replaced meanwhile", RUN_AGAIN)
             self._memory.unchanged = update.unchanged
             self._memory.maps = update.maps
-            equal_bytes = update.read_bytes - update.written_bytes
-            self.has_mostly_compared = equal_bytes > max(update.written_bytes, SLOW_READING_BYTES)
+            least_bytes = max(update.spared_bytes, SLOW_READING_BYTES)
+            self.has_mostly_compared = update.repeated_bytes > least_bytes
             self._changes = update.changes
             self._renames = update.renames
 
@@ -259,8 +259,8 @@ class _Update:
     def __init__(self, volume: bytes, directory: bytes, memory: _Memory, is_removed: Event) -> None:
         self.unchanged: set[int] = set()
         self.maps: dict[int, Maps] = {}
-        self.read_bytes = 0
-        self.written_bytes = 0
+        self.repeated_bytes = 0
+        self.spared_bytes = 0
         self.changes: dict[bytes, Blocks | None] = {}  # None: there is a new file in its place
         self.renames: list[Patch] = []
         self._volume = volume + b"/"
@@ -436,10 +436,19 @@ class _Update:
                 self._cloned_in_parts.append(name)
             else:
                 update.write_differences(is_new=is_new)
-                self.read_bytes += os.fstat(copy).st_blocks * _STAT_BLOCK_BYTES
-                self.written_bytes += sum(length for _, length in written)
+                self._count_reading(original, written)
         finally:
             self._memory.note(inode, written)
+
+    def _count_reading(self, original: int, written: Blocks) -> None:
+        """Count how much of the work on a file the next update must repeat, or is spared."""
+        status = os.fstat(original)
+        read_bytes = status.st_blocks * _STAT_BLOCK_BYTES
+        spared_bytes = read_bytes
+        if status.st_ctime_ns >= self._recent_ns or status.st_ino in self._mapped:
+            spared_bytes = min(read_bytes, sum(length for _, length in written))
+        self.spared_bytes += spared_bytes
+        self.repeated_bytes += read_bytes - spared_bytes
 
     def _resize(self, copy: int, size: int) -> None:
         before = os.fstat(copy)

@@ -13,6 +13,7 @@ import pytest
 from cluster.errors import DiskFull
 from cluster.features.volumes.node import extents, file_contents, files
 from cluster.features.volumes.node.blocks import joined
+from cluster.features.volumes.node.files import disk_usage
 from cluster.features.volumes.node.mirror import Mirror
 from tests.support.random_cases import seeds
 from tests.support.volume_trees import MIB
@@ -236,3 +237,19 @@ def test_an_update_is_not_worth_repeating_if_it_has_mostly_compared(root, monkey
     write(root / "table", 0, b"new")
     mirror.update(is_quiet=False)
     assert mirror.has_mostly_compared
+
+    write(root / "table", 0, b"last")
+    monkeypatch.setattr("cluster.features.volumes.node.mirror.RECENT_NS", -(10**9))
+    mirror.update(is_quiet=False)
+    assert not mirror.has_mostly_compared, "the next update skips a file that is at rest"
+
+
+@on_xfs
+def test_scattered_writes_take_only_their_own_room(root):
+    write(root / "table", 0, os.urandom(16 * MIB))
+    mirror = mirror_of(root)
+    with (root / "table").open("r+b") as table:
+        for offset in range(0, 16 * MIB, 16 * PAGE):
+            os.pwrite(table.fileno(), os.urandom(PAGE), offset)
+        mirror.update(is_quiet=True)
+        assert disk_usage(root) < 18 * MIB
